@@ -61,11 +61,11 @@ pub(super) async fn disable(
         let request = v1::DisableKeyRequest { key_id: made.key_id.clone(), ..Default::default() };
         let answer = client.disable_key(request).await.context("a key was not disabled")?;
         let took = sent.elapsed();
-        let is_first = disabled.took.iter().all(Option::is_some);
-        if let Some(pending) = answer.pending_in.first().filter(|_| is_first) {
+        let was_told = disabled.took.contains(&None);
+        if let Some(pending) = answer.pending_in.first().filter(|_| !was_told) {
             eprintln!(
                 "disables are not effective everywhere, and so have no time: a node of zone {} is silent, or was removed within \
-                 the keys' grace",
+                 the keys' grace; start what `twinkeep dev status` shows as down, or drill again once the grace is over",
                 pending.zone
             );
         }
