@@ -123,6 +123,9 @@ fn act(command: Command) -> anyhow::Result<()> {
 fn run(config: &std::path::Path) -> anyhow::Result<()> {
     let config = Config::load(config)?;
     let telemetry = Telemetry::start(&config)?;
+    if cfg!(twinkeep_controls) {
+        tracing::warn!("this build is for tests: TWINKEEP_WITHOUT switches guarantees off");
+    }
     self_test()?;
     // Heartbeats, control work and logs are done in a moment, and a flood of calls must not keep them waiting. All threads
     // have this from here, but those that choose other turns: callers' and workers'. Failing costs fairness, not

@@ -5,7 +5,7 @@
 
 mod example;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -346,6 +346,13 @@ impl Config {
         if self.leadership.fail_back_after < LeadershipConfig::FAIL_BACK_AFTER_MIN {
             problems.push("leadership.fail-back-after must be at least 500ms".to_owned());
         }
+        if cfg!(twinkeep_controls) && !is_for_tests(self.node.peer_address.ip()) {
+            problems.push(
+                "node.peer-address: this build is for tests, can switch guarantees off and runs on loopback and in \
+                 10.66.0.0/16 alone; use that of `make build`"
+                    .to_owned(),
+            );
+        }
         problems.extend(self.metrics.problem(&self.node));
         problems.extend(self.tracing.problems());
         if problems.is_empty() { Ok(()) } else { bail!(problems.join("; ")) }
@@ -368,6 +375,11 @@ impl Config {
             peer_address: node.peer_address,
         })
     }
+}
+
+/// Tells whether an address is of loopback or of the network that tests make out of namespaces.
+fn is_for_tests(address: IpAddr) -> bool {
+    address.is_loopback() || matches!(address, IpAddr::V4(v4) if v4.octets().starts_with(&[10, 66]))
 }
 
 #[cfg(test)]
