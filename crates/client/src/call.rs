@@ -27,6 +27,10 @@
 //! that node for a while ([`Node::doubt`]): if it is a leader that fell silent, the rest wait for the next one by
 //! themselves. No change ejects a node by being slow, since the cluster may be slow.
 //!
+//! A change that is sent again after a failure may be hedged once more, also to the node where it failed. Nodes that are cut off
+//! from their peers hold a change for as long as its caller waits, and those that can make it have usually failed it once: they had
+//! handed it on to the leader that was lost.
+//!
 //! Changes have a budget of their own: while there is no leader all of them are hedged, and calls that use keys need
 //! theirs just then.
 //!
@@ -336,7 +340,10 @@ impl<'a, A: Answer> Race<'a, A> {
         node.meter.attempts.add();
         match cause {
             Cause::Hedge => node.meter.hedges.add(),
-            Cause::Turn if self.has_begun => node.meter.retries.add(),
+            Cause::Turn if self.has_begun => {
+                node.meter.retries.add();
+                self.hedges = self.hedges.min(WRITE_HEDGES_MAX - 1);
+            }
             Cause::Turn => {}
         }
         self.count(&node);
@@ -388,10 +395,19 @@ impl<'a, A: Answer> Race<'a, A> {
         if self.terms.safety.writes() {
             self.racing.iter().for_each(|silent| silent.doubt(now));
         }
-        let Some(node) = self.shared.pool.choose(&self.avoid, now) else { return };
+        let Some(node) = self.choose_for_hedge(now) else { return };
         if self.shared.spend(self.terms.safety) {
             self.begin(node, Cause::Hedge);
         }
+    }
+
+    fn choose_for_hedge(&self, now: Instant) -> Option<Arc<Node>> {
+        if self.terms.safety.writes() && self.last.is_some() {
+            // Away from where it waits now, wherever it was before.
+            let silent = Avoid { tried: self.racing.clone(), zones: true, doubted: false };
+            return self.shared.pool.choose(&silent, now);
+        }
+        self.shared.pool.choose(&self.avoid, now)
     }
 
     fn hedge_after(&self) -> Duration {

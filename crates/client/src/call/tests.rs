@@ -86,7 +86,16 @@ struct Sim {
 
 impl Sim {
     fn new(script: impl Fn(&str, Instant) -> Fate + Send + Sync + 'static) -> Arc<Self> {
-        let given = NAMES.map(|name| (name.to_owned(), Some(name[..1].to_owned())));
+        Self::knowing(&NAMES, script)
+    }
+
+    /// The same with other nodes, each in the zone that its name begins with.
+    fn knowing(
+        names: &[&str],
+        script: impl Fn(&str, Instant) -> Fate + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let placed = |name: &&str| ((*name).to_owned(), Some(name[..1].to_owned()));
+        let given: Vec<_> = names.iter().map(placed).collect();
         let dial =
             |address: &str| Ok(Endpoint::from_shared(format!("http://{address}"))?.connect_lazy());
         let pool = Pool::new(&given, Some("a".into()), false, false, Box::new(dial)).unwrap();
@@ -304,6 +313,23 @@ async fn change_by_a_client_that_knows_no_leader_gets_out_of_a_silent_zone() {
     // The nodes are looked at again now and then, no more.
     let quick = calls.iter().filter(|(_, took)| *took <= 6 * MS).count();
     assert!(quick >= 30, "{quick} of 50");
+}
+
+/// The leader's zone was cut off from its peers, and callers still reached it. The other zone failed a disable once, pointing at
+/// that leader, and was never asked again: the disable waited out its 30 s beside a majority that had elected long since.
+#[tokio::test(start_paused = true)]
+async fn change_gets_out_of_a_zone_that_is_cut_off_after_the_other_one_has_failed_it() {
+    let many = ["a1:1", "a2:1", "a3:1", "a4:1", "a5:1", "b1:1", "b2:1"];
+    for names in [&["b1:1"][..], &["a1:1", "b1:1"], &NAMES, &many] {
+        let (noticed, led) = (Instant::now() + 120 * MS, Instant::now() + 550 * MS);
+        let sim = Sim::knowing(names, move |node, now| match node.starts_with('a') {
+            true => Fate::Silence,
+            false if now < noticed => Fate::Hints(noticed - now, "a1:1"),
+            false => Fate::AnswerAt(led, 5 * MS),
+        });
+        let (seen, result) = sim.call_within(Safety::Repeatable, 10_000 * MS).await;
+        assert!(result.is_ok() && Instant::now() <= led + 10 * MS, "{names:?}: {seen:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
