@@ -1,5 +1,6 @@
 //! Nodes whose state may be old: what they still do, and what a change says of them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Code;
@@ -69,6 +70,17 @@ async fn key_that_fails_closed_is_not_used_by_an_old_state_at_all() {
     encrypt(&node, &short).await.unwrap();
     node.control.set_freshness(stale(Duration::from_secs(60)));
     assert_eq!(encrypt(&node, &short).await.unwrap_err().code(), Code::Unavailable);
+}
+
+/// As where the process is stopped between reading the key's state and the result, and the key is disabled meanwhile.
+#[tokio::test]
+async fn lease_that_ends_during_a_call_gives_no_result() {
+    let node = TestNode::start().await;
+    let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
+    let control = Arc::clone(&node.control);
+    node.vault.while_opening(move || control.set_freshness(stale(Duration::from_secs(6))));
+    let refused = encrypt(&node, &closed).await.unwrap_err();
+    assert!(refused.message().contains("has not heard from a leader"), "{}", refused.message());
 }
 
 #[tokio::test]
