@@ -15,7 +15,7 @@ const QUOTA: f64 = 0.15;
 
 fn learners(reports: &Path) -> anyhow::Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_twinkeep-learners"));
-    command.args(["--rounds", "1", "--seconds", "1", "--reports"]).arg(reports);
+    command.args(["--rounds", "1", "--seconds", "1", "--quota", "15", "--reports"]).arg(reports);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let ours = format!("twinkeep-learners-{}", child.id());
     let output = child.wait_with_output()?;

@@ -38,15 +38,16 @@ const BROKEN_MAX: u32 = 3;
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
 pub struct LearnersOptions {
-    /// How often each number of learners is measured; finished samples count.
-    #[arg(long, default_value_t = 5, value_name = "NUMBER")]
+    /// How often each number of learners is measured; finished samples count. Samples differ by a tenth, which is what is
+    /// looked for: it takes thirty to know their median to some hundredths.
+    #[arg(long, default_value_t = 30, value_name = "NUMBER")]
     rounds: u32,
     /// How long each part of a sample is measured, in seconds.
-    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
     /// Percent of a core for each serving node. The kernel takes no less than 10 at this length of period, and with so
     /// little a leader is late with its heartbeats.
-    #[arg(long, default_value_t = 15, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
+    #[arg(long, default_value_t = 20, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(10..=100))]
     quota: u32,
     /// Folder on another disk for the data of learners, so that their syncs do not hold up those of voters.
     #[arg(long, value_name = "FOLDER")]
