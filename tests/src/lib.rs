@@ -1,6 +1,8 @@
 //! Whole clusters of real processes, started as a user starts them: `twinkeep dev up` in a folder of the
 //! test's own, on free ports. Two copies of the tests run side by side without meeting.
 
+pub mod network;
+mod process;
 pub mod prometheus;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -16,6 +18,8 @@ use tempfile::TempDir;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_pki::text::from_toml;
+
+pub use process::Process;
 
 /// A running cluster; its processes end with it.
 #[derive(Debug)]
@@ -97,8 +101,14 @@ pub async fn create_fail_closed(
 static TURN: std::sync::LazyLock<Arc<Semaphore>> =
     std::sync::LazyLock::new(|| Arc::new(Semaphore::new(1)));
 
-/// Returns the path of one of our programs: beside this one, or a folder up when this one is a test.
+/// Returns the path of one of our programs: beside this one, or a folder up when this one is a test. `TWINKEEP_TEST_PROGRAMS`
+/// names the folder of another build.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
+    if let Some(folder) = std::env::var_os("TWINKEEP_TEST_PROGRAMS") {
+        let path = Path::new(&folder).join(name);
+        ensure!(path.exists(), "TWINKEEP_TEST_PROGRAMS: {} is missing", path.display());
+        return Ok(path);
+    }
     let own = std::env::current_exe()?;
     let folders = own.ancestors().skip(1).take(2);
     let path = folders.map(|folder| folder.join(name)).find(|path| path.exists());

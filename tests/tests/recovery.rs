@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use twinkeep_client::v1;
-use twinkeep_tests::{Cluster, Node, program, refused_start, rounds, seed, unix_ms};
+use twinkeep_tests::{Cluster, Node, Process, program, refused_start, rounds, seed, unix_ms};
 
 /// Drills, one of each kind; `TWINKEEP_TEST_ROUNDS` asks for more.
 const ROUNDS: usize = 3;
@@ -248,40 +248,15 @@ async fn tempt(cluster: &Cluster, lost: &[&Node]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts processes of nodes without waiting for what becomes of them.
-fn start(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<Vec<std::process::Child>> {
-    let start = |node: &&Node| {
-        let messages = std::fs::File::options()
-            .append(true)
-            .create(true)
-            .open(cluster.path(&node.name).join("messages.log"))?;
-        let mut command = Command::new(program("twinkeepd")?);
-        command.args(["run", "--config", &config(cluster, node)]);
-        Ok(command.stdout(messages.try_clone()?).stderr(messages).spawn()?)
-    };
-    nodes.iter().map(start).collect()
-}
-
 /// Waits until all processes have ended; ends those that have not.
-async fn ended(children: &mut [std::process::Child]) -> anyhow::Result<bool> {
-    let began = Instant::now();
-    loop {
-        let mut all = true;
-        for child in &mut *children {
-            all &= child.try_wait()?.is_some();
-        }
-        if all {
-            return Ok(true);
-        }
-        if began.elapsed() > FENCED_MAX {
-            for child in children {
-                child.kill()?;
-                child.wait()?;
-            }
+async fn ended(processes: Vec<Process>) -> anyhow::Result<bool> {
+    let deadline = Instant::now() + FENCED_MAX;
+    for mut process in processes {
+        if process.ended(deadline).await?.is_none() {
             return Ok(false);
         }
-        sleep(Duration::from_millis(50)).await;
     }
+    Ok(true)
 }
 
 struct Drilled {
@@ -327,12 +302,12 @@ async fn drill_on(cluster: &Cluster, kind: Kind) -> anyhow::Result<Drilled> {
     if kind.is_silent_later {
         cluster.signal(kind.zone, Signal::STOP)?;
     }
-    let mut children = start(cluster, &lost)?;
+    let returned = cluster.spawn_all(&lost)?;
     let tempted = tempt(cluster, &lost).await;
     if kind.is_silent_later {
         cluster.signal(kind.zone, Signal::CONT)?;
     }
-    let all_ended = ended(&mut children).await?;
+    let all_ended = ended(returned).await?;
     tempted?;
     for node in &lost {
         let said = cluster.messages(node);
@@ -412,7 +387,7 @@ async fn node_without_company_waits_until_an_operator_lets_it_take_part() -> any
     cluster.until_caught_up().await?;
     cluster.kill(cluster.nodes())?;
     let left: Vec<&Node> = cluster.nodes().iter().filter(|node| node.zone != "a").collect();
-    let mut children = start(&cluster, &left)?;
+    let _running = cluster.spawn_all(&left)?;
     let app = cluster.client_in("app", "b")?.with_deadline(Duration::from_millis(500));
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
@@ -429,10 +404,6 @@ async fn node_without_company_waits_until_an_operator_lets_it_take_part() -> any
     while app.create_key(cluster.new_key()?).await.is_err() {
         ensure!(began.elapsed() < Duration::from_secs(15), "no change after the override");
         sleep(Duration::from_millis(50)).await;
-    }
-    for child in &mut children {
-        child.kill()?;
-        child.wait()?;
     }
     Ok(())
 }

@@ -16,9 +16,9 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::transport::{Channel, Endpoint};
+use twinkeep_tests::network::Network;
 
 use super::load::ms;
-use super::network::Network;
 use super::records::{EtcdRun, Kind};
 use crate::proto::etcd::kv_client::KvClient;
 use crate::proto::etcd::maintenance_client::MaintenanceClient;

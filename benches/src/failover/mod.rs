@@ -1,6 +1,6 @@
 //! The loss of a zone, measured: how long control writes stop, and what callers of crypto notice.
 //!
-//! Five real nodes stand in a network of namespaces ([`network`]), where a zone can be killed or made silent by
+//! Five real nodes stand in a network of namespaces ([`Network`]), where a zone can be killed or made silent by
 //! packet filters. Applications in both zones call at a steady pace through the client library ([`load`]) while a
 //! zone is lost ([`loss`]) or nodes are restarted ([`rolling`]). Keys are disabled while a zone is cut off ([`disable`]), and,
 //! for comparison, etcd loses its leader ([`mod@etcd`]).
@@ -10,7 +10,6 @@ mod disable;
 mod etcd;
 mod load;
 mod loss;
-mod network;
 mod plan;
 mod records;
 mod rolling;
@@ -22,14 +21,14 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use tokio::runtime;
+use twinkeep_tests::network::Network;
 use twinkeep_tests::unix_ms;
 
-pub use network::NoNamespaces;
+pub use twinkeep_tests::network::NoNamespaces;
 
 use crate::ledger::{Basis, Ledger, left_in_words};
 use crate::run::told_to_stop;
 use etcd::Etcd;
-use network::Network;
 use plan::Step;
 use records::{Kind, Outcome, Record};
 use site::Site;

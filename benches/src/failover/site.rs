@@ -10,11 +10,11 @@ use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 use twinkeep_client::Client;
 use twinkeep_client::v1;
+use twinkeep_tests::network::{Fault, Network};
 use twinkeep_tests::{Cluster, Node};
 
 use super::load::crypto::encrypt;
 use super::load::writer::Write;
-use super::network::{Fault, Network};
 use crate::servers::whole::Views;
 
 /// The caller with every role.

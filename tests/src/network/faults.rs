@@ -13,9 +13,11 @@ const CLEAR: &str = "table inet faults\ndelete table inet faults\n";
 
 /// Packets that do not get through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault<'a> {
+pub enum Fault<'a> {
     /// All to and from a zone. Its nodes still hear each other.
     Silent(&'a str),
+    /// Those between a zone and all other nodes. Callers still reach it.
+    Isolated(&'a str),
     /// Those between two zones. Everybody else sees both.
     Cut(&'a str, &'a str),
 }
@@ -26,6 +28,13 @@ impl Fault<'_> {
             Self::Silent(zone) => {
                 let net = subnet(zone)?;
                 [format!("ip saddr {net}"), format!("ip daddr {net}")]
+            }
+            Self::Isolated(zone) => {
+                let (net, clients) = (subnet(zone)?, subnet("clients")?);
+                [
+                    format!("ip saddr {net} ip daddr != {clients}"),
+                    format!("ip saddr != {clients} ip daddr {net}"),
+                ]
             }
             Self::Cut(one, other) => {
                 let (one, other) = (subnet(one)?, subnet(other)?);
@@ -72,7 +81,7 @@ fn nft(router: &Namespace, script: &str) -> anyhow::Result<()> {
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .context("cannot run nft: `scripts/setup bench` installs it")?;
+        .context("cannot run nft: `scripts/setup test` installs it")?;
     // Dropped at the end of the statement, which closes it.
     child.stdin.take().context("nft has no standard input")?.write_all(script.as_bytes())?;
     let output = child.wait_with_output()?;

@@ -17,8 +17,8 @@ mod namespace;
 
 use anyhow::Context;
 
-pub(crate) use faults::Fault;
-pub(crate) use namespace::Namespace;
+pub use faults::Fault;
+pub use namespace::Namespace;
 
 /// The namespaces beside the router, and the third number of their addresses.
 const PLACES: [(&str, u8); 4] = [("a", 1), ("b", 2), ("w", 3), ("clients", 9)];
@@ -34,7 +34,7 @@ pub struct NoNamespaces(String);
 
 /// The network; it is removed, with all processes in it, when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub struct Network {
     beginning: String,
     router: Namespace,
     /// In the order of [`PLACES`].
@@ -43,7 +43,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Makes it, and removes what killed runs have left of theirs.
-    pub(crate) fn make() -> anyhow::Result<Self> {
+    pub fn make() -> anyhow::Result<Self> {
         let beginning = leftovers::beginning();
         leftovers::remove()?;
         let router = Namespace::make(format!("{beginning}-router"))
@@ -83,23 +83,23 @@ impl Network {
     }
 
     /// Returns what the names of its namespaces begin with.
-    pub(crate) fn beginning(&self) -> &str {
+    pub fn beginning(&self) -> &str {
         &self.beginning
     }
 
     /// Returns the namespace of a zone, or of the clients.
-    pub(crate) fn place(&self, name: &str) -> anyhow::Result<&Namespace> {
+    pub fn place(&self, name: &str) -> anyhow::Result<&Namespace> {
         let place = PLACES.iter().position(|(place, _)| *place == name);
         place.and_then(|place| self.places.get(place)).with_context(|| format!("no place {name}"))
     }
 
     /// Drops packets from now on.
-    pub(crate) fn inject(&self, fault: Fault<'_>) -> anyhow::Result<()> {
+    pub fn inject(&self, fault: Fault<'_>) -> anyhow::Result<()> {
         faults::inject(&self.router, fault)
     }
 
     /// Lets all packets through again; returns how many were dropped.
-    pub(crate) fn heal(&self) -> anyhow::Result<u64> {
+    pub fn heal(&self) -> anyhow::Result<u64> {
         faults::heal(&self.router)
     }
 }

@@ -1,15 +1,17 @@
 //! Namespaces of runs that were killed: they are named after the process that made them.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::namespace::{FOLDER, Namespace};
 
 /// What all names of our namespaces begin with.
 const BEGINNING: &str = "tkfo-";
 
-/// Returns what the names of this process's namespaces begin with.
+/// Returns what the names of the namespaces of a new network of this process begin with.
 pub(super) fn beginning() -> String {
-    format!("{BEGINNING}{}", std::process::id())
+    static MADE: AtomicU32 = AtomicU32::new(0);
+    format!("{BEGINNING}{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed))
 }
 
 /// Removes what dead processes have left, with the nodes that still run in it.
@@ -19,8 +21,10 @@ pub(super) fn remove() -> anyhow::Result<()> {
     for entry in entries {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if owner(&name).is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists()) {
-            println!("removing the network namespace {name}, which a killed run has left");
-            Namespace::left_behind(name).remove()?;
+            // A run beside this one may be removing it too, or it is another user's. It is in nobody's way.
+            if Namespace::left_behind(name.clone()).remove().is_ok() {
+                println!("removed the network namespace {name}, which a killed run has left");
+            }
         }
     }
     Ok(())

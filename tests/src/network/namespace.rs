@@ -16,7 +16,7 @@ pub(super) const FOLDER: &str = "/run/netns";
 
 /// A namespace that this program made; whoever holds it removes it.
 #[derive(Debug)]
-pub(crate) struct Namespace {
+pub struct Namespace {
     name: String,
 }
 
@@ -48,14 +48,14 @@ impl Namespace {
     }
 
     /// Returns a command that runs a program in it. The process has the id that spawning returns.
-    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+    pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path().display())).arg("--").arg(program);
         command
     }
 
     /// Moves the calling thread into it. Threads and processes that it starts later follow, others do not.
-    pub(crate) fn enter(&self) -> anyhow::Result<()> {
+    pub fn enter(&self) -> anyhow::Result<()> {
         let path = self.path();
         let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
@@ -63,7 +63,7 @@ impl Namespace {
     }
 
     /// Makes a runtime whose threads stand in it.
-    pub(crate) fn runtime(&self) -> anyhow::Result<Runtime> {
+    pub fn runtime(&self) -> anyhow::Result<Runtime> {
         let here = Self { name: self.name.clone() };
         let enter = move || {
             // A thread that stayed outside would call from where nothing is cut off, and prove nothing.
@@ -100,7 +100,7 @@ fn ip(arguments: &[&str]) -> anyhow::Result<String> {
 pub(super) fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().to_os_string();
     let output = command.output().with_context(|| {
-        format!("cannot run {}: `scripts/setup bench` installs it", program.display())
+        format!("cannot run {}: `scripts/setup test` installs it", program.display())
     })?;
     let complaint = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?}: {}", complaint.trim());

@@ -1,0 +1,54 @@
+//! Nodes that a test starts itself, because they may never serve: `twinkeep dev` would wait for that.
+
+use std::fs::File;
+use std::process::{Child, Command, ExitStatus};
+use std::time::{Duration, Instant};
+
+use crate::{Cluster, Node, program};
+
+/// Pause between two looks at a process that is to end.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The process of a node; it is killed when this is dropped.
+#[derive(Debug)]
+pub struct Process(Child);
+
+impl Cluster {
+    /// Starts a node without waiting for what becomes of it. What it says is added to its [`Cluster::messages`].
+    ///
+    /// For clusters on loopback. Neither [`Cluster::kill`] nor [`Cluster::start_all`] knows of this process.
+    pub fn spawn(&self, node: &Node) -> anyhow::Result<Process> {
+        let folder = self.path(&node.name);
+        let messages =
+            File::options().append(true).create(true).open(folder.join("messages.log"))?;
+        let mut command = Command::new(program("twinkeepd")?);
+        command.args(["run", "--config"]).arg(folder.join("twinkeepd.toml"));
+        Ok(Process(command.stdout(messages.try_clone()?).stderr(messages).spawn()?))
+    }
+
+    /// Starts several nodes as [`Cluster::spawn`] does.
+    pub fn spawn_all(&self, nodes: &[&Node]) -> anyhow::Result<Vec<Process>> {
+        nodes.iter().map(|node| self.spawn(node)).collect()
+    }
+}
+
+impl Process {
+    /// Waits until the node has ended by itself; `None` if it still runs at the deadline.
+    pub async fn ended(&mut self, deadline: Instant) -> anyhow::Result<Option<ExitStatus>> {
+        loop {
+            let status = self.0.try_wait()?;
+            if status.is_some() || Instant::now() >= deadline {
+                return Ok(status);
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
