@@ -1,23 +1,52 @@
 //! An old copy of a voter's disk is put back: the node says so in one line and ends, and nothing is lost.
+//!
+//! `make chaos-negative` runs this test with nodes that lack the boot handshake, and it has to find keys lost there.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 use tokio::time::sleep;
+use twinkeep_client::Error;
 use twinkeep_client::v1::{self, ReplicationMode};
-use twinkeep_tests::{Cluster, Node, refused_start, rounds};
+use twinkeep_tests::{Cluster, Node, rounds};
 
-/// Rounds, one of each kind; `TWINKEEP_TEST_ROUNDS` asks for more.
-const ROUNDS: usize = 4;
-/// Keys that are created after the copy was made.
+/// The kinds of rounds, in turn: one of each, unless `TWINKEEP_TEST_ROUNDS` asks for more. The worst come first, so that nodes
+/// which take an old disk show what that costs.
+const KINDS: [(Disk, Others); 6] = [
+    (Disk::Followers, Others::DeadOrBehind),
+    (Disk::Leaders, Others::DeadOrBehind),
+    (Disk::Followers, Others::ZoneDead),
+    (Disk::Leaders, Others::ZoneDead),
+    (Disk::Followers, Others::AllUp),
+    (Disk::Leaders, Others::AllUp),
+];
+/// Keys that are created at a time.
 const KEYS: usize = 10;
 /// Longest until the node has ended.
 const REFUSAL_MAX: Duration = Duration::from_secs(15);
 /// Time in which heartbeats tell everybody who acknowledged what.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
+
+/// Whose disk goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disk {
+    Followers,
+    Leaders,
+}
+
+/// How the other nodes stand then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Others {
+    AllUp,
+    /// The other zone is dead.
+    ZoneDead,
+    /// One node of each zone was down while the last keys were created, and the two others that have those are dead. With the
+    /// old disk there is a majority, of both zones, that has none of them.
+    DeadOrBehind,
+}
 
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
@@ -37,40 +66,56 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Which disk goes back, and what else is down then.
-#[derive(Clone, Copy, Debug)]
-struct Kind {
-    is_leaders: bool,
-    zone_is_dead: bool,
-}
-
-impl Kind {
-    fn of(round: usize) -> Self {
-        Self { is_leaders: round & 1 == 1, zone_is_dead: round & 2 == 2 }
-    }
-}
-
-/// Creates keys until so many are acknowledged; returns them with the state that has them all.
-async fn create_keys(cluster: &Cluster) -> anyhow::Result<(Vec<String>, u64)> {
+/// Returns the ids of [`KEYS`] new keys, each acknowledged.
+async fn create_keys(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let app = cluster.client("app")?;
     let mut keys = Vec::new();
     while keys.len() < KEYS {
         let key = app.create_key(cluster.new_key()?).await?.key;
         keys.push(key.context("the answer has no key")?.key_id);
     }
-    Ok((keys, app.state_index()))
+    Ok(keys)
 }
 
-/// Starts a node on an old copy of its disk and returns what it says of that; the newest one is put back.
-fn start_on(cluster: &Cluster, node: &Node, old: &Path) -> anyhow::Result<String> {
+/// Fails unless all keys are there. It asks a state that has acknowledged a later key: what that one lacks is lost, not late.
+async fn check_kept(cluster: &Cluster, keys: &[String]) -> anyhow::Result<()> {
+    let app = cluster.client("app")?;
+    app.create_key(cluster.new_key()?).await.context("no further key is acknowledged")?;
+    let mut lost = 0;
+    for key_id in keys {
+        let request = v1::DescribeKeyRequest { key_id: key_id.clone(), ..Default::default() };
+        match app.describe_key(request).await {
+            Ok(_) => {}
+            Err(Error::NotFound(_) | Error::Denied(_)) => lost += 1,
+            Err(error) => bail!("{key_id}: {error}"),
+        }
+    }
+    ensure!(lost == 0, "{lost} of {} acknowledged keys are lost", keys.len());
+    Ok(())
+}
+
+/// Starts a node on an old copy of its disk, and fails unless it ends and says why. The newest one is put back then.
+async fn check_refused(
+    cluster: &Cluster,
+    node: &Node,
+    old: &Path,
+    keys: &[String],
+) -> anyhow::Result<()> {
     let data = cluster.data(node);
     let newest = data.with_extension("newest");
     std::fs::rename(&data, &newest)?;
     copy(old, &data)?;
-    let said = refused_start(&cluster.path(&node.name).join("twinkeepd.toml"), REFUSAL_MAX);
+    let said_before = cluster.messages(node).len();
+    let mut process = cluster.spawn(node)?;
+    let Some(status) = process.ended(Instant::now() + REFUSAL_MAX).await? else {
+        let taken = format!("{} runs on its old disk", node.name);
+        check_kept(cluster, keys).await.context(taken.clone())?;
+        bail!(taken);
+    };
+    let said = cluster.messages(node).split_off(said_before);
+    ensure!(!status.success() && said.contains("is an older copy"), "{} said: {said}", node.name);
     std::fs::remove_dir_all(&data)?;
-    std::fs::rename(&newest, &data)?;
-    said
+    Ok(std::fs::rename(&newest, &data)?)
 }
 
 /// Copies the disk of a running node between two of its moments, as a snapshot of its machine would be.
@@ -83,52 +128,91 @@ fn copy_of_disk(cluster: &Cluster, node: &Node) -> anyhow::Result<TempDir> {
     copied.map(|()| old)
 }
 
-async fn put_old_disk_back(cluster: &Cluster, kind: Kind) -> anyhow::Result<()> {
-    let (victim, old) = loop {
+/// The node whose disk will go back.
+struct Victim<'a> {
+    node: &'a Node,
+    old_disk: TempDir,
+    /// Who led before and after the copy.
+    leader: &'a Node,
+}
+
+async fn victim(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result<Victim<'_>> {
+    loop {
         let leader = cluster.until_mode(ReplicationMode::Sync).await?;
-        let follower = cluster.data_nodes().find(|node| node.name != leader.name);
-        let victim =
-            if kind.is_leaders { leader } else { follower.context("there is one node")? };
-        let old = copy_of_disk(cluster, victim)?;
-        let leader = cluster.until_mode(ReplicationMode::Sync).await?;
+        let follower = cluster.data_nodes().find(|node| match others {
+            // Its neighbour will be down, and the lead is to stay where it is.
+            Others::DeadOrBehind => node.zone != leader.zone,
+            Others::AllUp | Others::ZoneDead => node.name != leader.name,
+        });
+        let node = match disk {
+            Disk::Followers => follower.context("there is one node")?,
+            Disk::Leaders => leader,
+        };
+        let old_disk = copy_of_disk(cluster, node)?;
         // On a slow disk the copy takes longer than a leader may be silent: then it is another's turn.
-        if !kind.is_leaders || leader.name == victim.name {
-            break (victim, old);
+        if cluster.until_mode(ReplicationMode::Sync).await?.name == leader.name {
+            return Ok(Victim { node, old_disk, leader });
         }
-    };
-    let (keys, state_index) = create_keys(cluster).await?;
-    sleep(KNOWN_AFTER).await;
-    if kind.zone_is_dead {
-        cluster.kill(cluster.data_nodes().filter(|node| node.zone != victim.zone))?;
     }
-    cluster.kill([victim])?;
-    let said = start_on(cluster, victim, old.path())?;
-    ensure!(said.contains("is an older copy"), "{} said: {said}", victim.name);
+}
+
+impl Others {
+    /// Returns the nodes that miss the last keys, and those that are dead when the old disk is put back.
+    fn behind_and_dead<'a>(
+        self,
+        cluster: &'a Cluster,
+        victim: &Victim<'_>,
+    ) -> (Vec<&'a Node>, Vec<&'a Node>) {
+        let others = cluster.nodes().iter().filter(|node| node.name != victim.node.name);
+        let far = cluster.data_nodes().filter(|node| node.zone != victim.node.zone);
+        match self {
+            Self::AllUp => (Vec::new(), Vec::new()),
+            Self::ZoneDead => (Vec::new(), far.collect()),
+            Self::DeadOrBehind => {
+                // The leader, if it is in that zone.
+                let keeper = far.max_by_key(|node| node.name == victim.leader.name);
+                others.partition(|node| !node.witness && keeper.is_none_or(|k| k.name != node.name))
+            }
+        }
+    }
+}
+
+/// Makes a round; returns how many keys were acknowledged after the copy.
+async fn put_old_disk_back(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result<usize> {
+    let victim = victim(cluster, disk, others).await?;
+    let (behind, dead) = others.behind_and_dead(cluster, &victim);
+    let mut keys = create_keys(cluster).await?;
+    cluster.until_caught_up().await?;
+    sleep(KNOWN_AFTER).await;
+    if !behind.is_empty() {
+        // What heartbeats have told them is written down with their next entries.
+        keys.extend(create_keys(cluster).await?);
+        cluster.until_caught_up().await?;
+        cluster.kill(behind.iter().copied())?;
+        keys.extend(create_keys(cluster).await?);
+    }
+    cluster.kill(dead.into_iter().chain([victim.node]))?;
+    let returned = cluster.spawn_all(&behind)?;
+    check_refused(cluster, victim.node, victim.old_disk.path(), &keys).await?;
+    drop(returned);
+
     cluster.start_all()?;
     cluster.until_mode(ReplicationMode::Sync).await?;
-    let app = cluster.client("app")?;
-    app.require_state_index(state_index);
-    for key_id in keys {
-        let request = v1::DescribeKeyRequest { key_id: key_id.clone(), ..Default::default() };
-        if let Err(error) = app.describe_key(request).await {
-            bail!("{key_id} was acknowledged and is lost: {error}");
-        }
-    }
-    Ok(())
+    check_kept(cluster, &keys).await?;
+    Ok(keys.len())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_copy_of_a_voters_disk_is_refused_with_its_reason_and_loses_nothing()
 -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
-    let rounds = rounds(ROUNDS);
-    for round in 0..rounds {
-        let kind = Kind::of(round);
-        put_old_disk_back(&cluster, kind)
-            .await
-            .with_context(|| format!("round {round}: {kind:?}"))?;
-        println!("round {} of {rounds}: {kind:?} refused", round + 1);
+    let rounds = rounds(KINDS.len());
+    let mut acknowledged = 0;
+    for (number, (disk, others)) in (1..=rounds).zip(KINDS.into_iter().cycle()) {
+        let round = format!("round {number} of {rounds}, {disk:?} disk, {others:?}");
+        acknowledged += put_old_disk_back(&cluster, disk, others).await.context(round.clone())?;
+        println!("{round}: refused");
     }
-    println!("{rounds} old disks refused, {} acknowledged keys, 0 lost", rounds * KEYS);
+    println!("{rounds} old disks refused, {acknowledged} acknowledged keys, 0 lost");
     Ok(())
 }
