@@ -1,6 +1,8 @@
 //! A disabled key is used nowhere, also where nobody heard of it: from the answer `effective_everywhere` on, no node
-//! gives a result for a call that is sent then. Zones are stopped in the middle of calls and go on later.
+//! gives a result for a call that is sent then. A zone is cut off by packet filters, and its nodes run on or are stopped in
+//! the middle of calls and go on later.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,20 +12,27 @@ use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Signal, kill_process};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use twinkeep_client::{Client, v1};
 use twinkeep_pki::{Connector, Credential, pem, tls};
+use twinkeep_tests::network::{Fault, Network, NoNamespaces};
 use twinkeep_tests::{Cluster, Node, create_fail_closed, rounds, seed, unix_ms};
 use v1::crypto_service_client::CryptoServiceClient;
 
-/// Rounds in which nodes are stopped while a key is disabled; `TWINKEEP_TEST_ROUNDS` asks for more.
+/// Rounds in which a zone is cut off while a key is disabled; `TWINKEEP_TEST_ROUNDS` asks for more.
 const ROUNDS: usize = 12;
 /// Keys that are disabled in a healthy cluster.
 const HEALTHY: usize = 100;
-/// Calls that a node which goes on again is asked for at once.
-const CALLS: usize = 8;
+/// Calls that a node is asked for at once.
+const CALLS: usize = 4;
+/// Stops among which some have to meet a call that is under way.
+const STOPS_MIN: usize = 5;
+/// Pause between the calls of one caller at a node that is not stopped: they go on for a whole lease.
+const PACE: Duration = Duration::from_millis(20);
 /// Longest time until a node that goes on is fresh again.
 const FRESH_MAX: Duration = Duration::from_secs(20);
 
@@ -93,11 +102,14 @@ async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<(
 /// What happens in a round, drawn at random.
 #[derive(Debug)]
 struct Round {
-    /// Where nodes are stopped, and where the key is disabled meanwhile.
-    stopped: &'static str,
+    /// The zone that is cut off, and where the key is disabled meanwhile.
+    cut_off: &'static str,
     living: &'static str,
-    /// Whether one node is stopped, or the whole zone.
-    one_node: bool,
+    /// Which of its two nodes are stopped besides.
+    stopped: [bool; 2],
+    /// Whether the cut ends before they go on, so that old messages and news race with calls. Otherwise nothing but
+    /// their own clocks can tell them.
+    heals_first: bool,
     /// Whether the key signs, which takes some hundred times as long as to encrypt: calls are stopped between reading
     /// the key's state and their result.
     signs: bool,
@@ -109,11 +121,12 @@ struct Round {
 
 impl Round {
     fn draw(random: &mut StdRng) -> Self {
-        let (stopped, living) = if random.random() { ("a", "b") } else { ("b", "a") };
+        let (cut_off, living) = if random.random() { ("a", "b") } else { ("b", "a") };
         Self {
-            stopped,
+            cut_off,
             living,
-            one_node: random.random_ratio(1, 4),
+            stopped: [random.random(), random.random()],
+            heals_first: random.random_ratio(1, 4),
             signs: random.random(),
             before: Duration::from_micros(random.random_range(2_000..60_000)),
             beyond: Duration::from_micros(random.random_range(0..20_000)),
@@ -189,7 +202,7 @@ impl Patient {
     async fn until_used(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
-            match self.use_key().await {
+            match self.use_key_on_record().await {
                 Ok(()) => return Ok(()),
                 Err(status)
                     if status.message().contains("has not heard from a leader")
@@ -202,17 +215,30 @@ impl Patient {
         }
     }
 
-    /// Uses the key until that is refused. Returns when the last use that gave a result was sent, and answered.
-    async fn use_until_refused(mut self) -> Option<(Instant, Instant)> {
-        let mut last = None;
+    /// Uses the key until a call fails.
+    async fn use_until_refused(mut self, pace: Option<Duration>) -> LastCalls {
+        let mut used = None;
         loop {
             let sent = Instant::now();
-            match self.use_key().await {
-                Ok(()) => last = Some((sent, Instant::now())),
-                Err(_) => return last,
+            let result = self.use_key().await;
+            let call = sent..Instant::now();
+            if let Err(status) = result {
+                return LastCalls { used, refused: was_refused(status.message()).then_some(call) };
+            }
+            used = Some(call);
+            if let Some(pace) = pace {
+                sleep(pace).await;
             }
         }
     }
+}
+
+/// The last calls of a caller, each from its sending to its answer.
+struct LastCalls {
+    /// The last one with a result.
+    used: Option<Range<Instant>>,
+    /// The one after it, unless it failed for another reason than this is about.
+    refused: Option<Range<Instant>>,
 }
 
 /// Makes a request whose own deadline ends no call.
@@ -222,76 +248,130 @@ fn patiently<T>(request: T) -> Request<T> {
     request
 }
 
-/// What nodes that went on again did.
+/// What the rounds came to.
 #[derive(Debug, Default)]
-struct GoneOn {
-    /// Calls that they refused, sent after the answer.
+struct Tally {
+    /// Rounds in which the filters dropped packets.
+    cut: usize,
+    /// Rounds with stopped nodes.
+    stopped: usize,
+    /// Calls that were sent after the answer, in both zones, and refused.
     refused: usize,
-    /// Calls that were under way when they were stopped, or waited there.
-    under_way: usize,
-    /// Those of them with a result after all: it was on its way out already.
+    /// Calls that were under way when their node was stopped, and refused when it went on.
+    paused: usize,
+    /// Calls sent before the answer that had a result after it: it was on its way out already.
     answered: usize,
 }
 
-/// Disables a key while nodes are stopped, and lets them go on.
-async fn disable_while_stopped(
-    cluster: &Cluster,
-    round: &Round,
-    gone_on: &mut GoneOn,
-) -> anyhow::Result<()> {
-    let through = cluster.zone(round.living).next().context("no such zone")?;
-    let admin = cluster.client_at("app", through)?.with_deadline(Duration::from_secs(30));
-    let key_id = fail_closed_key(cluster, &admin, round.signs).await?;
-    let stopped: Vec<_> =
-        cluster.zone(round.stopped).take(if round.one_node { 1 } else { 2 }).collect();
-    let mut callers = Vec::new();
-    for node in &stopped {
-        let key = (&*key_id, round.signs);
-        let mut caller = Patient::of(cluster, node, key, admin.state_index()).await?;
-        caller.until_used().await?;
-        callers.push(caller);
+impl Tally {
+    /// Judges a caller's last calls by when nodes were stopped and when the disable was answered.
+    fn add(&mut self, last: LastCalls, stopped: Instant, answered: Instant) -> anyhow::Result<()> {
+        if let Some(used) = last.used {
+            ensure!(used.start < answered, "a key was used for a call sent after the answer");
+            self.answered += usize::from(used.end > answered);
+        }
+        let was_paused = |call: Range<Instant>| call.start < stopped && call.end > answered;
+        self.paused += usize::from(last.refused.is_some_and(was_paused));
+        Ok(())
     }
-    let under_way = callers.iter().cycle().take(CALLS).cloned();
-    let under_way: Vec<_> =
-        under_way.map(|caller| tokio::spawn(caller.use_until_refused())).collect();
-    sleep(round.before).await;
-    let pids = stopped.iter().map(|node| cluster.pid(node).context("a node has ended"));
-    let pids = pids.collect::<anyhow::Result<Vec<_>>>()?;
-    let signal = |signal| pids.iter().try_for_each(|pid| kill_process(*pid, signal));
-    signal(Signal::STOP)?;
-    let began = Instant::now();
-    let answer = disable(&admin, &key_id).await;
-    let answered = Instant::now();
-    sleep(round.beyond).await;
-    signal(Signal::CONT)?;
-    let answer = answer.with_context(|| {
+}
+
+/// A cluster, and the network that it stands in where this user may make one.
+struct Site<'a> {
+    cluster: Cluster,
+    network: Option<&'a Network>,
+}
+
+impl Site<'_> {
+    /// Disables a key while a zone is cut off, and tries it at every node afterwards.
+    async fn disable_while_cut_off(&self, round: &Round, tally: &mut Tally) -> anyhow::Result<()> {
+        let through = self.cluster.zone(round.living).next().context("no such zone")?;
+        let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(30));
+        let key_id = fail_closed_key(&self.cluster, &admin, round.signs).await?;
+        let key = (&*key_id, round.signs);
+        let mut at_running = self.callers(round.living, key, admin.state_index()).await?;
+        let at_cut_off = self.callers(round.cut_off, key, admin.state_index()).await?;
+        let mut under_way = JoinSet::new();
+        for (caller, is_stopped) in at_cut_off.iter().zip(round.stopped) {
+            let pace = (!is_stopped).then_some(PACE);
+            at_running.extend((!is_stopped).then(|| caller.clone()));
+            under_way.extend((0..CALLS).map(|_| caller.clone().use_until_refused(pace)));
+        }
+        sleep(round.before).await;
+
+        let stopped = Instant::now();
+        self.signal(round, Signal::STOP)?;
+        self.network.map(|network| network.inject(Fault::Isolated(round.cut_off))).transpose()?;
+        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        let answered = Instant::now();
+        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        tally.refused += refusals(&at_running).await.context("at once after the answer")?;
+        sleep(round.beyond).await;
+        let mut dropped = if round.heals_first { self.heal()? } else { 0 };
+        self.signal(round, Signal::CONT)?;
+        tally.refused += refusals(&at_cut_off).await.context("in the zone that was cut off")?;
+        for last in under_way.join_all().await {
+            tally.add(last, stopped, answered)?;
+        }
+
+        dropped += self.heal()?;
+        ensure!(dropped > 0 || self.network.is_none(), "the filters have dropped no packet");
+        tally.cut += usize::from(dropped > 0);
+        tally.stopped += usize::from(round.stopped.contains(&true));
+        Ok(())
+    }
+
+    /// Returns a caller for each node of a zone, who has used the key there.
+    async fn callers(
+        &self,
+        zone: &str,
+        key: (&str, bool),
+        min_state_index: u64,
+    ) -> anyhow::Result<Vec<Patient>> {
+        let mut callers = Vec::new();
+        for node in self.cluster.zone(zone) {
+            let mut caller = Patient::of(&self.cluster, node, key, min_state_index).await?;
+            caller.until_used().await?;
+            callers.push(caller);
+        }
+        Ok(callers)
+    }
+
+    /// Sends a signal to the nodes that a round stops.
+    fn signal(&self, round: &Round, signal: Signal) -> anyhow::Result<()> {
+        let nodes = self.cluster.zone(round.cut_off).zip(round.stopped);
+        for (node, _) in nodes.filter(|(_, is_stopped)| *is_stopped) {
+            kill_process(self.cluster.pid(node).context("a node has ended")?, signal)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the cut, if there is one; returns how many packets it dropped.
+    fn heal(&self) -> anyhow::Result<u64> {
+        self.network.map_or(Ok(0), Network::heal)
+    }
+
+    fn last_messages(&self) -> String {
         let said = |node: &Node| {
-            let messages = cluster.messages(node);
+            let messages = self.cluster.messages(node);
             let last: Vec<_> = messages.lines().rev().take(400).collect();
             format!("--- {} said last (newest first):\n{}\n", node.name, last.join("\n"))
         };
-        let said: String = cluster.nodes().iter().map(said).collect();
-        format!("not disabled within {:?}\n{said}", answered - began)
-    })?;
-    ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
-    let calls = callers.iter().cycle().take(CALLS).cloned();
+        self.cluster.nodes().iter().map(said).collect()
+    }
+}
+
+/// Tries a disabled key at some nodes and fails unless each call is refused for that; returns how many there were.
+async fn refusals(callers: &[Patient]) -> anyhow::Result<usize> {
+    let calls = callers.iter().cycle().take(CALLS * callers.len()).cloned();
     let calls = calls.map(|mut caller| async move { caller.use_key_on_record().await });
+    let mut refused = 0;
     for result in join_all(calls).await {
-        let status = result.err().with_context(|| {
-            format!(
-                "{key_id} was used, which was disabled everywhere {:?} after the stop",
-                answered - began
-            )
-        })?;
-        gone_on.refused += usize::from(was_refused(status.message()));
+        let status = result.err().context("a key was used that is disabled everywhere")?;
+        ensure!(was_refused(status.message()), "a call failed for another reason: {status}");
+        refused += 1;
     }
-    for last in join_all(under_way).await {
-        gone_on.under_way += 1;
-        let Some((sent, ended)) = last? else { continue };
-        ensure!(sent < answered, "{key_id} was used for a call that was sent after the answer");
-        gone_on.answered += usize::from(ended > answered);
-    }
-    Ok(())
+    Ok(refused)
 }
 
 /// Waits until nodes are fresh again: they use a key that fails closed.
@@ -307,45 +387,75 @@ async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Res
 }
 
 /// Makes rounds in a cluster with freshness leases of some length.
-async fn stop_and_go_on(lease_ms: &str, rounds: usize) -> anyhow::Result<()> {
+async fn make_rounds(
+    network: Option<&Network>,
+    lease_ms: &str,
+    rounds: usize,
+) -> anyhow::Result<()> {
     let mut arguments = vec!["--freshness-lease-ms", lease_ms];
     let filter = std::env::var("TWINKEEP_TEST_LOG").unwrap_or_default();
     if !filter.is_empty() {
         arguments.extend(["--log-filter", &filter]);
     }
-    let cluster = Cluster::start_with(&arguments).await?;
+    if let Some(network) = network {
+        arguments.extend(["--namespaces", network.beginning()]);
+    }
+    let site = Site { cluster: Cluster::start_with(&arguments).await?, network };
     let seed = seed();
     println!("seed {seed} (TWINKEEP_TEST_SEED)");
     let mut random = StdRng::seed_from_u64(seed);
-    let mut gone_on = GoneOn::default();
-    let kept = fail_closed_key(&cluster, &cluster.client("app")?, false).await?;
+    let mut tally = Tally::default();
+    let kept = fail_closed_key(&site.cluster, &site.cluster.client("app")?, false).await?;
     for number in 1..=rounds {
-        let round = Round::draw(&mut random);
-        let went = disable_while_stopped(&cluster, &round, &mut gone_on).await;
+        let mut round = Round::draw(&mut random);
+        if network.is_none() {
+            // Nothing else keeps the news from a node then.
+            round.stopped = [true; 2];
+        }
+        let went = site.disable_while_cut_off(&round, &mut tally).await;
         went.with_context(|| format!("round {number} of seed {seed}: {round:?}"))?;
-        until_fresh(&cluster, round.stopped, &kept).await?;
+        until_fresh(&site.cluster, round.cut_off, &kept).await?;
     }
-    let GoneOn { refused, under_way, answered } = gone_on;
+    let Tally { cut, stopped, refused, paused, answered } = tally;
     ensure!(
-        refused >= rounds,
-        "only {refused} calls were refused by the nodes: the others say nothing"
+        paused > 0 || stopped < STOPS_MIN,
+        "none of {stopped} stops was in the middle of a call"
     );
     println!(
-        "{rounds} rounds with leases of {lease_ms} ms: nodes that went on again refused {refused} calls and answered none \
-         with a result; of {under_way} that were under way, {answered} had their result on its way out already"
+        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} with stopped nodes: all \
+         {refused} calls after the answer were refused; of earlier ones {paused} were paused and then refused, and \
+         {answered} had their result on its way out already"
     );
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_stopped_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Result<()> {
-    stop_and_go_on("1000", rounds(ROUNDS)).await
+/// Makes the rounds in a network of their own, or on loopback where none can be made.
+fn cut_off_and_go_on(lease_ms: &'static str, rounds: usize) -> anyhow::Result<()> {
+    let network = match Network::make() {
+        Err(error) if error.is::<NoNamespaces>() => {
+            println!("skipped: the cuts; nodes are only stopped, since {error}");
+            None
+        }
+        made => Some(made?),
+    };
+    // A thread stays in the namespace that it enters, and this one may run other tests afterwards.
+    let among_clients = std::thread::spawn(move || {
+        if let Some(network) = &network {
+            network.place("clients")?.enter()?;
+        }
+        Runtime::new()?.block_on(make_rounds(network.as_ref(), lease_ms, rounds))
+    });
+    among_clients.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn node_that_was_stopped_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()>
-{
-    stop_and_go_on("5000", rounds(1)).await
+#[test]
+fn node_that_was_cut_off_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Result<()> {
+    cut_off_and_go_on("1000", rounds(ROUNDS))
+}
+
+#[test]
+fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()> {
+    cut_off_and_go_on("5000", rounds(1))
 }
 
 #[tokio::test(flavor = "multi_thread")]
