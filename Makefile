@@ -32,7 +32,7 @@ bench-failover: build ## Loses zones 100 times each way, as root (an hour; it ca
 	@scripts/setup bench
 	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
 
-bench-learners: build ## Measures what 0, 2 and 4 serving learners add, as root (9 minutes; it can be interrupted)
+bench-learners: build ## Measures what 0, 2 and 4 serving learners add, as root (half an hour; it can be interrupted)
 	@scripts/setup bench
 	@$(BIN)/twinkeep-learners $(BENCH)
 
@@ -43,15 +43,16 @@ flamegraphs: build ## Draws where the time goes in each benchmark into docs/img 
 test: ## Runs every check and every test
 	@scripts/test
 
-rounds: build ## Repeats the tests of revocation, recovery and old disks 1,200 times (it can be interrupted)
+rounds: build ## Repeats the tests of revocation, recovery and old disks 1,258 times, as root (it can be interrupted)
+	@scripts/setup test
 	@scripts/rounds
 
 sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, or SEED=n to see what happened in one
 	@scripts/setup
 	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) cargo test --release --locked --workspace --quiet --test sim
 
-chaos-negative: ## Switches guarantees off, one at a time, and sees simulations and tests notice
-	@scripts/setup
+chaos-negative: build ## Switches guarantees off, one at a time, and sees simulations and tests notice
+	@scripts/setup test
 	@scripts/chaos-negative
 
 fix: ## Formats and applies what clippy can mend
