@@ -221,6 +221,14 @@ pub(crate) struct Running {
     runtime: Runtime,
 }
 
+/// Returns a part of loopback for one cluster: the port of a node that is down would be given to whoever else listens on its
+/// address. Clusters of processes have 127.0.0.0/16.
+fn next_range() -> u8 {
+    static MADE: AtomicU64 = AtomicU64::new(0);
+    let turn = u64::from(std::process::id()) + MADE.fetch_add(1, Ordering::Relaxed);
+    u8::try_from(1 + turn % 254).unwrap()
+}
+
 /// Log, state and snapshots in a folder.
 pub(crate) fn stores(folder: &Path, number: u64, pen: Arc<Pen>) -> Stores {
     let identity = Identity { cluster: CLUSTER, node: id(number) };
@@ -264,6 +272,8 @@ pub(crate) struct Cluster {
     pub(crate) running: BTreeMap<u64, Running>,
     /// The ends of nodes that were killed.
     ending: Mutex<BTreeMap<u64, JoinHandle<()>>>,
+    /// The second number of its addresses.
+    range: u8,
     is_trusting: bool,
 }
 
@@ -291,7 +301,17 @@ impl Cluster {
         let root = TempDir::new().unwrap();
         let (machines, running, ending) = Default::default();
         let cuts = Arc::default();
-        Self { _root: root, authority, config, cuts, machines, running, ending, is_trusting: false }
+        Self {
+            _root: root,
+            authority,
+            config,
+            cuts,
+            machines,
+            running,
+            ending,
+            range: next_range(),
+            is_trusting: false,
+        }
     }
 
     /// A cluster of data nodes 1 and 2 in zone a, 3 and 4 in zone b, and the witness 5, all voting.
@@ -319,7 +339,7 @@ impl Cluster {
             "b" => 2,
             _ => 3,
         };
-        let ip = Ipv4Addr::new(127, 0, net, u8::try_from(number).unwrap());
+        let ip = Ipv4Addr::new(127, self.range, net, u8::try_from(number).unwrap());
         // The port stays free for this node: nobody else uses its address.
         let listener = TcpListener::bind((ip, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -332,7 +352,7 @@ impl Cluster {
                 zone: format!("zone-{zone}").parse().unwrap(),
                 vpc: "vpc".parse().unwrap(),
                 vswitch: format!("vsw-{zone}").parse().unwrap(),
-                cidr: format!("127.0.{net}.0/24").parse().unwrap(),
+                cidr: format!("127.{}.{net}.0/24", self.range).parse().unwrap(),
                 client_address: SocketAddr::new(ip.into(), 1),
                 peer_address: address,
             },
