@@ -84,19 +84,21 @@ fn arena_says_which_protection_is_in_force() {
 #[test]
 fn pages_are_locked_and_left_out_of_dumps() {
     for arena in arenas() {
-        let flags = vm_flags(&arena);
-        assert!(flags.contains("lo"), "not locked: {flags}");
+        let (mapped, flags) = smaps(&arena);
+        // The kernel evicts no page of `memfd_secret`, and Linux 7.3 does not mark such a mapping as locked any more.
+        assert!(flags.contains("lo") || mapped.contains("/secretmem"), "not locked: {flags}");
         assert!(flags.contains("dd"), "would be dumped: {flags}");
         assert!(flags.contains("dc"), "a fork would copy it: {flags}");
     }
 }
 
-/// Returns the `VmFlags` line of the pages in `/proc/self/smaps`.
-fn vm_flags(arena: &Arena) -> String {
+/// Returns the first line and the `VmFlags` line of the pages in `/proc/self/smaps`.
+fn smaps(arena: &Arena) -> (String, String) {
     let start = format!("{:x}-", arena.start_address());
     let smaps = std::fs::read_to_string("/proc/self/smaps").unwrap();
     let mut lines = smaps.lines().skip_while(|l| !l.starts_with(&start));
-    lines.find(|l| l.starts_with("VmFlags")).expect("the pages are mapped").to_owned()
+    let mapped = lines.next().expect("the pages are mapped").to_owned();
+    (mapped, lines.find(|l| l.starts_with("VmFlags")).unwrap().to_owned())
 }
 
 #[test]
