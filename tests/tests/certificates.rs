@@ -131,7 +131,8 @@ async fn until_reached(cluster: &Cluster, at: &[&str]) -> anyhow::Result<()> {
         ensure!(!refused.status.success(), "a wrong passphrase unseals");
         let said = [refused.stdout, refused.stderr].concat();
         let said = String::from_utf8_lossy(&said);
-        if !said.contains("cannot reach the node") && !said.contains("cannot connect") {
+        let unreached = ["cannot reach the node", "cannot connect", "no connection to"];
+        if !unreached.iter().any(|words| said.contains(words)) {
             return Ok(());
         }
         ensure!(started.elapsed() < RENEWED_MAX, "the node does not listen: {said}");
