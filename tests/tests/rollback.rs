@@ -169,7 +169,7 @@ impl Others {
             Self::AllUp => (Vec::new(), Vec::new()),
             Self::ZoneDead => (Vec::new(), far.collect()),
             Self::DeadOrBehind => {
-                // The leader, if it is in that zone.
+                // The leader must not be among those who go down, or the round would be of another kind.
                 let keeper = far.max_by_key(|node| node.name == victim.leader.name);
                 others.partition(|node| !node.witness && keeper.is_none_or(|k| k.name != node.name))
             }

@@ -342,6 +342,7 @@ impl<'a, A: Answer> Race<'a, A> {
             Cause::Hedge => node.meter.hedges.add(),
             Cause::Turn if self.has_begun => {
                 node.meter.retries.add();
+                // The retry may go to a node that is cut off, and needs a way out of there.
                 self.hedges = self.hedges.min(WRITE_HEDGES_MAX - 1);
             }
             Cause::Turn => {}
@@ -403,7 +404,7 @@ impl<'a, A: Answer> Race<'a, A> {
 
     fn choose_for_hedge(&self, now: Instant) -> Option<Arc<Node>> {
         if self.terms.safety.writes() && self.last.is_some() {
-            // Away from where it waits now, wherever it was before.
+            // A node that failed it may have a leader by now: only those that are silent are avoided.
             let silent = Avoid { tried: self.racing.clone(), zones: true, doubted: false };
             return self.shared.pool.choose(&silent, now);
         }

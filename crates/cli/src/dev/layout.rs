@@ -2,7 +2,7 @@
 //!
 //! Zone a's vSwitch is 127.0.1.0/24, zone b's 127.0.2.0/24, the witness sits in 127.0.3.0/24. Ports
 //! are free ones, chosen when the cluster is made and kept in `layout.toml`, so that several clusters
-//! can run on one machine. `make bench-failover` gives each zone a network namespace instead, where it can take
+//! can run on one machine. Tests and benches may give each zone a network namespace instead, where they can take
 //! the network away: there the vSwitches are 10.66.1.0/24 and so on.
 
 use std::net::{SocketAddr, TcpListener};
