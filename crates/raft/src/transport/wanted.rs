@@ -3,30 +3,38 @@
 //! A connection goes on asking for requests until the peer ends the call, also when nobody reads the answers any more.
 //! openraft makes the requests of all sessions to a peer from one place, behind a lock. A session that was given up would
 //! take entries that the next one has to send, and keep it waiting while it waits for more.
+//!
+//! So they belong to whoever waits. A call that lies in the queue of a channel, or whose peer reads nothing, is not asked for
+//! requests and could not let go of them, nor of the log that they are read from.
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use futures::{FutureExt, Stream, StreamExt};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Held by whoever waits for answers. The requests are let go of when it is dropped.
-pub(super) struct Waiting(
-    #[expect(dead_code, reason = "dropping it tells all")] oneshot::Sender<Infallible>,
-);
+pub(super) struct Waiting {
+    _requests: Arc<dyn Send + Sync>,
+    /// Wakes the connection, which ends the call.
+    _give_up: oneshot::Sender<Infallible>,
+}
 
 /// Requests for as long as somebody waits for the answers.
 pub(super) struct Wanted<S> {
-    /// `None` once nobody does.
-    requests: Option<S>,
+    requests: Weak<Mutex<S>>,
     given_up: oneshot::Receiver<Infallible>,
 }
 
-impl<S> Wanted<S> {
+impl<S: Send + 'static> Wanted<S> {
     pub(super) fn new(requests: S) -> (Self, Waiting) {
-        let (waiting, given_up) = oneshot::channel();
-        (Self { requests: Some(requests), given_up }, Waiting(waiting))
+        let (give_up, given_up) = oneshot::channel();
+        let requests = Arc::new(Mutex::new(requests));
+        let wanted = Self { requests: Arc::downgrade(&requests), given_up };
+        (wanted, Waiting { _requests: requests, _give_up: give_up })
     }
 }
 
@@ -35,25 +43,30 @@ impl<S: Stream + Unpin> Stream for Wanted<S> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<S::Item>> {
         let this = self.get_mut();
-        let Some(requests) = &mut this.requests else { return Poll::Ready(None) };
+        let Some(requests) = this.requests.upgrade() else { return Poll::Ready(None) };
         if this.given_up.poll_unpin(cx).is_pending() {
-            return requests.poll_next_unpin(cx);
+            return requests.lock().poll_next_unpin(cx);
         }
-        // Dropped here and not with the call: the next session waits for what they hold.
-        this.requests = None;
         Poll::Ready(None)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
     use tokio::sync::Mutex;
     use tokio::time::timeout;
 
     use super::*;
+
+    #[test]
+    fn requests_that_were_never_asked_for_are_let_go_of_too() {
+        let log = Arc::new(());
+        let (_queued, waiting) = Wanted::new(futures::stream::iter([Arc::clone(&log)]));
+        drop(waiting);
+        assert_eq!(Arc::strong_count(&log), 1);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn requests_that_nobody_waits_for_hold_nothing_back() {
