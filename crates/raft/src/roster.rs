@@ -125,6 +125,11 @@ impl Roster {
         self.records.load().get(&node).is_some_and(|r| r.standing == Standing::Learner)
     }
 
+    /// Tells whether a node is recorded as a voter.
+    pub(crate) fn is_voter(&self, node: u64) -> bool {
+        self.records.load().get(&node).is_some_and(|r| r.standing == Standing::Voter)
+    }
+
     /// Tells whether messages of a node count: it is recorded and not removed, or pinned and not
     /// recorded here yet.
     #[must_use]

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -159,6 +160,7 @@ impl Client {
                     let peer = Arc::clone(&self.peer);
                     let news = peer.begin_news();
                     let rest = Lingering::new(input, move || peer.is_learner(), news);
+                    let rest = until_promoted(Arc::clone(&self.peer), rest);
                     let input = futures::stream::once(std::future::ready(first)).chain(rest);
                     self.open_session(vote, input, limit).await?
                 }
@@ -381,6 +383,19 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let answer = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
         Ok(wire::transfer_answer_in(answer.into_inner(), &request)?)
     }
+}
+
+/// Ends the requests to a learner when it has become a voter. openraft then begins another session, which gets a voter's
+/// connection.
+fn until_promoted<S: Stream + Unpin>(
+    peer: Arc<Peer>,
+    mut requests: S,
+) -> impl Stream<Item = S::Item> + Unpin {
+    let keep_alive = peer.keep_alive();
+    futures::stream::poll_fn(move |cx| match peer.has_outgrown(keep_alive) {
+        true => Poll::Ready(None),
+        false => requests.poll_next_unpin(cx),
+    })
 }
 
 /// Sorts failures by what a retry at once would bring: `Unreachable` waits, `Network` does not.

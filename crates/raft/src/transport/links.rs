@@ -50,17 +50,32 @@ pub type Channel = BoxCloneService<http::Request<Body>, http::Response<Body>, Ca
 #[error("the connection to the peer failed")]
 pub struct CallError(#[source] pub BoxError);
 
+/// How soon a dead connection has to be noticed while a call is under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeepAlive {
+    /// Within half an election lease: quorums wait for the peer.
+    Quick,
+    /// Within a second, for a learner. Quick pings would be most of its messages, and one that is busy would lose its
+    /// connections by them.
+    Patient,
+}
+
 /// How connections between nodes are made and whose they are.
 ///
 /// An implementation must prove both ends: a channel connects to `node` or not at all, and `peer`
 /// names whoever the connection's certificate belongs to. While a call is under way it must notice a dead
-/// connection within half an election lease.
+/// connection as soon as its [`KeepAlive`] says.
 pub trait Wire: Send + Sync + 'static {
     /// Returns a channel to a node that connects when it is first used and again when it broke.
     ///
     /// # Errors
     /// [`InvalidAddress`] when the address cannot be one.
-    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress>;
+    fn channel(
+        &self,
+        node: NodeId,
+        address: &str,
+        keep_alive: KeepAlive,
+    ) -> Result<Channel, InvalidAddress>;
 
     /// Returns the node at the other end of an incoming connection; `None` when it proved nothing.
     fn peer(&self, connection: &Extensions) -> Option<NodeId>;
@@ -259,7 +274,7 @@ pub(crate) struct Peer {
     links: Weak<Links>,
     pub(super) node: u64,
     contact: Mutex<Option<Contact>>,
-    channels: Mutex<[Option<(String, Channel)>; 3]>,
+    channels: Mutex<[Option<Dialled>; 3]>,
     reading: Mutex<Option<Reading>>,
     /// Its last answer to a message of this node as leader.
     answer: Mutex<Option<Answer>>,
@@ -269,6 +284,13 @@ pub(crate) struct Peer {
     ballot: Mutex<Option<Ballot>>,
     /// What may wait for more, of the newest session.
     news: Mutex<Arc<News>>,
+}
+
+/// A channel, and what it was made for.
+struct Dialled {
+    address: String,
+    keep_alive: KeepAlive,
+    channel: Channel,
 }
 
 /// A peer that cannot be called.
@@ -317,6 +339,18 @@ impl Peer {
     /// Tells whether the peer is recorded as a learner.
     pub(super) fn is_learner(&self) -> bool {
         self.links.upgrade().is_some_and(|links| links.roster.is_learner(self.node))
+    }
+
+    /// Returns how a new connection to the peer is tested.
+    pub(super) fn keep_alive(&self) -> KeepAlive {
+        if self.is_learner() { KeepAlive::Patient } else { KeepAlive::Quick }
+    }
+
+    /// Tells whether the peer has become a voter since a connection was made. A learner that was removed keeps its
+    /// connections: it hears of its removal by them, and gets no others.
+    pub(super) fn has_outgrown(&self, keep_alive: KeepAlive) -> bool {
+        keep_alive == KeepAlive::Patient
+            && self.links.upgrade().is_some_and(|links| links.roster.is_voter(self.node))
     }
 
     /// Tells whether the peer has to get the next heartbeat. A voter gets all, and so does a learner that does not answer.
@@ -428,14 +462,16 @@ impl Peer {
     ) -> Result<Channel, NoChannel> {
         let mut channels = self.channels.lock();
         let slot = &mut channels[purpose as usize];
-        if let Some((dialled, channel)) = slot
-            && *dialled == address
+        if let Some(dialled) = slot
+            && dialled.address == address
+            && !self.has_outgrown(dialled.keep_alive)
         {
-            return Ok(channel.clone());
+            return Ok(dialled.channel.clone());
         }
         let node = NodeId::new(self.node).map_err(|_| NoChannel::NoAddress(self.node))?;
-        let channel = links.wire.channel(node, &address)?;
-        *slot = Some((address, channel.clone()));
+        let keep_alive = self.keep_alive();
+        let channel = links.wire.channel(node, &address, keep_alive)?;
+        *slot = Some(Dialled { address, keep_alive, channel: channel.clone() });
         Ok(channel)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Heartbeats and votes, entries, and snapshots each have a channel of their own, so that a large
 //! message never delays a heartbeat. The first two are opened early and kept warm by a `Hello` a second. While a
-//! call is under way HTTP/2 keep-alive ends a dead connection within half an election lease; those that are not in use
+//! call is under way HTTP/2 keep-alive ends a dead connection ([`KeepAlive`]); those that are not in use
 //! are not tested, which would cost every node at rest.
 //!
 //! What comes in is checked twice: the connection by TLS ([`Wire`]), each message by `admission`.
@@ -28,7 +28,7 @@ use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_proto::peer::v1 as pb;
 
 pub(crate) use client::Network;
-pub use links::{CallError, Channel, InvalidAddress, Reading, Wire};
+pub use links::{CallError, Channel, InvalidAddress, KeepAlive, Reading, Wire};
 pub(crate) use links::{Links, Peer, Purpose};
 pub(crate) use server::PeerServer;
 pub(crate) use snapshot_in::fetch as fetch_snapshot;

@@ -12,12 +12,14 @@ use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{ConnectInfo, Connector, Identity};
 
-use super::links::{CallError, Channel, InvalidAddress, Wire};
+use super::links::{CallError, Channel, InvalidAddress, KeepAlive, Wire};
 use crate::config::Config;
 use crate::metrics;
 
 /// Longest time for a connection, its handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Silence after which a learner gets a ping, and its time to answer.
+const PATIENT_PING: Duration = Duration::from_millis(500);
 /// Bytes that a peer may send ahead on one stream: a full message.
 const WINDOW_BYTES: u32 = 8 << 20;
 /// Longest headers that a peer may answer with: a refusal has all starts in them that it knows, each in some 44 bytes.
@@ -29,7 +31,8 @@ pub struct TlsWire {
     cluster: ClusterId,
     incarnation: Incarnation,
     clock: Arc<dyn Clock>,
-    keep_alive: Duration,
+    /// Silence after which a voter gets a ping, and its time to answer.
+    quick_ping: Duration,
 }
 
 impl TlsWire {
@@ -43,19 +46,28 @@ impl TlsWire {
         config: &Config,
     ) -> Arc<Self> {
         // A ping and its answer's deadline together stay under half an election lease.
-        let keep_alive = config.election_max / 5;
-        Arc::new(Self { tls, cluster, incarnation, clock, keep_alive })
+        let quick_ping = config.election_max / 5;
+        Arc::new(Self { tls, cluster, incarnation, clock, quick_ping })
     }
 }
 
 impl Wire for TlsWire {
-    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
+    fn channel(
+        &self,
+        node: NodeId,
+        address: &str,
+        keep_alive: KeepAlive,
+    ) -> Result<Channel, InvalidAddress> {
         let invalid = || InvalidAddress(address.to_owned());
         let tls = self.tls.client(Some(node)).map_err(|_| invalid())?;
+        let ping = match keep_alive {
+            KeepAlive::Quick => self.quick_ping,
+            KeepAlive::Patient => PATIENT_PING,
+        };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| invalid())?
-            .http2_keep_alive_interval(self.keep_alive)
-            .keep_alive_timeout(self.keep_alive)
+            .http2_keep_alive_interval(ping)
+            .keep_alive_timeout(ping)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .http2_max_header_list_size(HEADERS_BYTES);

@@ -33,7 +33,7 @@ use twinkeep_pki::{
     Authority, Connector, Credential, Limits, Nodes, PeerTrust, PrivateKey, Validity, incoming,
 };
 use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
-use twinkeep_raft::transport::{Channel, InvalidAddress};
+use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
 use twinkeep_raft::{
     CommandSigner, Config, Contact, Me, Node, OpenError, Parts, Pin, ProposeError, Proposed,
     Roster, Stores, TlsWire, Wire,
@@ -191,8 +191,13 @@ struct CutWire {
 }
 
 impl Wire for CutWire {
-    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
-        self.tls.channel(node, address)
+    fn channel(
+        &self,
+        node: NodeId,
+        address: &str,
+        keep_alive: KeepAlive,
+    ) -> Result<Channel, InvalidAddress> {
+        self.tls.channel(node, address, keep_alive)
     }
 
     fn peer(&self, connection: &Extensions) -> Option<NodeId> {

@@ -27,7 +27,7 @@ use tower::util::BoxCloneService;
 use tower::{Service, ServiceExt};
 use twinkeep_core::id::NodeId;
 use twinkeep_raft::Wire;
-use twinkeep_raft::transport::{CallError, Channel, InvalidAddress};
+use twinkeep_raft::transport::{CallError, Channel, InvalidAddress, KeepAlive};
 
 use crate::clock::{now, sleep_to};
 
@@ -284,7 +284,7 @@ pub(crate) struct Port {
 }
 
 impl Wire for Port {
-    fn channel(&self, node: NodeId, _: &str) -> Result<Channel, InvalidAddress> {
+    fn channel(&self, node: NodeId, _: &str, _: KeepAlive) -> Result<Channel, InvalidAddress> {
         let (net, from) = (Arc::clone(&self.net), self.node);
         Ok(BoxCloneService::new(Caller { net, from, to: node }))
     }

@@ -89,7 +89,7 @@ mod tests {
     use twinkeep_core::record::Record as _;
     use twinkeep_core::topology::NodeRole;
     use twinkeep_keyring::CommandVerifier;
-    use twinkeep_raft::transport::{Channel, InvalidAddress};
+    use twinkeep_raft::transport::{Channel, InvalidAddress, KeepAlive};
     use twinkeep_raft::{Config, Contact, Me, Parts, Roster, Stores, Wire};
     use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
     use twinkeep_testkit::memory::Memory;
@@ -103,7 +103,12 @@ mod tests {
     struct DeadWire;
 
     impl Wire for DeadWire {
-        fn channel(&self, _: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
+        fn channel(
+            &self,
+            _: NodeId,
+            address: &str,
+            _: KeepAlive,
+        ) -> Result<Channel, InvalidAddress> {
             Err(InvalidAddress(address.to_owned()))
         }
 

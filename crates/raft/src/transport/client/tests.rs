@@ -2,6 +2,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tonic::Extensions;
 use twinkeep_core::clock::Clock;
@@ -17,15 +18,35 @@ use crate::boot::{Boot, Ledger, Start};
 use crate::config::LEARNER_HEARTBEAT;
 use crate::log_store::LogStore;
 use crate::roster::Roster;
-use crate::transport::{Channel, InvalidAddress, Me, Wire};
+use crate::transport::{CallError, Channel, InvalidAddress, KeepAlive, Me, Wire};
 use crate::types::LeaderId;
 
 /// Reaches nobody.
 struct DeadWire;
 
 impl Wire for DeadWire {
-    fn channel(&self, _: NodeId, address: &str) -> Result<Channel, InvalidAddress> {
+    fn channel(&self, _: NodeId, address: &str, _: KeepAlive) -> Result<Channel, InvalidAddress> {
         Err(InvalidAddress(address.to_owned()))
+    }
+
+    fn peer(&self, _: &Extensions) -> Option<NodeId> {
+        None
+    }
+}
+
+/// Notes which channels are made. None of them answers.
+#[derive(Default)]
+struct SilentWire(Mutex<Vec<KeepAlive>>);
+
+impl Wire for SilentWire {
+    fn channel(
+        &self,
+        _: NodeId,
+        _: &str,
+        keep_alive: KeepAlive,
+    ) -> Result<Channel, InvalidAddress> {
+        self.0.lock().push(keep_alive);
+        Ok(Channel::new(tower::service_fn(|_| std::future::pending::<Result<_, CallError>>())))
     }
 
     fn peer(&self, _: &Extensions) -> Option<NodeId> {
@@ -46,10 +67,15 @@ impl Clock for Noon {
 }
 
 fn client(folder: &Path, purpose: Purpose) -> (Arc<Links>, Client) {
-    client_with(folder, purpose, Roster::new(NodeId::FIRST, Vec::new()))
+    client_with(folder, purpose, Roster::new(NodeId::FIRST, Vec::new()), Arc::new(DeadWire))
 }
 
-fn client_with(folder: &Path, purpose: Purpose, roster: Arc<Roster>) -> (Arc<Links>, Client) {
+fn client_with(
+    folder: &Path,
+    purpose: Purpose,
+    roster: Arc<Roster>,
+    wire: Arc<dyn Wire>,
+) -> (Arc<Links>, Client) {
     let (cluster, node) = (ClusterId::from_bytes([1; 16]), NodeId::FIRST);
     let me = Me { cluster, incarnation: Incarnation::FIRST, node };
     let identity = Identity { cluster, node };
@@ -58,9 +84,15 @@ fn client_with(folder: &Path, purpose: Purpose, roster: Arc<Roster>) -> (Arc<Lin
     let log = LogStore::new(Arc::new(log), Arc::new(state));
     let start = Start { number: 1, shown: log.shown().unwrap() };
     let boot = Boot::new(Ledger::new(node.get(), start, None), log);
-    let links = Links::new(me, Arc::new(DeadWire), roster, Arc::new(Noon), boot);
+    let links = Links::new(me, wire, roster, Arc::new(Noon), boot);
     let client = Client::new(&links, 2, &Contact::new("127.0.1.2:7401"), purpose);
     (links, client)
+}
+
+fn record_peer(roster: &Roster, standing: Standing) {
+    let mut state = Memory::default();
+    NodeRecord { standing, ..node_record(2) }.store(&mut state);
+    roster.refresh(&state).unwrap();
 }
 
 fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
@@ -81,13 +113,9 @@ async fn is_heartbeat_sent(client: &mut Client) -> bool {
 async fn heartbeats_are_left_out_only_for_a_learner_that_has_just_answered_one() {
     let folder = TempDir::new().unwrap();
     let roster = Roster::new(NodeId::FIRST, Vec::new());
-    let (_links, mut client) = client_with(folder.path(), Purpose::Votes, Arc::clone(&roster));
-    let record_as = |standing| {
-        let mut state = Memory::default();
-        NodeRecord { standing, ..node_record(2) }.store(&mut state);
-        roster.refresh(&state).unwrap();
-    };
-    record_as(Standing::Learner);
+    let (_links, mut client) =
+        client_with(folder.path(), Purpose::Votes, Arc::clone(&roster), Arc::new(DeadWire));
+    record_peer(&roster, Standing::Learner);
     assert!(is_heartbeat_sent(&mut client).await);
     assert!(is_heartbeat_sent(&mut client).await, "it has answered none");
     client.peer.note_heartbeat(heartbeat().vote, Instant::now());
@@ -95,8 +123,39 @@ async fn heartbeats_are_left_out_only_for_a_learner_that_has_just_answered_one()
     sleep(LEARNER_HEARTBEAT).await;
     assert!(is_heartbeat_sent(&mut client).await);
     client.peer.note_heartbeat(heartbeat().vote, Instant::now());
-    record_as(Standing::Voter);
+    record_peer(&roster, Standing::Voter);
     assert!(is_heartbeat_sent(&mut client).await, "it is about to vote");
+}
+
+#[tokio::test]
+async fn learner_that_becomes_a_voter_is_dialled_once_more() {
+    let folder = TempDir::new().unwrap();
+    let (roster, wire) = (Roster::new(NodeId::FIRST, Vec::new()), Arc::new(SilentWire::default()));
+    let (_links, client) =
+        client_with(folder.path(), Purpose::Entries, Arc::clone(&roster), wire.clone());
+    for standing in [Standing::Learner, Standing::Learner, Standing::Voter, Standing::Voter] {
+        record_peer(&roster, standing);
+        client.peer.client(Purpose::Entries).unwrap();
+    }
+    assert_eq!(*wire.0.lock(), [KeepAlive::Patient, KeepAlive::Quick]);
+}
+
+#[tokio::test]
+async fn session_ends_with_a_promotion_and_not_with_a_removal() {
+    use Standing::{Learner, Removed, Voter};
+    let folder = TempDir::new().unwrap();
+    let roster = Roster::new(NodeId::FIRST, Vec::new());
+    let (_links, client) =
+        client_with(folder.path(), Purpose::Entries, Arc::clone(&roster), Arc::new(DeadWire));
+    for (from, to, goes_on) in
+        [(Learner, Voter, false), (Learner, Removed, true), (Voter, Voter, true)]
+    {
+        record_peer(&roster, from);
+        let mut requests = until_promoted(Arc::clone(&client.peer), futures::stream::repeat(()));
+        assert!(requests.next().await.is_some());
+        record_peer(&roster, to);
+        assert_eq!(requests.next().await.is_some(), goes_on, "{from:?} to {to:?}");
+    }
 }
 
 /// openraft waits between attempts inside its stream of requests. A client that fails before it takes
