@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_proto::peer::v1 as pb;
@@ -71,6 +71,12 @@ impl Shared {
             Freshness::Stale { .. } => Round::Own,
         };
         let Ok(index) = self.read_index(round, patience.min(deadline)).await else { return false };
+        if round == Round::Regular {
+            // Nobody waits for this renewal: a learner gives entries the time to come by themselves before it asks for them.
+            let mut applied = self.applied.clone();
+            let come = applied.wait_for(|applied| *applied >= Some(index));
+            let _ = timeout(length / ROUNDS / 2, come).await;
+        }
         self.wait_applied(index, deadline).await.is_ok()
     }
 
