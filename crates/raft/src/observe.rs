@@ -52,6 +52,17 @@ pub(crate) async fn until_leading(raft: &Raft) -> bool {
     true
 }
 
+/// Waits for as long as this node is a learner and its Raft runs.
+pub(crate) async fn while_learner(raft: &Raft) {
+    let mut server = raft.server_metrics();
+    loop {
+        let is_learner = server.borrow_and_update().state.is_learner();
+        if !is_learner || server.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// This thread reads, until this is dropped.
 struct Reading;
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{Node, Shared};
 use crate::membership::{Step, next_step};
 use crate::metrics::Elections;
-use crate::observe::{leads, observe};
+use crate::observe::{leads, observe, until_leading};
 use crate::types::Contact;
 use crate::zones::SILENCE_MAX;
 
@@ -143,9 +143,9 @@ impl Shared {
 
     /// Brings the membership to what the records say, for as long as Raft runs.
     pub(super) async fn follow_records(&self) {
-        while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
-            self.follow_once().await;
+        while until_leading(&self.raft).await {
             sleep(LOOK_INTERVAL).await;
+            self.follow_once().await;
         }
     }
 }

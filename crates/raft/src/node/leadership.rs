@@ -15,7 +15,7 @@ use twinkeep_core::replication::Mode;
 use twinkeep_core::topology::{NodeRole, Standing as RecordStanding};
 
 use super::Shared;
-use crate::observe::{leads, observe};
+use crate::observe::{leads, observe, while_learner};
 use crate::zones::{Candidate, Look, Standing, WayHome, ready};
 
 /// How often a data node looks who leads and who shall.
@@ -33,6 +33,7 @@ impl Shared {
         let mut standing = Standing::default();
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             sleep(LOOK_INTERVAL).await;
+            while_learner(&self.raft).await;
             // A node that is to stop stands for nothing and hands over by itself.
             if self.draining() {
                 continue;
