@@ -70,6 +70,8 @@ fn is_due(shared: &Shared) -> bool {
     let applied = shared.applied_index().map_or(0, |index| index + 1);
     let covered = newest(shared).map_or(0, |index| index + 1);
     if can_build(shared) {
+        // A snapshot of fewer entries than the log keeps anyway would let nothing be purged.
+        let covered = covered.max(shared.config.log_kept);
         return is_turn(shared.me.node.get(), every, covered, applied);
     }
     // Whoever fetches takes what there is; it would come for more at each of the others' turns.
