@@ -47,6 +47,22 @@ fn transaction_and_its_entry_become_visible_together_and_stay() {
 }
 
 #[test]
+fn row_that_was_read_hides_neither_a_later_write_nor_another_table() {
+    let home = tempfile::tempdir().unwrap();
+    let state = open(&home).unwrap();
+    put_row(&state, 1, b"k", b"old");
+    let mut transaction = state.begin();
+    for _ in 0..2 {
+        assert_eq!(transaction.get(Table::Keys, b"k").unwrap(), Some(b"old".to_vec()));
+        assert_eq!(transaction.get(Table::Nodes, b"k").unwrap(), None);
+    }
+    transaction.delete(Table::Keys, b"k");
+    transaction.put(Table::Nodes, b"k", b"new".to_vec());
+    assert_eq!(transaction.get(Table::Keys, b"k").unwrap(), None);
+    assert_eq!(transaction.get(Table::Nodes, b"k").unwrap(), Some(b"new".to_vec()));
+}
+
+#[test]
 fn view_does_not_move() {
     let home = tempfile::tempdir().unwrap();
     let state = open(&home).unwrap();

@@ -1,5 +1,6 @@
 //! Writes of one log entry, or a few, that become visible together.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,21 +12,41 @@ use super::view::after_prefix;
 use super::{Store, get, put, read_fault, unframe};
 use crate::engine::Change;
 
-/// What was written to one table; `None` is a removed row.
-type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+/// Rows of one table that a transaction keeps once it has read them.
+const READ_ROWS_MAX: usize = 16;
+
+/// Some rows of one table; `None` is a row that is not there.
+type Known = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Writes on top of the state, kept in memory until [`super::StateDb::commit`].
 pub struct Transaction {
     store: Arc<Store>,
     /// Commits that the store had seen when this began.
     base: u64,
-    changes: BTreeMap<Table, Changes>,
+    changes: BTreeMap<Table, Known>,
+    /// What was read from the store. Every entry asks for the same few rows: the cluster, its signer, the clock. They stay
+    /// true, since a transaction is refused when the store has changed under it.
+    read: RefCell<BTreeMap<Table, Known>>,
 }
 
 impl Transaction {
     pub(super) fn on(store: Arc<Store>) -> Self {
         let base = store.commits.load(Ordering::Acquire);
-        Self { store, base, changes: BTreeMap::new() }
+        Self { store, base, changes: BTreeMap::new(), read: RefCell::default() }
+    }
+
+    /// Returns a row as it was before this transaction.
+    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let mut read = self.read.borrow_mut();
+        let rows = read.entry(table).or_default();
+        if let Some(row) = rows.get(key) {
+            return Ok(row.clone());
+        }
+        let row = get(&*self.store.db, table, key)?;
+        if rows.len() < READ_ROWS_MAX {
+            rows.insert(key.to_vec(), row.clone());
+        }
+        Ok(row)
     }
 
     /// Turns the writes into changes of `store`, which must be the one they were made on.
@@ -47,7 +68,7 @@ impl Read for Transaction {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         match self.changes.get(&table).and_then(|rows| rows.get(key)) {
             Some(written) => Ok(written.clone()),
-            None => get(&*self.store.db, table, key),
+            None => self.stored(table, key),
         }
     }
 
@@ -55,7 +76,7 @@ impl Read for Transaction {
         let start = from.max(prefix);
         let end = after_prefix(prefix);
         let mut stored = self.store.db.scan(table.name(), start, end.as_deref()).peekable();
-        let nothing = Changes::new();
+        let nothing = Known::new();
         let changes = self.changes.get(&table).unwrap_or(&nothing);
         let mut written = changes
             .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
