@@ -34,7 +34,7 @@ pub struct Config {
     pub snapshot_timeout: Duration,
     /// How long the preferred zone has to be steady before the lead goes back to it, at first. Default 30 s.
     pub fail_back_after: Duration,
-    /// Entries between two snapshots of a data node. Default 20 000.
+    /// Entries between two snapshots of a data node; none is built of the first `log_kept`. Default 20 000.
     pub snapshot_every: u64,
     /// Entries that stay in the log although a snapshot holds them, so that a node that was away for
     /// a short time catches up by entries. Default 10 000.

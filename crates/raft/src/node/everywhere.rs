@@ -71,8 +71,8 @@ impl Shared {
             Freshness::Stale { .. } => Round::Own,
         };
         let Ok(index) = self.read_index(round, patience.min(deadline)).await else { return false };
-        if round == Round::Regular {
-            // Nobody waits for this renewal: a learner gives entries the time to come by themselves before it asks for them.
+        if matches!(self.fresh.freshness(length / 2, &*self.clock), Freshness::Fresh) {
+            // Half of the lease is left: a learner gives entries the time to come by themselves before it asks for them.
             let mut applied = self.applied.clone();
             let come = applied.wait_for(|applied| *applied >= Some(index));
             let _ = timeout(length / ROUNDS / 2, come).await;

@@ -124,6 +124,7 @@ impl Shared {
                     self.links.peer(*node, None);
                 }
             }
+            self.links.greet_promoted();
             self.links.close_removed();
             self.tick_if_voter();
             sleep(LOOK_INTERVAL).await;
@@ -144,6 +145,7 @@ impl Shared {
     /// Brings the membership to what the records say, for as long as Raft runs.
     pub(super) async fn follow_records(&self) {
         while until_leading(&self.raft).await {
+            // First, since a leader that was just elected may have records to apply yet.
             sleep(LOOK_INTERVAL).await;
             self.follow_once().await;
         }

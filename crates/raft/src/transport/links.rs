@@ -235,6 +235,21 @@ impl Links {
         self.heartbeat_answered.notified()
     }
 
+    /// Opens a voter's channels to nodes that were promoted. Otherwise a vote might be the first to need them, and wait for a
+    /// handshake.
+    pub(crate) fn greet_promoted(&self) {
+        for peer in self.peers.lock().values() {
+            for purpose in Purpose::KEPT_WARM {
+                let dialled = peer.channels.lock()[purpose as usize].as_ref().map(|d| d.keep_alive);
+                if dialled.is_some_and(|keep_alive| peer.has_outgrown(keep_alive)) {
+                    let peer = Arc::clone(peer);
+                    // `keep_warm` tells of a peer that does not answer.
+                    tokio::spawn(async move { drop(peer.hello(purpose).await) });
+                }
+            }
+        }
+    }
+
     /// Closes the channels to nodes that were removed.
     pub(crate) fn close_removed(&self) {
         self.peers.lock().retain(|node, peer| {

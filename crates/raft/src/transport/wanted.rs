@@ -4,7 +4,7 @@
 //! openraft makes the requests of all sessions to a peer from one place, behind a lock. A session that was given up would
 //! take entries that the next one has to send, and keep it waiting while it waits for more.
 //!
-//! So they belong to whoever waits. A call that lies in the queue of a channel, or whose peer reads nothing, is not asked for
+//! So the requests belong to whoever waits. A call that lies in the queue of a channel, or whose peer reads nothing, is not asked for
 //! requests and could not let go of them, nor of the log that they are read from.
 
 use std::convert::Infallible;

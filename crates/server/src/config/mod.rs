@@ -184,7 +184,7 @@ impl Default for AuditConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SnapshotConfig {
-    /// Log entries between two snapshots. Default 20000.
+    /// Log entries between two snapshots; none is built of the first `kept-entries`. Default 20000.
     pub(crate) every_entries: u64,
     /// Log entries kept beside a snapshot, so that a node that was away for a short time catches up
     /// by entries. Default 10000.
