@@ -32,7 +32,9 @@ use twinkeep_raft::transport::{CallError, Channel, InvalidAddress, KeepAlive};
 use crate::clock::{now, sleep_to};
 
 /// Silence after which both ends of a connection give it up: two fifths of an election lease.
-const KEEP_ALIVE: Duration = Duration::from_millis(120);
+const QUICK_SILENCE: Duration = Duration::from_millis(120);
+/// The same for a connection to a learner.
+const PATIENT_SILENCE: Duration = Duration::from_secs(1);
 /// Longest wait for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The way between two machines, there or back.
@@ -118,16 +120,16 @@ impl Net {
         self.cuts.lock().since(from, to)
     }
 
-    /// Returns once a connection is over.
-    async fn broken(&self, one: u64, other: u64) {
+    /// Returns once a connection is over that bears so much silence.
+    async fn broken(&self, one: u64, other: u64, silence: Duration) {
         let mut changed = self.changed.subscribe();
         loop {
             let since = self.cut_since(one, other).into_iter().chain(self.cut_since(other, one));
             match since.min() {
-                Some(since) if now() >= since + KEEP_ALIVE => return,
+                Some(since) if now() >= since + silence => return,
                 Some(since) => {
                     let _ =
-                        tokio::time::timeout((since + KEEP_ALIVE) - now(), changed.changed()).await;
+                        tokio::time::timeout((since + silence) - now(), changed.changed()).await;
                 }
                 None => {
                     // The sender lives as long as this network.
@@ -138,7 +140,13 @@ impl Net {
     }
 
     /// Waits until something that was sent at a moment has arrived.
-    async fn arrival(&self, from: u64, to: u64, sent: Duration) -> Result<(), Status> {
+    async fn arrival(
+        &self,
+        from: u64,
+        to: u64,
+        sent: Duration,
+        silence: Duration,
+    ) -> Result<(), Status> {
         sleep_to(sent + self.way()).await;
         let mut changed = self.changed.subscribe();
         let mended = async {
@@ -149,7 +157,7 @@ impl Net {
         tokio::select! {
             biased;
             () = mended => Ok(()),
-            () = self.broken(from, to) => Err(lost()),
+            () = self.broken(from, to, silence) => Err(lost()),
         }
     }
 
@@ -199,17 +207,22 @@ async fn send(mut body: Body, frames: mpsc::UnboundedSender<Sent>) {
 }
 
 /// Receives a message, on the machine that reads from this.
-fn receive(net: Arc<Net>, (from, to): (u64, u64), frames: mpsc::UnboundedReceiver<Sent>) -> Body {
+fn receive(
+    net: Arc<Net>,
+    (from, to): (u64, u64),
+    silence: Duration,
+    frames: mpsc::UnboundedReceiver<Sent>,
+) -> Body {
     let frames = futures::stream::unfold(Some((net, frames)), move |state| async move {
         let (net, mut frames) = state?;
         let sent = tokio::select! {
             biased;
             sent = frames.recv() => sent,
-            () = net.broken(from, to) => None,
+            () = net.broken(from, to, silence) => None,
         };
         // A sender that is gone has not said that this is the end.
         let Some((sent, frame)) = sent else { return Some((Err(lost()), None)) };
-        if let Err(lost) = net.arrival(from, to, sent).await {
+        if let Err(lost) = net.arrival(from, to, sent, silence).await {
             return Some((Err(lost), None));
         }
         match frame? {
@@ -226,11 +239,13 @@ struct Caller {
     net: Arc<Net>,
     from: NodeId,
     to: NodeId,
+    /// After so much of it the connection is given up.
+    silence: Duration,
 }
 
 impl Caller {
     async fn ask(self, request: Request<Body>) -> Result<Response<Body>, CallError> {
-        let Self { net, from: sender, to } = self;
+        let Self { net, from: sender, to, silence } = self;
         let (from, to) = (sender.get(), to.get());
         net.connect(from, to).await?;
         let (mut head, body) = request.into_parts();
@@ -241,7 +256,7 @@ impl Caller {
         let there = Arc::clone(&net);
         let (handle, answering) = net.servers.lock().get(&to).cloned().ok_or_else(broken_off)?;
         handle.spawn(async move {
-            let request = Request::from_parts(head, receive(there, (from, to), asked));
+            let request = Request::from_parts(head, receive(there, (from, to), silence, asked));
             let response = match answering.oneshot(request).await {
                 Ok(response) => response,
                 Err(never) => match never {},
@@ -255,11 +270,11 @@ impl Caller {
         let answered = tokio::select! {
             biased;
             answered = answered => answered.ok(),
-            () = net.broken(from, to) => None,
+            () = net.broken(from, to, silence) => None,
         };
         let (sent, head, frames) = answered.ok_or_else(broken_off)?;
-        net.arrival(to, from, sent).await.map_err(|lost| CallError(lost.into()))?;
-        Ok(Response::from_parts(head, receive(net, (to, from), frames)))
+        net.arrival(to, from, sent, silence).await.map_err(|lost| CallError(lost.into()))?;
+        Ok(Response::from_parts(head, receive(net, (to, from), silence, frames)))
     }
 }
 
@@ -284,9 +299,18 @@ pub(crate) struct Port {
 }
 
 impl Wire for Port {
-    fn channel(&self, node: NodeId, _: &str, _: KeepAlive) -> Result<Channel, InvalidAddress> {
+    fn channel(
+        &self,
+        node: NodeId,
+        _: &str,
+        keep_alive: KeepAlive,
+    ) -> Result<Channel, InvalidAddress> {
         let (net, from) = (Arc::clone(&self.net), self.node);
-        Ok(BoxCloneService::new(Caller { net, from, to: node }))
+        let silence = match keep_alive {
+            KeepAlive::Quick => QUICK_SILENCE,
+            KeepAlive::Patient => PATIENT_SILENCE,
+        };
+        Ok(BoxCloneService::new(Caller { net, from, to: node, silence }))
     }
 
     fn peer(&self, connection: &Extensions) -> Option<NodeId> {
