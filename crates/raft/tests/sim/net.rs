@@ -2,7 +2,7 @@
 //!
 //! Requests and answers are handed over frame by frame, each after the time that its way takes. What is under way when a
 //! link is cut arrives when that is mended in time, as TCP sends it again. A connection that was cut for
-//! [`KEEP_ALIVE`] is over on both sides, and so are its calls.
+//! as long as its [`KeepAlive`] bears is over on both sides, and so are its calls.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
