@@ -72,7 +72,7 @@ impl Shared {
         };
         let Ok(index) = self.read_index(round, patience.min(deadline)).await else { return false };
         if matches!(self.fresh.freshness(length / 2, &*self.clock), Freshness::Fresh) {
-            // Half of the lease is left: a learner gives entries the time to come by themselves before it asks for them.
+            // Half of the lease is left: entries may come by themselves. To ask would cost a learner a message and a sync more.
             let mut applied = self.applied.clone();
             let come = applied.wait_for(|applied| *applied >= Some(index));
             let _ = timeout(length / ROUNDS / 2, come).await;

@@ -33,6 +33,7 @@ impl Shared {
         let mut standing = Standing::default();
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             sleep(LOOK_INTERVAL).await;
+            // A learner neither leads nor stands for election, and each look would wake it.
             while_learner(&self.raft).await;
             // A node that is to stop stands for nothing and hands over by itself.
             if self.draining() {

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 /// Held by whoever waits for answers. The requests are let go of when it is dropped.
 pub(super) struct Waiting {
+    /// Dropped first: the connection finds them gone when it wakes, and does not poll a receiver that has ended.
     _requests: Arc<dyn Send + Sync>,
     /// Wakes the connection, which ends the call.
     _give_up: oneshot::Sender<Infallible>,
