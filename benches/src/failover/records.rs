@@ -206,7 +206,7 @@ pub(crate) struct Restart {
     pub(crate) exit_ms: f64,
     /// From the start of the process until it was counted on again, in milliseconds.
     pub(crate) return_ms: f64,
-    /// The longest time between two acknowledged writes while it stopped, beyond the usual, in milliseconds.
+    /// The longest time between two acknowledged writes while it stopped, in milliseconds.
     pub(crate) stop_gap_ms: f64,
     /// The same while it came back.
     pub(crate) return_gap_ms: f64,

@@ -49,7 +49,7 @@ pub(crate) async fn run(site: &Site<'_>, number: u32) -> anyhow::Result<RollingR
     writes.lost = site.lost(&done).await?;
     let answers = acknowledgements(&done);
     let usual = usual_gap(&answers);
-    let restarts = restarts.into_iter().map(|moments| judge(moments, &answers, usual)).collect();
+    let restarts = restarts.into_iter().map(|moments| judge(moments, &answers)).collect();
     Ok(RollingRun { restarts, usual_gap_ms: ms(usual), disk_still_ms, calls, writes })
 }
 
@@ -70,10 +70,10 @@ async fn restart(site: &Site<'_>, node: &Node) -> anyhow::Result<Moments> {
     Ok(Moments { node: node.clone(), led, told, gone, started, back, still })
 }
 
-fn judge(moments: Moments, answers: &[Instant], usual: Duration) -> Restart {
+fn judge(moments: Moments, answers: &[Instant]) -> Restart {
     let Moments { node, led, told, gone, started, back, still } = moments;
     let [stop_still_ms, return_still_ms] = still.map(|still| still.map(ms));
-    let gap = |from, to| ms(longest_gap(answers, from, to).saturating_sub(usual));
+    let gap = |from, to| ms(longest_gap(answers, from, to));
     Restart {
         node: node.name,
         led,

@@ -64,7 +64,7 @@ fn losses(report: &mut Report, kind: Kind, runs: &[&LossRun]) {
     let what = format!("{kind}: a write sent after it is acknowledged");
     times(report, &what, &sent_after, [None, p99, None, max]);
     calls(report, &kind.to_string(), runs.iter().map(|run| &run.calls));
-    writes(report, &kind.to_string(), runs.iter().map(|run| &run.writes));
+    writes(report, kind, runs.iter().map(|run| &run.writes));
     let taken = Sorted::of(runs.iter().map(|run| Some(100.0 * (run.steal + run.foreign))));
     let name = format!("{kind}: of the machine taken by others during events, median");
     report.add(name, taken.at(500), "%", Target::None);
@@ -106,7 +106,7 @@ fn rolling(report: &mut Report, runs: &[&RollingRun]) {
     report.add(name, usual.at(500), "ms", Target::None);
     disk(report, kind, runs.iter().map(|run| run.disk_still_ms));
     calls(report, &kind.to_string(), runs.iter().map(|run| &run.calls));
-    writes(report, &kind.to_string(), runs.iter().map(|run| &run.writes));
+    writes(report, kind, runs.iter().map(|run| &run.writes));
 }
 
 fn disable(report: &mut Report, runs: &[&DisableRun]) {
@@ -167,16 +167,18 @@ fn calls<'a>(report: &mut Report, what: &str, runs: impl Iterator<Item = &'a Cal
     report.add(format!("{what}, max"), during.max_ms(), "ms", Target::None);
 }
 
-fn writes<'a>(report: &mut Report, what: &str, runs: impl Iterator<Item = &'a Writes>) {
+fn writes<'a>(report: &mut Report, kind: Kind, runs: impl Iterator<Item = &'a Writes>) {
     let (mut acknowledged, mut failed, mut lost) = (0, 0, 0);
     for run in runs {
         acknowledged += run.acknowledged;
         failed += run.failures.len();
         lost += run.lost.len();
     }
-    report.add(format!("{what}: acknowledged writes"), count(acknowledged), "keys", Target::None);
-    report.add(format!("{what}: of these lost"), count(lost), "keys", Target::AtMost(0.0));
-    report.add(format!("{what}: failed writes"), count(failed), "keys", Target::None);
+    report.add(format!("{kind}: acknowledged writes"), count(acknowledged), "keys", Target::None);
+    report.add(format!("{kind}: of these lost"), count(lost), "keys", Target::AtMost(0.0));
+    // Planned work fails no call of any kind; after a loss that is promised of crypto calls.
+    let target = if kind == Kind::Rolling { Target::AtMost(0.0) } else { Target::None };
+    report.add(format!("{kind}: failed writes"), count(failed), "keys", target);
 }
 
 /// Times in order. One that never came is longer than all others.
@@ -260,10 +262,11 @@ pub(crate) fn told(outcome: &Outcome) -> String {
                 )
             });
             format!(
-                "write gaps stopping/returning in ms: {}; {} of {} calls failed{}",
+                "write gaps stopping/returning in ms: {}; {} of {} calls and {} writes failed{}",
                 gaps.collect::<Vec<_>>().join(", "),
                 run.calls.failures.len(),
                 run.calls.sent,
+                run.writes.failures.len(),
                 disk_told(run.disk_still_ms),
             )
         }
