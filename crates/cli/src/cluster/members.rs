@@ -77,12 +77,14 @@ impl Member {
     }
 
     fn row(&self) -> [String; 7] {
+        // Its record has an address for callers, and nothing listens there.
+        let is_witness = self.role == v1::NodeRole::name(i32::from(v1::NodeRole::Witness));
         [
             self.node_id.to_string(),
             self.role.to_lowercase(),
             self.standing.to_lowercase(),
             self.zone.clone(),
-            self.client_address.clone(),
+            if is_witness { "none".to_owned() } else { self.client_address.clone() },
             self.peer_address.clone(),
             match self.reachable {
                 Some(true) => "yes",
@@ -119,6 +121,16 @@ mod tests {
     fn member(zone: char, standing: v1::Standing) -> v1::Member {
         let placement = Some(v1::Placement { zone: zone.to_string(), ..Default::default() });
         v1::Member { standing: standing.into(), placement, ..Default::default() }
+    }
+
+    #[test]
+    fn witness_is_shown_without_an_address_for_callers() {
+        let place = v1::Placement { client_address: "[::1]:7100".to_owned(), ..Default::default() };
+        for (role, shown) in [(v1::NodeRole::Data, "[::1]:7100"), (v1::NodeRole::Witness, "none")] {
+            let placement = Some(place.clone());
+            let member = v1::Member { role: role.into(), placement, ..Default::default() };
+            assert_eq!(Member::of(&member, None).row()[4], shown);
+        }
     }
 
     /// One learner was promoted in a cluster of 2+2+1, and nothing said that its zone could not be lost any more.
