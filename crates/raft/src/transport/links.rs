@@ -238,16 +238,7 @@ impl Links {
     /// Opens a voter's channels to nodes that were promoted. Otherwise a vote might be the first to need them, and wait for a
     /// handshake.
     pub(crate) fn greet_promoted(&self) {
-        for peer in self.peers.lock().values() {
-            for purpose in Purpose::KEPT_WARM {
-                let dialled = peer.channels.lock()[purpose as usize].as_ref().map(|d| d.keep_alive);
-                if dialled.is_some_and(|keep_alive| peer.has_outgrown(keep_alive)) {
-                    let peer = Arc::clone(peer);
-                    // `keep_warm` tells of a peer that does not answer.
-                    tokio::spawn(async move { drop(peer.hello(purpose).await) });
-                }
-            }
-        }
+        self.peers.lock().values().for_each(Peer::greet_if_promoted);
     }
 
     /// Closes the channels to nodes that were removed.
@@ -366,6 +357,18 @@ impl Peer {
     pub(super) fn has_outgrown(&self, keep_alive: KeepAlive) -> bool {
         keep_alive == KeepAlive::Patient
             && self.links.upgrade().is_some_and(|links| links.roster.is_voter(self.node))
+    }
+
+    /// Says hello over each channel that the peer has outgrown, which dials it anew.
+    fn greet_if_promoted(self: &Arc<Self>) {
+        for purpose in Purpose::KEPT_WARM {
+            let dialled = self.channels.lock()[purpose as usize].as_ref().map(|d| d.keep_alive);
+            if dialled.is_some_and(|keep_alive| self.has_outgrown(keep_alive)) {
+                let peer = Arc::clone(self);
+                // `keep_warm` tells of a peer that does not answer.
+                tokio::spawn(async move { drop(peer.hello(purpose).await) });
+            }
+        }
     }
 
     /// Tells whether the peer has to get the next heartbeat. A voter gets all, and so does a learner that does not answer.

@@ -49,6 +49,18 @@ async fn a_fresh_learner_gets_the_state_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_snapshot_is_built_of_entries_that_the_log_keeps_anyway() {
+    let mut cluster = Cluster::new(Config { snapshot_every: 5, log_kept: 60, ..config() });
+    cluster.begin().await;
+    while cluster.tick(1).await < 20 {}
+    // The keeper looks twice in this time.
+    sleep(Duration::from_millis(1_200)).await;
+    assert_eq!(cluster.node(1).status().snapshot_index, None);
+    while cluster.tick(1).await < 70 {}
+    snapshot_of(&cluster, 1, 60).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_witness_and_a_sealed_node_keep_what_others_signed() {
     let cluster = Cluster::five(often()).await;
     cluster.machines[&2].pen.is_sealed.store(true, Ordering::Relaxed);

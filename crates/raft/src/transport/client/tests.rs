@@ -140,6 +140,22 @@ async fn learner_that_becomes_a_voter_is_dialled_once_more() {
     assert_eq!(*wire.0.lock(), [KeepAlive::Patient, KeepAlive::Quick]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn promoted_node_is_dialled_before_anything_is_sent_to_it() {
+    use KeepAlive::{Patient, Quick};
+    let folder = TempDir::new().unwrap();
+    let (roster, wire) = (Roster::new(NodeId::FIRST, Vec::new()), Arc::new(SilentWire::default()));
+    let (links, _client) =
+        client_with(folder.path(), Purpose::Votes, Arc::clone(&roster), wire.clone());
+    for standing in [Standing::Learner, Standing::Learner, Standing::Voter, Standing::Voter] {
+        record_peer(&roster, standing);
+        links.greet_promoted();
+        // Long before the next regular greeting, which would dial too.
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(*wire.0.lock(), [Patient, Patient, Quick, Quick], "for votes and for entries");
+}
+
 #[tokio::test]
 async fn session_ends_with_a_promotion_and_not_with_a_removal() {
     use Standing::{Learner, Removed, Voter};
