@@ -4,6 +4,7 @@ use std::fs::File;
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use crate::network::Network;
 use crate::{Cluster, Node, program};
 
 /// Pause between two looks at a process that is to end.
@@ -18,10 +19,19 @@ impl Cluster {
     ///
     /// For clusters on loopback. Neither [`Cluster::kill`] nor [`Cluster::start_all`] knows of this process.
     pub fn spawn(&self, node: &Node) -> anyhow::Result<Process> {
+        self.spawn_in(None, node)
+    }
+
+    /// Starts a node as [`Cluster::spawn`] does, in its zone of the network that the cluster stands in, if there is one.
+    pub fn spawn_in(&self, network: Option<&Network>, node: &Node) -> anyhow::Result<Process> {
         let folder = self.path(&node.name);
         let messages =
             File::options().append(true).create(true).open(folder.join("messages.log"))?;
-        let mut command = Command::new(program("twinkeepd")?);
+        let twinkeepd = program("twinkeepd")?;
+        let mut command = match network {
+            Some(network) => network.place(&node.zone)?.command(twinkeepd),
+            None => Command::new(twinkeepd),
+        };
         command.args(["run", "--config"]).arg(folder.join("twinkeepd.toml"));
         Ok(Process(command.stdout(messages.try_clone()?).stderr(messages).spawn()?))
     }

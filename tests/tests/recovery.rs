@@ -1,5 +1,5 @@
 //! A zone and the witness are lost for good: the other zone begins the next life of the cluster, and what was lost does not
-//! go on beside it when it comes back.
+//! go on beside it when it comes back. Packet filters cut the two sides from each other, while callers ask both for changes.
 
 use std::iter;
 use std::path::PathBuf;
@@ -10,18 +10,20 @@ use anyhow::{Context, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
-use tokio::task::JoinHandle;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use twinkeep_client::v1;
-use twinkeep_tests::{Cluster, Node, Process, program, refused_start, rounds, seed, unix_ms};
+use twinkeep_client::{Client, v1};
+use twinkeep_tests::network::{Fault, Network, among_clients};
+use twinkeep_tests::{Cluster, Node, Process, program, rounds, seed, unix_ms};
 
 /// Drills, one of each kind; `TWINKEEP_TEST_ROUNDS` asks for more.
 const ROUNDS: usize = 3;
 /// Longest for a guided recovery, from the plan to the first change.
 const RECOVERY_MAX: Duration = Duration::from_secs(300);
-/// Longest until a cluster that has just begun creates a key, on a machine that does much else.
-const FIRST_KEY_MAX: Duration = Duration::from_secs(30);
-/// How long the lost side is tempted to go on while the survivors are silent.
+/// Longest until a cluster that has just begun creates a key, or counts on a zone, on a machine that does much else.
+const READY_MAX: Duration = Duration::from_secs(30);
+/// How long the lost side is tempted to go on beside the survivors.
 const TEMPTED: Duration = Duration::from_secs(4);
 /// Longest until a lost node that hears of the recovery has ended.
 const FENCED_MAX: Duration = Duration::from_secs(20);
@@ -35,8 +37,10 @@ struct Kind {
     before: Duration,
     /// How long it is cut off first, while the others go on without it once they have given it up.
     cut_off: Option<Duration>,
-    /// Whether it is silent again when the lost side comes back.
-    is_silent_later: bool,
+    /// Whether its nodes are stopped meanwhile, too: they read old answers when they go on.
+    is_stopped: bool,
+    /// Whether it is cut off when the lost side comes back.
+    is_cut_off_later: bool,
 }
 
 impl Kind {
@@ -46,40 +50,83 @@ impl Kind {
         let before = Duration::from_millis(random.random_range(200..800));
         let cut_off = Duration::from_millis(random.random_range(100..2_500));
         let cut_off = (round % 3 == 1).then_some(cut_off);
-        Self { zone, before, cut_off, is_silent_later: round % 4 != 3 }
+        Self {
+            zone,
+            before,
+            cut_off,
+            is_stopped: random.random(),
+            is_cut_off_later: round % 4 != 3,
+        }
     }
 }
 
 /// A key with the time at which its creation was acknowledged, milliseconds since 1970.
 type Acknowledged = (String, u64);
 
-/// Creates keys one after another until it is stopped.
-fn create_keys(
-    cluster: &Cluster,
-) -> anyhow::Result<(JoinHandle<()>, std::sync::mpsc::Receiver<Acknowledged>)> {
-    let (app, request) = (cluster.client("app")?, cluster.new_key()?);
-    let (tell, told) = std::sync::mpsc::channel();
-    let creating = tokio::spawn(async move {
-        loop {
-            let limited = app.with_deadline(Duration::from_secs(2));
-            if let Ok(v1::CreateKeyResponse { key: Some(key), .. }) =
-                limited.create_key(request.clone()).await
-                && tell.send((key.key_id, unix_ms())).is_err()
-            {
-                return;
-            }
-            sleep(Duration::from_millis(5)).await;
-        }
-    });
-    Ok((creating, told))
+/// A cluster, and the network that it stands in where this user may make one.
+struct Site<'a> {
+    cluster: Cluster,
+    network: Option<&'a Network>,
 }
 
-async fn first_of(told: &std::sync::mpsc::Receiver<Acknowledged>) -> Acknowledged {
+impl Site<'_> {
+    /// Cuts a zone off from all other nodes. Without a network that takes stopping it.
+    fn cut_off(&self, zone: &str) -> anyhow::Result<()> {
+        match self.network {
+            Some(network) => network.inject(Fault::Isolated(zone)),
+            None => self.cluster.signal(zone, Signal::STOP),
+        }
+    }
+
+    /// Ends the cut and lets the zone's nodes go on; returns how many packets were dropped.
+    fn heal(&self, zone: &str) -> anyhow::Result<u64> {
+        self.cluster.signal(zone, Signal::CONT)?;
+        self.network.map_or(Ok(0), Network::heal)
+    }
+
+    /// Starts a node that has to refuse that, and returns what it said.
+    async fn refused_start(&self, node: &Node) -> anyhow::Result<String> {
+        let said_before = self.cluster.messages(node).len();
+        let mut process = self.cluster.spawn_in(self.network, node)?;
+        let status = process.ended(Instant::now() + FENCED_MAX).await?;
+        ensure!(status.is_some_and(|status| !status.success()), "{} starts", node.name);
+        Ok(self.cluster.messages(node).split_off(said_before))
+    }
+
+    /// Returns a caller who stays with one node of a zone.
+    fn caller_in(&self, caller: &str, zone: &str) -> anyhow::Result<Client> {
+        let node = self.cluster.zone(zone).next().context("no such zone")?;
+        Ok(self.cluster.client_at(caller, node)?.with_deadline(Duration::from_secs(2)))
+    }
+}
+
+/// Creates keys one after another until it is stopped.
+async fn create_keys(
+    app: Client,
+    request: v1::CreateKeyRequest,
+    tell: UnboundedSender<Acknowledged>,
+) {
     loop {
-        if let Ok(key) = told.try_recv() {
-            return key;
+        if let Ok(v1::CreateKeyResponse { key: Some(key), .. }) =
+            app.create_key(request.clone()).await
+            && tell.send((key.key_id, unix_ms())).is_err()
+        {
+            return;
         }
         sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Waits until a node knows that its zone has all that was acknowledged up to now; returns that time, milliseconds since 1970.
+async fn until_complete(admin: &Client) -> u64 {
+    loop {
+        let now_ms = unix_ms();
+        let status = admin.get_status(v1::GetStatusRequest::default()).await;
+        let replication = status.ok().and_then(|status| status.replication);
+        if replication.is_some_and(|said| said.zone_complete_until_unix_ms > now_ms) {
+            return now_ms;
+        }
+        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -160,7 +207,8 @@ fn former(cluster: &Cluster, id: u64) -> anyhow::Result<&Node> {
 
 /// Lets the nodes that go on begin the next life; returns how long it took to the first change, and the
 /// state that has it.
-async fn recover(cluster: &Cluster, kind: Kind) -> anyhow::Result<(Approved, Duration, u64)> {
+async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Duration, u64)> {
+    let cluster = &site.cluster;
     let began = Instant::now();
     let approved = Approved::of(cluster, kind.zone).await?;
     let first = former(cluster, approved.go_on[0])?;
@@ -174,7 +222,7 @@ async fn recover(cluster: &Cluster, kind: Kind) -> anyhow::Result<(Approved, Dur
         receipts.push(approved.apply(cluster, other, &[])?);
         // Until its pass comes, it starts in no life at all.
         let configured = config(cluster, other);
-        let said = refused_start(&PathBuf::from(&configured), Duration::from_secs(10))?;
+        let said = site.refused_start(other).await?;
         ensure!(said.contains("recovery-pass.toml"), "{said}");
         // Were the first one broken now, this one would have the only copy.
         let order = approved.order.display().to_string();
@@ -230,22 +278,27 @@ async fn lost_keys(
     Ok(lost)
 }
 
-/// Starts the lost nodes and returns whether any of them acknowledges a change.
-async fn tempt(cluster: &Cluster, lost: &[&Node]) -> anyhow::Result<()> {
+/// Asks both sides for changes, and fails if a lost node acknowledges one; returns how many the survivor did meanwhile.
+async fn tempt(cluster: &Cluster, lost: &[&Node], survivor: &Client) -> anyhow::Result<usize> {
     let mut clients = Vec::new();
     for node in lost.iter().filter(|node| !node.witness) {
         clients.push(cluster.client_at("app", node)?.with_deadline(Duration::from_millis(500)));
     }
-    let began = Instant::now();
+    let (began, mut beside) = (Instant::now(), 0);
     while began.elapsed() < TEMPTED {
         for client in &clients {
-            if client.create_key(cluster.new_key()?).await.is_ok() {
-                bail!("the lost side acknowledged a change beside the recovered cluster");
-            }
+            let request = cluster.new_key()?;
+            let (old, new) =
+                tokio::join!(client.create_key(request.clone()), survivor.create_key(request));
+            ensure!(
+                old.is_err(),
+                "the lost side acknowledged a change beside the recovered cluster"
+            );
+            beside += usize::from(new.is_ok());
         }
         sleep(Duration::from_millis(20)).await;
     }
-    Ok(())
+    Ok(beside)
 }
 
 /// Waits until all processes have ended; ends those that have not.
@@ -263,14 +316,20 @@ struct Drilled {
     took: Duration,
     acknowledged: usize,
     lost: usize,
+    /// Changes that the survivors acknowledged while the lost side was back, behind packet filters.
+    beside: usize,
 }
 
-async fn drill(kind: Kind) -> anyhow::Result<Drilled> {
-    let cluster = Cluster::start().await?;
-    let drilled = drill_on(&cluster, kind).await;
+async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled> {
+    let cluster = match network {
+        Some(network) => Cluster::start_with(&["--namespaces", network.beginning()]).await?,
+        None => Cluster::start().await?,
+    };
+    let site = Site { cluster, network };
+    let drilled = drill_on(&site, kind).await;
     if drilled.is_err() {
-        for node in cluster.nodes() {
-            let messages = cluster.messages(node);
+        for node in site.cluster.nodes() {
+            let messages = site.cluster.messages(node);
             let last: Vec<_> = messages.lines().rev().take(15).collect();
             eprintln!("--- {} said last (newest first):\n{}", node.name, last.join("\n"));
         }
@@ -278,44 +337,78 @@ async fn drill(kind: Kind) -> anyhow::Result<Drilled> {
     drilled
 }
 
-async fn drill_on(cluster: &Cluster, kind: Kind) -> anyhow::Result<Drilled> {
-    let (creating, told) = create_keys(cluster)?;
-    let first = timeout(FIRST_KEY_MAX, first_of(&told)).await.context("no key is created")?;
+/// Loses nodes while keys are created in both zones. Returns those keys, and a time up to which the survivors were complete.
+async fn lose(
+    site: &Site<'_>,
+    lost: &[&Node],
+    kind: Kind,
+) -> anyhow::Result<(Vec<Acknowledged>, u64)> {
+    let (tell, mut told) = unbounded_channel();
+    let mut creating = JoinSet::new();
+    for zone in ["a", "b"] {
+        let (app, request) = (site.caller_in("app", zone)?, site.cluster.new_key()?);
+        creating.spawn(create_keys(app, request, tell.clone()));
+    }
+    let first = timeout(READY_MAX, told.recv()).await.context("no key is created")?;
     sleep(kind.before).await;
-    let lost: Vec<&Node> = cluster.nodes().iter().filter(|node| node.zone != kind.zone).collect();
+    let admin = site.caller_in("admin", kind.zone)?;
+    let complete = timeout(READY_MAX, until_complete(&admin)).await;
+    let complete_ms = complete.context("the zone is not counted on")?;
     if let Some(cut_off) = kind.cut_off {
-        cluster.signal(kind.zone, Signal::STOP)?;
+        if kind.is_stopped {
+            site.cluster.signal(kind.zone, Signal::STOP)?;
+        }
+        site.cut_off(kind.zone)?;
         sleep(cut_off).await;
     }
-    cluster.kill(lost.iter().copied())?;
-    if kind.cut_off.is_some() {
-        cluster.signal(kind.zone, Signal::CONT)?;
-    }
+    site.cluster.kill(lost.iter().copied())?;
+    site.heal(kind.zone)?;
     sleep(Duration::from_millis(200)).await;
-    creating.abort();
-    let keys: Vec<Acknowledged> = iter::once(first).chain(told.try_iter()).collect();
-    let (approved, took, state_index) = recover(cluster, kind).await?;
-    let complete_until_ms = approved.complete_until_ms;
-    let gone = lost_keys(cluster, kind.zone, &keys, complete_until_ms, state_index).await?;
-    ensure!(gone == 0 || kind.cut_off.is_some(), "{gone} keys are lost, and nobody was cut off");
+    creating.shutdown().await;
+    let keys = first.into_iter().chain(iter::from_fn(|| told.try_recv().ok()));
+    Ok((keys.collect(), complete_ms))
+}
 
-    if kind.is_silent_later {
-        cluster.signal(kind.zone, Signal::STOP)?;
+/// Starts the lost nodes and sees them fence themselves; returns [`Drilled::beside`].
+async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Result<usize> {
+    let cluster = &site.cluster;
+    if kind.is_cut_off_later {
+        site.cut_off(kind.zone)?;
     }
-    let returned = cluster.spawn_all(&lost)?;
-    let tempted = tempt(cluster, &lost).await;
-    if kind.is_silent_later {
-        cluster.signal(kind.zone, Signal::CONT)?;
+    let returned = lost.iter().map(|node| cluster.spawn_in(site.network, node));
+    let returned = returned.collect::<anyhow::Result<Vec<_>>>()?;
+    let beside = tempt(cluster, lost, &site.caller_in("app", kind.zone)?).await?;
+    let dropped = site.heal(kind.zone)?;
+    let is_filtered = kind.is_cut_off_later && site.network.is_some();
+    if is_filtered {
+        ensure!(dropped > 0, "the filters have dropped no packet");
+        ensure!(beside > 0, "the survivors took no change while they were cut off");
     }
     let all_ended = ended(returned).await?;
-    tempted?;
-    for node in &lost {
+    for node in lost {
         let said = cluster.messages(node);
         ensure!(all_ended, "{} goes on after the recovery: {said}", node.name);
         ensure!(said.contains("this node was given up"), "{} said: {said}", node.name);
     }
-    let again = refused_start(&PathBuf::from(config(cluster, lost[0])), Duration::from_secs(10))?;
+    let again = site.refused_start(lost[0]).await?;
     ensure!(again.contains("this node was given up"), "{again}");
+    Ok(if is_filtered { beside } else { 0 })
+}
+
+async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
+    let cluster = &site.cluster;
+    let lost: Vec<&Node> = cluster.nodes().iter().filter(|node| node.zone != kind.zone).collect();
+    let (keys, complete_ms) = lose(site, &lost, kind).await?;
+    let (approved, took, state_index) = recover(site, kind).await?;
+    let stated_ms = approved.complete_until_ms;
+    // An order that promises nothing would be true of any loss.
+    ensure!(
+        stated_ms >= complete_ms,
+        "the order says {stated_ms}, and all is kept up to {complete_ms}"
+    );
+    let gone = lost_keys(cluster, kind.zone, &keys, stated_ms, state_index).await?;
+    ensure!(gone == 0 || kind.cut_off.is_some(), "{gone} keys are lost, and nobody was cut off");
+    let beside = bring_back(site, &lost, kind).await?;
     if gone > 0 {
         // What only the lost side has is in the log of one of its nodes.
         let listed = twinkeepd(&[
@@ -330,19 +423,24 @@ async fn drill_on(cluster: &Cluster, kind: Kind) -> anyhow::Result<Drilled> {
     cluster.twinkeep(&["cluster", "promote", "102"])?;
     let app = cluster.client_in("app", kind.zone)?;
     app.create_key(cluster.new_key()?).await.context("no change with both voters")?;
-    Ok(Drilled { took, acknowledged: keys.len(), lost: gone })
+    Ok(Drilled { took, acknowledged: keys.len(), lost: gone, beside })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn lost_zone_and_witness_are_given_up_and_do_not_go_on_beside_the_recovered_cluster()
+#[test]
+fn lost_zone_and_witness_are_given_up_and_do_not_go_on_beside_the_recovered_cluster()
 -> anyhow::Result<()> {
+    among_clients(drills)
+}
+
+async fn drills(network: Option<&Network>) -> anyhow::Result<()> {
     let (rounds, seed) = (rounds(ROUNDS), seed());
     println!("seed {seed} (TWINKEEP_TEST_SEED)");
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut slowest, mut acknowledged, mut lost) = (Duration::ZERO, 0, 0);
+    let (mut slowest, mut acknowledged, mut lost, mut beside) = (Duration::ZERO, 0, 0, 0);
     for round in 0..rounds {
         let kind = Kind::of(round, &mut random);
-        let drilled = drill(kind).await.with_context(|| format!("round {round}: {kind:?}"))?;
+        let drilled =
+            drill(network, kind).await.with_context(|| format!("round {round}: {kind:?}"))?;
         println!(
             "round {} of {rounds}: {kind:?}: changes again {:.1} s after the plan, {} keys acknowledged, {} lost in the \
              window that the order states",
@@ -354,10 +452,11 @@ async fn lost_zone_and_witness_are_given_up_and_do_not_go_on_beside_the_recovere
         slowest = slowest.max(drilled.took);
         acknowledged += drilled.acknowledged;
         lost += drilled.lost;
+        beside += drilled.beside;
     }
     println!(
         "{rounds} recoveries, the slowest {:.1} s; {acknowledged} keys acknowledged, {lost} lost in stated windows, 0 \
-         others; no change acknowledged twice",
+         others; behind packet filters the survivors acknowledged {beside} changes, and the lost side none",
         slowest.as_secs_f64()
     );
     Ok(())

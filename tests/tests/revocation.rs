@@ -12,14 +12,13 @@ use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Signal, kill_process};
-use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use twinkeep_client::{Client, v1};
 use twinkeep_pki::{Connector, Credential, pem, tls};
-use twinkeep_tests::network::{Fault, Network, NoNamespaces};
+use twinkeep_tests::network::{Fault, Network, among_clients};
 use twinkeep_tests::{Cluster, Node, create_fail_closed, rounds, seed, unix_ms};
 use v1::crypto_service_client::CryptoServiceClient;
 
@@ -429,33 +428,14 @@ async fn make_rounds(
     Ok(())
 }
 
-/// Makes the rounds in a network of their own, or on loopback where none can be made.
-fn cut_off_and_go_on(lease_ms: &'static str, rounds: usize) -> anyhow::Result<()> {
-    let network = match Network::make() {
-        Err(error) if error.is::<NoNamespaces>() => {
-            println!("skipped: the cuts; nodes are only stopped, since {error}");
-            None
-        }
-        made => Some(made?),
-    };
-    // A thread stays in the namespace that it enters, and this one may run other tests afterwards.
-    let among_clients = std::thread::spawn(move || {
-        if let Some(network) = &network {
-            network.place("clients")?.enter()?;
-        }
-        Runtime::new()?.block_on(make_rounds(network.as_ref(), lease_ms, rounds))
-    });
-    among_clients.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
 #[test]
 fn node_that_was_cut_off_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Result<()> {
-    cut_off_and_go_on("1000", rounds(ROUNDS))
+    among_clients(async |network| make_rounds(network, "1000", rounds(ROUNDS)).await)
 }
 
 #[test]
 fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()> {
-    cut_off_and_go_on("5000", rounds(1))
+    among_clients(async |network| make_rounds(network, "5000", rounds(1)).await)
 }
 
 #[tokio::test(flavor = "multi_thread")]

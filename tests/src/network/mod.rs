@@ -16,6 +16,7 @@ mod leftovers;
 mod namespace;
 
 use anyhow::Context;
+use tokio::runtime::Runtime;
 
 pub use faults::Fault;
 pub use namespace::Namespace;
@@ -112,6 +113,27 @@ impl Drop for Network {
             }
         }
     }
+}
+
+/// Runs a test among the clients of a network of its own. Where none can be made, it says so and runs the test on loopback.
+pub fn among_clients(
+    test: impl AsyncFnOnce(Option<&Network>) -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<()> {
+    let network = match Network::make() {
+        Err(error) if error.is::<NoNamespaces>() => {
+            println!("skipped: the cuts; nodes are only stopped, since {error}");
+            None
+        }
+        made => Some(made?),
+    };
+    // A thread stays in the namespace that it enters, and this one may run other tests afterwards.
+    let thread = std::thread::spawn(move || {
+        if let Some(network) = &network {
+            network.place("clients")?.enter()?;
+        }
+        Runtime::new()?.block_on(test(network.as_ref()))
+    });
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Returns the range of a zone.
