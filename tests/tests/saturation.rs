@@ -16,6 +16,8 @@ const BUSY: Duration = Duration::from_secs(60);
 const SPINNERS_PER_CORE: usize = 2;
 /// Calls under way at each data node at a time.
 const CALLERS: usize = 32;
+/// Answers that show that the load reached the nodes. No measure of speed: a dozen or so for each caller.
+const ANSWERED_MIN: u64 = 1_500;
 
 /// Computes until told to stop.
 fn spin(stop: &AtomicBool) -> u64 {
@@ -84,6 +86,7 @@ async fn nobody_loses_the_lead_while_both_cores_are_busy_for_a_minute() -> anyho
     let mode = after.replication.context("there is no mode")?.mode();
     ensure!(mode == ReplicationMode::Sync, "{mode:?}");
     let answered = answered.load(Ordering::Relaxed);
+    ensure!(answered >= ANSWERED_MIN, "the nodes answered only {answered} calls");
     println!("{} s of both cores busy: {answered} calls, 0 elections", BUSY.as_secs());
     Ok(())
 }

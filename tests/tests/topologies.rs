@@ -96,7 +96,21 @@ async fn three_in_each_zone_survive_any_zone_and_any_two_nodes() -> anyhow::Resu
     ensure!(survives(&cluster, "any one node")?["slack"] == 2);
     let zone = survives(&cluster, "zone b")?;
     ensure!(zone["changes"] == true && zone["slack"] == 0, "{zone}");
-    survives_zone(&cluster, "b", Durability::EveryZone).await
+    for zone in ["a", "b"] {
+        survives_zone(&cluster, zone, Durability::EveryZone).await?;
+    }
+    // Every kind of pair: of one zone, of both, and with the witness.
+    for [one, other] in [["a1", "a2"], ["a3", "b1"], ["b2", "w"]] {
+        cluster.until_caught_up().await?;
+        cluster.kill([cluster.node(one)?, cluster.node(other)?])?;
+        let client = cluster.client("app")?.with_deadline(Duration::from_secs(10));
+        let created = client.create_key(cluster.new_key()?).await;
+        created.with_context(|| format!("no key is created without {one} and {other}"))?;
+        encrypt(&client, &cluster).await?;
+        cluster.start_all()?;
+        create_everywhere(&cluster, Durability::EveryZone).await?;
+    }
+    Ok(())
 }
 
 /// Without a third place one zone has the majority, and that is said when the cluster begins.
