@@ -88,3 +88,24 @@ async fn doctor_finds_what_is_wrong_and_nothing_else() -> anyhow::Result<()> {
     println!("{people}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zone_that_was_given_up_does_not_pass_for_complete() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    until_warned(&cluster, &[]).await?;
+    cluster.kill(cluster.zone("a"))?;
+    let app = cluster.client_in("app", "b")?.with_deadline(FOUND_MAX);
+    app.create_key(cluster.new_key()?).await?;
+    cluster.kill(cluster.nodes())?;
+    let _running = cluster.spawn_all(&cluster.zone("a").collect::<Vec<_>>())?;
+    let began = Instant::now();
+    let said = loop {
+        match doctor(&cluster) {
+            Ok((said, _)) if said["survives"].is_array() => break said,
+            other => ensure!(began.elapsed() < FOUND_MAX, "zone a does not answer: {other:?}"),
+        }
+        sleep(Duration::from_millis(200)).await;
+    };
+    ensure!(survives(&said, "zone b and the witness")["durable"] == false, "{said:#}");
+    Ok(())
+}

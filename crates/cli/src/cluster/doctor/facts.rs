@@ -126,6 +126,13 @@ impl Facts {
         self.voters().count() / 2 + 1
     }
 
+    /// Whether the mode is that of a leader whom a majority has followed within a freshness lease. A zone that was given up has
+    /// not heard of that, and still says that it is in sync.
+    pub(super) fn is_mode_known(&self) -> bool {
+        let leader = self.nodes.iter().find(|node| Some(node.id) == self.leader);
+        leader.and_then(|leader| leader.own.as_ref()).is_some_and(|own| own.is_fresh)
+    }
+
     /// Returns the zones with data, by name.
     pub(super) fn data_zones(&self) -> Vec<&str> {
         let mut zones: Vec<_> =
@@ -148,6 +155,11 @@ impl Node {
     /// Whether it counts as there: a witness that nobody was asked about does.
     pub(super) fn counts(&self) -> bool {
         self.is_up.unwrap_or(self.is_witness)
+    }
+
+    /// Whether its vote can be had now, as far as that is known.
+    pub(super) fn votes(&self) -> bool {
+        self.is_voter && self.counts() && self.own.as_ref().is_none_or(|own| own.takes_part)
     }
 
     /// Whether it can use keys now.

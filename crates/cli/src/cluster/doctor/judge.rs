@@ -232,7 +232,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
             .is_some_and(|zone| survival.loss == format!("zone {zone}"));
         if is_zone && !survival.changes && !is_meant && zones.len() > 1 {
             let text = format!("{} cannot be lost now: {}", survival.loss, survival.sentence);
-            let way_out = match counted == all {
+            let way_out = match facts.voters().all(Node::votes) {
                 true => {
                     "it has too many of the votes: promote a node elsewhere, or remove one there"
                 }

@@ -60,8 +60,8 @@ fn any_node(facts: &Facts) -> Survival {
 
 fn judged(facts: &Facts, loss: String, is_lost: impl Fn(&Node) -> bool) -> Survival {
     let left: Vec<_> = facts.nodes.iter().filter(|node| node.counts() && !is_lost(node)).collect();
-    let votes = left.iter().filter(|node| node.is_voter).count();
-    let can_lead = left.iter().any(|node| node.is_voter && !node.is_witness && node.serves());
+    let votes = left.iter().filter(|node| node.votes()).count();
+    let can_lead = left.iter().any(|node| node.votes() && !node.is_witness && node.serves());
     let majority = facts.majority();
     let changes = votes >= majority && can_lead;
     let survival = Survival {
@@ -82,6 +82,9 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
     let lost_votes = facts.voters().filter(|node| is_lost(node)).count();
     if lost_votes < facts.majority() {
         return true;
+    }
+    if !facts.is_mode_known() {
+        return false;
     }
     let zones = facts.data_zones();
     let is_whole =
@@ -111,6 +114,9 @@ fn named(facts: &Facts, mut survival: Survival) -> Survival {
     };
     let durable = match durable {
         true => "nothing that was acknowledged is lost".to_owned(),
+        false if !facts.is_mode_known() => {
+            "acknowledged changes may be lost: no leader says who has them".to_owned()
+        }
         false => match facts.mode.missing() {
             Some(_) if !facts.mode_since.is_empty() => {
                 format!("what was changed since {} may be lost", facts.mode_since)

@@ -226,7 +226,10 @@ fn sealed_node_is_found() {
 
 #[test]
 fn node_that_waits_for_company_is_found() {
-    assert_eq!(found(|facts| own_of(facts, 2).takes_part = false), ["takes-no-part"]);
+    let mut facts = healthy();
+    own_of(&mut facts, 2).takes_part = false;
+    assert_eq!(codes(&facts), ["takes-no-part", "zone-needed", "-survivor-no-slack"]);
+    assert!(!lost(&survivals(&facts), "zone b").changes, "that would take its vote");
 }
 
 #[test]
@@ -480,6 +483,24 @@ fn what_is_acknowledged_without_a_zone_may_be_lost_with_the_other_and_the_witnes
         both.sentence
     );
     assert!(lost(&survivals, "zone b and the witness").durable, "zone a is whole");
+}
+
+/// Zone a came back after b had gone on without it, and said that b and the witness had nothing of their own.
+#[test]
+fn mode_that_no_leader_vouches_for_promises_nothing() {
+    let doubts: [fn(&mut Facts); 3] = [
+        |facts| facts.leader = None,
+        |facts| silence(of(facts, 1)),
+        |facts| own_of(facts, 1).is_fresh = false,
+    ];
+    for doubt in doubts {
+        let mut facts = healthy();
+        doubt(&mut facts);
+        let survivals = survivals(&facts);
+        assert!(lost(&survivals, "zone b").durable, "it is no majority");
+        let both = lost(&survivals, "zone b and the witness");
+        assert!(!both.durable && both.sentence.ends_with("who has them"), "{}", both.sentence);
+    }
 }
 
 #[test]
