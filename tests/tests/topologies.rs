@@ -89,7 +89,7 @@ async fn one_in_each_place_survives_any_and_grows_in_balance_alone() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_in_each_zone_survive_any_zone_and_any_two_nodes() -> anyhow::Result<()> {
+async fn three_in_each_zone_survive_any_zone_and_any_three_nodes() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "3+3+1"]).await?;
     ensure!(cluster.nodes().len() == 7);
     create_everywhere(&cluster, Durability::EveryZone).await?;
@@ -99,13 +99,13 @@ async fn three_in_each_zone_survive_any_zone_and_any_two_nodes() -> anyhow::Resu
     for zone in ["a", "b"] {
         survives_zone(&cluster, zone, Durability::EveryZone).await?;
     }
-    // Every kind of pair: of one zone, of both, and with the witness.
-    for [one, other] in [["a1", "a2"], ["a3", "b1"], ["b2", "w"]] {
+    // The other kinds of three: of both zones, and with the witness.
+    for lost @ [one, two, three] in [["a1", "a2", "b1"], ["a3", "b2", "w"], ["b1", "b3", "w"]] {
         cluster.until_caught_up().await?;
-        cluster.kill([cluster.node(one)?, cluster.node(other)?])?;
+        cluster.kill([cluster.node(one)?, cluster.node(two)?, cluster.node(three)?])?;
         let client = cluster.client("app")?.with_deadline(Duration::from_secs(10));
         let created = client.create_key(cluster.new_key()?).await;
-        created.with_context(|| format!("no key is created without {one} and {other}"))?;
+        created.with_context(|| format!("no key is created without {lost:?}"))?;
         encrypt(&client, &cluster).await?;
         cluster.start_all()?;
         create_everywhere(&cluster, Durability::EveryZone).await?;
