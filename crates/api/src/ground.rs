@@ -1,9 +1,9 @@
 //! What an answer rests on, checked again when the answer is there.
 //!
 //! A key may be disabled, a role revoked or the node sealed while a call is worked on. The result is
-//! discarded unless key, material, instance, roles and the vault are afterwards what they were before. Then the
-//! node's freshness lease is looked at: a process that was stopped in between may find all of these unmoved,
-//! and moved everywhere else.
+//! discarded unless key, material, instance, roles and the vault are afterwards what they were before, and the
+//! node's freshness lease holds: a process that was stopped in between may find all of these unmoved, and moved
+//! everywhere else.
 
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
@@ -35,6 +35,9 @@ impl Ground {
         call: &Entered<O>,
         handles: &Handles,
     ) -> Result<(), CallError> {
+        // A lease vouches for what is read after it. Read last, it could be one that a node which was cut off has got by
+        // applying the very change that the comparisons below came too early for.
+        let freshness = call.records().control().freshness();
         let holds = call.roles_unchanged()?
             && self.same_key(call)?
             && self.same_instance(call)?
@@ -49,12 +52,16 @@ impl Ground {
             records.shown_at(&self.instance),
         ];
         call.rest_on(shown_at.into_iter().fold(0, u64::max));
-        self.check_freshness(call)
+        self.check_freshness(call, freshness)
     }
 
     /// Refuses what rests on a state that is too old for the key, and notes the age of one that is not.
-    fn check_freshness<O: Operation>(&self, call: &Entered<O>) -> Result<(), CallError> {
-        let Freshness::Stale { age } = call.records().control().freshness() else { return Ok(()) };
+    fn check_freshness<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        freshness: Freshness,
+    ) -> Result<(), CallError> {
+        let Freshness::Stale { age } = freshness else { return Ok(()) };
         let when_stale = when_stale(&self.key, &self.instance);
         match age.filter(|age| *age < when_stale.grace()) {
             Some(age) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tonic::Code;
 use twinkeep_api::ports::{Freshness, Laggard};
 use twinkeep_core::id::NodeId;
+use twinkeep_core::key::KeyEvent;
 use twinkeep_proto::v1::{self, when_stale};
 
 use crate::node::{START_MS, TestNode};
@@ -81,6 +82,22 @@ async fn lease_that_ends_during_a_call_gives_no_result() {
     node.vault.while_opening(move || control.set_freshness(stale(Duration::from_secs(6))));
     let refused = encrypt(&node, &closed).await.unwrap_err();
     assert!(refused.message().contains("has not heard from a leader"), "{}", refused.message());
+}
+
+/// The lease was read after the key was compared. A node that was cut off, and heard of a disable and got a lease between the
+/// two, gave a result for a call that was sent after `effective_everywhere`.
+#[tokio::test]
+async fn lease_that_comes_with_a_disable_does_not_vouch_for_the_key_as_it_was_before() {
+    let node = TestNode::start().await;
+    let closed = key_with(&node, when_stale::Choice::FailClosed(v1::FailClosed {})).await.key_id;
+    node.control.set_freshness(stale(Duration::from_secs(6)));
+    let key_id = closed.clone();
+    node.control.before_lease(move |control| {
+        control.move_key(&key_id, KeyEvent::Disable);
+        control.set_freshness(Freshness::Fresh);
+    });
+    let refused = encrypt(&node, &closed).await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{}", refused.message());
 }
 
 #[tokio::test]

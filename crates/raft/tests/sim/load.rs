@@ -337,9 +337,8 @@ async fn use_key(node: Node, state: Arc<StateDb>, key: KeyId, work: Duration) ->
 }
 
 fn may_use(node: &Node, state: &StateDb, key: KeyId) -> bool {
-    let state = state.latest();
-    is_usable(&state, key, node.replication().usable_up_to())
-        && node.freshness() == Freshness::Fresh
+    node.freshness() == Freshness::Fresh
+        && is_usable(&state.latest(), key, node.replication().usable_up_to())
 }
 
 fn is_usable(state: &impl Read, key: KeyId, usable_up_to: u64) -> bool {

@@ -62,6 +62,8 @@ pub(crate) struct MemoryControl {
     laggards: Mutex<Vec<Laggard>>,
     /// Runs once, before the next proposal is applied: the change that comes first.
     before_next: Mutex<Option<Hook>>,
+    /// Runs once, before the lease is read the next time.
+    before_lease: Mutex<Option<Hook>>,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
     /// While this is set nobody says where a change is in force: DisableKey has made it then, and waits.
@@ -78,6 +80,7 @@ impl MemoryControl {
             freshness: Mutex::new(Freshness::Fresh),
             laggards: Mutex::default(),
             before_next: Mutex::default(),
+            before_lease: Mutex::default(),
             proposals: AtomicU64::new(0),
             hides_effect: AtomicBool::new(false),
         };
@@ -155,6 +158,18 @@ impl MemoryControl {
     /// Runs a change right before the next proposal.
     pub(crate) fn before_next(&self, hook: impl FnOnce(&Self) + Send + 'static) {
         *self.before_next.lock() = Some(Box::new(hook));
+    }
+
+    /// Runs a change right before the lease is read the next time.
+    pub(crate) fn before_lease(&self, hook: impl FnOnce(&Self) + Send + 'static) {
+        *self.before_lease.lock() = Some(Box::new(hook));
+    }
+
+    fn run_once(&self, hook: &Mutex<Option<Hook>>) {
+        let hook = hook.lock().take();
+        if let Some(hook) = hook {
+            hook(self);
+        }
     }
 
     /// Lets key versions be used that were created up to an entry, and no later ones.
@@ -240,6 +255,7 @@ impl ControlPlane for MemoryControl {
     }
 
     fn freshness(&self) -> Freshness {
+        self.run_once(&self.before_lease);
         *self.freshness.lock()
     }
 
@@ -285,10 +301,7 @@ impl ControlPlane for MemoryControl {
             return Err(ControlError::NoLeader);
         }
         self.proposals.fetch_add(1, Ordering::Relaxed);
-        let hook = self.before_next.lock().take();
-        if let Some(hook) = hook {
-            hook(self);
-        }
+        self.run_once(&self.before_next);
         Ok(self.commit(proposal))
     }
 }
