@@ -6,7 +6,7 @@ use twinkeep_client::v1;
 use twinkeep_report::Target;
 use twinkeep_tests::Node;
 
-use super::requests::CREATE_KEY;
+use super::requests::{CREATE_KEY, ungated_key};
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::load::wire::frame;
@@ -53,7 +53,7 @@ async fn create_at(bench: &Bench, node: &Node) -> anyhow::Result<Subject> {
     let _: v1::CreateKeyResponse = ask(&server, CREATE_KEY, &request).await?;
     Ok(Subject {
         server,
-        call: Call::same(CREATE_KEY, frame(&request)),
+        call: Call { refusal: Some(ungated_key), ..Call::same(CREATE_KEY, frame(&request)) },
         load: IN_FLIGHT,
         spread: bench.nodes.processes()?,
     })

@@ -121,6 +121,15 @@ pub(crate) fn batch_refusal(message: &[u8]) -> Option<(u32, String)> {
     None
 }
 
+/// Tells an answer to CreateKey that did not wait for every zone: it was cheaper than what is to be measured.
+pub(crate) fn ungated_key(message: &[u8]) -> Option<(u32, String)> {
+    use v1::Durability::{EveryZone, SingleCopyOutside, SingleZone, Unspecified};
+    match v1::CreateKeyResponse::decode(message).unwrap_or_default().durability() {
+        EveryZone | SingleCopyOutside => None,
+        SingleZone | Unspecified => Some((2, "a key was acknowledged without a zone".to_owned())),
+    }
+}
+
 /// Reads a length, as protobuf writes it.
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut rest = bytes;
@@ -156,6 +165,17 @@ mod tests {
         let error = v1::CallError { code: 8, message: "busy".to_owned(), retry_after_ms: 1 };
         let refused = answer(Answer::Error(error)).encode_to_vec();
         assert_eq!(stream_refusal(&refused), Some((8, "busy".to_owned())));
+    }
+
+    #[test]
+    fn key_counts_only_when_it_is_in_every_zone() {
+        let created = |durability: v1::Durability| {
+            v1::CreateKeyResponse { durability: durability.into(), ..Default::default() }
+                .encode_to_vec()
+        };
+        assert_eq!(ungated_key(&created(v1::Durability::EveryZone)), None);
+        assert!(ungated_key(&created(v1::Durability::SingleZone)).is_some());
+        assert!(ungated_key(&created(v1::Durability::Unspecified)).is_some());
     }
 
     #[test]
