@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::records::{Kind, Record};
+use super::records::{Kind, Outcome, Record};
 use crate::ledger::Ledger;
 
 /// A run that is to be made.
@@ -19,7 +19,9 @@ pub(crate) fn left(runs: u32, only: Option<&str>, ledger: &Ledger<Record>) -> Ve
     let chosen = steps.filter(|step| only.is_none_or(|only| is_chosen(step.kind, only)));
     let is_finished = |step: &Step| {
         let same = |record: &Record| (record.kind, record.number) == (step.kind, step.number);
-        ledger.records().iter().any(same)
+        // One that broke stays in the report as a miss, and has measured nothing.
+        let is_broken = |record: &Record| matches!(record.result, Outcome::Broken(_));
+        ledger.records().iter().any(|record| same(record) && !is_broken(record))
     };
     chosen.filter(|step| !is_finished(step)).collect()
 }
@@ -73,6 +75,17 @@ mod tests {
         }
         let first: Vec<_> = steps.iter().take(5).map(|step| step.kind).collect();
         assert_eq!(first, Kind::LOSSES);
+    }
+
+    #[test]
+    fn run_that_broke_is_left_to_be_made() {
+        let folder = tempfile::tempdir().unwrap();
+        let [programs, machine, parameters] = Default::default();
+        let basis = crate::ledger::Basis { programs, machine, parameters };
+        let mut ledger = Ledger::open(folder.path(), "bench-test", basis).unwrap();
+        let (kind, result) = (Kind::Rolling, Outcome::Broken("no".to_owned()));
+        ledger.add(Record { kind, number: 1, ended_unix_ms: 0, took_s: 1.0, result }).unwrap();
+        assert_eq!(left(1, Some("rolling"), &ledger), [Step { kind, number: 1 }]);
     }
 
     #[test]
