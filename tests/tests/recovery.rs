@@ -278,6 +278,19 @@ async fn lost_keys(
     Ok(lost)
 }
 
+/// Waits until the data nodes among some answer callers: one that is not up yet acknowledges nothing either.
+async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<()> {
+    let began = Instant::now();
+    for node in nodes.iter().filter(|node| !node.witness) {
+        let admin = cluster.client_at("admin", node)?;
+        while let Err(error) = admin.get_status(v1::GetStatusRequest::default()).await {
+            ensure!(began.elapsed() < READY_MAX, "{} does not answer: {error}", node.name);
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    Ok(())
+}
+
 /// Asks both sides for changes, and fails if a lost node acknowledges one; returns how many the survivor did meanwhile.
 async fn tempt(cluster: &Cluster, lost: &[&Node], survivor: &Client) -> anyhow::Result<usize> {
     let mut clients = Vec::new();
@@ -377,6 +390,9 @@ async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Resu
     }
     let returned = lost.iter().map(|node| cluster.spawn_in(site.network, node));
     let returned = returned.collect::<anyhow::Result<Vec<_>>>()?;
+    if kind.is_cut_off_later {
+        until_answering(cluster, lost).await?;
+    }
     let beside = tempt(cluster, lost, &site.caller_in("app", kind.zone)?).await?;
     let dropped = site.heal(kind.zone)?;
     let is_filtered = kind.is_cut_off_later && site.network.is_some();
