@@ -101,8 +101,7 @@ impl<S: Write> Apply<'_, S> {
     ) -> Done {
         let mut nodes: BTreeMap<NodeId, NodeRecord> =
             NodeRecord::all(self.state)?.into_iter().map(|node| (node.id, node)).collect();
-        let now = now_ms(self.state)?;
-        let keeps_times = cluster.version >= ClusterVersion::ZONE_GUARANTEES;
+        let removed_ms = self.removal_time(cluster)?;
         for change in changes {
             let node = nodes.get_mut(&change.node);
             let Some(node) = node.filter(|node| node.standing != Standing::Removed) else {
@@ -113,8 +112,7 @@ impl<S: Write> Apply<'_, S> {
                 return refuse(Refusal::RevisionMismatch { expected, found });
             }
             node.standing = change.to;
-            let is_removed = change.to == Standing::Removed;
-            node.removed_ms = (is_removed && keeps_times).then_some(now);
+            node.removed_ms = removed_ms.filter(|_| change.to == Standing::Removed);
             node.revision = following(node.revision)?;
         }
         let voters = nodes.values().filter(|node| node.standing == Standing::Voter);
@@ -139,6 +137,16 @@ impl<S: Write> Apply<'_, S> {
             changes.iter().filter_map(|change| nodes.remove(&change.node)).collect();
         changed.iter().for_each(|node| node.store(self.state));
         Ok(Ok(Applied::Nodes(changed)))
+    }
+
+    /// Returns the time that is kept of a removal. Revocations count the node's grace from it, so it must not be too early; and
+    /// the replicated clock stands still just when the only other data node is silent.
+    fn removal_time(&self, cluster: &ClusterRecord) -> Result<Option<UnixMs>, Fault> {
+        let now = now_ms(self.state)?;
+        if cluster.version >= ClusterVersion::SIGNED_REMOVALS {
+            return Ok(Some(now.max(self.signed_ms)));
+        }
+        Ok((cluster.version >= ClusterVersion::ZONE_GUARANTEES).then_some(now))
     }
 
     /// Takes the majority back from the zone that a recovery has lent it to, once no zone needs one.

@@ -58,9 +58,10 @@ pub fn apply_entry(
     if batch.not_after_ms < now_ms {
         return refused(Refusal::Expired { not_after_ms: batch.not_after_ms, now_ms });
     }
+    let signed_ms = batch.not_after_ms.saturating_sub(Batch::LIFE_MS);
     let mut outcomes = Vec::with_capacity(batch.commands.len());
     for proposal in batch.commands {
-        outcomes.push(Apply { state, index, verifier }.proposal(proposal)?);
+        outcomes.push(Apply { state, index, signed_ms, verifier }.proposal(proposal)?);
     }
     Ok(outcomes)
 }
@@ -109,6 +110,8 @@ fn refuse(refusal: Refusal) -> Done {
 struct Apply<'a, S> {
     state: &'a mut S,
     index: u64,
+    /// When the batch was signed, by its signer's clock.
+    signed_ms: UnixMs,
     verifier: &'a dyn SignatureVerifier,
 }
 

@@ -21,7 +21,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::KEPT_REFUSALS;
+    pub const NEWEST: Self = Self::SIGNED_REMOVALS;
     /// From here on the cluster has a replication mode, and key versions wait for their marker
     /// ([`crate::replication`]).
     pub const ZONE_GUARANTEES: Self = Self(2);
@@ -34,6 +34,8 @@ impl ClusterVersion {
     pub const RECOVERY: Self = Self(4);
     /// From here on a request that found nothing to do finds nothing to do when it comes again.
     pub const KEPT_REFUSALS: Self = Self(5);
+    /// From here on a node is removed no earlier than that was signed, also where the replicated clock stands still.
+    pub const SIGNED_REMOVALS: Self = Self(6);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

@@ -32,8 +32,8 @@ pub struct NodeRecord {
     /// Counts changes of this record.
     #[n(6)]
     pub revision: Revision,
-    /// When it was taken out, by the replicated clock; `None` while it is in, for those that had ended when a recovery
-    /// took them out, and for those that were taken out before this was recorded.
+    /// When it was taken out, by the later of the replicated clock and its remover's; `None` while it is in, for those that had
+    /// ended when a recovery took them out, and for those that were taken out before this was recorded.
     #[n(7)]
     pub removed_ms: Option<UnixMs>,
 }

@@ -210,7 +210,7 @@ fn open_admission_is_given_to_nobody_else() {
 #[test]
 fn cluster_does_not_begin_with_operators_who_cannot_approve() {
     let begin = |change: fn(&mut ClusterRecord)| {
-        let mut node = Node { state: Memory::default(), index: 0, key: pair(1) };
+        let mut node = Node { state: Memory::default(), index: 0, key: pair(1), wall_ms: START_MS };
         let Command::Genesis(mut genesis) = node.genesis() else { unreachable!() };
         change(&mut genesis.cluster);
         node.apply_one(Command::Genesis(genesis))

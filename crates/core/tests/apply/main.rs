@@ -55,11 +55,13 @@ struct Node {
     state: Memory,
     index: u64,
     key: Ed25519KeyPair,
+    /// The clock of whoever signs.
+    wall_ms: u64,
 }
 
 impl Node {
     fn begun() -> Self {
-        let mut node = Self { state: Memory::default(), index: 0, key: pair(1) };
+        let mut node = Self { state: Memory::default(), index: 0, key: pair(1), wall_ms: START_MS };
         let genesis = node.genesis();
         assert_eq!(node.apply(vec![genesis]), vec![Outcome::Applied(Applied::Cluster)]);
         let instance = create_instance("main", INSTANCE);
@@ -110,7 +112,7 @@ impl Node {
     }
 
     fn sign(&self, signer: u64, key: &Ed25519KeyPair, commands: Vec<Proposal>) -> SignedBatch {
-        let batch = Batch { not_after_ms: START_MS + Batch::LIFE_MS, commands }.to_bytes();
+        let batch = Batch { not_after_ms: self.wall_ms + Batch::LIFE_MS, commands }.to_bytes();
         let signer = Signer {
             cluster: CLUSTER,
             incarnation: Incarnation::FIRST,
@@ -360,7 +362,7 @@ fn second_genesis_changes_nothing() {
 
 #[test]
 fn genesis_by_another_key_than_the_pinned_one_changes_nothing() {
-    let mut node = Node { state: Memory::default(), index: 0, key: pair(1) };
+    let mut node = Node { state: Memory::default(), index: 0, key: pair(1), wall_ms: START_MS };
     let foreign = node.signed_by(1, &pair(2), vec![node.genesis()]);
     assert_eq!(node.refused(&foreign), Refusal::Unsigned);
 }
@@ -584,6 +586,27 @@ fn node_id_of_a_removed_node_is_never_given_again() {
     fresh.spki_sha256 = [9; 32];
     cluster.apply_one(admit(&fresh));
     assert_eq!(join(&mut cluster, &fresh), Outcome::Refused(Refusal::NodeIdTaken(second.id)));
+}
+
+/// A learner that was cut off was removed while the replicated clock stood still. Once that went on, the learner's grace seemed
+/// to be long over, and a key that it still used was said to be disabled everywhere.
+#[test]
+fn removal_is_no_earlier_than_its_signature_where_the_clock_stands_still() {
+    let later_ms = START_MS + 7_200_000;
+    let versions =
+        [(ClusterVersion::KEPT_REFUSALS, START_MS), (ClusterVersion::SIGNED_REMOVALS, later_ms)];
+    for (to, kept_ms) in versions {
+        let mut cluster = Node::begun();
+        cluster.apply_one(Command::RaiseVersion { to, expected: Revision::FIRST });
+        let learner = record(2, NodeRole::Data, "b", 1, Standing::Learner);
+        admitted_and_joined(&mut cluster, &learner);
+        cluster.wall_ms = later_ms;
+        let change =
+            StandingChange { node: learner.id, to: Standing::Removed, expected: Revision::FIRST };
+        cluster.apply_one(Command::SetStandings { changes: vec![change] });
+        let removed = NodeRecord::load(&cluster.state, &learner.id).unwrap().unwrap();
+        assert_eq!(removed.removed_ms, Some(kept_ms), "{to:?}");
+    }
 }
 
 #[test]
