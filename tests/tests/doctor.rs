@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::Value;
 use tokio::time::sleep;
-use twinkeep_tests::Cluster;
+use twinkeep_client::v1;
+use twinkeep_tests::{Cluster, unix_ms};
 
 /// Findings about the machine that the test runs on.
 const OF_THE_MACHINE: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
@@ -86,6 +87,28 @@ async fn doctor_finds_what_is_wrong_and_nothing_else() -> anyhow::Result<()> {
     let people = String::from_utf8_lossy(&people.stdout).into_owned();
     ensure!(people.contains("warnings\n") && people.contains("! node 3 is silent"), "{people}");
     println!("{people}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn witness_has_no_port_for_callers_and_tells_its_peers_of_its_machine() -> anyhow::Result<()>
+{
+    let cluster = Cluster::start().await?;
+    let called = std::net::TcpStream::connect(cluster.node("w")?.client_address);
+    ensure!(called.is_err(), "the witness listens for callers");
+    let (admin, began) = (cluster.client("admin")?, Instant::now());
+    let machine = loop {
+        let peers = admin.diagnose(v1::DiagnoseRequest::default()).await?.peers;
+        if let Some(machine) =
+            peers.iter().filter_map(|peer| peer.machine).find(|m| m.log_syncs > 0)
+        {
+            break machine;
+        }
+        ensure!(began.elapsed() < FOUND_MAX, "nobody has heard of the witness's disk: {peers:?}");
+        sleep(Duration::from_millis(200)).await;
+    };
+    ensure!(machine.disk_size_bytes > machine.disk_free_bytes, "{machine:?}");
+    ensure!(machine.certificate_end_unix_s > unix_ms() / 1000, "{machine:?}");
     Ok(())
 }
 

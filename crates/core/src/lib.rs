@@ -17,6 +17,7 @@ pub mod freshness;
 pub mod id;
 pub mod key;
 pub mod leadership;
+pub mod machine;
 pub mod name;
 pub mod outcome;
 pub mod record;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twinkeep_core::machine::Machine;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_pki::certificate::end_unix;
@@ -67,6 +68,24 @@ fn peer(peer: PeerDiagnosis) -> v1::PeerDiagnosis {
         clock_ahead_ms: peer.clock_ahead_ms,
         sealed: peer.sealed,
         software_version: peer.software_version,
+        machine: peer.machine.map(peer_machine),
+    }
+}
+
+fn peer_machine(machine: Machine) -> v1::PeerMachine {
+    let Machine {
+        log_syncs,
+        log_sync_p99_us,
+        disk_size_bytes,
+        disk_free_bytes,
+        certificate_end_unix_s,
+    } = machine;
+    v1::PeerMachine {
+        log_syncs,
+        log_sync_p99_us,
+        disk_size_bytes,
+        disk_free_bytes,
+        certificate_end_unix_s,
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+use twinkeep_core::machine::Machine;
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::ClusterVersion;
@@ -277,6 +278,8 @@ pub struct PeerDiagnosis {
     pub sealed: bool,
     /// The version of its program.
     pub software_version: String,
+    /// How its machine was; of a witness alone.
+    pub machine: Option<Machine>,
 }
 
 /// When a certificate ends.

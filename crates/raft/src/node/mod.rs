@@ -28,6 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::SignatureVerifier;
+use twinkeep_core::machine::Machine;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::replication::Durability;
 use twinkeep_core::topology::NodeRole;
@@ -121,6 +122,8 @@ pub(crate) struct Shared {
     /// The log, as the node writes down what is not Raft's.
     disk: Arc<LogDb>,
     pub(crate) opened: Instant,
+    /// What peers are told of this node's machine.
+    pub(crate) machine: Mutex<Option<Machine>>,
     /// When it was last said that a clock is wrong, by this node's own.
     discord_told_ms: AtomicU64,
     heard: Mutex<Option<(u64, Instant)>>,
@@ -314,6 +317,11 @@ impl Node {
     #[must_use]
     pub fn running_for(&self) -> Duration {
         self.shared.opened.elapsed()
+    }
+
+    /// Has peers told how this node's machine is, from their next greeting on.
+    pub fn tell_of_machine(&self, machine: Machine) {
+        *self.shared.machine.lock() = Some(machine);
     }
 
     /// Makes new connections to all peers: to be called when this node has a new certificate.

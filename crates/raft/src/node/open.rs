@@ -111,6 +111,7 @@ impl Node {
             granted: Granted::default(),
             disk,
             opened: Instant::now(),
+            machine: Mutex::default(),
             discord_told_ms: AtomicU64::new(0),
             heard: Mutex::default(),
             asking: tokio::sync::Mutex::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::metrics::RaftMetrics;
+use twinkeep_core::machine::Machine;
 use twinkeep_core::record::ClusterVersion;
 
 use super::Shared;
@@ -59,6 +60,8 @@ pub struct Read {
     pub is_sealed: bool,
     /// The newest cluster version that its software understands.
     pub cluster_version_max: ClusterVersion,
+    /// How its machine was, if it tells ([`Node::tell_of_machine`](super::Node::tell_of_machine)).
+    pub machine: Option<Machine>,
 }
 
 /// How the group stands.
@@ -120,6 +123,7 @@ fn shown(
             round_trip: reading.round_trip,
             is_sealed: reading.is_sealed,
             cluster_version_max: reading.cluster_version_max,
+            machine: reading.machine,
         }),
     };
     Status {

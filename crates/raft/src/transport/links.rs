@@ -16,6 +16,7 @@ use tower::BoxError;
 use tower::util::BoxCloneService;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
+use twinkeep_core::machine::Machine;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::peer::v1 as pb;
 use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
@@ -117,6 +118,8 @@ pub struct Reading {
     pub is_sealed: bool,
     /// The newest cluster version that its software understands.
     pub cluster_version_max: ClusterVersion,
+    /// How its machine is, if it tells.
+    pub machine: Option<Machine>,
 }
 
 /// All peers that this node speaks to.
@@ -515,6 +518,7 @@ impl Peer {
             version: answer.version,
             is_sealed: answer.sealed,
             cluster_version_max: ClusterVersion(answer.cluster_version_max),
+            machine: answer.machine.map(wire::machine_in),
         });
         Ok(())
     }

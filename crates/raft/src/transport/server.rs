@@ -53,6 +53,7 @@ impl PeerServer {
 
     fn hello_answer(&self) -> pb::HelloResponse {
         let sealed = self.shared.signer.is_sealed();
+        let machine = self.shared.machine.lock().map(wire::machine_out);
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
             unix_ms: self.shared.clock.unix_ms(),
             applied_index: metrics.last_applied.map(|id| id.index),
@@ -60,6 +61,7 @@ impl PeerServer {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sealed,
             cluster_version_max: ClusterVersion::NEWEST.0,
+            machine,
         })
     }
 }

@@ -13,6 +13,7 @@ use openraft::raft::{
 };
 use prost::Message as _;
 use twinkeep_core::id::{Incarnation, NodeId};
+use twinkeep_core::machine::Machine;
 use twinkeep_core::replication::Durability;
 use twinkeep_proto::peer::v1 as pb;
 
@@ -29,6 +30,34 @@ use crate::types::{LogId, StoredMembership, TypeConfig, Vote};
 
 fn missing(what: &'static str) -> Malformed {
     Malformed { what, why: "a field is missing" }
+}
+
+pub(super) fn machine_out(machine: Machine) -> pb::Machine {
+    let Machine {
+        log_syncs,
+        log_sync_p99_us,
+        disk_size_bytes,
+        disk_free_bytes,
+        certificate_end_unix_s,
+    } = machine;
+    pb::Machine {
+        log_syncs,
+        log_sync_p99_us,
+        disk_size_bytes,
+        disk_free_bytes,
+        certificate_end_unix_s,
+    }
+}
+
+pub(super) fn machine_in(machine: pb::Machine) -> Machine {
+    let pb::Machine {
+        log_syncs,
+        log_sync_p99_us,
+        disk_size_bytes,
+        disk_free_bytes,
+        certificate_end_unix_s,
+    } = machine;
+    Machine { log_syncs, log_sync_p99_us, disk_size_bytes, disk_free_bytes, certificate_end_unix_s }
 }
 
 pub(super) fn log_id_out(id: &LogId) -> pb::LogId {

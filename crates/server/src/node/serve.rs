@@ -30,7 +30,7 @@ use crate::identity::{DataDir, check_private};
 use crate::lives;
 use crate::metrics;
 use crate::ports::cluster::{Cluster, watch_topology};
-use crate::ports::diagnosis::Diagnostics;
+use crate::ports::diagnosis::{Diagnostics, tell_of_machine};
 use crate::ports::saving::Saving;
 use crate::telemetry::{Begin, Disk, Telemetry, TraceCalls};
 
@@ -69,7 +69,10 @@ pub(crate) async fn serve(
         match config.node.role {
             Role::Data => serve_callers(config, data, &assembly, root, telemetry, &stop).await,
             // A witness has no callers.
-            Role::Witness => std::future::pending().await,
+            Role::Witness => {
+                let disk = Disk(config.node.data_dir.clone());
+                tell_of_machine(assembly.node(), &assembly.log, &disk, &assembly.credential).await
+            }
         }
     };
     tokio::pin!(work);

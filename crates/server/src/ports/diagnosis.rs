@@ -2,15 +2,21 @@
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use tokio::time::sleep;
 use twinkeep_api::ports::{Certificate, Diagnosis, PeerDiagnosis};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
+use twinkeep_core::machine::Machine;
 use twinkeep_pki::Credential;
 use twinkeep_raft::Node;
 use twinkeep_storage::LogDb;
 
 use crate::telemetry::Disk;
+
+/// How often a witness looks at its machine.
+const MACHINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What is asked when a node is diagnosed.
 pub(crate) struct Diagnostics {
@@ -55,6 +61,27 @@ impl Diagnostics {
     }
 }
 
+/// Has a witness tell its peers how its machine is: the doctor cannot ask it.
+pub(crate) async fn tell_of_machine(
+    node: &Node,
+    log: &Weak<LogDb>,
+    disk: &Disk,
+    credential: &Credential,
+) -> ! {
+    loop {
+        let syncs = log.upgrade().map(|log| log.recent_syncs()).unwrap_or_default();
+        let (disk_size_bytes, disk_free_bytes) = disk.size_and_free().unwrap_or_default();
+        node.tell_of_machine(Machine {
+            log_syncs: syncs.count as u64,
+            log_sync_p99_us: u64::try_from(syncs.p99.as_micros()).unwrap_or(u64::MAX),
+            disk_size_bytes,
+            disk_free_bytes,
+            certificate_end_unix_s: credential.facts().not_after_unix,
+        });
+        sleep(MACHINE_INTERVAL).await;
+    }
+}
+
 fn peers(node: &Node) -> Vec<PeerDiagnosis> {
     let me = node.id();
     let members = node.status().members.into_iter().filter(|member| member.node != me);
@@ -67,6 +94,7 @@ fn peers(node: &Node) -> Vec<PeerDiagnosis> {
             clock_ahead_ms: member.clock_ahead_ms.unwrap_or(0),
             sealed: read.is_sealed,
             software_version: member.version.unwrap_or_default(),
+            machine: read.machine,
         })
     };
     members.filter_map(peer).collect()

@@ -115,6 +115,7 @@ impl ClusterControl for FakeCluster {
                 clock_ahead_ms: -12,
                 sealed: true,
                 software_version: "0.0.0-test".to_owned(),
+                machine: None,
             }],
             certificates: vec![Certificate { kind: "node", not_after_unix: START_MS / 1000 }],
             log_end: Some(LastEntry { term: 3, leader: 1, index: 77 }),

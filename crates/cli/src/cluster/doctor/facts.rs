@@ -78,12 +78,18 @@ pub(super) struct Own {
     pub(super) may_be_paused: bool,
     pub(super) heartbeat_ms: u64,
     pub(super) election_min_ms: u64,
+    pub(super) machine: Machine,
+    pub(super) peers: Vec<Peer>,
+}
+
+/// A node's disk and certificates.
+#[derive(Debug, Clone)]
+pub(super) struct Machine {
     /// How many syncs of the log `log_sync_p99_us` is about.
     pub(super) log_syncs: u64,
     pub(super) log_sync_p99_us: u64,
     /// Size and free room of the disk under its data, bytes; zeros if it does not know.
     pub(super) disk: (u64, u64),
-    pub(super) peers: Vec<Peer>,
     pub(super) certificates: Vec<Certificate>,
 }
 
@@ -97,6 +103,8 @@ pub(super) struct Peer {
     /// How far its clock is ahead.
     pub(super) clock_ahead_ms: i64,
     pub(super) version: String,
+    /// What it said of its machine; a witness alone does.
+    pub(super) machine: Option<Machine>,
 }
 
 /// A certificate and its end.

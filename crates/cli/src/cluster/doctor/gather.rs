@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
-use super::facts::{Certificate, Facts, Mode, Node, Own, Peer};
+use super::facts::{Certificate, Facts, Machine, Mode, Node, Own, Peer};
 use crate::exit::NEW_CERTIFICATE;
 
 /// How long each node has for its answer.
@@ -94,6 +94,7 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         round_trip_us: peer.round_trip_us,
         clock_ahead_ms: peer.clock_ahead_ms,
         version: peer.software_version.clone(),
+        machine: peer.machine.as_ref().map(witness_machine),
     };
     Own {
         is_sealed: answer.sealed,
@@ -104,11 +105,26 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         may_be_paused: answer.pauses_unknown,
         heartbeat_ms: answer.heartbeat_ms.into(),
         election_min_ms: answer.election_min_ms.into(),
-        log_syncs: answer.log_syncs,
-        log_sync_p99_us: answer.log_sync_p99_us,
-        disk: (answer.disk_size_bytes, answer.disk_free_bytes),
+        machine: Machine {
+            log_syncs: answer.log_syncs,
+            log_sync_p99_us: answer.log_sync_p99_us,
+            disk: (answer.disk_size_bytes, answer.disk_free_bytes),
+            certificates: answer.certificates.iter().map(renewed).collect(),
+        },
         peers: answer.peers.iter().map(peer).collect(),
-        certificates: answer.certificates.iter().map(renewed).collect(),
+    }
+}
+
+fn witness_machine(said: &v1::PeerMachine) -> Machine {
+    let end = v1::CertificateEnd {
+        kind: "node".to_owned(),
+        not_after_unix_s: said.certificate_end_unix_s,
+    };
+    Machine {
+        log_syncs: said.log_syncs,
+        log_sync_p99_us: said.log_sync_p99_us,
+        disk: (said.disk_size_bytes, said.disk_free_bytes),
+        certificates: vec![renewed(&end)],
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::facts::{Certificate, Facts, Mode, Node, Own};
+use super::facts::{Certificate, Facts, Machine, Mode, Node, Own};
 use super::survival::survivals;
 use crate::output::time;
 
@@ -105,13 +105,26 @@ fn of_node(facts: &Facts, node: &Node) -> Vec<Finding> {
         let text = format!("node {} lacks {behind} committed entries", node.id);
         found.push(warning("node-behind", text, "see runbook.md, node-behind"));
     }
-    if let Some(own) = &node.own {
-        found.extend(of_machine(node.id, own));
-        found.extend(
-            own.certificates.iter().filter_map(|c| certificate(c, Some(node.id), facts.now_unix)),
-        );
+    found.extend(node.own.iter().flat_map(|own| of_state(node.id, own)));
+    if let Some((machine, teller)) = machine(facts, node) {
+        found.extend(of_disk(node.id, machine, teller));
+        let certificates = machine.certificates.iter();
+        found.extend(certificates.filter_map(|c| certificate(c, Some(node.id), facts.now_unix)));
     }
     found
+}
+
+/// Returns how a node's machine is, and who says so: the node itself, or whoever has heard a witness last.
+fn machine<'a>(facts: &'a Facts, node: &'a Node) -> Option<(&'a Machine, &'a Own)> {
+    if let Some(own) = &node.own {
+        return Some((&own.machine, own));
+    }
+    let tellers = facts.nodes.iter().filter_map(|other| other.own.as_ref());
+    let readings = tellers.flat_map(|teller| teller.peers.iter().map(move |peer| (peer, teller)));
+    let of_node =
+        readings.filter(|(peer, _)| peer.node == node.id && peer.read_ago_ms <= READ_AGO_MAX_MS);
+    let (peer, teller) = of_node.min_by_key(|(peer, _)| peer.read_ago_ms)?;
+    Some((peer.machine.as_ref()?, teller))
 }
 
 fn silence(facts: &Facts, node: &Node) -> Option<Finding> {
@@ -162,7 +175,7 @@ fn silence(facts: &Facts, node: &Node) -> Option<Finding> {
     })
 }
 
-fn of_machine(id: u64, own: &Own) -> Vec<Finding> {
+fn of_state(id: u64, own: &Own) -> Vec<Finding> {
     let mut found = Vec::new();
     if own.is_sealed {
         let text = format!("node {id} is sealed: it uses no key and cannot lead");
@@ -182,11 +195,17 @@ fn of_machine(id: u64, own: &Own) -> Vec<Finding> {
         );
         found.push(warning("state-old", text, "see runbook.md, state-old"));
     }
+    found
+}
+
+/// Judges a disk by the timers of any node: they are the same on all.
+fn of_disk(id: u64, machine: &Machine, timers: &Own) -> Vec<Finding> {
+    let mut found = Vec::new();
     // An answer to a vote waits for a sync, and a change for two.
-    let sync_max_us = 2 * own.heartbeat_ms * 1000;
-    if own.log_syncs >= SYNCS_MIN && own.log_sync_p99_us > sync_max_us {
+    let sync_max_us = 2 * timers.heartbeat_ms * 1000;
+    if machine.log_syncs >= SYNCS_MIN && machine.log_sync_p99_us > sync_max_us {
         let (p99, max, election) =
-            (own.log_sync_p99_us / 1000, sync_max_us / 1000, own.election_min_ms);
+            (machine.log_sync_p99_us / 1000, sync_max_us / 1000, timers.election_min_ms);
         let text = format!(
             "the disk of node {id} is slow for the timers: one in a hundred syncs of the log takes {p99} ms or more, \
              over {max} ms, where elections begin after {election} ms"
@@ -197,7 +216,7 @@ fn of_machine(id: u64, own: &Own) -> Vec<Finding> {
             "give the log a disk of its own; see runbook.md, log-sync-slow",
         ));
     }
-    let (size, free) = own.disk;
+    let (size, free) = machine.disk;
     if size > 0 && free < size / 100 * FREE_PERCENT_MIN {
         let text =
             format!("the disk of node {id} fills: {} of {} MiB are free", free >> 20, size >> 20);

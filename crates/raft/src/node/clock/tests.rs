@@ -18,6 +18,7 @@ fn reading(at: Instant, clock_ahead_ms: i64) -> Reading {
         version: String::new(),
         is_sealed: false,
         cluster_version_max: ClusterVersion::NEWEST,
+        machine: None,
     }
 }
 

@@ -13,6 +13,16 @@ fn peer(node: u64, version: &str) -> Peer {
         round_trip_us: 800,
         clock_ahead_ms: 3,
         version: version.to_owned(),
+        machine: None,
+    }
+}
+
+fn well() -> Machine {
+    Machine {
+        log_syncs: 1024,
+        log_sync_p99_us: 5_000,
+        disk: (100 << 30, 50 << 30),
+        certificates: vec![end("the node certificate", 200, 14)],
     }
 }
 
@@ -26,11 +36,8 @@ fn own() -> Own {
         may_be_paused: false,
         heartbeat_ms: 50,
         election_min_ms: 150,
-        log_syncs: 1024,
-        log_sync_p99_us: 5_000,
-        disk: (100 << 30, 50 << 30),
+        machine: well(),
         peers: (1..=5).map(|id| peer(id, "0.1.0")).collect(),
-        certificates: vec![end("the node certificate", 200, 14)],
     }
 }
 
@@ -247,8 +254,8 @@ fn node_that_lags_is_found() {
 fn disk_that_is_slow_for_the_timers_is_found() {
     let slow = |syncs, us| {
         found(|facts| {
-            let own = own_of(facts, 3);
-            (own.log_syncs, own.log_sync_p99_us) = (syncs, us);
+            let machine = &mut own_of(facts, 3).machine;
+            (machine.log_syncs, machine.log_sync_p99_us) = (syncs, us);
         })
     };
     assert_eq!(slow(100, 100_001), ["slow-disk"]);
@@ -258,10 +265,27 @@ fn disk_that_is_slow_for_the_timers_is_found() {
 
 #[test]
 fn disk_that_fills_is_found() {
-    let disk = |free: u64| found(|facts| own_of(facts, 3).disk = (100 << 30, free));
+    let disk = |free: u64| found(|facts| own_of(facts, 3).machine.disk = (100 << 30, free));
     assert_eq!(disk((10 << 30) - 1), ["disk-fills"]);
     assert_eq!(disk(10 << 30), [] as [&str; 0]);
-    assert_eq!(found(|facts| own_of(facts, 3).disk = (0, 0)), [] as [&str; 0], "not known");
+    assert_eq!(found(|facts| own_of(facts, 3).machine.disk = (0, 0)), [] as [&str; 0], "not known");
+}
+
+/// Nothing was said of the witness's disk, which every change waits for while a zone is lost.
+#[test]
+fn machine_of_the_witness_is_judged_by_what_its_peers_have_heard_lately() {
+    let heard = |machine: Machine, read_ago_ms| {
+        let witness = Peer { machine: Some(machine), read_ago_ms, ..peer(5, "0.1.0") };
+        found(|facts| {
+            (1..=4).for_each(|id| own_of(facts, id).peers.retain(|peer| peer.node != 5));
+            own_of(facts, 2).peers.push(witness);
+        })
+    };
+    let certificates = vec![end("the node certificate", 3, 14)];
+    let ill = Machine { log_sync_p99_us: 100_001, disk: (100 << 30, 1), certificates, ..well() };
+    assert_eq!(heard(well(), 500), [] as [&str; 0]);
+    assert_eq!(heard(ill.clone(), 500), ["slow-disk", "disk-fills", "certificate-ends"]);
+    assert_eq!(heard(ill, 5_001), [] as [&str; 0], "it tells of the past");
 }
 
 #[test]
@@ -387,7 +411,9 @@ fn version_behind_is_told_once_every_node_understands_more() {
 #[test]
 fn certificate_that_ends_is_found_in_time() {
     let node = |days| {
-        found(|facts| own_of(facts, 2).certificates = vec![end("the node certificate", days, 14)])
+        found(|facts| {
+            own_of(facts, 2).machine.certificates = vec![end("the node certificate", days, 14)]
+        })
     };
     assert_eq!(node(13), ["certificate-ends"]);
     assert_eq!(node(14), [] as [&str; 0]);
@@ -395,7 +421,7 @@ fn certificate_that_ends_is_found_in_time() {
         |days| found(|facts| facts.certificates = vec![end("the authority", days, 180)]);
     assert_eq!(authority(179), ["certificate-ends"]);
     let mut facts = healthy();
-    own_of(&mut facts, 2).certificates = vec![end("the node certificate", 3, 14)];
+    own_of(&mut facts, 2).machine.certificates = vec![end("the node certificate", 3, 14)];
     assert_eq!(
         text(&facts, "certificate-ends"),
         "the node certificate of node 2 ends in 3 days: 2027-01-18T08:00:00Z"
