@@ -46,6 +46,7 @@ impl Handle<op::Diagnose> for Cluster {
             authorities: authorities(&record),
             cluster_version_max: ClusterVersion::NEWEST.0,
             operators: u32::try_from(record.operators.len()).unwrap_or(u32::MAX),
+            approvals_min: record.approvals_min.into(),
             dev: record.dev,
             majority_zone: record.preferred_zone.map(|zone| zone.to_string()).unwrap_or_default(),
             log_end: machine.log_end.map(log_end),

@@ -18,6 +18,8 @@ pub(super) struct Facts {
     pub(super) cluster_version: u32,
     /// Operators of the cluster; `None` if no node said.
     pub(super) operators: Option<u32>,
+    /// How many of them it takes to open the recovery bundle; 0 if no node said.
+    pub(super) approvals_min: u32,
     /// Whether it is a cluster for trying things out.
     pub(super) dev: bool,
     /// The authorities' certificates and the caller's own.

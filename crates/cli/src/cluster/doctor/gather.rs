@@ -54,6 +54,7 @@ pub(super) async fn facts(
         majority_zone: any.map(|any| any.majority_zone.clone()).filter(|zone| !zone.is_empty()),
         cluster_version: status.cluster_version,
         operators: any.map(|any| any.operators),
+        approvals_min: any.map_or(0, |any| any.approvals_min),
         dev: any.is_some_and(|any| any.dev),
         certificates,
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),

@@ -69,7 +69,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(links(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
-    all.extend(operators(facts));
+    all.extend(operators(facts).or_else(|| bundle(facts)));
     all.sort_by_key(|finding| finding.level);
     all
 }
@@ -498,6 +498,16 @@ fn operators(facts: &Facts) -> Option<Finding> {
         true => note("few-operators", text, way_out),
         false => warning("few-operators", text, way_out),
     })
+}
+
+/// A note, and no warning: operators are named once, so it could never be mended.
+fn bundle(facts: &Facts) -> Option<Finding> {
+    let all = facts.operators.filter(|all| *all == facts.approvals_min && !facts.dev)?;
+    let text = format!(
+        "it takes all {all} operators to open the recovery bundle, to recover the cluster and to admit a node: one lost key ends that"
+    );
+    let way_out = "keep a second copy of each operator's key in another place, and try them with `twinkeep recovery verify`";
+    Some(note("bundle-no-slack", text, way_out))
 }
 
 #[cfg(test)]

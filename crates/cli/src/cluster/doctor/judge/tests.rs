@@ -73,7 +73,8 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         drained_since: String::new(),
         majority_zone: None,
         cluster_version: 2,
-        operators: Some(2),
+        operators: Some(3),
+        approvals_min: 2,
         dev: false,
         certificates: vec![end("the authority of node certificates", 3_000, 180)],
         now_unix: NOW,
@@ -436,6 +437,12 @@ fn single_operator_is_warned_of() {
     let dev = found(|facts| (facts.operators, facts.dev) = (Some(1), true));
     assert_eq!(dev, ["-few-operators"]);
     assert_eq!(found(|facts| facts.operators = None), [] as [&str; 0]);
+}
+
+#[test]
+fn bundle_that_needs_every_operator_is_told_of() {
+    assert_eq!(found(|facts| facts.approvals_min = 3), ["-bundle-no-slack"]);
+    assert_eq!(found(|facts| (facts.approvals_min, facts.dev) = (3, true)), [] as [&str; 0]);
 }
 
 /// A cluster that has just been restored was called healthy.
