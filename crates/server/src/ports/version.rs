@@ -7,6 +7,7 @@ use twinkeep_core::command::Command;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::topology::Standing;
+use twinkeep_raft::Read;
 
 use super::cluster::Cluster;
 
@@ -70,17 +71,47 @@ impl Cluster {
                 continue;
             }
             let read = status.members.iter().find(|member| member.node == record.id.get());
-            let read = read.and_then(|member| member.read).filter(|read| read.ago <= SILENT_MAX);
-            let why = match read {
-                None => "does not answer: start it, or remove it first".to_owned(),
-                Some(read) if read.cluster_version_max < to => format!(
-                    "understands version {} at most: install this software there first",
-                    read.cluster_version_max.0
-                ),
-                Some(_) => continue,
-            };
-            return Err(ClusterError::WouldNotUnderstand { to: to.0, node: record.id, why });
+            if let Some(why) = objection(read.and_then(|member| member.read), to) {
+                return Err(ClusterError::WouldNotUnderstand { to: to.0, node: record.id, why });
+            }
         }
         Ok(())
+    }
+}
+
+/// Says why a member might stop at a version, by what it last said of itself; `None` if it would not.
+fn objection(read: Option<Read>, to: ClusterVersion) -> Option<String> {
+    match read.filter(|read| read.ago <= SILENT_MAX) {
+        None => Some("does not answer: start it, or remove it first".to_owned()),
+        Some(read) if read.cluster_version_max < to => Some(format!(
+            "understands version {} at most: install this software there first",
+            read.cluster_version_max.0
+        )),
+        Some(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(ago_s: u64, version: u32) -> Option<Read> {
+        Some(Read {
+            ago: Duration::from_secs(ago_s),
+            round_trip: Duration::ZERO,
+            is_sealed: true,
+            cluster_version_max: ClusterVersion(version),
+            machine: None,
+        })
+    }
+
+    #[test]
+    fn member_with_older_software_or_an_old_word_holds_the_version_back() {
+        let to = ClusterVersion(4);
+        assert_eq!(objection(read(1, 4), to), None);
+        assert!(objection(read(1, 3), to).unwrap().starts_with("understands version 3 at most"));
+        for silent in [read(6, 4), None] {
+            assert!(objection(silent, to).unwrap().starts_with("does not answer"));
+        }
     }
 }
