@@ -37,6 +37,8 @@ struct Kind {
     before: Duration,
     /// How long it is cut off first, while the others go on without it once they have given it up.
     cut_off: Option<Duration>,
+    /// Whether that lasts until they have, so that keys are lost for certain.
+    is_given_up: bool,
     /// Whether its nodes are stopped meanwhile, too: they read old answers when they go on.
     is_stopped: bool,
     /// Whether it is cut off when the lost side comes back.
@@ -54,6 +56,7 @@ impl Kind {
             zone,
             before,
             cut_off,
+            is_given_up: round % 6 == 1,
             is_stopped: random.random(),
             is_cut_off_later: round % 4 != 3,
         }
@@ -350,6 +353,15 @@ async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled>
     drilled
 }
 
+/// Returns a key that a zone which is cut off cannot have.
+async fn created_without(site: &Site<'_>, zone: &str) -> anyhow::Result<Acknowledged> {
+    let app = site.caller_in("app", if zone == "a" { "b" } else { "a" })?.with_deadline(READY_MAX);
+    // It waits until the zone is given up, and may lie in a connection to it that outlives the cut.
+    app.create_key(site.cluster.new_key()?).await?;
+    let key = app.create_key(site.cluster.new_key()?).await?.key.context("no key")?;
+    Ok((key.key_id, unix_ms()))
+}
+
 /// Loses nodes while keys are created in both zones. Returns those keys, and a time up to which the survivors were complete.
 async fn lose(
     site: &Site<'_>,
@@ -373,6 +385,9 @@ async fn lose(
         }
         site.cut_off(kind.zone)?;
         sleep(cut_off).await;
+    }
+    if kind.is_given_up {
+        tell.send(created_without(site, kind.zone).await?)?;
     }
     site.cluster.kill(lost.iter().copied())?;
     site.heal(kind.zone)?;
@@ -424,6 +439,7 @@ async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
     );
     let gone = lost_keys(cluster, kind.zone, &keys, stated_ms, state_index).await?;
     ensure!(gone == 0 || kind.cut_off.is_some(), "{gone} keys are lost, and nobody was cut off");
+    ensure!(gone > 0 || !kind.is_given_up, "a zone has keys that were created without it");
     let beside = bring_back(site, &lost, kind).await?;
     if gone > 0 {
         // What only the lost side has is in the log of one of its nodes.
