@@ -91,8 +91,7 @@ async fn doctor_finds_what_is_wrong_and_nothing_else() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn witness_has_no_port_for_callers_and_tells_its_peers_of_its_machine() -> anyhow::Result<()>
-{
+async fn witness_takes_no_call_and_is_diagnosed_through_its_peers() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
     let called = std::net::TcpStream::connect(cluster.node("w")?.client_address);
     ensure!(called.is_err(), "the witness listens for callers");

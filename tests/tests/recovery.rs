@@ -356,7 +356,7 @@ async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled>
 /// Returns a key that a zone which is cut off cannot have.
 async fn created_without(site: &Site<'_>, zone: &str) -> anyhow::Result<Acknowledged> {
     let app = site.caller_in("app", if zone == "a" { "b" } else { "a" })?.with_deadline(READY_MAX);
-    // It waits until the zone is given up, and may lie in a connection to it that outlives the cut.
+    // The first key waits until the zone is given up, and may lie in a connection to it that outlives the cut.
     app.create_key(site.cluster.new_key()?).await?;
     let key = app.create_key(site.cluster.new_key()?).await?.key.context("no key")?;
     Ok((key.key_id, unix_ms()))

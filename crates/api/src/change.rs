@@ -65,8 +65,8 @@ pub(crate) struct Effect {
 struct Stragglers {
     nodes: Vec<NodeRecord>,
     now_ms: UnixMs,
-    /// How far the replicated clock is behind, by which it is recorded when a node was taken out: it stands still while zones
-    /// disagree about the time.
+    /// How far the replicated clock is behind: it stands still while zones disagree about the time. Removals before cluster
+    /// version 6 were dated by it alone, and a remover's own clock may be the one that is behind.
     behind_ms: u64,
     /// The longest that a lease may last which began now.
     lease_ms: u64,

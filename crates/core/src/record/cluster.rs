@@ -34,7 +34,7 @@ impl ClusterVersion {
     pub const RECOVERY: Self = Self(4);
     /// From here on a request that found nothing to do finds nothing to do when it comes again.
     pub const KEPT_REFUSALS: Self = Self(5);
-    /// From here on a node is removed no earlier than that was signed, also where the replicated clock stands still.
+    /// From here on a removal is dated no earlier than its signature, also where the replicated clock stands still.
     pub const SIGNED_REMOVALS: Self = Self(6);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.

@@ -106,7 +106,7 @@ fn of_node(facts: &Facts, node: &Node) -> Vec<Finding> {
         found.push(warning("node-behind", text, "see runbook.md, node-behind"));
     }
     found.extend(node.own.iter().flat_map(|own| of_state(node.id, own)));
-    if let Some((machine, teller)) = machine(facts, node) {
+    if let Some((machine, teller)) = machine_of(facts, node) {
         found.extend(of_disk(node.id, machine, teller));
         let certificates = machine.certificates.iter();
         found.extend(certificates.filter_map(|c| certificate(c, Some(node.id), facts.now_unix)));
@@ -115,7 +115,7 @@ fn of_node(facts: &Facts, node: &Node) -> Vec<Finding> {
 }
 
 /// Returns how a node's machine is, and who says so: the node itself, or whoever has heard a witness last.
-fn machine<'a>(facts: &'a Facts, node: &'a Node) -> Option<(&'a Machine, &'a Own)> {
+fn machine_of<'a>(facts: &'a Facts, node: &'a Node) -> Option<(&'a Machine, &'a Own)> {
     if let Some(own) = &node.own {
         return Some((&own.machine, own));
     }
