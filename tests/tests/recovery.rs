@@ -356,7 +356,7 @@ async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled>
 /// Returns a key that a zone which is cut off cannot have.
 async fn created_without(site: &Site<'_>, zone: &str) -> anyhow::Result<Acknowledged> {
     let app = site.caller_in("app", if zone == "a" { "b" } else { "a" })?.with_deadline(READY_MAX);
-    // The first key waits until the zone is given up, and may lie in a connection to it that outlives the cut.
+    // The first key waits until the zone is given up, and may lie in the socket of a node that is only stopped.
     app.create_key(site.cluster.new_key()?).await?;
     let key = app.create_key(site.cluster.new_key()?).await?.key.context("no key")?;
     Ok((key.key_id, unix_ms()))
@@ -390,7 +390,8 @@ async fn lose(
         tell.send(created_without(site, kind.zone).await?)?;
     }
     site.cluster.kill(lost.iter().copied())?;
-    site.heal(kind.zone)?;
+    // A cut stays: the kernel goes on sending what killed processes have written, which a machine that is lost does not.
+    site.cluster.signal(kind.zone, Signal::CONT)?;
     sleep(Duration::from_millis(200)).await;
     creating.shutdown().await;
     let keys = first.into_iter().chain(iter::from_fn(|| told.try_recv().ok()));
@@ -400,6 +401,7 @@ async fn lose(
 /// Starts the lost nodes and sees them fence themselves; returns [`Drilled::beside`].
 async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Result<usize> {
     let cluster = &site.cluster;
+    site.heal(kind.zone)?;
     if kind.is_cut_off_later {
         site.cut_off(kind.zone)?;
     }
