@@ -121,13 +121,22 @@ pub(crate) fn batch_refusal(message: &[u8]) -> Option<(u32, String)> {
     None
 }
 
-/// Tells an answer to CreateKey that did not wait for every zone: it was cheaper than what is to be measured.
-pub(crate) fn ungated_key(message: &[u8]) -> Option<(u32, String)> {
+/// What is said of an answer to CreateKey that did not wait for every zone: it was cheaper than what is to be measured.
+pub(crate) const UNGATED: &str = "a key was acknowledged in one zone alone; measure again while both are up and the machine is quiet";
+
+/// Tells whether an answer to CreateKey has waited for every zone, as `SINGLE_COPY_OUTSIDE` has too.
+pub(crate) fn is_gated(created: &v1::CreateKeyResponse) -> bool {
     use v1::Durability::{EveryZone, SingleCopyOutside, SingleZone, Unspecified};
-    match v1::CreateKeyResponse::decode(message).unwrap_or_default().durability() {
-        EveryZone | SingleCopyOutside => None,
-        SingleZone | Unspecified => Some((2, "a key was acknowledged without a zone".to_owned())),
+    match created.durability() {
+        EveryZone | SingleCopyOutside => true,
+        SingleZone | Unspecified => false,
     }
+}
+
+/// Takes an answer to CreateKey that has not waited for every zone for a refusal.
+pub(crate) fn ungated_key(message: &[u8]) -> Option<(u32, String)> {
+    let created = v1::CreateKeyResponse::decode(message).unwrap_or_default();
+    (!is_gated(&created)).then(|| (2, UNGATED.to_owned()))
 }
 
 /// Reads a length, as protobuf writes it.
