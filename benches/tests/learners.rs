@@ -80,7 +80,7 @@ fn check(sample: &Value) -> anyhow::Result<()> {
         ensure!(used <= QUOTA * 1.3, "{node} used {used} of a core");
         ensure!(number(node, "/periods/1")? >= 1.0, "{node} never used up its quota");
     }
-    for part in ["/idle", "/crypto/leader", "/writes/one-by-one/leader"] {
+    for part in ["/idle", "/crypto/leader", "/writer/with/one-by-one/leader"] {
         let sent = taken.pointer(part).and_then(|part| part["others"].as_array());
         let sent = sent.with_context(|| format!("{part} tells nothing"))?;
         ensure!(sent.len() as u64 == 4 + learners, "{part}: {sent:?}");
@@ -90,6 +90,11 @@ fn check(sample: &Value) -> anyhow::Result<()> {
         let used = taken.pointer(&format!("{part}/leader-cpu-s")).and_then(Value::as_f64);
         ensure!(used.is_some_and(|used| used > 0.0), "{part}: the leader used no processor");
     }
-    ensure!(number(taken, "/writes/one-by-one/writes")? >= 3.0, "hardly any key was created");
+    for (when, others) in [("before", 4), ("with", 4 + learners), ("after", 4)] {
+        let writes = &taken["writer"][when]["one-by-one"];
+        ensure!(number(writes, "/writes")? >= 3.0, "{when}: hardly any key was created");
+        let beside = writes["leader"]["others"].as_array().map(|others| others.len() as u64);
+        ensure!(beside == Some(others), "{when}: the leader had {beside:?} nodes beside it");
+    }
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! One sample: a fresh cluster under load, at rest, and with one writer.
+//! One sample: a fresh cluster with one writer, and another at rest and under load.
+//!
+//! They are two because a load leaves work behind, such as audit records that the kernel has yet to write, and whatever
+//! is measured next would pay for it.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,9 +12,9 @@ use tokio::time::sleep;
 use twinkeep_client::v1;
 
 use super::groups::Groups;
-use super::records::{Control, Crypto, Part, Quiet, Sample, Served, Writes};
+use super::records::{Control, Crypto, Quiet, Sample, Served, Writer, Writes};
 use super::site::{Member, Site};
-use crate::cells::requests::{self, CREATE_KEY, ENCRYPT_BATCH, batch_refusal};
+use crate::cells::requests::{self, CREATE_KEY, ENCRYPT_BATCH, UNGATED, batch_refusal, is_gated};
 use crate::load::closed::{self, Call};
 use crate::load::sample::median;
 use crate::load::tally::Tally;
@@ -32,6 +35,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const WRITE_PACE: Duration = Duration::from_millis(50);
 /// Writes before they count.
 const WRITES_BEFORE: Duration = Duration::from_millis(500);
+/// Pause after the members have changed, for what the change has set going.
+const SETTLING: Duration = Duration::from_millis(500);
 
 /// What is chosen for all samples.
 #[derive(Debug, Clone)]
@@ -52,32 +57,47 @@ pub(crate) async fn sample(
     learners: u32,
     choice: &Choice,
 ) -> anyhow::Result<Sample> {
-    let mut site = Site::start(learners, groups, choice.disk.as_deref()).await?;
-    let before = site.until_whole().await?;
-    let crypto = crypto(&site, site.member(&before.leader)?, choice).await?;
-    site.stand_learners_back()?;
+    let (writer, while_writing) = with_one_writer(groups, learners, choice).await?;
+    let mut site = Site::start(groups, choice.disk.as_deref()).await?;
+    site.add_learners(learners, groups)?;
+    sleep(SETTLING).await;
+    let first = site.until_whole().await?;
+    let leader = site.member(&first.leader)?;
+    let idle = idle(&site, leader, choice).await?;
+    let crypto = crypto(&site, leader, choice).await?;
+    let under_load = site.until_whole().await?.term.saturating_sub(first.term);
+    Ok(Sample { elections: [under_load, while_writing], crypto, idle, writer })
+}
+
+/// One writer before learners join, while they are there, and after they have left; and the elections meanwhile.
+async fn with_one_writer(
+    groups: &Groups,
+    learners: u32,
+    choice: &Choice,
+) -> anyhow::Result<(Writer, u64)> {
+    let mut site = Site::start(groups, choice.disk.as_deref()).await?;
+    let (first, began) = (site.until_whole().await?, Instant::now());
+    let before = writes(&site, began, choice).await?;
+    site.add_learners(learners, groups)?;
+    let with = writes(&site, began, choice).await?;
+    site.remove_learners().await?;
+    let after = writes(&site, began, choice).await?;
+    let elections = site.until_whole().await?.term.saturating_sub(first.term);
+    Ok((Writer { before, with, after }, elections))
+}
+
+/// One writer at both paces, once everybody has caught up, in a cluster that `began` at some time.
+async fn writes(site: &Site, began: Instant, choice: &Choice) -> anyhow::Result<Writes> {
+    sleep(SETTLING).await;
+    let leader = site.member(&site.until_whole().await?.leader)?;
+    site.stand_learners_back(choice.quota)?;
     if choice.own_core {
         site.part_cores()?;
     }
-    // Where there was an election, another node may lead now.
-    let whole = site.until_whole().await?;
-    let leader = site.member(&whole.leader)?.clone();
-    let idle = idle(&site, &leader, choice).await?;
-    let writes = writes(&site, &leader, choice).await?;
-    site.remove_learners().await?;
-    // Where there were none too: what changes by itself from the first time to the second shows there.
-    let again = self::writes(&site, &leader, choice).await?;
-    let after = site.until_whole().await?;
-    let elections =
-        [(&before, &whole), (&whole, &after)].map(|(from, to)| to.term.saturating_sub(from.term));
-    Ok(Sample { elections, crypto, idle, writes, again })
-}
-
-/// One writer at both paces.
-async fn writes(site: &Site, leader: &Member, choice: &Choice) -> anyhow::Result<Writes> {
+    let at_s = began.elapsed().as_secs_f64();
     let paced = control(site, leader, WRITE_PACE, choice).await?;
     let one_by_one = control(site, leader, Duration::ZERO, choice).await?;
-    Ok(Writes { paced, one_by_one })
+    Ok(Writes { at_s, paced, one_by_one, lag_entries: site.lag_entries(leader).await? })
 }
 
 /// All serving nodes at once, each as fast as its quota lets it.
@@ -99,7 +119,7 @@ async fn crypto(site: &Site, leader: &Member, choice: &Choice) -> anyhow::Result
         let first = first.context("there is no connection")?.prepare(ENCRYPT_BATCH)?;
         let _: v1::EncryptBatchResponse = first.ask(&opening).await?;
     }
-    site.limit(|member| member.part != Part::Witness, Some(choice.quota))?;
+    site.limit_all(choice.quota)?;
     let window = Window::new();
     let tallies: Vec<_> = members.iter().map(|_| Tally::new(&window)).collect();
     let loads = connected.iter().zip(&tallies);
@@ -182,6 +202,7 @@ where
         let sent = Instant::now();
         let created = write().await?;
         ensure!(created.key.is_some(), "the answer has no key");
+        ensure!(is_gated(&created), UNGATED);
         took_ms.push(sent.elapsed().as_secs_f64() * 1000.0);
         if !pace.is_zero() {
             sleep(pace.saturating_sub(sent.elapsed())).await;

@@ -2,7 +2,7 @@
 //!
 //! One machine has few cores, and nodes that share them show nothing: here each serving node has a small share of a core
 //! of its own ([`groups`]), so that one more node is one more share, as it is with machines. Each sample ([`measure`]) is
-//! a fresh cluster with 0, 2 or 4 learners; samples are taken in turns ([`plan`]) and each is written down at once, so that
+//! two fresh clusters with 0, 2 or 4 learners; samples are taken in turns ([`plan`]) and each is written down at once, so that
 //! the same command goes on where it was interrupted.
 
 mod clocks;
@@ -69,7 +69,7 @@ pub fn run_learners(options: &LearnersOptions) -> anyhow::Result<()> {
     let LearnersOptions { rounds, seconds, quota, reports, learners_disk, learners_core } = options;
     let disk = if learners_disk.is_some() { "; a disk for learners" } else { "" };
     let core = if *learners_core { "; a core for learners" } else { "" };
-    let chosen = format!("{quota} % of a core each, {seconds} s each part{disk}{core}; form 8");
+    let chosen = format!("{quota} % of a core each, {seconds} s each part{disk}{core}; form 9");
     let basis = Basis::now(chosen)?;
     let mut ledger = Ledger::open(reports, NAME, basis)?;
     let steps = plan::left(*rounds, &ledger);

@@ -9,7 +9,7 @@ use crate::load::sample::mean;
 /// The numbers of learners that are compared.
 pub(super) const LEARNERS: [u32; 3] = [0, 2, 4];
 /// How long a sample takes, as long as none is known, in seconds.
-const USUAL_S: f64 = 18.0;
+const USUAL_S: f64 = 26.0;
 
 /// A sample that is to be taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,30 +30,44 @@ pub(crate) enum Outcome {
     Broken(String),
 }
 
-/// A cluster, measured.
+/// Two clusters with as many learners, measured.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Sample {
-    /// Terms that began while every node used up its quota, and after that.
+    /// Terms that began while every node used up its quota, and in the writer's cluster.
     pub(crate) elections: [u64; 2],
     /// All serving nodes under load, each with its quota.
     pub(crate) crypto: Crypto,
     /// Nobody calls.
     pub(crate) idle: Quiet,
     /// One writer creates keys.
-    pub(crate) writes: Writes,
-    /// The same writer again, after the learners were taken out where there were some.
-    pub(crate) again: Writes,
+    pub(crate) writer: Writer,
+}
+
+/// A cluster that learners join and leave, in the order of the fields. Where there are none, all is measured all the same.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Writer {
+    /// Before they join.
+    pub(crate) before: Writes,
+    /// While they are there.
+    pub(crate) with: Writes,
+    /// After they were taken out.
+    pub(crate) after: Writes,
 }
 
 /// One writer who creates keys.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Writes {
+    /// When they began, in seconds since the cluster did.
+    pub(crate) at_s: f64,
     /// Every so often.
     pub(crate) paced: Control,
     /// One after the other.
     pub(crate) one_by_one: Control,
+    /// Entries that the member lacked at the end that lacked most: work that was put off.
+    pub(crate) lag_entries: u64,
 }
 
 /// What the leader used and sent.
@@ -169,6 +183,18 @@ impl Crypto {
         let follows = |node: &Served| node.part == Part::Voter && !self.led(node);
         let followers = self.nodes.iter().filter(|node| follows(node)).count();
         self.rate(of) / (self.rate(follows) / count(followers as u64))
+    }
+}
+
+impl Writer {
+    /// Returns a figure of the writes with learners, to what it would have been at that moment without them.
+    ///
+    /// That is taken from before and after, as if it had changed by the same factor each second: a time and the rate that
+    /// goes with it then tell the same.
+    pub(crate) fn to_without(&self, figure: impl Fn(&Writes) -> f64) -> f64 {
+        let Self { before, with, after } = self;
+        let passed = (with.at_s - before.at_s) / (after.at_s - before.at_s);
+        figure(with) / (figure(before) * (figure(after) / figure(before)).powf(passed))
     }
 }
 

@@ -20,8 +20,6 @@ use crate::system::cores;
 
 /// The zones that learners join, in turn.
 const ZONES: [&str; 2] = ["a", "b"];
-/// Nodes before learners join: two in each zone, and the witness.
-const VOTERS: usize = 5;
 
 /// The cluster; it ends when this is dropped.
 pub(crate) struct Site {
@@ -29,7 +27,7 @@ pub(crate) struct Site {
     views: Views,
     members: Vec<Member>,
     /// The learners' folder, if they have a disk of their own; it goes after the cluster has ended.
-    _disk: Option<TempDir>,
+    disk: Option<TempDir>,
 }
 
 /// A node that runs.
@@ -43,61 +41,69 @@ pub(crate) struct Member {
     pub(crate) group: Group,
 }
 
-impl Site {
-    /// Makes a fresh cluster with so many learners, which keep their data in a folder of `disk` if there is one. No node
-    /// has a quota yet.
-    pub(crate) async fn start(
-        learners: u32,
+impl Member {
+    fn in_own_group(
+        cluster: &Cluster,
+        node: &Node,
+        id: u64,
+        part: Part,
         groups: &Groups,
-        disk: Option<&Path>,
     ) -> anyhow::Result<Self> {
+        let process = cluster.pid(node).context("a node has ended")?;
+        let group = groups.group(&node.name)?;
+        group.add(process)?;
+        Ok(Self { node: node.clone(), id, part, process, group })
+    }
+}
+
+impl Site {
+    /// Makes a fresh cluster of five. Its learners will keep their data in a folder of `disk`, if there is one.
+    pub(crate) async fn start(groups: &Groups, disk: Option<&Path>) -> anyhow::Result<Self> {
         let folder = |disk| tempfile::Builder::new().prefix("twinkeep-learners-").tempdir_in(disk);
         let disk = disk.map(folder).transpose().context("--learners-disk")?;
-        let mut cluster = Cluster::start().await?;
+        let cluster = Cluster::start().await?;
+        let ids = ids(&cluster).await?;
+        let members = cluster.nodes().iter().map(|node| {
+            let id = *ids.get(&node.peer_address.to_string()).context("a node is no member")?;
+            let part = if node.witness { Part::Witness } else { Part::Voter };
+            Member::in_own_group(&cluster, node, id, part, groups)
+        });
+        let members = members.collect::<anyhow::Result<_>>()?;
+        Ok(Self { views: Views::of(&cluster)?, cluster, members, disk })
+    }
+
+    /// Lets so many learners join, once. They have no quota yet.
+    pub(crate) fn add_learners(&mut self, learners: u32, groups: &Groups) -> anyhow::Result<()> {
         for (number, zone) in (0..learners).zip(ZONES.into_iter().cycle()) {
             // a3, b3, a4, b4: the voters have the numbers before.
             let name = format!("{zone}{}", 3 + number / 2);
-            if let Some(disk) = &disk {
+            if let Some(disk) = &self.disk {
                 let folder = disk.path().join(&name);
                 std::fs::create_dir(&folder)?;
-                symlink(&folder, cluster.path(&name))?;
+                symlink(&folder, self.cluster.path(&name))?;
             }
-            cluster.add_node(&name, zone)?;
+            let id = self.cluster.add_node(&name, zone)?;
+            let node = self.cluster.node(&name)?;
+            let learner = Member::in_own_group(&self.cluster, node, id, Part::Learner, groups)?;
+            self.members.push(learner);
         }
-        let views = Views::of(&cluster)?;
-        let ids = ids(&cluster).await?;
-        let members = cluster.nodes().iter().enumerate().map(|(place, node)| {
-            let process = cluster.pid(node).context("a node has ended")?;
-            let group = groups.group(&node.name)?;
-            group.add(process)?;
-            // Learners join behind the five that began.
-            let id = *ids.get(&node.peer_address.to_string()).context("a node is no member")?;
-            let part = match (node.witness, place >= VOTERS) {
-                (true, _) => Part::Witness,
-                (false, true) => Part::Learner,
-                (false, false) => Part::Voter,
-            };
-            Ok(Member { node: node.clone(), id, part, process, group })
-        });
-        let members = members.collect::<anyhow::Result<_>>()?;
-        Ok(Self { cluster, views, members, _disk: disk })
+        self.views = Views::of(&self.cluster)?;
+        Ok(())
     }
 
-    /// Gives nodes so many percent of a core, or as much as there is.
-    pub(crate) fn limit(
-        &self,
-        which: impl Fn(&Member) -> bool,
-        percent: Option<u32>,
-    ) -> anyhow::Result<()> {
-        self.members.iter().filter(|m| which(m)).try_for_each(|m| m.group.limit(percent))
+    /// Gives each serving node so many percent of a core.
+    pub(crate) fn limit_all(&self, percent: u32) -> anyhow::Result<()> {
+        self.serving().try_for_each(|member| member.group.limit(Some(percent)))
     }
 
-    /// Lets the voters be as fast as the machine lets them, as if it were theirs alone: learners keep their shares and
-    /// take no more than voters leave.
-    pub(crate) fn stand_learners_back(&self) -> anyhow::Result<()> {
-        self.limit(|member| member.part != Part::Learner, None)?;
-        let learners = self.members.iter().filter(|member| member.part == Part::Learner);
-        learners.map(|member| &member.group).try_for_each(Group::stand_back)
+    /// Leaves the machine to the voters, as if it were theirs alone: each learner gets so many percent of a core at
+    /// most, and no more than voters leave.
+    pub(crate) fn stand_learners_back(&self, percent: u32) -> anyhow::Result<()> {
+        let mut learners = self.members.iter().filter(|member| member.part == Part::Learner);
+        learners.try_for_each(|learner| {
+            learner.group.limit(Some(percent))?;
+            learner.group.stand_back()
+        })
     }
 
     /// Puts all voters on one core and all learners on another. Whatever learners add to the voters' work then counts in
@@ -127,6 +133,16 @@ impl Site {
     /// Waits until a data node leads and everybody has caught up.
     pub(crate) async fn until_whole(&self) -> anyhow::Result<Whole> {
         self.views.until_whole().await
+    }
+
+    /// Returns how many committed entries the member lacks that lacks most.
+    pub(crate) async fn lag_entries(&self, leader: &Member) -> anyhow::Result<u64> {
+        let admin = self.cluster.client_at("admin", &leader.node)?;
+        let status = admin.get_status(v1::GetStatusRequest::default()).await?;
+        let follows = |id| id != leader.id && self.members.iter().any(|member| member.id == id);
+        let others = status.members.iter().filter(|member| follows(member.node_id));
+        let least = others.map(|member| member.matched_index).min();
+        Ok(status.committed_index.saturating_sub(least.context("the leader is alone")?))
     }
 
     /// Returns all nodes, the witness among them.

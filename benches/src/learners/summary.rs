@@ -10,7 +10,7 @@ use twinkeep_report::{Report, Target};
 use super::plan::LEARNERS;
 use super::records::{Control, Outcome, Part, Quiet, Record, Sample, Served, Writes};
 use crate::ledger::Ledger;
-use crate::load::sample::{count, mean, median, quartiles};
+use crate::load::sample::{count, mean, median, median_interval, quartiles};
 
 /// Nodes that serve without learners.
 const SERVING: f64 = 4.0;
@@ -22,6 +22,8 @@ const BENT_MAX: f64 = 10.0;
 const WRITES_MIN: f64 = 0.9;
 /// The median of the time that one takes, to without.
 const WRITE_TIME_MAX: f64 = 1.1;
+/// How far from 1 these ratios may be in clusters without learners, in percent: half of what is looked for.
+const BIAS_MAX: f64 = 5.0;
 
 /// Adds up all samples.
 pub(super) fn report(ledger: &Ledger<Record>) -> Report {
@@ -97,7 +99,7 @@ fn leader(report: &mut Report, samples: &Samples<'_>) {
     each("CPU of the leader at rest", "% of a core", |sample| 100.0 * sample.idle.leader_busy());
     each("CPU of a voter at rest", "% of a core", |sample| 100.0 * sample.idle.busy(Part::Voter));
     each("CPU of the leader for a control write", "us", |sample| {
-        let control = &sample.writes.one_by_one;
+        let control = &sample.writer.with.one_by_one;
         1e6 * control.leader.leader_cpu_s / count(control.writes)
     });
     each("sent by the leader to a voter at rest", "B/s", |sample| sample.idle.sent_to(Part::Voter));
@@ -109,7 +111,7 @@ fn leader(report: &mut Report, samples: &Samples<'_>) {
         add("at rest", "B/s", |sample| sample.idle.sent_to(Part::Learner));
         add("under load", "B/s", |sample| sample.crypto.leader.sent_to(Part::Learner));
         add("for a control write", "B", |sample| {
-            let control = &sample.writes.one_by_one;
+            let control = &sample.writer.with.one_by_one;
             // What is sent at rest is sent meanwhile too.
             let busy = control.leader.sent_to(Part::Learner) - sample.idle.sent_to(Part::Learner);
             busy * control.leader.seconds / count(control.writes)
@@ -128,26 +130,26 @@ fn control(report: &mut Report, samples: &Samples<'_>) {
     for (what, at) in paces {
         for learners in LEARNERS {
             let name = format!("{what} with {learners} learners");
-            let p50 = samples.median(learners, |sample| at(&sample.writes).p50_ms);
+            let p50 = samples.median(learners, |sample| at(&sample.writer.with).p50_ms);
             report.add(format!("{name}, p50"), p50, "ms", Target::None);
-            let p99 = samples.median(learners, |sample| at(&sample.writes).p99_ms);
+            let p99 = samples.median(learners, |sample| at(&sample.writer.with).p99_ms);
             report.add(format!("{name}, p99"), p99, "ms", Target::None);
         }
         let p50 = |writes: &Writes| at(writes).p50_ms;
-        to_later(report, samples, &format!("{what}, p50"), Target::AtMost(WRITE_TIME_MAX), p50);
+        to_without(report, samples, &format!("{what}, p50"), Target::AtMost(WRITE_TIME_MAX), p50);
     }
     let rate = |writes: &Writes| count(writes.one_by_one.writes) / writes.one_by_one.leader.seconds;
     for learners in LEARNERS {
         let name = format!("CreateKey one after the other with {learners} learners");
-        let rates = samples.median(learners, |sample| rate(&sample.writes));
+        let rates = samples.median(learners, |sample| rate(&sample.writer.with));
         report.add(name, rates, "/s", Target::None);
     }
     let what = "CreateKey one after the other, rate";
-    to_later(report, samples, what, Target::AtLeast(WRITES_MIN), rate);
+    to_without(report, samples, what, Target::AtLeast(WRITES_MIN), rate);
     for learners in LEARNERS {
         let name = format!("CPU of all nodes meanwhile with {learners} learners");
         let used = samples.median(learners, |sample| {
-            let Quiet { leader_cpu_s, seconds, others, .. } = &sample.writes.one_by_one.leader;
+            let Quiet { leader_cpu_s, seconds, others, .. } = &sample.writer.with.one_by_one.leader;
             let all = leader_cpu_s + others.iter().map(|other| other.cpu_s).sum::<f64>();
             100.0 * all / seconds
         });
@@ -155,9 +157,9 @@ fn control(report: &mut Report, samples: &Samples<'_>) {
     }
 }
 
-/// Adds how a figure of the writes is to that of the same clusters after their learners were taken out. Without any it
-/// shows what a cluster changes by itself meanwhile, and with the quartiles how much can be told at all.
-fn to_later(
+/// Adds how a figure of the writes is to that of the same clusters without their learners. Clusters that never have any show
+/// whether the comparison is fair, as does the last part beside the first; the interval shows how much can be told at all.
+fn to_without(
     report: &mut Report,
     samples: &Samples<'_>,
     what: &str,
@@ -165,13 +167,23 @@ fn to_later(
     figure: impl Fn(&Writes) -> f64,
 ) {
     for learners in LEARNERS {
-        let ratios = samples.each(learners, |s| figure(&s.writes) / figure(&s.again));
+        let ratios = samples.each(learners, |sample| sample.writer.to_without(&figure));
         let name = format!("{what} with {learners} learners, to the same cluster without");
-        let target = if learners == 0 { Target::None } else { target };
-        report.add(&name, median(ratios.clone()), "×", target);
-        let (lower, upper) = quartiles(ratios);
-        report.add(format!("{name}, lower quartile"), lower, "×", Target::None);
-        report.add(format!("{name}, upper quartile"), upper, "×", Target::None);
+        let middle = median(ratios.clone());
+        if learners == 0 {
+            report.add(&name, middle, "×", Target::None);
+            let bias = 100.0 * (middle - 1.0).abs();
+            report.add(format!("{name}, away from 1"), bias, "%", Target::AtMost(BIAS_MAX));
+        } else {
+            report.add(&name, middle, "×", target);
+        }
+        let (lower, upper) = median_interval(ratios);
+        report.add(format!("{name}, 95 % interval from"), lower, "×", Target::None);
+        report.add(format!("{name}, 95 % interval to"), upper, "×", Target::None);
+        let drift =
+            samples.median(learners, |s| figure(&s.writer.after) / figure(&s.writer.before));
+        let name = format!("{what} after {learners} learners have left, to before they joined");
+        report.add(name, drift, "×", Target::None);
     }
 }
 
@@ -185,6 +197,13 @@ fn conditions(report: &mut Report, samples: &Samples<'_>) {
         let elections = samples.all().map(|sample| sample.elections[part]).sum();
         report.add(name, count(elections), "terms", Target::AtMost(0.0));
     }
+    let lag = samples.all().map(|sample| sample.writer.with.lag_entries).max().unwrap_or(0);
+    report.add(
+        "behind when the writer stopped, the most of all",
+        count(lag),
+        "entries",
+        Target::None,
+    );
     let cut_short = |node: &Served| 100.0 * count(node.periods.1) / count(node.periods.0);
     let name = "periods in which a node used up its quota, the least of all";
     let least = all().map(cut_short).fold(f64::NAN, f64::min);
@@ -198,7 +217,7 @@ fn conditions(report: &mut Report, samples: &Samples<'_>) {
 }
 
 fn taken(sample: &Sample) -> f64 {
-    let (crypto, control) = (&sample.crypto, &sample.writes.one_by_one);
+    let (crypto, control) = (&sample.crypto, &sample.writer.with.one_by_one);
     100.0 * f64::midpoint(crypto.steal + crypto.foreign, control.steal + control.foreign)
 }
 
@@ -252,15 +271,17 @@ pub(super) fn told(outcome: &Outcome) -> String {
         Outcome::Sample(sample) => sample,
         Outcome::Broken(error) => return format!("BROKEN: {error}"),
     };
-    let Sample { crypto, idle, writes: Writes { paced, one_by_one }, .. } = sample.as_ref();
+    let Sample { crypto, idle, writer, .. } = sample.as_ref();
+    let Writes { paced, one_by_one, .. } = &writer.with;
     format!(
-        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms one after the other; leader {:.1} % of a core \
-         and {:.0} B/s to each voter at rest; others took {:.0} %",
+        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms one after the other, {:.2} of that without; \
+         leader {:.1} % of a core and {:.0} B/s to each voter at rest; others took {:.0} %",
         crypto.leader.leader,
         crypto.rate(|_| true),
         crypto.in_followers(|_| true),
         paced.p50_ms,
         one_by_one.p50_ms,
+        writer.to_without(|writes| writes.one_by_one.p50_ms),
         100.0 * idle.leader_busy(),
         idle.sent_to(Part::Voter),
         taken(sample),
@@ -269,7 +290,7 @@ pub(super) fn told(outcome: &Outcome) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::records::Crypto;
+    use super::super::records::{Crypto, Writer};
     use super::*;
 
     fn quiet() -> Quiet {
@@ -283,8 +304,8 @@ mod tests {
         Served { node, part, items, refused: 0, p99_ms, cpu_s, periods }
     }
 
-    /// A sample in which the leader answers less than the other nodes, all of which answer the same. Without learners there
-    /// are 100 writes.
+    /// A sample in which the leader answers less than the other nodes, all of which answer the same. The machine gets
+    /// faster by a quarter in 5 s, and has 100 writes without learners at the moment at which they are there.
     fn record(round: u32, learners: u32, [of_leader, items]: [u64; 2], writes: u64) -> Record {
         let led = served("a1", Part::Voter, of_leader);
         let voters = ["a2", "b1", "b2"].map(|name| served(name, Part::Voter, items));
@@ -292,14 +313,14 @@ mod tests {
             (0..learners).map(|number| served(&format!("l{number}"), Part::Learner, items));
         let nodes = [led].into_iter().chain(voters).chain(others).collect();
         let crypto = Crypto { leader: quiet(), nodes, load_cpu_s: 0.5, steal: 0.0, foreign: 0.0 };
-        let of = |writes: u64| {
+        let of = |at_s: f64, writes: u64| {
             let (p50_ms, p99_ms) = (1000.0 / count(writes), 9.0);
             let control =
                 Control { leader: quiet(), writes, p50_ms, p99_ms, steal: 0.0, foreign: 0.0 };
-            Writes { paced: control.clone(), one_by_one: control }
+            Writes { at_s, paced: control.clone(), one_by_one: control, lag_entries: 0 }
         };
-        let (idle, writes, again) = (quiet(), of(writes), of(100));
-        let sample = Sample { elections: [0, 0], crypto, idle, writes, again };
+        let writer = Writer { before: of(1.0, 64), with: of(11.0, writes), after: of(16.0, 125) };
+        let sample = Sample { elections: [0, 0], crypto, idle: quiet(), writer };
         let result = Outcome::Sample(Box::new(sample));
         Record { round, learners, ended_unix_ms: 0, took_s: 1.0, result }
     }
@@ -321,8 +342,8 @@ mod tests {
         assert_eq!(samples.pairs(4, |_, _| 1.0).len(), 1, "round 2 has no sample to pair with");
     }
 
-    #[test]
-    fn slower_writes_and_broken_samples_are_misses() {
+    /// Returns the names of the figures that some records miss.
+    fn missed(records: impl IntoIterator<Item = Record>) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         let basis = crate::ledger::Basis {
             programs: String::new(),
@@ -330,14 +351,43 @@ mod tests {
             parameters: String::new(),
         };
         let mut ledger = Ledger::open(folder.path(), "bench-test", basis).unwrap();
-        for (learners, writes) in [(0, 100), (2, 95), (4, 80)] {
-            ledger.add(record(1, learners, [1000, 1000], writes)).unwrap();
+        for record in records {
+            ledger.add(record).unwrap();
         }
-        let broken = Outcome::Broken("no".to_owned());
-        ledger.add(Record { result: broken, ..record(2, 4, [1, 1], 1) }).unwrap();
-        let missed = report(&ledger);
-        let missed = missed.figures().iter().filter(|figure| !figure.holds());
-        let missed: Vec<_> = missed.map(|figure| figure.name().to_owned()).collect();
+        let report = report(&ledger);
+        let missed = report.figures().iter().filter(|figure| !figure.holds());
+        missed.map(|figure| figure.name().to_owned()).collect()
+    }
+
+    /// A round in which so many keys are created with 0, 2 and 4 learners.
+    fn round([none, two, four]: [u64; 3]) -> [Record; 3] {
+        [(0, none), (2, two), (4, four)].map(|(with, writes)| record(1, with, [1000, 1000], writes))
+    }
+
+    #[test]
+    fn machine_that_gets_faster_meanwhile_changes_nothing_of_what_learners_cost() {
+        let records = round([100, 100, 80]);
+        let samples = Samples::of(&records);
+        for (learners, time) in [(2, 1.0), (4, 1.25)] {
+            let found = samples.median(learners, |s| s.writer.to_without(|w| w.paced.p50_ms));
+            assert!((found - time).abs() < 1e-9, "{learners}: {found}");
+        }
+    }
+
+    /// Clusters without learners once wrote 9 % fewer keys than themselves, and the report let that pass.
+    #[test]
+    fn comparison_that_is_not_fair_without_learners_is_a_miss() {
+        for unfair in [91, 109] {
+            let name = "CreateKey one after the other, rate with 0 learners, to the same cluster without, away from 1";
+            assert!(missed(round([unfair, 100, 100])).contains(&name.to_owned()), "{unfair}");
+        }
+    }
+
+    #[test]
+    fn slower_writes_and_broken_samples_are_misses() {
+        let result = Outcome::Broken("no".to_owned());
+        let broken = Record { result, ..record(2, 4, [1, 1], 1) };
+        let missed = missed(round([100, 95, 80]).into_iter().chain([broken]));
         let expected = [
             "CreateKey 20 times a second, p50 with 4 learners, to the same cluster without",
             "CreateKey one after the other, p50 with 4 learners, to the same cluster without",

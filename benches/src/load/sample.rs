@@ -81,6 +81,20 @@ pub(crate) fn quartiles(mut figures: Vec<f64>) -> (f64, f64) {
     (median(figures), median(upper))
 }
 
+/// Returns two of some figures between which the median of all that could have been drawn lies, 95 times in 100; not
+/// numbers for fewer than eight. How many lie below it is binomial, here taken as normal (Conover, Practical
+/// Nonparametric Statistics, 3.2).
+pub(crate) fn median_interval(mut figures: Vec<f64>) -> (f64, f64) {
+    figures.sort_unstable_by(f64::total_cmp);
+    let all = count(figures.len() as u64);
+    let rank_max = (all - 1.96 * all.sqrt()) / 2.0;
+    let rank = (1..).take_while(|rank| count(*rank) <= rank_max).count();
+    match rank {
+        0 => (f64::NAN, f64::NAN),
+        rank => (figures[rank - 1], figures[figures.len() - rank]),
+    }
+}
+
 /// Returns the mean; not a number for none.
 pub(crate) fn mean(figures: &[f64]) -> f64 {
     figures.iter().sum::<f64>() / count(figures.len() as u64)
@@ -126,6 +140,14 @@ mod tests {
         assert_eq!(quartiles(vec![4.0, 1.0, 2.0, 3.0]), (1.5, 3.5));
         assert_eq!(quartiles(vec![7.0, 1.0, 2.0, 3.0, 9.0]), (1.5, 8.0));
         assert!(quartiles(vec![1.0]).0.is_nan());
+    }
+
+    #[test]
+    fn interval_of_the_median_is_no_narrower_than_the_binomial_one() {
+        let interval = |all| median_interval((1..=all).rev().map(count).collect());
+        // Exactly it would be 10 to 21, and 40 to 61.
+        assert_eq!((interval(30), interval(100)), ((9.0, 22.0), (40.0, 61.0)));
+        assert!(interval(7).0.is_nan());
     }
 
     #[test]
