@@ -155,6 +155,19 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     Ok(())
 }
 
+/// `dev start-zone` took the end of the removed node for a failure, and did so every time from then on.
+#[tokio::test(flavor = "multi_thread")]
+async fn zone_starts_again_without_the_learner_that_was_removed() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start().await?;
+    let learner = cluster.add_node("b3", "b")?.to_string();
+    cluster.twinkeep(&["--as", "admin", "cluster", "remove", &learner, "--yes"])?;
+    cluster.twinkeep(&["dev", "kill-zone", "b"])?;
+    cluster.twinkeep(&["dev", "start-zone", "b"])?;
+    let listed = cluster.twinkeep(&["dev", "status"])?;
+    ensure!(listed.contains("b2") && !listed.contains("b3 "), "{listed}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn node_whose_folder_is_taken_away_ends() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

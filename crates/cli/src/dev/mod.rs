@@ -85,7 +85,7 @@ impl Dev {
             Command::Demo => return demo::demo(home, format).await,
             Command::Down => stop_all(&existing(home)?)?,
             Command::KillZone { zone } => kill(&existing(home)?, &zone)?,
-            Command::StartZone { zone } => start(&existing(home)?, &zone).await?,
+            Command::StartZone { zone } => start(home, &zone).await?,
             Command::KillNode { node } => {
                 let layout = existing(home)?;
                 process::stop(&layout, named(&layout, &node)?, Signal::KILL)?;
@@ -93,7 +93,7 @@ impl Dev {
             }
             Command::StartNode { node } => {
                 let layout = existing(home)?;
-                start_nodes(&layout, &[named(&layout, &node)?]).await?;
+                start_node(&layout, named(&layout, &node)?).await?;
                 format!("node {node} runs again")
             }
             Command::AddNode { node, zone } => add(home, &node, &zone).await?,
@@ -141,19 +141,27 @@ fn kill(layout: &Layout, zone: &str) -> anyhow::Result<String> {
     Ok(format!("zone {zone} is dead; `twinkeep dev start-zone {zone}` brings it back"))
 }
 
-async fn start(layout: &Layout, zone: &str) -> anyhow::Result<String> {
-    start_nodes(layout, &layout.zone(zone)?).await?;
+async fn start(home: &Path, zone: &str) -> anyhow::Result<String> {
+    let layout = existing(home)?;
+    let nodes: Vec<_> = layout.zone(zone)?.into_iter().cloned().collect();
+    for node in &nodes {
+        process::start(&layout, node)?;
+    }
+    let unlisted = removed::wait(&layout, &nodes).await?;
+    if !unlisted.is_empty() {
+        // Not before: that wait may be for the other zone, which somebody starts meanwhile.
+        let _lock = process::lock(home)?;
+        removed::retire(&mut existing(home)?, unlisted).await?;
+    }
     Ok(format!("zone {zone} serves again"))
 }
 
-async fn start_nodes(layout: &Layout, nodes: &[&DevNode]) -> anyhow::Result<()> {
-    for node in nodes {
-        process::start(layout, node)?;
+async fn start_node(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
+    process::start(layout, node)?;
+    if node.witness {
+        return Ok(());
     }
-    for node in nodes.iter().filter(|node| !node.witness) {
-        up::wait_until_serving(layout, node).await?;
-    }
-    Ok(())
+    up::wait_until_serving(layout, node).await
 }
 
 async fn add(home: &Path, name: &str, zone: &str) -> anyhow::Result<String> {

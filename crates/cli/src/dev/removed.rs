@@ -17,23 +17,23 @@ const KNOWN_MAX: Duration = Duration::from_secs(5);
 /// Longest time for a removed node to notice and to end.
 const ENDED_MAX: Duration = Duration::from_secs(15);
 
-/// Waits until every data node serves or turns out to have been removed, and takes removed members out of the
-/// layout.
-pub(super) async fn wait_and_retire(layout: &mut Layout) -> anyhow::Result<()> {
+/// Waits until every data node among those that were `started` serves or turns out to have been removed. Returns the removed
+/// ones.
+pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result<Vec<DevNode>> {
     let (mut serving, mut failed) = (Vec::new(), Vec::new());
-    for node in layout.nodes().iter().filter(|node| !node.witness) {
+    for node in started.iter().filter(|node| !node.witness) {
         match up::wait_until_serving(layout, node).await {
             Ok(()) => serving.push(node.clone()),
             Err(error) => failed.push((node.name.clone(), error)),
         }
     }
-    let started = Instant::now();
+    let began = Instant::now();
     loop {
-        let unlisted = unlisted(layout, &serving).await;
+        let unlisted = unlisted(layout, started, &serving).await;
         let is_unlisted = |name: &str| unlisted.iter().any(|node| node.name == name);
         match failed.iter().position(|(name, _)| !is_unlisted(name)) {
-            None => return retire(layout, unlisted).await,
-            Some(place) if started.elapsed() > KNOWN_MAX => {
+            None => return Ok(unlisted),
+            Some(place) if began.elapsed() > KNOWN_MAX => {
                 return Err(failed.swap_remove(place).1);
             }
             Some(_) => sleep(Duration::from_millis(100)).await,
@@ -41,8 +41,8 @@ pub(super) async fn wait_and_retire(layout: &mut Layout) -> anyhow::Result<()> {
     }
 }
 
-/// Takes those out that end.
-async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyhow::Result<()> {
+/// Takes those out of the layout that end. The caller holds the cluster's lock.
+pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyhow::Result<()> {
     let started = Instant::now();
     for node in unlisted {
         while process::running(layout, &node).is_some() && started.elapsed() < ENDED_MAX {
@@ -62,8 +62,8 @@ async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyhow::Result<(
     Ok(())
 }
 
-/// Returns the nodes of the layout that none of those who serve lists as a member; none if nobody answers.
-async fn unlisted(layout: &Layout, serving: &[DevNode]) -> Vec<DevNode> {
+/// Returns those of some nodes that none of those who serve lists as a member; none if nobody answers.
+async fn unlisted(layout: &Layout, nodes: &[DevNode], serving: &[DevNode]) -> Vec<DevNode> {
     let mut members = Vec::new();
     for node in serving {
         let Ok(client) = up::client_of(layout, up::ADMIN, [node], &node.zone) else { continue };
@@ -72,7 +72,7 @@ async fn unlisted(layout: &Layout, serving: &[DevNode]) -> Vec<DevNode> {
         }
     }
     let known = |node: &&DevNode| !members.is_empty() && !is_listed(node, &members);
-    layout.nodes().iter().filter(known).cloned().collect()
+    nodes.iter().filter(known).cloned().collect()
 }
 
 fn is_listed(node: &DevNode, members: &[v1::Member]) -> bool {

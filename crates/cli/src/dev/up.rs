@@ -30,11 +30,13 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     let _lock = process::lock(home)?;
     if let Some(mut layout) = Layout::load(home)?.filter(|layout| layout.path("ready").exists()) {
         layout.check_topology(&settings)?;
-        for node in layout.nodes() {
+        let nodes = layout.nodes().to_vec();
+        for node in &nodes {
             layout.write_config(node)?;
             process::start(&layout, node)?;
         }
-        removed::wait_and_retire(&mut layout).await?;
+        let unlisted = removed::wait(&layout, &nodes).await?;
+        removed::retire(&mut layout, unlisted).await?;
         return Ok(layout);
     }
     // Held until the last node listens.
