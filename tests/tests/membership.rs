@@ -168,6 +168,23 @@ async fn zone_starts_again_without_the_learner_that_was_removed() -> anyhow::Res
     Ok(())
 }
 
+/// The node that answers knows only of the leader and itself, and the others were shown as `not known here`.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_after_a_change_are_shown_as_the_leader_hears_them() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start().await?;
+    let learner = cluster.add_node("b3", "b")?.to_string();
+    let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    // Two, since a call to one alone is bound to it.
+    let followers = cluster.data_nodes().filter(|node| node.name != leader.name).take(2);
+    let endpoints: Vec<_> =
+        followers.map(|node| format!("--endpoint={}", node.client_address)).collect();
+    let remove =
+        ["--as", "admin", &endpoints[0], &endpoints[1], "cluster", "remove", &learner, "--yes"];
+    let shown = cluster.twinkeep(&remove)?;
+    ensure!(shown.contains("HEARD") && !shown.contains("not known here"), "{shown}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn node_whose_folder_is_taken_away_ends() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

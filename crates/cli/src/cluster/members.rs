@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
-use super::status::{by_leader, heard};
+use super::status::{NODE_LIMIT, by_leader, heard};
 use crate::names::Named;
 use crate::output::{Show, columns};
 
@@ -30,7 +30,7 @@ struct Member {
     client_address: String,
     peer_address: String,
     spki_sha256: String,
-    /// Whether the node that answered has heard from it lately; `null` if it cannot know.
+    /// Whether the leader, or the node that answered, has heard from it lately; `null` if that cannot know.
     reachable: Option<bool>,
     matched_index: u64,
     revision: u64,
@@ -49,9 +49,16 @@ impl Members {
         Ok(Self { asked_node_id: Some(seen.node_id), members: members.collect() })
     }
 
-    /// Shows the members of an answer whose sender is not known: only who is heard says something.
-    pub(super) fn told(members: &[v1::Member]) -> Self {
-        let of = |member| Member::of(member, member.reachable.then_some(true));
+    /// Shows the members that a change has left. Any node may have answered, so the leader is asked whom it hears; the change
+    /// stands also where it does not say.
+    pub(super) async fn after(members: &[v1::Member], client: &Client, pinned: bool) -> Self {
+        let client = client.any_state().with_deadline(NODE_LIMIT);
+        let seen = by_leader(&client, pinned).await.unwrap_or_default();
+        let of = |member: &v1::Member| {
+            let same = seen.members.iter().find(|known| known.node_id == member.node_id);
+            let heard = same.and_then(|same| heard(same, &seen));
+            Member::of(member, heard.or(member.reachable.then_some(true)))
+        };
         Self { asked_node_id: None, members: members.iter().map(of).collect() }
     }
 }

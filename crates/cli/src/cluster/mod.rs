@@ -85,11 +85,11 @@ impl Online {
             let why = "a node is taken out for ever and its id never used again";
             return Err(Usage(format!("{why}: `twinkeep cluster remove {node} --yes`")).into());
         }
-        let client = context.client()?;
+        let (client, pinned) = (context.client()?, context.pinned().is_some());
         match self {
-            Self::Status => show(format, &Status::of(&client, context.pinned().is_some()).await?),
+            Self::Status => show(format, &Status::of(&client, pinned).await?),
             Self::Watch(watch) => watch.run(context, &client).await,
-            Self::Members => show(format, &Members::of(&client, context.pinned().is_some()).await?),
+            Self::Members => show(format, &Members::of(&client, pinned).await?),
             Self::Topology(topology) => topology.run(context, &client).await,
             Self::Order(order) => order.run(&client, format).await,
             Self::Admit(admit) => admit.run(&client, format).await,
@@ -102,7 +102,7 @@ impl Online {
                          remove one there"
                     );
                 }
-                show(format, &Members::told(&members))
+                show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node: node_id, .. } => {
@@ -111,7 +111,7 @@ impl Online {
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
                 let members = client.remove_node(request).await?.members;
                 eprintln!("{}", farewell(node_id, &before));
-                show(format, &Members::told(&members))
+                show(format, &Members::after(&members, &client, pinned).await)
             }
         }
     }
@@ -138,9 +138,9 @@ fn farewell(node_id: u64, members: &[v1::Member]) -> String {
              another one, since without it the loss of a zone stops changes."
         ),
         false => format!(
-            "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. It \
-             has seen the keys of software instances in clear: wipe its disk, and if it may have been read by others, make \
-             new keys and re-encrypt."
+            "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew, so \
+             disables answer that they are pending until the key's grace is over. It has seen the keys of software instances \
+             in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt."
         ),
     }
 }

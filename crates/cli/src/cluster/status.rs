@@ -16,7 +16,7 @@ use crate::names::Named;
 use crate::output::time;
 
 /// How long each node has for saying how it is.
-const NODE_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const NODE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The cluster as one node sees it, and how each data node says it is.
 #[derive(Debug, Serialize)]
