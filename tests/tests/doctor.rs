@@ -91,10 +91,16 @@ async fn doctor_finds_what_is_wrong_and_nothing_else() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn witness_takes_no_call_and_is_diagnosed_through_its_peers() -> anyhow::Result<()> {
+async fn witness_takes_no_call() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
     let called = std::net::TcpStream::connect(cluster.node("w")?.client_address);
     ensure!(called.is_err(), "the witness listens for callers");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn witness_is_diagnosed_through_its_peers() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
     let (admin, began) = (cluster.client("admin")?, Instant::now());
     let machine = loop {
         let peers = admin.diagnose(v1::DiagnoseRequest::default()).await?.peers;
