@@ -15,6 +15,7 @@ mod net;
 mod seeds;
 mod system;
 mod world;
+mod zone_loss;
 
 use std::io;
 use std::panic;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::RngExt;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
@@ -42,6 +44,8 @@ const TROUBLE: Duration = Duration::from_secs(5);
 const HEALING_MAX: Duration = Duration::from_secs(30);
 /// How long nodes wait for company that cannot come, until an operator lets them go on.
 const ALONE_AFTER: Duration = Duration::from_secs(8);
+/// One cluster in so many goes on to lose a zone for longer, once it is whole again.
+const ZONE_LOST_ONE_IN: u32 = 4;
 
 fn main() -> ExitCode {
     match seeds::Asked::read() {
@@ -137,51 +141,74 @@ impl Begun {
 
 /// Lets a cluster live through trouble, and looks that it keeps every rule.
 fn live(world: &mut World, panicked: &dyn Fn() -> Option<String>) -> Result<(), Broken> {
-    let (mut load, mut faults) = (Load::new(world.now), Faults::new(world.now));
-    let mut invariants = Invariants::default();
+    let mut faults = Faults::new(world.now);
     let trouble_ends = world.now + TROUBLE;
-    let mut look = |world: &mut World, load: &mut Load, is_open: bool| {
-        world.step();
-        let events = load.step(world, is_open);
-        if let Some(why) = panicked() {
-            return Err(why);
-        }
-        if let Some((node, fatal)) = world.fallen() {
-            return Err(format!("node {node} has ended by itself: {fatal}"));
-        }
-        invariants.look(world, load, &events)
-    };
-    while world.now < trouble_ends {
-        faults.step(world);
-        look(world, &mut load, true)?;
+    let (load, invariants) = (Load::new(world.now), Invariants::default());
+    let mut life = Life { world, load, invariants, panicked };
+    while life.world.now < trouble_ends {
+        faults.step(life.world);
+        life.step(true)?;
     }
-    world.note("nothing goes wrong any more");
-    faults.heal(world);
-    let healed = world.now;
-    while !(load.is_idle() && is_whole(world)) {
-        if world.now == healed + ALONE_AFTER {
-            let waiting = world.running.values().filter(|running| !running.node.takes_part());
-            waiting.for_each(|running| running.node.go_alone());
-        }
-        if world.now > healed + HEALING_MAX {
-            return Err(format!("the cluster is not whole again: {}", standing(world)));
-        }
-        look(world, &mut load, false)?;
+    life.world.note("nothing goes wrong any more");
+    faults.heal(life.world);
+    life.until_whole()?;
+    // One that has lost a node for good has no zone to spare.
+    if life.world.lost.is_none() && life.world.random.random_ratio(1, ZONE_LOST_ONE_IN) {
+        zone_loss::outlast(&mut life)?;
+        life.until_whole()?;
     }
+    let Life { world, load, invariants, .. } = life;
     invariants.look_at_end(world, &load)?;
     let (keys, calls, count) = (load.keys.len(), load.answered, faults.count);
-    let took = world.now - healed;
-    world.note(format_args!(
-        "whole again after {took:?}: {count} faults, {calls} calls, {keys} keys"
-    ));
+    world.note(format_args!("{count} faults, {calls} calls, {keys} keys"));
     Ok(())
+}
+
+/// A cluster with its callers, and the rules that are looked at after each step.
+struct Life<'w> {
+    world: &'w mut World,
+    load: Load,
+    invariants: Invariants,
+    panicked: &'w dyn Fn() -> Option<String>,
+}
+
+impl Life<'_> {
+    /// Lets a tick pass, in which callers begin new calls only if it `is_open`.
+    fn step(&mut self, is_open: bool) -> Result<(), Broken> {
+        self.world.step();
+        let events = self.load.step(self.world, is_open);
+        if let Some(why) = (self.panicked)() {
+            return Err(why);
+        }
+        if let Some((node, fatal)) = self.world.fallen() {
+            return Err(format!("node {node} has ended by itself: {fatal}"));
+        }
+        self.invariants.look(self.world, &self.load, &events)
+    }
+
+    /// Lets time pass until every call is answered and the cluster is whole.
+    fn until_whole(&mut self) -> Result<(), Broken> {
+        let healed = self.world.now;
+        while !(self.load.is_idle() && is_whole(self.world)) {
+            if self.world.now == healed + ALONE_AFTER {
+                let nodes = self.world.running.values().map(|running| &running.node);
+                nodes.filter(|node| !node.takes_part()).for_each(|node| node.go_alone());
+            }
+            if self.world.now > healed + HEALING_MAX {
+                return Err(format!("the cluster is not whole again: {}", standing(self.world)));
+            }
+            self.step(false)?;
+        }
+        self.world.note(format_args!("whole again after {:?}", self.world.now - healed));
+        Ok(())
+    }
 }
 
 fn mode(world: &World, node: u64) -> Mode {
     world.running[&node].node.replication().applied().borrow().mode.clone()
 }
 
-/// Tells whether all nodes follow one leader, have applied the same, and both zones are counted on.
+/// Tells whether all nodes take part, follow one leader, have applied the same, and both zones are counted on.
 fn is_whole(world: &World) -> bool {
     let all: Vec<_> = world.running.keys().map(|node| world.status(*node)).collect();
     let leaders = all.iter().filter(|status| status.part == Part::Leader).count();
@@ -195,6 +222,7 @@ fn is_whole(world: &World) -> bool {
     leaders == 1
         && all.len() + usize::from(world.lost.is_some()) == NODES.len()
         && all.iter().all(is_same)
+        && world.running.values().all(|running| running.node.takes_part())
         && world.running.keys().all(|node| mode(world, *node) == Mode::Sync)
 }
 

@@ -1,0 +1,107 @@
+//! A zone is lost and stays so: changes go on without it, by themselves and in time (the README's first promise).
+//!
+//! The faults of [`crate::faults`] all end soon, and a cluster that merely waits for that keeps every other rule.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use tokio::sync::oneshot::error::TryRecvError;
+use twinkeep_core::outcome::{Outcome, Refusal};
+use twinkeep_testkit::records::create_key;
+
+use crate::invariants::Broken;
+use crate::world::{DATA, NODES, World, data_of};
+use crate::{Life, standing};
+
+/// Longest time from the loss until a change is acknowledged. The promise of 1.1 s is for a cluster that was whole, and
+/// is measured with processes; here a lead may have to go through the witness first.
+const WITHOUT_CHANGES_MAX: Duration = Duration::from_secs(3);
+/// Longest time for which the zones are apart before one is lost: after a second the leader gives one up.
+const APART_MAX_MS: u64 = 1_500;
+/// How long a change is waited for before it is sent again: it may have gone to a leader that is dead.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// The keys that are created while the zones are apart, and after the loss. Callers have neither.
+const WHILE_APART: u8 = 253;
+const AFTER_LOSS: u8 = 254;
+/// What the network calls this fault.
+const FAULT: u64 = u64::MAX;
+
+/// Lets a cluster that is whole lose a zone, and starts that again once a change was acknowledged without it.
+pub(crate) fn outlast(life: &mut Life<'_>) -> Result<(), Broken> {
+    if life.world.random.random() {
+        part_zones(life)?;
+    }
+    let [lost, left] =
+        *[["a", "b"], ["b", "a"]].choose(&mut life.world.random).expect("there are two");
+    lose(life.world, lost);
+    let through = data_of(left).next().expect("a zone has nodes");
+    if !is_changed_in_time(life, through)? {
+        let standing = standing(life.world);
+        return Err(format!(
+            "nothing is changed {WITHOUT_CHANGES_MAX:?} after zone {lost} was lost: {standing}"
+        ));
+    }
+    life.world.net.mend(FAULT);
+    data_of(lost).for_each(|node| life.world.start(node));
+    Ok(())
+}
+
+/// Gives the witness entries that one zone lacks. If the other is then lost, no data node can be elected.
+fn part_zones(life: &mut Life<'_>) -> Result<(), Broken> {
+    let world = &mut *life.world;
+    world.note("zones a and b apart, both see the witness");
+    let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
+    world.net.cut(FAULT, &a, &b);
+    world.net.cut(FAULT, &b, &a);
+    // Callers may all be waiting for nodes that reach no leader.
+    for node in DATA {
+        drop(world.propose(node, vec![create_key(WHILE_APART)], PATIENCE));
+    }
+    let end = world.now + Duration::from_millis(world.random.random_range(20..APART_MAX_MS));
+    while life.world.now < end {
+        life.step(true)?;
+    }
+    Ok(())
+}
+
+fn lose(world: &mut World, zone: &str) {
+    let is_silent = world.random.random();
+    world.note(format_args!("zone {zone} is lost and stays so, silent: {is_silent}"));
+    let victims: Vec<_> = data_of(zone).collect();
+    if is_silent {
+        let all = NODES.map(|(node, _)| node);
+        world.net.cut(FAULT, &victims, &all);
+        world.net.cut(FAULT, &all, &victims);
+    }
+    victims.into_iter().for_each(|node| world.kill(node));
+}
+
+/// Sends a change through a node until it is acknowledged, or the time for that is over.
+fn is_changed_in_time(life: &mut Life<'_>, through: u64) -> Result<bool, Broken> {
+    let lost = life.world.now;
+    let send = |world: &World| world.propose(through, vec![create_key(AFTER_LOSS)], PATIENCE);
+    let mut asked = send(life.world);
+    while life.world.now < lost + WITHOUT_CHANGES_MAX {
+        life.step(true)?;
+        match asked.try_recv() {
+            Ok(Ok(done)) => {
+                // An attempt that was given up may have created it.
+                let ([Outcome::Applied(_)] | [Outcome::Refused(Refusal::KeyExists(_))]) =
+                    done.outcomes.as_slice()
+                else {
+                    return Err(format!(
+                        "a key is not created without a zone: {:?}",
+                        done.outcomes
+                    ));
+                };
+                let took = life.world.now - lost;
+                life.world.note(format_args!("changes go on after {took:?}"));
+                return Ok(true);
+            }
+            Ok(Err(_)) | Err(TryRecvError::Closed) => asked = send(life.world),
+            Err(TryRecvError::Empty) => {}
+        }
+    }
+    Ok(false)
+}
