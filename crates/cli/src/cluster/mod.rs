@@ -96,12 +96,7 @@ impl Online {
             Self::Promote { nodes: node_ids } => {
                 let request = v1::PromoteNodesRequest { node_ids, ..Default::default() };
                 let members = client.promote_nodes(request).await?.members;
-                for zone in zones_with_half_of_the_votes(&members) {
-                    eprintln!(
-                        "zone {zone} has half of the votes now, so changes would stop without it: promote a node elsewhere too, or \
-                         remove one there"
-                    );
-                }
+                warn_of_halves(&members);
                 show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
@@ -111,6 +106,7 @@ impl Online {
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
                 let members = client.remove_node(request).await?.members;
                 eprintln!("{}", farewell(node_id, &before));
+                warn_of_halves(&members);
                 show(format, &Members::after(&members, &client, pinned).await)
             }
         }
@@ -128,6 +124,16 @@ pub(crate) async fn trouble(client: &Client) -> Result<Option<String>, twinkeep_
     })
 }
 
+/// Says which zones cannot be lost any more after a change of members.
+fn warn_of_halves(members: &[v1::Member]) {
+    for zone in zones_with_half_of_the_votes(members) {
+        eprintln!(
+            "zone {zone} has half of the votes now, so changes would stop without it: promote a node elsewhere, or remove \
+             one there"
+        );
+    }
+}
+
 /// What is left to do when a node is out: it depends on what it has seen.
 fn farewell(node_id: u64, members: &[v1::Member]) -> String {
     let witness = i32::from(v1::NodeRole::Witness);
@@ -138,9 +144,9 @@ fn farewell(node_id: u64, members: &[v1::Member]) -> String {
              another one, since without it the loss of a zone stops changes."
         ),
         false => format!(
-            "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew, so \
-             disables answer that they are pending until the key's grace is over. It has seen the keys of software instances \
-             in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt."
+            "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. Nobody \
+             can know that it has stopped, so disables are pending until the key's grace is over. It has seen the keys of \
+             software instances in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt."
         ),
     }
 }
