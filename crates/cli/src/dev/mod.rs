@@ -149,7 +149,7 @@ async fn start(home: &Path, zone: &str) -> anyhow::Result<String> {
     }
     let unlisted = removed::wait(&layout, &nodes).await?;
     if !unlisted.is_empty() {
-        // Not before: that wait may be for the other zone, which somebody starts meanwhile.
+        // Held during the wait above, it would keep out the `dev up` that brings a majority back.
         let _lock = process::lock(home)?;
         removed::retire(&mut existing(home)?, unlisted).await?;
     }

@@ -1,4 +1,4 @@
-//! A zone is lost and stays so: changes go on without it, by themselves and in time (the README's first promise).
+//! A zone is lost and stays so: changes go on without it, by themselves and in time (the README's promises on control writes).
 //!
 //! The faults of [`crate::faults`] all end soon, and a cluster that merely waits for that keeps every other rule.
 
