@@ -128,8 +128,7 @@ pub(crate) async fn trouble(client: &Client) -> Result<Option<String>, twinkeep_
 fn warn_of_halves(members: &[v1::Member]) {
     for zone in zones_with_half_of_the_votes(members) {
         eprintln!(
-            "zone {zone} has half of the votes now, so changes would stop without it: promote a node elsewhere, or remove \
-             one there"
+            "zone {zone} has half of the votes now, so changes would stop without it until a node elsewhere is promoted"
         );
     }
 }
