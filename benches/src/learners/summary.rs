@@ -274,8 +274,8 @@ pub(super) fn told(outcome: &Outcome) -> String {
     let Sample { crypto, idle, writer, .. } = sample.as_ref();
     let Writes { paced, one_by_one, .. } = &writer.with;
     format!(
-        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms one after the other, {:.2} of that without; \
-         leader {:.1} % of a core and {:.0} B/s to each voter at rest; others took {:.0} %",
+        "{} led; Encrypt {:.0}/s, {:.2} of a follower's; CreateKey p50 {:.1} ms paced, {:.1} ms one after the other \
+         ({:.2} times as long as without learners); leader {:.1} % of a core and {:.0} B/s to each voter at rest; others took {:.0} %",
         crypto.leader.leader,
         crypto.rate(|_| true),
         crypto.in_followers(|_| true),
