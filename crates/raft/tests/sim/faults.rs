@@ -87,34 +87,43 @@ fn victims(world: &mut World) -> Vec<u64> {
     }
 }
 
+fn all_but(nodes: &[u64]) -> Vec<u64> {
+    NODES.iter().map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
+}
+
+/// Ends nodes: off with their power, and silent, or as processes, whose machines refuse connections.
+pub(crate) fn kill(world: &mut World, fault: u64, victims: &[u64]) {
+    let is_silent = world.random.random();
+    world.note(format_args!("fault {fault}: kill {victims:?}, silent: {is_silent}"));
+    if is_silent {
+        world.net.part(fault, victims, &all_but(victims));
+    }
+    victims.iter().for_each(|node| world.kill(*node));
+}
+
+/// Cuts the zones from each other, and neither from the witness.
+pub(crate) fn part_zones(world: &World, fault: u64) {
+    world.note(format_args!("fault {fault}: zones a and b apart, both see the witness"));
+    let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
+    world.net.part(fault, &a, &b);
+}
+
 fn begin(world: &mut World, fault: u64) -> End {
     let victims = victims(world);
-    let others: Vec<u64> =
-        NODES.iter().map(|(node, _)| *node).filter(|node| !victims.contains(node)).collect();
+    let others = all_but(&victims);
     let one = victims[0];
     match world.random.random_range(0..12) {
         0..3 => {
-            // Off with its power, and silent, or ended as a process, whose machine refuses connections.
-            let is_silent = world.random.random();
-            world.note(format_args!("fault {fault}: kill {victims:?}, silent: {is_silent}"));
-            if is_silent {
-                world.net.cut(fault, &victims, &others);
-                world.net.cut(fault, &others, &victims);
-            }
-            victims.iter().for_each(|node| world.kill(*node));
+            kill(world, fault, &victims);
             End::Start(victims)
         }
         3..5 => {
             world.note(format_args!("fault {fault}: cut {victims:?} off"));
-            world.net.cut(fault, &victims, &others);
-            world.net.cut(fault, &others, &victims);
+            world.net.part(fault, &victims, &others);
             End::Mend
         }
         5 => {
-            world.note(format_args!("fault {fault}: zones a and b apart, both see the witness"));
-            let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
-            world.net.cut(fault, &a, &b);
-            world.net.cut(fault, &b, &a);
+            part_zones(world, fault);
             End::Mend
         }
         6 => {
@@ -126,8 +135,7 @@ fn begin(world: &mut World, fault: u64) -> End {
             world.note(format_args!("fault {fault}: stop {victims:?}"));
             victims.iter().for_each(|node| world.stop(*node));
             // A process that stands still answers no pings.
-            world.net.cut(fault, &victims, &others);
-            world.net.cut(fault, &others, &victims);
+            world.net.part(fault, &victims, &others);
             End::Resume(victims)
         }
         8 => {

@@ -155,7 +155,6 @@ fn live(world: &mut World, panicked: &dyn Fn() -> Option<String>) -> Result<(), 
     // One that has lost a node for good has no zone to spare.
     if life.world.lost.is_none() && life.world.random.random_ratio(1, ZONE_LOST_ONE_IN) {
         zone_loss::outlast(&mut life)?;
-        life.until_whole()?;
     }
     let Life { world, load, invariants, .. } = life;
     invariants.look_at_end(world, &load)?;

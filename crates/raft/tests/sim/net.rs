@@ -106,6 +106,12 @@ impl Net {
         self.changed.send_replace(());
     }
 
+    /// Cuts both ways between two sets of nodes.
+    pub(crate) fn part(&self, fault: u64, these: &[u64], those: &[u64]) {
+        self.cut(fault, these, those);
+        self.cut(fault, those, these);
+    }
+
     /// Mends what a fault has cut.
     pub(crate) fn mend(&self, fault: u64) {
         self.cuts.lock().0.retain(|cut| cut.fault != fault);

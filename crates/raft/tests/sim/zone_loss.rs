@@ -10,9 +10,9 @@ use tokio::sync::oneshot::error::TryRecvError;
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_testkit::records::create_key;
 
-use crate::invariants::Broken;
-use crate::world::{DATA, NODES, World, data_of};
-use crate::{Life, standing};
+use crate::invariants::{Broken, look_on_every_node};
+use crate::world::{DATA, World, data_of};
+use crate::{Life, faults, standing};
 
 /// Longest time from the loss until a change is acknowledged. The promise of 1.1 s is for a cluster that was whole, and
 /// is measured with processes; here a lead may have to go through the witness first.
@@ -24,17 +24,19 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// The keys that are created while the zones are apart, and after the loss. Callers have neither.
 const WHILE_APART: u8 = 253;
 const AFTER_LOSS: u8 = 254;
-/// What the network calls this fault.
-const FAULT: u64 = u64::MAX;
+/// What the network and the diary call this fault. Those before it count from 1.
+const FAULT: u64 = 0;
 
-/// Lets a cluster that is whole lose a zone, and starts that again once a change was acknowledged without it.
+/// Lets a cluster that is whole lose a zone until a change is acknowledged without it. The zone then returns, and has to
+/// get that change.
 pub(crate) fn outlast(life: &mut Life<'_>) -> Result<(), Broken> {
     if life.world.random.random() {
-        part_zones(life)?;
+        leave_a_zone_behind(life)?;
     }
     let [lost, left] =
         *[["a", "b"], ["b", "a"]].choose(&mut life.world.random).expect("there are two");
-    lose(life.world, lost);
+    life.world.note(format_args!("zone {lost} is lost and stays so"));
+    faults::kill(life.world, FAULT, &data_of(lost).collect::<Vec<_>>());
     let through = data_of(left).next().expect("a zone has nodes");
     if !is_changed_in_time(life, through)? {
         let standing = standing(life.world);
@@ -44,16 +46,14 @@ pub(crate) fn outlast(life: &mut Life<'_>) -> Result<(), Broken> {
     }
     life.world.net.mend(FAULT);
     data_of(lost).for_each(|node| life.world.start(node));
-    Ok(())
+    life.until_whole()?;
+    look_on_every_node(life.world, AFTER_LOSS)
 }
 
 /// Gives the witness entries that one zone lacks. If the other is then lost, no data node can be elected.
-fn part_zones(life: &mut Life<'_>) -> Result<(), Broken> {
+fn leave_a_zone_behind(life: &mut Life<'_>) -> Result<(), Broken> {
     let world = &mut *life.world;
-    world.note("zones a and b apart, both see the witness");
-    let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
-    world.net.cut(FAULT, &a, &b);
-    world.net.cut(FAULT, &b, &a);
+    faults::part_zones(world, FAULT);
     // Callers may all be waiting for nodes that reach no leader.
     for node in DATA {
         drop(world.propose(node, vec![create_key(WHILE_APART)], PATIENCE));
@@ -63,18 +63,6 @@ fn part_zones(life: &mut Life<'_>) -> Result<(), Broken> {
         life.step(true)?;
     }
     Ok(())
-}
-
-fn lose(world: &mut World, zone: &str) {
-    let is_silent = world.random.random();
-    world.note(format_args!("zone {zone} is lost and stays so, silent: {is_silent}"));
-    let victims: Vec<_> = data_of(zone).collect();
-    if is_silent {
-        let all = NODES.map(|(node, _)| node);
-        world.net.cut(FAULT, &victims, &all);
-        world.net.cut(FAULT, &all, &victims);
-    }
-    victims.into_iter().for_each(|node| world.kill(node));
 }
 
 /// Sends a change through a node until it is acknowledged, or the time for that is over.

@@ -54,14 +54,17 @@ pub(super) fn look(world: &World, load: &Load, number: u8) -> Result<(), Broken>
 
 /// Looks for every key that was ever acknowledged, on every node.
 pub(super) fn look_at_end(world: &World, load: &Load) -> Result<(), Broken> {
-    let acknowledged = load.keys.iter().filter(|(_, known)| known.acknowledged.is_some());
-    for (number, _) in acknowledged {
-        for (node, running) in &world.running {
-            let id = (key(*number), KeyVersionNumber::FIRST);
-            let version = KeyVersionRecord::load(&running.state.latest(), &id);
-            if version.expect("the state can be read").is_none() {
-                return Err(format!("key {number} was acknowledged, and node {node} lacks it"));
-            }
+    let mut acknowledged = load.keys.iter().filter(|(_, known)| known.acknowledged.is_some());
+    acknowledged.try_for_each(|(number, _)| look_on_every_node(world, *number))
+}
+
+/// Looks for a key that was acknowledged, in a cluster that is whole.
+pub(crate) fn look_on_every_node(world: &World, number: u8) -> Result<(), Broken> {
+    for (node, running) in &world.running {
+        let id = (key(number), KeyVersionNumber::FIRST);
+        let version = KeyVersionRecord::load(&running.state.latest(), &id);
+        if version.expect("the state can be read").is_none() {
+            return Err(format!("key {number} was acknowledged, and node {node} lacks it"));
         }
     }
     Ok(())

@@ -12,6 +12,8 @@ mod usable;
 use crate::load::{Event, Load};
 use crate::world::World;
 
+pub(crate) use durable::look_on_every_node;
+
 /// All rules, with what they remember.
 #[derive(Default)]
 pub(crate) struct Invariants {
