@@ -128,7 +128,8 @@ pub(crate) async fn trouble(client: &Client) -> Result<Option<String>, twinkeep_
 fn warn_of_halves(members: &[v1::Member]) {
     for zone in zones_with_half_of_the_votes(members) {
         eprintln!(
-            "zone {zone} has half of the votes now, so changes would stop without it until a node elsewhere is promoted"
+            "zone {zone} has half of the votes now, so its loss would stop changes: add a voter or a witness \
+             outside it"
         );
     }
 }

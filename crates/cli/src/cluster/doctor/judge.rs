@@ -252,9 +252,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
         if is_zone && !survival.changes && !is_meant && zones.len() > 1 {
             let text = format!("{} cannot be lost now: {}", survival.loss, survival.sentence);
             let way_out = match facts.voters().all(Node::votes) {
-                true => {
-                    "it has too many of the votes: promote a node elsewhere, or remove one there"
-                }
+                true => "it has too many of the votes: add a voter or a witness outside it",
                 false => "bring back the nodes that are missing elsewhere",
             };
             found.push(warning("zone-needed", text, way_out));
