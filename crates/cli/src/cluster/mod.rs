@@ -136,14 +136,17 @@ fn warn_of_halves(members: &[v1::Member]) {
 
 /// What is left to do when a node is out: it depends on what it has seen.
 fn farewell(node_id: u64, members: &[v1::Member]) -> String {
-    let witness = i32::from(v1::NodeRole::Witness);
-    let role = members.iter().find(|member| member.node_id == node_id).map(|member| member.role);
-    match role == Some(witness) {
-        true => format!(
+    match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
+        // The first answer may have been lost, and its advice with it.
+        None => format!(
+            "node {node_id} was out already. Stop it and wipe its disk. Unless it was a witness, it has seen the keys of \
+             software instances in clear."
+        ),
+        Some(v1::NodeRole::Witness) => format!(
             "node {node_id} is out. A witness holds ciphertext and no key: wipe its disk all the same, and admit \
              another one, since without it the loss of a zone stops changes."
         ),
-        false => format!(
+        Some(_) => format!(
             "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. Nobody \
              can know that it has stopped, so disables are pending until the key's grace is over. It has seen the keys of \
              software instances in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt."
@@ -165,6 +168,6 @@ mod tests {
         let members = [member(1, v1::NodeRole::Data), member(5, v1::NodeRole::Witness)];
         assert!(farewell(1, &members).contains("has seen the keys"));
         assert!(farewell(5, &members).contains("no key"));
-        assert!(farewell(9, &members).contains("has seen the keys"), "in doubt it has");
+        assert!(farewell(9, &members).contains("Unless it was a witness, it has seen the keys"));
     }
 }
