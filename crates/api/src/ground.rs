@@ -45,13 +45,9 @@ impl Ground {
         if !holds {
             return Err(CallError::GroundMoved);
         }
-        let records = call.records();
-        let shown_at = [
-            records.shown_at(&self.key),
-            records.shown_at(&self.version),
-            records.shown_at(&self.instance),
-        ];
-        call.rest_on(shown_at.into_iter().fold(0, u64::max));
+        call.rest_on(
+            self.key.shown_at().max(self.version.shown_at()).max(self.instance.shown_at()),
+        );
         self.check_freshness(call, freshness)
     }
 

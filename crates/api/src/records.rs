@@ -3,6 +3,10 @@
 //! The stamp of a row is read before the record, so a kept record is at least as new as its stamp says; a
 //! record whose row has changed is read again. Whoever holds a record asks [`Records::is_current`] whether
 //! it still is the newest, at the price of one load from memory.
+//!
+//! Rows share stamps, so a stamp may move although its record has not. A record that is read again and found the same
+//! keeps the index that it was [shown at](Kept::shown_at): callers ask that of every node, and one that is cut off from the
+//! leader would hold all their calls until it has a change that is nothing to them.
 
 use std::hash::{BuildHasher as _, Hash};
 use std::ops::Deref;
@@ -33,11 +37,20 @@ type Cache<R, V> = Bounded<<R as Record>::Id, Kept<V>>;
 pub(crate) struct Kept<V> {
     value: Arc<V>,
     row: Stamped,
+    shown_at: u64,
+}
+
+impl<V> Kept<V> {
+    /// Returns an index whose state shows the record as it is here, or newer: that of the entry that changed it last, or
+    /// of a later one.
+    pub(crate) const fn shown_at(&self) -> u64 {
+        self.shown_at
+    }
 }
 
 impl<V> Clone for Kept<V> {
     fn clone(&self) -> Self {
-        Self { value: Arc::clone(&self.value), row: self.row }
+        Self { value: Arc::clone(&self.value), row: self.row, shown_at: self.shown_at }
     }
 }
 
@@ -66,11 +79,6 @@ impl Stamped {
     pub(crate) fn holds(self, control: &dyn ControlPlane) -> bool {
         control.changed_at(self.mark) == self.stamp
     }
-
-    /// Returns an index whose state shows the row as it is now, or newer.
-    fn shown_at(self, control: &dyn ControlPlane) -> u64 {
-        control.shown_at(self.mark)
-    }
 }
 
 /// A caller: what its grants come to.
@@ -82,6 +90,13 @@ pub(crate) struct Caller {
     pub(crate) revision: Revision,
     /// Stands for the caller where callers share workers. Two callers may have the same.
     pub(crate) share: u64,
+}
+
+/// All else is made of the binding, whose revision counts its changes.
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.revision == other.revision
+    }
 }
 
 impl Records {
@@ -125,16 +140,11 @@ impl Records {
         kept.row.holds(&*self.control)
     }
 
-    /// Returns an index whose state shows the record as it is now, or newer: that of the entry that changed it last.
-    pub(crate) fn shown_at<V>(&self, kept: &Kept<V>) -> u64 {
-        kept.row.shown_at(&*self.control)
-    }
-
     pub(crate) fn control(&self) -> &Arc<dyn ControlPlane> {
         &self.control
     }
 
-    fn fetch<R: Record, V>(
+    fn fetch<R: Record, V: PartialEq>(
         &self,
         cache: &Cache<R, V>,
         id: &R::Id,
@@ -143,18 +153,23 @@ impl Records {
     where
         R::Id: Clone + Eq + Hash,
     {
-        if let Some(kept) = cache.get(id)
-            && self.is_current(&kept)
-        {
-            return Ok(Some(kept));
-        }
+        let before = match cache.get(id) {
+            Some(kept) if self.is_current(&kept) => return Ok(Some(kept)),
+            before => before,
+        };
         let row = Stamped::now(&*self.control, RowMark::of(R::TABLE, &R::row(id)));
         let Some(record) = R::load(&*self.control.view(), id)? else {
             // What is missing is not kept: ids come from callers, and there is no end of those that are
             // not there.
             return Ok(None);
         };
-        let kept = Kept { value: Arc::new(compile(record)), row };
+        let value = compile(record);
+        let kept = match before {
+            // Not changed and changed back either: records that change count it in their revision.
+            Some(before) if *before == value => Kept { row, ..before },
+            // Asked for after the record was read: a stamp moves before its change shows.
+            _ => Kept { value: Arc::new(value), row, shown_at: self.control.shown_at(row.mark) },
+        };
         cache.insert(id.clone(), kept.clone());
         Ok(Some(kept))
     }

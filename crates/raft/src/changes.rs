@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use twinkeep_core::replication::is_marker;
 use twinkeep_core::state::{RowMark, Table};
 
-/// Places, 8 MiB of them. A call for a key whose place a new key has moved is held up at other nodes until they have the new
-/// key, so that has to be rare: with 16,384 places it was one in eight losses of a zone under load.
+/// Places, 8 MiB of them. Who reads a row for the first time just after another one has moved its place takes it for as new as
+/// that one, and its callers are held up at other nodes until they have the other row: so that has to be rare.
 const PLACES: usize = 1 << 20;
 
 /// Knows which entry changed a row last.

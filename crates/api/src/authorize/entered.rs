@@ -171,8 +171,7 @@ impl<O: Operation> Entered<O> {
     /// What a client has seen it asks of every node. Were that all that a node has applied, no use of a key could be
     /// answered elsewhere while the newest entries are on their way, or held up by the loss of a leader.
     pub(crate) fn rest_on(&self, index: u64) {
-        let roles = self.records.shown_at(&self.caller);
-        self.rests_on.fetch_max(roles.max(index), Ordering::Relaxed);
+        self.rests_on.fetch_max(self.caller.shown_at().max(index), Ordering::Relaxed);
     }
 
     /// Returns the state that an answer rests on: that when the call entered, unless it rests on less.

@@ -51,6 +51,31 @@ async fn roles_revoked_during_a_call_give_no_result() {
     assert_eq!(status.code(), Code::PermissionDenied);
 }
 
+/// On this node all rows share one stamp, as a few do on a real one.
+#[tokio::test]
+async fn answer_rests_on_no_change_of_another_key() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut crypto = node.crypto("key-user");
+    let before = crypto.encrypt(encrypt(&key_id)).await.unwrap().into_inner();
+    node.key(KeySpec::Hmac256).await;
+    let after = crypto.encrypt(encrypt(&key_id)).await.unwrap().into_inner();
+    assert_eq!(after.state_index, before.state_index);
+}
+
+#[tokio::test]
+async fn answer_rests_on_a_change_of_its_key_that_was_undone() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut crypto = node.crypto("key-user");
+    crypto.encrypt(encrypt(&key_id)).await.unwrap();
+    node.control.move_key(&key_id, KeyEvent::Disable);
+    node.control.move_key(&key_id, KeyEvent::Enable);
+    let enabled_at = node.control.applied();
+    let answer = crypto.encrypt(encrypt(&key_id)).await.unwrap().into_inner();
+    assert_eq!(answer.state_index, enabled_at);
+}
+
 #[tokio::test]
 async fn sealed_node_uses_no_key_not_even_one_that_was_open() {
     let node = TestNode::start().await;
