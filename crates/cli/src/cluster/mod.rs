@@ -136,21 +136,20 @@ fn warn_of_halves(members: &[v1::Member]) {
 
 /// What is left to do when a node is out: it depends on what it has seen.
 fn farewell(node_id: u64, members: &[v1::Member]) -> String {
+    const HAS_SEEN_KEYS: &str = "If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. Nobody \
+        can know that it has stopped, so disables are pending until the key's grace is over. It has seen the keys of \
+        software instances in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt.";
     match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
-        // The first answer may have been lost, and its advice with it.
+        // The first answer may have been lost, and its advice with it; what the node was is no longer known.
         None => format!(
-            "node {node_id} was out already. Stop it and wipe its disk. Unless it was a witness, it has seen the keys of \
-             software instances in clear."
+            "node {node_id} was out already. If it was a witness, wipe its disk and admit another one. For any other \
+             node: {HAS_SEEN_KEYS}"
         ),
         Some(v1::NodeRole::Witness) => format!(
             "node {node_id} is out. A witness holds ciphertext and no key: wipe its disk all the same, and admit \
              another one, since without it the loss of a zone stops changes."
         ),
-        Some(_) => format!(
-            "node {node_id} is out. If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. Nobody \
-             can know that it has stopped, so disables are pending until the key's grace is over. It has seen the keys of \
-             software instances in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt."
-        ),
+        Some(_) => format!("node {node_id} is out. {HAS_SEEN_KEYS}"),
     }
 }
 
@@ -158,16 +157,23 @@ fn farewell(node_id: u64, members: &[v1::Member]) -> String {
 mod tests {
     use super::*;
 
+    fn member(node_id: u64, role: v1::NodeRole) -> v1::Member {
+        v1::Member { node_id, role: role.into(), ..Default::default() }
+    }
+
     #[test]
     fn witness_is_not_said_to_have_seen_keys() {
-        let member = |node_id, role: v1::NodeRole| v1::Member {
-            node_id,
-            role: role.into(),
-            ..Default::default()
-        };
         let members = [member(1, v1::NodeRole::Data), member(5, v1::NodeRole::Witness)];
         assert!(farewell(1, &members).contains("has seen the keys"));
         assert!(farewell(5, &members).contains("no key"));
-        assert!(farewell(9, &members).contains("Unless it was a witness, it has seen the keys"));
+    }
+
+    #[test]
+    fn second_removal_repeats_all_advice_of_the_first() {
+        let first = farewell(1, &[member(1, v1::NodeRole::Data)]);
+        let advice = first.strip_prefix("node 1 is out. ").unwrap();
+        let second = farewell(1, &[]);
+        assert!(second.ends_with(advice), "{second}");
+        assert!(second.contains("If it was a witness"), "{second}");
     }
 }
