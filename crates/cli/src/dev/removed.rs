@@ -45,6 +45,13 @@ pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result
 pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyhow::Result<()> {
     let started = Instant::now();
     for node in unlisted {
+        if process::running(layout, &node).is_some() {
+            up::progress(&format!(
+                "node {} is not listed as a member: waiting up to {} s for it to end",
+                node.name,
+                ENDED_MAX.as_secs()
+            ));
+        }
         while process::running(layout, &node).is_some() && started.elapsed() < ENDED_MAX {
             sleep(Duration::from_millis(50)).await;
         }
