@@ -184,7 +184,9 @@ async fn members_after_a_change_are_shown_as_the_leader_hears_them() -> anyhow::
     // On a busy machine the leader may miss a node for a moment; it knows of each all the same.
     let is_known = |row: &&str| matches!(row.split_whitespace().last(), Some("yes" | "no"));
     let voters = shown.lines().filter(|row| row.contains(" voter "));
-    ensure!(voters.filter(is_known).count() == 5, "{shown}");
+    ensure!(voters.clone().filter(is_known).count() == 5, "{shown}");
+    // Without a majority there would have been no removal.
+    ensure!(voters.filter(|row| row.trim_end().ends_with("yes")).count() >= 3, "{shown}");
     Ok(())
 }
 
