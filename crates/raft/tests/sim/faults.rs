@@ -78,19 +78,6 @@ impl Faults {
     }
 }
 
-/// One node, or all of a place at once.
-fn victims(world: &mut World) -> Vec<u64> {
-    match world.random.random_range(0..8) {
-        0 => data_of("a").collect(),
-        1 => data_of("b").collect(),
-        _ => vec![NODES.choose(&mut world.random).expect("there are nodes").0],
-    }
-}
-
-fn all_but(nodes: &[u64]) -> Vec<u64> {
-    NODES.iter().map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
-}
-
 /// Ends nodes: off with their power, and silent, or as processes, whose machines refuse connections.
 pub(crate) fn kill(world: &mut World, fault: u64, victims: &[u64]) {
     let is_silent = world.random.random();
@@ -106,6 +93,19 @@ pub(crate) fn part_zones(world: &World, fault: u64) {
     world.note(format_args!("fault {fault}: zones a and b apart, both see the witness"));
     let (a, b): (Vec<_>, Vec<_>) = (data_of("a").collect(), data_of("b").collect());
     world.net.part(fault, &a, &b);
+}
+
+/// One node, or all of a place at once.
+fn victims(world: &mut World) -> Vec<u64> {
+    match world.random.random_range(0..8) {
+        0 => data_of("a").collect(),
+        1 => data_of("b").collect(),
+        _ => vec![NODES.choose(&mut world.random).expect("there are nodes").0],
+    }
+}
+
+fn all_but(nodes: &[u64]) -> Vec<u64> {
+    NODES.iter().map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
 }
 
 fn begin(world: &mut World, fault: u64) -> End {
