@@ -74,7 +74,10 @@ impl<K: Eq + Hash + Clone, V: Clone> Bounded<K, V> {
         }
         // Moved under one lock: an entry that was removed meanwhile does not come back.
         self.change(shard, |generations| {
-            let value = generations.old.remove(key)?;
+            let Some(value) = generations.old.remove(key) else {
+                // Another thread may have moved it since the look above.
+                return generations.young.get(key).cloned();
+            };
             let gone = generations.take_young(key.clone(), value.clone(), self.half);
             self.meter.evicted(gone);
             Some(value)
