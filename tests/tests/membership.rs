@@ -185,7 +185,7 @@ async fn members_after_a_change_are_shown_as_the_leader_hears_them() -> anyhow::
     let is_known = |row: &&str| matches!(row.split_whitespace().last(), Some("yes" | "no"));
     let voters = shown.lines().filter(|row| row.contains(" voter "));
     ensure!(voters.clone().filter(is_known).count() == 5, "{shown}");
-    // Without a majority there would have been no removal.
+    // A majority has answered the leader for the removal, a moment ago.
     ensure!(voters.filter(|row| row.trim_end().ends_with("yes")).count() >= 3, "{shown}");
     Ok(())
 }

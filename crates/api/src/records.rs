@@ -5,8 +5,8 @@
 //! it still is the newest, at the price of one load from memory.
 //!
 //! Rows share stamps, so a stamp may move although its record has not. A record that is read again and found the same
-//! keeps the index that it was [shown at](Kept::shown_at): callers ask that of every node, and one that is cut off from the
-//! leader would hold all their calls until it has a change that is nothing to them.
+//! keeps the index that it was [shown at](Kept::shown_at). Clients ask that index of every node: if it moved with the stamp, a
+//! node without a leader would hold their calls until it has a change that is nothing to them.
 
 use std::hash::{BuildHasher as _, Hash};
 use std::ops::Deref;
@@ -92,7 +92,7 @@ pub(crate) struct Caller {
     pub(crate) share: u64,
 }
 
-/// All else is made of the binding, whose revision counts its changes.
+/// The rights are made of the binding, whose revision counts its changes.
 impl PartialEq for Caller {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name && self.revision == other.revision
@@ -164,12 +164,14 @@ impl Records {
             return Ok(None);
         };
         let value = compile(record);
-        let kept = match before {
-            // Not changed and changed back either: records that change count it in their revision.
-            Some(before) if *before == value => Kept { row, ..before },
-            // Asked for after the record was read: a stamp moves before its change shows.
-            _ => Kept { value: Arc::new(value), row, shown_at: self.control.shown_at(row.mark) },
+        let shown_at = match before {
+            // Equal means unchanged: a change that was undone has raised the revision, and key versions, which have none, are
+            // written once.
+            Some(before) if *before == value => before.shown_at,
+            // Asked for after the record was read: the index moves before its change shows.
+            _ => self.control.shown_at(row.mark),
         };
+        let kept = Kept { value: Arc::new(value), row, shown_at };
         cache.insert(id.clone(), kept.clone());
         Ok(Some(kept))
     }

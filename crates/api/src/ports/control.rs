@@ -16,6 +16,7 @@ use twinkeep_core::state::{Fault, Read, RowMark};
 /// - Show a change in [`ControlPlane::view`] before [`ControlPlane::applied_index`] and
 ///   [`ControlPlane::changed_at`] tell of it, and let both tell of it before the change is reported to
 ///   anybody. Caches rest on this order.
+/// - Never let [`ControlPlane::shown_at`] lag behind the view: it is kept with the record that was read.
 /// - Return from [`ControlPlane::propose`] only when the outcome is committed, applied at the leader and as
 ///   durable as the replication mode asks for, or say that it does not know.
 /// - Never let [`ControlPlane::usable_up_to`] run ahead of the view.
@@ -39,11 +40,8 @@ pub trait ControlPlane: Send + Sync {
     }
 
     /// Returns the index of the last log entry that changed the row, or of a later one: a node that has applied it shows
-    /// the row as this one does, or newer. The default is all that was applied, which is right and makes others wait.
-    fn shown_at(&self, row: RowMark) -> u64 {
-        let _ = row;
-        self.applied_index()
-    }
+    /// the row as this one does, or newer.
+    fn shown_at(&self, row: RowMark) -> u64;
 
     /// Returns the index up to which created key versions may be used: later ones are not known to be durable
     /// in every zone.

@@ -1,14 +1,16 @@
-//! What changes while a call is worked on: its result is discarded.
+//! What an answer rests on: the state that it names, and that it is discarded if that changes while it is worked on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tonic::Code;
+use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::key::KeyEvent;
+use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_proto::v1;
 use v1::KeySpec;
 
-use crate::node::TestNode;
+use crate::node::{TestNode, caller};
 
 fn encrypt(key_id: &str) -> v1::EncryptRequest {
     v1::EncryptRequest { key_id: key_id.to_owned(), ..Default::default() }
@@ -51,7 +53,8 @@ async fn roles_revoked_during_a_call_give_no_result() {
     assert_eq!(status.code(), Code::PermissionDenied);
 }
 
-/// On this node all rows share one stamp, as a few do on a real one.
+/// On this node all rows share one stamp, as a few do on a real one. A new key that shared the stamp of a key in use was
+/// once taken for a change of that key, and its callers waited for the new key in a zone that had lost its leader.
 #[tokio::test]
 async fn answer_rests_on_no_change_of_another_key() {
     let node = TestNode::start().await;
@@ -74,6 +77,20 @@ async fn answer_rests_on_a_change_of_its_key_that_was_undone() {
     let enabled_at = node.control.applied();
     let answer = crypto.encrypt(encrypt(&key_id)).await.unwrap().into_inner();
     assert_eq!(answer.state_index, enabled_at);
+}
+
+#[tokio::test]
+async fn answer_rests_on_a_change_of_its_callers_roles_that_was_undone() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let mut crypto = node.crypto("key-user");
+    crypto.encrypt(encrypt(&key_id)).await.unwrap();
+    let held = Binding::load(&*node.control.view(), &caller("key-user")).unwrap().unwrap();
+    node.control.bind("key-user", &[]);
+    node.control.bind("key-user", &held.grants);
+    let granted_at = node.control.applied();
+    let answer = crypto.encrypt(encrypt(&key_id)).await.unwrap().into_inner();
+    assert_eq!(answer.state_index, granted_at);
 }
 
 #[tokio::test]

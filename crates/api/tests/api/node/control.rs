@@ -24,7 +24,7 @@ use twinkeep_core::record::{
     Operator, Record as _, Roots,
 };
 use twinkeep_core::replication::{Durability, Mode};
-use twinkeep_core::state::Read;
+use twinkeep_core::state::{Read, RowMark};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_testkit::memory::Memory;
 
@@ -243,6 +243,10 @@ impl ControlPlane for MemoryControl {
 
     fn applied_index(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    fn shown_at(&self, _: RowMark) -> u64 {
+        self.applied_index()
     }
 
     fn usable_up_to(&self) -> u64 {
