@@ -52,7 +52,7 @@ pub(crate) enum Online {
     Admit(Admit),
     /// Gives learners a vote. Name all that shall get one at the same time.
     Promote {
-        /// The nodes' ids.
+        /// The nodes' numbers, as `twinkeep cluster members` lists them.
         #[arg(required = true)]
         nodes: Vec<u64>,
     },
@@ -60,7 +60,7 @@ pub(crate) enum Online {
     RaiseVersion(version::RaiseVersion),
     /// Takes a node out for ever.
     Remove {
-        /// The node's id.
+        /// The node's number, as `twinkeep cluster members` lists it.
         node: u64,
         /// Says that it is meant: the id is never used again.
         #[arg(long)]
@@ -142,8 +142,8 @@ fn farewell(node_id: u64, members: &[v1::Member]) -> String {
     match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
         // The first answer may have been lost, and its advice with it; what the node was is no longer known.
         None => format!(
-            "node {node_id} was out already. If it was a witness, wipe its disk and admit another one. If it held \
-             data: {HAS_SEEN_KEYS}"
+            "node {node_id} was out already. If it was a witness, wipe its disk and admit another one. The rest \
+             is about a node that held data. {HAS_SEEN_KEYS}"
         ),
         Some(v1::NodeRole::Witness) => format!(
             "node {node_id} is out. A witness holds ciphertext and no key: wipe its disk all the same, and admit \
