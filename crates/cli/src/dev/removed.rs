@@ -4,9 +4,10 @@
 //! line. It counts as removed when it has ended and no node that serves lists it: a node that lags may not
 //! list one that has just joined, which then has not ended.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use twinkeep_client::v1;
 
 use super::layout::{DevNode, Layout};
@@ -16,13 +17,15 @@ use super::{process, up};
 const KNOWN_MAX: Duration = Duration::from_secs(5);
 /// Longest time for a removed node to notice and to end.
 const ENDED_MAX: Duration = Duration::from_secs(15);
+/// Longest time that is waited for a node without a word.
+const SILENT_MAX: Duration = Duration::from_secs(3);
 
 /// Waits until every data node among those that were `started` serves or turns out to have been removed. Returns the removed
 /// ones.
 pub(super) async fn wait(layout: &Layout, started: &[DevNode]) -> anyhow::Result<Vec<DevNode>> {
     let (mut serving, mut failed) = (Vec::new(), Vec::new());
     for node in started.iter().filter(|node| !node.witness) {
-        match up::wait_until_serving(layout, node).await {
+        match wait_aloud(layout, node).await {
             Ok(()) => serving.push(node.clone()),
             Err(error) => failed.push((node.name.clone(), error)),
         }
@@ -60,13 +63,23 @@ pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyho
         }
         layout.retire(&node.name)?;
         up::progress(&format!(
-            "node {} was removed from the cluster and is not started any more; delete its folder {} when nothing \
-             in it is needed, see `twinkeep recover export` after a recovery",
+            "node {} was removed from the cluster and is not started any more; its folder {} can be deleted. If a \
+             forced recovery gave it up, first see what only it has: `twinkeep recover export`",
             node.name,
             layout.folder(&node).display()
         ));
     }
     Ok(())
+}
+
+/// Waits until a node serves, and says so when that takes long: a removed one needs more than ten seconds to give up.
+async fn wait_aloud(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
+    let mut serving = pin!(up::wait_until_serving(layout, node));
+    if let Ok(outcome) = timeout(SILENT_MAX, &mut serving).await {
+        return outcome;
+    }
+    up::progress(&format!("node {} does not serve yet: waiting for it", node.name));
+    serving.await
 }
 
 /// Returns those of some nodes that none of those who serve lists as a member; none if nobody answers.
