@@ -62,7 +62,7 @@ pub(crate) enum Online {
     Remove {
         /// The node's number, as `twinkeep cluster members` lists it.
         node: u64,
-        /// Says that it is meant: the id is never used again.
+        /// Says that it is meant: the number is never used again.
         #[arg(long)]
         yes: bool,
     },
@@ -82,7 +82,7 @@ impl Online {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         let format = context.format();
         if let Self::Remove { node, yes: false } = self {
-            let why = "a node is taken out for ever and its id never used again";
+            let why = "a node is taken out for ever and its number never used again";
             return Err(Usage(format!("{why}: `twinkeep cluster remove {node} --yes`")).into());
         }
         let (client, pinned) = (context.client()?, context.pinned().is_some());

@@ -63,8 +63,8 @@ pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyho
         }
         layout.retire(&node.name)?;
         up::progress(&format!(
-            "node {} was removed from the cluster and is not started any more; its folder {} can be deleted. If a \
-             forced recovery gave it up, first see what only it has: `twinkeep recover export`",
+            "node {} was removed from the cluster and is not started any more. If a forced recovery gave it up, \
+             `twinkeep recover export` lists what only it has; otherwise its folder {} can be deleted",
             node.name,
             layout.folder(&node).display()
         ));
