@@ -56,6 +56,7 @@ chaos-negative: build ## Switches guarantees off, one at a time, and sees simula
 	@scripts/chaos-negative
 
 fix: ## Formats and applies what clippy can mend
+	@scripts/setup
 	@cargo fmt --all
 	@cargo clippy --release --workspace --all-targets --fix --allow-dirty
 
