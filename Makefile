@@ -11,7 +11,7 @@ BIN := $(CARGO_TARGET_DIR)/release
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## Installs what is missing and builds the binaries (20 to 50 minutes, most of it RocksDB, once)
+build: ## Installs what is missing and builds the binaries (about 35 minutes on two cores, once)
 	@scripts/setup
 	@cargo build --release --locked --workspace
 
