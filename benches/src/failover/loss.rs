@@ -17,7 +17,8 @@ use crate::system::weather::{Reading, Weather};
 const WARM_UP: Duration = Duration::from_millis(500);
 /// Longest wait for a control write.
 const RECOVERY_MAX: Duration = Duration::from_secs(20);
-/// A write that was under way when a zone was lost, and is answered within this time, had reached the disks before.
+/// A write that was under way when a zone was lost, and is answered within this time of the fault's being in force, had
+/// reached the disks before.
 const DECIDED_MAX: Duration = Duration::from_millis(100);
 /// How long the leader's zone goes on with the witness alone.
 const TRAP: Duration = Duration::from_millis(400);
@@ -91,10 +92,10 @@ pub(crate) async fn run(site: &Site<'_>, kind: Kind, number: u32) -> anyhow::Res
 }
 
 /// Returns the time to the first acknowledgement of a write that was sent after the fault, or was under way then and
-/// answered later than `decided` after it.
+/// answered later than `decided` after it was in force: setting a packet filter may itself take that long.
 fn first(done: &[Write], injected: Injected, decided: Duration) -> Option<f64> {
     let counts = |write: &&Write| {
-        let after = write.ended.saturating_duration_since(injected.began);
+        let after = write.ended.saturating_duration_since(injected.ended);
         write.key_id.is_ok() && (write.sent >= injected.ended || after > decided)
     };
     let first = done.iter().filter(counts).map(|write| write.ended).min()?;
@@ -112,4 +113,24 @@ async fn make_witness_newest(site: &Site<'_>, writer: &mut Writer) -> anyhow::Re
     let since = Instant::now();
     sleep(TRAP).await;
     Ok(since)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_that_slips_past_a_slow_fault_is_no_recovery() {
+        let began = Instant::now();
+        let at = |ms| began + Duration::from_millis(ms);
+        let write = |sent, ended| Write {
+            sent: at(sent),
+            ended: at(ended),
+            key_id: Ok(String::new()),
+            state_index: 1,
+        };
+        let injected = Injected { began, ended: at(95) };
+        let done = [write(85, 101), write(101, 1_107)];
+        assert_eq!(first(&done, injected, DECIDED_MAX), Some(ms(at(1_107) - began)));
+    }
 }

@@ -36,7 +36,7 @@ use site::Site;
 /// Name of the report and of the runs' file.
 const NAME: &str = "bench-failover";
 /// What was chosen; runs with other choices are not put together.
-const PARAMETERS: &str = "1000 calls/s in two zones, one writer, event of 2 s; form 2";
+const PARAMETERS: &str = "1000 calls/s in two zones, one writer, event of 2 s; form 3";
 /// Runs in a row that cannot be carried out before it gives up.
 const BROKEN_MAX: u32 = 3;
 
