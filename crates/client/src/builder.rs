@@ -86,6 +86,7 @@ pub struct Builder {
     identity: Option<Identity>,
     crypto_limit: Duration,
     control_limit: Duration,
+    hedge_floor: Duration,
     tcp_limit: Duration,
     connect_limit: Duration,
     keep_alive: Duration,
@@ -104,6 +105,7 @@ impl Default for Builder {
             identity: None,
             crypto_limit: Duration::from_secs(2),
             control_limit: Duration::from_secs(10),
+            hedge_floor: Duration::ZERO,
             tcp_limit: Duration::from_millis(250),
             connect_limit: Duration::from_secs(1),
             keep_alive: Duration::from_millis(500),
@@ -184,6 +186,15 @@ impl Builder {
     #[must_use]
     pub fn control_deadline(mut self, limit: Duration) -> Self {
         self.control_limit = limit;
+        self
+    }
+
+    /// Least silence after which a second node is asked. Default: none, and the client goes by how long calls have
+    /// taken: 10 ms at least for those that use keys, 50 ms for others. Raise it where calls that are sent twice cost
+    /// more than the wait for a node that has fallen silent; above a call's deadline that call is never hedged.
+    #[must_use]
+    pub fn hedge_floor(mut self, silence: Duration) -> Self {
+        self.hedge_floor = silence;
         self
     }
 
@@ -268,6 +279,7 @@ impl Builder {
             change_budget: Budget::full(),
             crypto_limit: self.crypto_limit,
             control_limit: self.control_limit,
+            hedge_floor: self.hedge_floor,
             own,
             seen: AtomicU64::new(0),
             single: Latency::new(),

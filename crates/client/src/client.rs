@@ -42,6 +42,7 @@ pub(crate) struct Shared {
     pub(crate) change_budget: Budget,
     pub(crate) crypto_limit: Duration,
     pub(crate) control_limit: Duration,
+    pub(crate) hedge_floor: Duration,
     pub(crate) own: Option<Arc<Credential>>,
     /// The highest state that an answer rested on.
     pub(crate) seen: AtomicU64,
@@ -97,14 +98,17 @@ impl Shared {
     /// what is left of the time without a leader must not be spent waiting for a node that is silent.
     pub(crate) fn hedge_after(&self, safety: Safety) -> Duration {
         const MS: Duration = Duration::from_millis(1);
+        const HEDGE_FLOOR_MAX: Duration = Duration::from_secs(24 * 3600);
         let twice = |latency: &Latency, least, most| (latency.p95() * 2).clamp(least, most);
-        match safety {
+        let learnt = match safety {
             Safety::Crypto => twice(&self.single, 10 * MS, 250 * MS),
             Safety::Batch => twice(&self.batch, 50 * MS, 1000 * MS),
             Safety::Read => twice(&self.reading, 50 * MS, 250 * MS),
             Safety::Repeatable => twice(&self.writing, 50 * MS, 300 * MS),
             Safety::Laborious | Safety::Once => 600 * MS,
-        }
+        };
+        // `Duration::MAX`, for never, would overflow the clock.
+        learnt.max(self.hedge_floor.min(HEDGE_FLOOR_MAX))
     }
 
     fn limit(&self, safety: Safety) -> Duration {

@@ -105,6 +105,7 @@ impl Sim {
             change_budget: Budget::full(),
             crypto_limit: Duration::from_secs(2),
             control_limit: Duration::from_secs(10),
+            hedge_floor: Duration::ZERO,
             own: None,
             seen: Default::default(),
             single: Latency::new(),

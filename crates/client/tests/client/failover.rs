@@ -50,7 +50,7 @@ fn four(cluster: &Cluster) -> Vec<Node> {
 async fn killed_zone_fails_no_call() {
     let cluster = Cluster::new();
     let mut nodes = four(&cluster);
-    let client = cluster.client(&nodes.iter().collect::<Vec<_>>());
+    let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), Duration::ZERO);
     let load = Load::on(&client);
     sleep(Duration::from_millis(500)).await;
     // Nodes 0 and 2 are the near zone.
@@ -67,7 +67,7 @@ async fn killed_zone_fails_no_call() {
 async fn silent_zone_fails_no_call_and_is_soon_left_alone() {
     let cluster = Cluster::new();
     let nodes = four(&cluster);
-    let client = cluster.client(&nodes.iter().collect::<Vec<_>>());
+    let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), Duration::ZERO);
     let load = Load::on(&client);
     sleep(Duration::from_millis(500)).await;
     nodes[0].does(Way::Silent);
@@ -86,7 +86,7 @@ async fn silent_zone_fails_no_call_and_is_soon_left_alone() {
 async fn node_that_comes_back_is_used_again() {
     let cluster = Cluster::new();
     let nodes = four(&cluster);
-    let client = cluster.client(&nodes.iter().collect::<Vec<_>>());
+    let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), Duration::ZERO);
     let load = Load::on(&client);
     nodes[0].refuses(tonic::Code::Unavailable);
     nodes[2].refuses(tonic::Code::Unavailable);

@@ -42,6 +42,9 @@ pub(crate) use wire::Wire;
 use shy::Shy;
 use stream::CallAnswers;
 
+/// A silence that no node keeps who means to answer, also on a busy machine.
+pub(crate) const LONG_SILENCE: Duration = Duration::from_millis(400);
+
 /// What a node does with calls.
 #[derive(Clone)]
 pub(crate) enum Way {
@@ -272,6 +275,11 @@ impl Cluster {
         self.builder(nodes).follow_topology(false).build().unwrap()
     }
 
+    /// The same, but it asks a second node after a silence of this length at least.
+    pub(crate) fn hedging_client(&self, nodes: &[&Node], floor: Duration) -> Client {
+        self.builder(nodes).follow_topology(false).hedge_floor(floor).build().unwrap()
+    }
+
     pub(crate) fn builder(&self, nodes: &[&Node]) -> Builder {
         let (chain, key) = self.identity();
         nodes
@@ -282,9 +290,10 @@ impl Cluster {
             })
     }
 
-    /// A builder that knows the root and its zone alone.
+    /// A builder that knows the root and its zone alone. Its clients do not hedge: on a busy machine a handshake takes
+    /// longer than a hedge waits, and nodes would see other calls than a test counts on.
     pub(crate) fn bare_builder(&self) -> Builder {
-        Client::builder().root(self.root()).zone("zone-a")
+        Client::builder().root(self.root()).zone("zone-a").hedge_floor(Duration::MAX)
     }
 
     /// The root of endpoints, in PEM.

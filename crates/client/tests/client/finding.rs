@@ -38,8 +38,8 @@ async fn calls_stay_in_the_near_zone_while_it_is_well() {
         client.encrypt(hello()).await.unwrap();
     }
     let far = nodes[1].seen().len() + nodes[3].seen().len();
-    // A slow start may be hedged.
-    assert!(far <= 4, "{far} of 20");
+    // One in 64 keeps the other zone warm.
+    assert!(far <= 1, "{far} of 20");
     assert!(nodes[0].seen().len() >= 5 && nodes[2].seen().len() >= 5);
 }
 
@@ -49,16 +49,11 @@ async fn near_node_with_an_old_state_is_left_for_a_far_one_while_that_answers() 
     let cluster = Cluster::new();
     let (near, mut far) = (cluster.node(), cluster.node());
     let client = cluster.client(&[&near, &far]);
-    // Over warm connections no call is hedged.
-    for node in [&near, &far] {
-        client.at(&node.address).unwrap().encrypt(hello()).await.unwrap();
-    }
-    near.forget();
     near.does(Way::Stale);
     for _ in 0..20 {
         client.encrypt(hello()).await.unwrap();
     }
-    // The first one finds out. A slow machine may hedge some.
+    // The first one finds out, and one more whenever a while is over.
     let stale = near.seen().len();
     assert!((1..10).contains(&stale), "{stale} of 20");
     far.kill();

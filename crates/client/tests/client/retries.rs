@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use twinkeep_client::{Error, Outcome, v1};
 
-use crate::fake::{Cluster, Node, Way, hello, nobody};
+use crate::fake::{Cluster, LONG_SILENCE, Node, Way, hello, nobody};
 
 const WIRE: &[u8] = b"olleh";
 
@@ -22,6 +22,19 @@ async fn unavailable_node_is_left_for_another() {
     let answer = cluster.client(&[&one, &two]).encrypt(hello()).await.unwrap();
     assert_eq!(&*answer.ciphertext, WIRE);
     assert_eq!((one.seen().len(), two.seen().len()), (1, 1));
+}
+
+#[tokio::test]
+async fn slow_node_is_waited_for_as_long_as_the_floor_of_hedges_says() {
+    let cluster = Cluster::new();
+    let (slow, other) = (cluster.node(), cluster.node());
+    slow.does(Way::Slow(Duration::from_millis(300)));
+    cluster.hedging_client(&[&slow, &other], Duration::MAX).encrypt(hello()).await.unwrap();
+    assert_eq!(other.seen().len(), 0);
+    slow.does(Way::Silent);
+    let began = Instant::now();
+    cluster.hedging_client(&[&slow, &other], LONG_SILENCE).encrypt(hello()).await.unwrap();
+    assert!(began.elapsed() >= LONG_SILENCE, "{:?}", began.elapsed());
 }
 
 #[tokio::test]
@@ -222,7 +235,7 @@ async fn refusal_ends_the_call_although_a_hedge_is_open() {
     let (one, two) = (cluster.node(), cluster.node());
     one.does(Way::Silent);
     two.refuses(Code::PermissionDenied);
-    let client = cluster.client(&[&one, &two]);
+    let client = cluster.hedging_client(&[&one, &two], Duration::ZERO);
     let began = Instant::now();
     let error = client.encrypt(hello()).await.unwrap_err();
     assert!(matches!(error, Error::Denied(_)), "{error:?}");
@@ -234,7 +247,7 @@ async fn refusal_ends_the_call_although_a_hedge_is_open() {
 async fn change_begins_where_the_last_one_got_through_while_others_were_silent() {
     let cluster = Cluster::new();
     let nodes: Vec<_> = (0..4).map(|_| cluster.node()).collect();
-    let client = cluster.client(&nodes.iter().collect::<Vec<_>>());
+    let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), LONG_SILENCE);
     // Nodes 0 and 2 are the near zone.
     nodes[0].does(Way::Silent);
     nodes[2].does(Way::Silent);

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use twinkeep_client::{Client, Error, v1};
 
-use crate::fake::{Cluster, Node, Streams, Way, count, hello, until};
+use crate::fake::{Cluster, LONG_SILENCE, Node, Streams, Way, count, hello, until};
 
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
@@ -166,7 +166,7 @@ async fn stream_that_breaks_ends_its_open_calls_at_once_with_an_error_to_try_aga
 async fn slow_node_is_hedged_through_the_stream_of_the_other_zone() {
     let cluster = Cluster::new();
     let (slow, other) = (cluster.node(), cluster.node());
-    let client = cluster.client(&[&slow, &other]);
+    let client = cluster.hedging_client(&[&slow, &other], LONG_SILENCE);
     many(&client, 10).await;
     slow.does(Way::Silent);
     let began = Instant::now();

@@ -31,13 +31,10 @@ impl Zones {
     fn client(&self, streams: bool) -> Client {
         let (chain, key) = self.cluster.identity();
         let builder = self.cluster.bare_builder().identity(chain, key).follow_topology(false);
-        let builder = self
-            .wires
-            .iter()
-            .zip(["zone-a", "zone-b"].iter().cycle())
-            .fold(builder.crypto_stream(streams), |builder, (wire, zone)| {
-                builder.endpoint_in(*zone, &wire.address)
-            });
+        let builder = self.wires.iter().zip(["zone-a", "zone-b"].iter().cycle()).fold(
+            builder.crypto_stream(streams).hedge_floor(Duration::ZERO),
+            |builder, (wire, zone)| builder.endpoint_in(*zone, &wire.address),
+        );
         builder.build().unwrap()
     }
 
