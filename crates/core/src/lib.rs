@@ -3,7 +3,8 @@
 //! Everything that all nodes must agree on lives here: what a key is ([`record`]), what may
 //! happen to it ([`key::KeyState::on`]), how a change is written down ([`command`]) and what it does
 //! ([`apply`]). The crate does no I/O, reads no clock and draws no random number: time is the
-//! replicated clock, key material arrives sealed inside the command.
+//! replicated clock, key material arrives sealed inside the command. Only builds for negative
+//! controls, which are never shipped, read their environment ([`control`]).
 //!
 //! What may break: stored and signed bytes. Field numbers, table numbers and kinds are never
 //! reused; `tests/golden.rs` holds the bytes.
@@ -13,6 +14,7 @@ pub mod admission;
 pub mod apply;
 pub mod clock;
 pub mod command;
+pub mod control;
 pub mod freshness;
 pub mod id;
 pub mod key;

@@ -21,8 +21,8 @@ use minicbor::{Decode, Encode};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 use twinkeep_core::clock::{Clock, UnixMs};
+use twinkeep_core::control::{Guarantee, is_off};
 
-use crate::control::{Guarantee, is_off};
 use crate::lease::millis;
 
 /// Questions in the length of a lease.

@@ -24,10 +24,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::command::Batch;
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::ZoneName;
-
-use crate::control::{Guarantee, is_off};
 
 /// How long a grant holds from the sending of the heartbeat that a majority answered. Shorter than the
 /// election lease by what the leader's and the holder's clocks may drift in that time, many times over.

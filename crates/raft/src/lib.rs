@@ -14,7 +14,6 @@ mod boot;
 mod changes;
 pub mod codec;
 pub mod config;
-mod control;
 mod freshness;
 mod lease;
 pub mod log_store;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::LEASE_DEFAULT;
 use twinkeep_core::id::Revision;
 use twinkeep_core::leadership::Leadership;
@@ -15,7 +16,6 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record, ReplicationRe
 use twinkeep_core::replication::{Mode, usable_up_to};
 use twinkeep_core::state::{Fault, Read};
 
-use crate::control::{Guarantee, is_off};
 use crate::lease::millis;
 
 /// The replication mode and the marker, as applied here.

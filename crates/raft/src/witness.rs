@@ -21,10 +21,10 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use twinkeep_core::control::{Guarantee, is_off};
 
 use crate::boot::Boot;
 use crate::config::Config;
-use crate::control::{Guarantee, is_off};
 use crate::observe::{leads, observe};
 use crate::roster::Roster;
 use crate::state_machine::Raft;

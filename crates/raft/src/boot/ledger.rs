@@ -19,9 +19,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use twinkeep_core::control::{Guarantee, is_off};
 
 use super::shown::{self, Acknowledged, Shown, Start};
-use crate::control::{Guarantee, is_off};
 use crate::transport::starts_out;
 use crate::types::{LeaderId, LogId, Vote};
 

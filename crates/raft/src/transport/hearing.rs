@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tonic::{Code, Status};
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_proto::peer::v1 as pb;
 
@@ -11,7 +12,6 @@ use super::admission::malformed;
 use super::server::PeerServer;
 use super::wire;
 use crate::boot::{NotYet, Unheard};
-use crate::control::{Guarantee, is_off};
 use crate::types::{TypeConfig, Vote};
 
 /// The starts that this node knew of when it took a message. An answer may be given for as long as it knows of

@@ -1,10 +1,10 @@
 //! How far an acknowledgement may go: which entries are as durable as the mode asks for.
 
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::id::Revision;
 use twinkeep_core::replication::{Durability, Mode};
 
 use super::View;
-use crate::control::{Guarantee, is_off};
 use crate::replication::Applied;
 
 /// Copies outside the leader's zone that an answer waits for, while that many voters answer there: a zone

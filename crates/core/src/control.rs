@@ -1,11 +1,12 @@
 //! Negative controls: guarantees that `scripts/chaos-negative` switches off, one at a time, to see that it is noticed.
 //!
-//! Only builds with `--cfg twinkeep_controls` can do that, by `TWINKEEP_WITHOUT` in their environment. In all others
-//! [`is_off`] is `false` when they are compiled, and nothing of it is left in them.
+//! Only builds with `--cfg twinkeep_controls` can do that, by `TWINKEEP_WITHOUT` in their environment, which they read
+//! once. In all others [`is_off`] is `false` when they are compiled: this crate does no I/O there, and nothing of the switch is
+//! left in them, not even the name of the variable.
 
 /// A guarantee that can be switched off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Guarantee {
+pub enum Guarantee {
     /// Answers wait until a change is in every zone.
     Gate,
     /// New keys are used only once they are in every zone.
@@ -22,6 +23,7 @@ pub(crate) enum Guarantee {
     Watchdog,
 }
 
+#[cfg(twinkeep_controls)]
 impl Guarantee {
     const fn name(self) -> &'static str {
         match self {
@@ -36,9 +38,19 @@ impl Guarantee {
     }
 }
 
-/// Tells whether a guarantee is switched off, so that a test can show what is lost without it.
+/// Tells whether a guarantee is switched off: in this build, never.
+#[cfg(not(twinkeep_controls))]
 #[inline]
-pub(crate) fn is_off(guarantee: Guarantee) -> bool {
-    cfg!(twinkeep_controls)
-        && std::env::var("TWINKEEP_WITHOUT").is_ok_and(|name| name == guarantee.name())
+#[must_use]
+pub fn is_off(_: Guarantee) -> bool {
+    false
+}
+
+/// Tells whether a guarantee is switched off, so that a test can show what is lost without it.
+#[cfg(twinkeep_controls)]
+#[must_use]
+pub fn is_off(guarantee: Guarantee) -> bool {
+    static WITHOUT: std::sync::LazyLock<Option<String>> =
+        std::sync::LazyLock::new(|| std::env::var("TWINKEEP_WITHOUT").ok());
+    WITHOUT.as_deref() == Some(guarantee.name())
 }
