@@ -5,6 +5,7 @@
 //! node's freshness lease holds: a process that was stopped in between may find all of these unmoved, and moved
 //! everywhere else.
 
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
 
@@ -42,7 +43,7 @@ impl Ground {
             && self.same_key(call)?
             && self.same_instance(call)?
             && self.same_material(handles)?;
-        if !holds {
+        if !holds && !is_off(Guarantee::SecondCheck) {
             return Err(CallError::GroundMoved);
         }
         call.rest_on(

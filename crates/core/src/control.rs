@@ -21,6 +21,20 @@ pub enum Guarantee {
     Company,
     /// The witness stands for election when nobody else can.
     Watchdog,
+    /// A vote is on the disk before it counts.
+    VoteSync,
+    /// An entry is on the disk before it counts.
+    EntrySync,
+    /// A result is discarded when what it rests on has changed while it was worked on.
+    SecondCheck,
+    /// A new leader waits for the freshness leases that the one before may have let begin.
+    NewLeadersWait,
+    /// A batch counts only with the signature of a data node.
+    Signatures,
+    /// A batch counts only in the life of the cluster that it was signed in.
+    Incarnation,
+    /// A change with a token is done once, however often it is sent.
+    Idempotency,
 }
 
 #[cfg(twinkeep_controls)]
@@ -34,6 +48,13 @@ impl Guarantee {
             Self::BootHandshake => "boot-handshake",
             Self::Company => "company",
             Self::Watchdog => "watchdog",
+            Self::VoteSync => "vote-sync",
+            Self::EntrySync => "entry-sync",
+            Self::SecondCheck => "second-check",
+            Self::NewLeadersWait => "new-leaders-wait",
+            Self::Signatures => "signatures",
+            Self::Incarnation => "incarnation",
+            Self::Idempotency => "idempotency",
         }
     }
 }

@@ -162,6 +162,9 @@ impl Granted {
     pub(crate) fn over(&self, node: u64, length: Duration, led_since: Instant) -> Instant {
         let last = self.last.lock().get(&node).copied();
         let longest = length + length * DRIFT_PERCENT / 100;
+        if is_off(Guarantee::NewLeadersWait) {
+            return last.map_or(led_since, |last| last + longest);
+        }
         last.unwrap_or(led_since).max(led_since) + longest
     }
 }

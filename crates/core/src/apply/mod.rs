@@ -17,6 +17,7 @@ use std::time::Duration;
 pub(crate) use self::members::{NODE_ID_ROW, given_node_id};
 use crate::clock::UnixMs;
 use crate::command::{Batch, Command, Proposal, SignatureVerifier, SignedBatch};
+use crate::control::{Guarantee, is_off};
 use crate::freshness::WhenStale;
 use crate::id::{ClusterId, InstanceId, Revision};
 use crate::outcome::{Applied, Outcome, Refusal};
@@ -95,8 +96,8 @@ fn is_believed(
         .is_some_and(|node| node.role == NodeRole::Data && node.standing != Standing::Removed);
     Ok(is_data_node
         && cluster.id == trust.cluster
-        && cluster.incarnation == signed.incarnation
-        && signed.is_signed_by(key, cluster.id, verifier))
+        && (cluster.incarnation == signed.incarnation || is_off(Guarantee::Incarnation))
+        && (signed.is_signed_by(key, cluster.id, verifier) || is_off(Guarantee::Signatures)))
 }
 
 /// What a command's work comes to: nothing is written before the last check has passed.
@@ -121,7 +122,9 @@ impl<S: Write> Apply<'_, S> {
             return self.outcome(proposal);
         };
         let id = (token.token, principal);
-        if let Some(record) = TokenRecord::load(self.state, &id)? {
+        if let Some(record) = TokenRecord::load(self.state, &id)?
+            && !is_off(Guarantee::Idempotency)
+        {
             return Ok(repeated(record, &token));
         }
         let outcome = self.outcome(proposal)?;

@@ -6,6 +6,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
 
+use twinkeep_core::control::{Guarantee, is_off};
+
 use super::mark::Mark;
 use super::queue::{Batch, Change, Failure, Queue};
 use super::{Durability, OpenError, keys};
@@ -92,7 +94,8 @@ impl Writer {
             rows.put(keys::COMMITTED, &keys::numbered(*index, marker));
         }
         let began = Instant::now();
-        self.write(rows)?;
+        let durable = if is_spared_the_sync(batch) { engine::Durable::Later } else { self.durable };
+        self.write(rows, durable)?;
         let took = began.elapsed();
         self.meter.sync.record(took);
         self.syncs.note(took);
@@ -107,20 +110,30 @@ impl Writer {
         }
         let mut rows = Rows::default();
         rows.put(keys::IDENTITY, &identity.encode());
-        self.write(rows).map_err(|failure| match failure {
+        self.write(rows, self.durable).map_err(|failure| match failure {
             Failure::Mark(error) => OpenError::Disk(error),
             Failure::Rocks(error) => OpenError::Rocks(error),
             Failure::WriterGone => unreachable!("stamping asks no other thread"),
         })
     }
 
-    fn write(&mut self, mut rows: Rows) -> Result<(), Failure> {
+    fn write(&mut self, mut rows: Rows, durable: engine::Durable) -> Result<(), Failure> {
         let number = self.batch + 1;
         rows.put(keys::BATCH, &number.to_be_bytes());
-        self.rows.write(rows.0, self.durable)?;
+        self.rows.write(rows.0, durable)?;
         self.batch = number;
         Ok(self.mark.as_ref().map_or(Ok(()), |mark| mark.raise(number))?)
     }
+}
+
+/// Tells whether a batch holds nothing but what a negative control leaves unsynced. In ordinary builds none does.
+fn is_spared_the_sync(batch: &Batch) -> bool {
+    let is_spared = |change: &Change| match change {
+        Change::Vote(_) => is_off(Guarantee::VoteSync),
+        Change::Append(..) => is_off(Guarantee::EntrySync),
+        _ => false,
+    };
+    !batch.changes.is_empty() && batch.changes.iter().all(|queued| is_spared(&queued.change))
 }
 
 /// A batch at work, with those who were not answered yet.
