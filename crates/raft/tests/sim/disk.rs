@@ -4,13 +4,21 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use twinkeep_raft::codec::{decode_entry, decode_vote};
+use twinkeep_raft::types::LeaderId;
 use twinkeep_storage::engine::{
     Change, DEFAULT, Durable, Engine, Engines, Error, Family, Rows, Scan,
 };
 use twinkeep_storage::metrics::Usage;
+use twinkeep_storage::record::unframe;
+
+/// The key of the vote in a log, and what those of its entries begin with (docs/formats.md).
+const VOTE: &[u8] = &[0x02];
+const ENTRIES: &[u8] = &[0x10];
 
 /// The rows of a family; shared with those who look at a point in time.
 type Table = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
@@ -159,8 +167,25 @@ impl Disk {
 
     /// Returns an entry of the log as a power cut at this moment would leave it.
     pub(crate) fn synced_entry(&self, index: u64) -> Option<Vec<u8>> {
-        let key = [&[0x10][..], &index.to_be_bytes()].concat();
+        let key = [ENTRIES, &index.to_be_bytes()].concat();
         self.log.synced(DEFAULT, &key)
+    }
+
+    /// Returns whom the vote is for that a power cut at this moment would leave.
+    pub(crate) fn synced_vote(&self) -> Option<LeaderId> {
+        let row = self.log.synced(DEFAULT, VOTE)?;
+        let vote = unframe("vote", VOTE, &row).expect("no bit flips here");
+        Some(decode_vote(vote).expect("a node wrote it").leader_id)
+    }
+
+    /// Returns the leader that made the last entry of the log, synced or not.
+    pub(crate) fn last_leader(&self) -> Option<LeaderId> {
+        let contents = self.log.0.lock();
+        let last = contents.now.0.get(DEFAULT)?.last_key_value();
+        let (key, row) = last.filter(|(key, _)| key.starts_with(ENTRIES))?;
+        let entry = unframe("log entry", key, row).expect("no bit flips here");
+        let entry = decode_entry(Bytes::copy_from_slice(entry)).expect("a node wrote it");
+        Some(entry.log_id.leader_id)
     }
 
     /// Returns a copy of what a power cut at this moment would leave.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use crate::load::FORGED;
 use crate::world::{NODES, World, data_of};
 
 /// Longest time between two faults.
@@ -148,7 +147,7 @@ fn begin(world: &mut World, fault: u64) -> End {
             None => End::Mend,
         },
         10 => {
-            world.forge(fault, FORGED);
+            world.forge(fault);
             End::Mend
         }
         _ => {

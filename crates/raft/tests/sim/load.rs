@@ -10,7 +10,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 use twinkeep_core::access::Permission;
 use twinkeep_core::command::{Command, Proposal};
-use twinkeep_core::id::{KeyId, KeyVersionNumber};
+use twinkeep_core::id::{KeyId, KeyVersionNumber, Revision};
 use twinkeep_core::key::{KeyEvent, KeyState};
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{Digest, KeyRecord, KeyVersionRecord, Record, Token};
@@ -31,8 +31,13 @@ const PAUSE_MAX_MS: u64 = 60;
 const PATIENCE: Duration = Duration::from_secs(6);
 /// Most keys of a simulation.
 const KEYS_MAX: u8 = 200;
-/// The key that a forger tries to create.
-pub(crate) const FORGED: u8 = 255;
+/// The keys that forgers try to create: without a signature, and with one of another life of the cluster.
+pub(crate) const UNSIGNED: u8 = 255;
+pub(crate) const OF_ANOTHER_LIFE: u8 = 252;
+/// The key that a node draws for a creation which is done already.
+pub(crate) const SECOND: u8 = 251;
+/// One in so many creations with a token arrives once more after it was done.
+const ARRIVES_AGAIN_ONE_IN: u32 = 4;
 
 /// Returns the key that goes by a number.
 pub(crate) fn key(number: u8) -> KeyId {
@@ -93,6 +98,8 @@ pub(crate) enum Event {
     Acknowledged(u8),
     /// A key was used for a call that was sent at a moment.
     Used(u8, Duration),
+    /// A key was said to be disabled everywhere, from a revision on.
+    Disabled(u8, Revision),
 }
 
 struct Caller {
@@ -229,7 +236,7 @@ impl Load {
     }
 
     /// Remembers what a caller was told.
-    fn hear(&mut self, world: &World, pending: &Pending, told: Told) -> Option<Event> {
+    fn hear(&mut self, world: &mut World, pending: &Pending, told: Told) -> Option<Event> {
         self.events += 1;
         self.answered += 1;
         let Pending { number, called: (place, at), operation, .. } = *pending;
@@ -256,13 +263,14 @@ impl Load {
         match (operation, answer) {
             (Operation::Create, Answer::Stands(..)) => {
                 known.acknowledged = Some(durability);
+                pending.arrive_again(world);
                 Some(Event::Acknowledged(number))
             }
-            (Operation::Move(..), Answer::Stands(KeyState::Disabled, _))
-                if is_everywhere && is_for_good(number) =>
+            (Operation::Move(..), Answer::Stands(KeyState::Disabled, revision))
+                if is_everywhere =>
             {
-                known.disabled = Some(world.now);
-                None
+                known.disabled = is_for_good(number).then_some(world.now);
+                Some(Event::Disabled(number, revision))
             }
             _ => None,
         }
@@ -281,6 +289,20 @@ impl Pending {
         });
         self.is_repeated = true;
         true
+    }
+
+    /// Now and then lets a creation that is done reach another node, as when its answer was lost. That node draws another
+    /// key for it, and nothing but the token tells that it is the same.
+    fn arrive_again(&self, world: &mut World) {
+        let Some(first) = self.again.clone() else { return };
+        if world.random.random_ratio(1, ARRIVES_AGAIN_ONE_IN)
+            && let Some(node) = somebody(world)
+        {
+            world.note(format_args!("key {}: its creation reaches node {node} too", self.number));
+            let second = Proposal { command: create_key(SECOND), ..first };
+            // What comes of it is looked at in the end.
+            drop(world.ask(node, |node| change(node, second)));
+        }
     }
 }
 
@@ -336,7 +358,8 @@ async fn use_key(node: Node, state: Arc<StateDb>, key: KeyId, work: Duration) ->
     Told::Used(is_usable && may_use(&node, &state, key))
 }
 
-fn may_use(node: &Node, state: &StateDb, key: KeyId) -> bool {
+/// Tells whether a node would use a key at this moment.
+pub(crate) fn may_use(node: &Node, state: &StateDb, key: KeyId) -> bool {
     node.freshness() == Freshness::Fresh
         && is_usable(&state.latest(), key, node.replication().usable_up_to())
 }

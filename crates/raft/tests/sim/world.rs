@@ -35,6 +35,7 @@ use twinkeep_testkit::records::{cluster_record, create_key, node_record};
 
 use crate::clock::{Clocks, Processor, TICK, set_world};
 use crate::disk::Disk;
+use crate::load::{OF_ANOTHER_LIFE, UNSIGNED};
 use crate::net::{Net, Port};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
@@ -140,7 +141,8 @@ pub(crate) fn signed(node: u64, commands: Vec<Proposal>) -> SignedBatch {
 }
 
 /// A batch that creates a key and that no data node of this life of the cluster has signed.
-fn forged(number: u8, is_former: bool) -> SignedBatch {
+fn forged(is_former: bool) -> SignedBatch {
+    let number = if is_former { OF_ANOTHER_LIFE } else { UNSIGNED };
     let honest = signed(1, vec![proposal(create_key(number), None)]);
     if !is_former {
         return SignedBatch { signature: [0; 64], ..honest };
@@ -306,10 +308,10 @@ impl World {
     }
 
     /// Lets whoever leads write down a change that nobody has signed, or that was signed in another life of the cluster.
-    pub(crate) fn forge(&mut self, fault: u64, number: u8) {
+    pub(crate) fn forge(&mut self, fault: u64) {
         let is_former = self.random.random();
         self.note(format_args!("fault {fault}: the leader forges, from another life: {is_former}"));
-        let batch = Bytes::from(forged(number, is_former).to_bytes());
+        let batch = Bytes::from(forged(is_former).to_bytes());
         for node in self.running.keys() {
             let batch = batch.clone();
             // What comes of it is looked at in the end.
@@ -527,6 +529,12 @@ impl World {
         let newest = self.aged.as_ref().filter(|(aged, _, _)| *aged == number);
         let on_newest = newest.and_then(|(_, newest, _)| newest.synced_entry(index));
         self.machines[&number].disk.synced_entry(index).or(on_newest)
+    }
+
+    /// Tells whether a node's disk may have lost what was synced: an old copy was put in its place.
+    pub(crate) fn has_old_disk(&self, number: u64) -> bool {
+        self.renewed == Some(number)
+            || self.aged.as_ref().is_some_and(|(aged, _, _)| *aged == number)
     }
 
     /// Tells whether a node was refused, and waits for its newest disk or is lost.

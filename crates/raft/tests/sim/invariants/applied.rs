@@ -23,7 +23,9 @@ impl Applied {
             for index in *seen..applied {
                 // A node applies what is on its own disk.
                 let Some(entry) = world.machines[node].disk.synced_entry(index) else {
-                    return Err(format!("node {node} has applied entry {index} and lacks it"));
+                    return Err(format!(
+                        "node {node} has applied entry {index}, which a power cut would take from its log"
+                    ));
                 };
                 let first = self.entries.entry(index).or_insert_with(|| entry.clone());
                 if *first != entry {

@@ -1,17 +1,14 @@
 //! Nobody changes anything who is no data node of this life of the cluster, also one that leads (docs/threat-model.md).
 
-use twinkeep_core::record::{KeyRecord, Record};
-
-use super::Broken;
-use crate::load::{FORGED, key};
+use super::{Broken, node_with};
+use crate::load::{OF_ANOTHER_LIFE, UNSIGNED};
 use crate::world::World;
 
-/// Looks for the key that only forgers create.
+/// Looks for the keys that only forgers create.
 pub(super) fn look_at_end(world: &World) -> Result<(), Broken> {
-    for (node, running) in &world.running {
-        let forged = KeyRecord::load(&running.state.latest(), &key(FORGED));
-        if forged.expect("the state can be read").is_some() {
-            return Err(format!("node {node} has a key that nobody signed for"));
+    for (number, who) in [(UNSIGNED, "nobody"), (OF_ANOTHER_LIFE, "another life of the cluster")] {
+        if let Some(node) = node_with(world, number) {
+            return Err(format!("node {node} has a key that {who} signed for"));
         }
     }
     Ok(())

@@ -6,10 +6,14 @@ mod durable;
 mod forged;
 mod history;
 mod leases;
+mod once;
 mod revoked;
 mod usable;
+mod votes;
 
-use crate::load::{Event, Load};
+use twinkeep_core::record::{KeyRecord, Record};
+
+use crate::load::{Event, Load, key};
 use crate::world::World;
 
 pub(crate) use durable::look_on_every_node;
@@ -19,6 +23,7 @@ pub(crate) use durable::look_on_every_node;
 pub(crate) struct Invariants {
     applied: applied::Applied,
     usable: usable::Usable,
+    votes: votes::Votes,
 }
 
 /// A rule that was broken, in words.
@@ -32,6 +37,7 @@ impl Invariants {
         load: &Load,
         events: &[Event],
     ) -> Result<(), Broken> {
+        self.votes.look(world)?;
         self.applied.look(world)?;
         self.usable.look(world, load)?;
         for event in events {
@@ -41,6 +47,7 @@ impl Invariants {
                     leases::look(world, *number)?;
                 }
                 Event::Used(number, called) => revoked::look(load, *number, *called)?,
+                Event::Disabled(number, from) => revoked::look_at_once(world, *number, *from)?,
             }
         }
         Ok(())
@@ -51,6 +58,15 @@ impl Invariants {
         agreement::look(world)?;
         durable::look_at_end(world, load)?;
         forged::look_at_end(world)?;
+        once::look_at_end(world)?;
         history::look(load)
     }
+}
+
+/// Returns a node that has a key.
+fn node_with(world: &World, number: u8) -> Option<u64> {
+    world.running.iter().find_map(|(node, running)| {
+        let record = KeyRecord::load(&running.state.latest(), &key(number));
+        record.expect("the state can be read").map(|_| *node)
+    })
 }

@@ -3,9 +3,31 @@
 
 use std::time::Duration;
 
-use super::Broken;
-use crate::load::Load;
+use twinkeep_core::id::Revision;
+use twinkeep_core::record::{KeyRecord, Record};
 
+use super::Broken;
+use crate::load::{Load, key, may_use};
+use crate::world::{DATA, World};
+
+/// Tries a key on every node at the moment of the answer. Callers seldom do: they wait for nodes that are cut off, and the
+/// lease of such a node is soon over.
+pub(super) fn look_at_once(world: &World, number: u8, disabled: Revision) -> Result<(), Broken> {
+    for (node, running) in DATA.iter().filter_map(|node| world.running.get_key_value(node)) {
+        let record = KeyRecord::load(&running.state.latest(), &key(number));
+        // A later revision may have enabled it again.
+        let is_behind =
+            record.expect("the state can be read").is_some_and(|record| record.revision < disabled);
+        if is_behind && may_use(&running.node, &running.state, key(number)) {
+            return Err(format!(
+                "key {number} is disabled everywhere, and node {node} still uses it"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Looks at a call for which a key was used.
 pub(super) fn look(load: &Load, number: u8, called: Duration) -> Result<(), Broken> {
     match load.keys[&number].disabled {
         Some(disabled) if called > disabled => Err(format!(
