@@ -47,9 +47,9 @@ rounds: build ## Repeats the tests of revocation, recovery and old disks 1,258 t
 	@scripts/setup test
 	@scripts/rounds
 
-sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, or SEED=n to see what happened in one
+sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, writes reports/sim.json; SEED=n tells of one
 	@scripts/setup
-	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) cargo test --release --locked --workspace --quiet --test sim
+	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test sim
 
 chaos-negative: build ## Switches guarantees off, one at a time, and sees simulations and tests notice, as root
 	@scripts/setup test

@@ -14,6 +14,7 @@ mod load;
 mod net;
 mod seeds;
 mod system;
+mod tally;
 mod world;
 mod zone_loss;
 
@@ -89,6 +90,9 @@ struct Told {
     diary: String,
     /// The rule that was broken, if one was.
     broken: Option<Broken>,
+    /// Faults that began, and calls that were answered.
+    faults: u64,
+    calls: u64,
 }
 
 /// Begins the cluster that a seed goes on with.
@@ -124,13 +128,17 @@ impl Begun {
         self.world.seed(seed);
         let Self { world, panicked, .. } = self;
         let panicked = || panicked.lock().clone();
-        let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| live(world, &panicked)));
+        let mut faults = Faults::new(world.now);
+        let (load, invariants) = (Load::new(world.now), Invariants::default());
+        let mut life = Life { world, load, invariants, panicked: &panicked };
+        let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| live(&mut life, &mut faults)));
+        let (faults, calls) = (faults.count, life.load.answered);
         let broken = match ended {
             Ok(ended) => ended.err(),
             Err(_) => panicked(),
         };
         let diary = std::mem::take(&mut *self.diary.lock());
-        Told { diary, broken }
+        Told { diary, broken, faults, calls }
     }
 
     /// Leaves nothing behind, without the time that ending every node takes.
@@ -140,11 +148,8 @@ impl Begun {
 }
 
 /// Lets a cluster live through trouble, and looks that it keeps every rule.
-fn live(world: &mut World, panicked: &dyn Fn() -> Option<String>) -> Result<(), Broken> {
-    let mut faults = Faults::new(world.now);
-    let trouble_ends = world.now + TROUBLE;
-    let (load, invariants) = (Load::new(world.now), Invariants::default());
-    let mut life = Life { world, load, invariants, panicked };
+fn live(life: &mut Life<'_>, faults: &mut Faults) -> Result<(), Broken> {
+    let trouble_ends = life.world.now + TROUBLE;
     while life.world.now < trouble_ends {
         faults.step(life.world);
         life.step(true)?;
@@ -154,10 +159,11 @@ fn live(world: &mut World, panicked: &dyn Fn() -> Option<String>) -> Result<(), 
     life.until_whole()?;
     // One that has lost a node for good has no zone to spare.
     if life.world.lost.is_none() && life.world.random.random_ratio(1, ZONE_LOST_ONE_IN) {
-        zone_loss::outlast(&mut life)?;
+        faults.count += 1;
+        zone_loss::outlast(life)?;
     }
     let Life { world, load, invariants, .. } = life;
-    invariants.look_at_end(world, &load)?;
+    invariants.look_at_end(world, load)?;
     let (keys, calls, count) = (load.keys.len(), load.answered, faults.count);
     world.note(format_args!("{count} faults, {calls} calls, {keys} keys"));
     Ok(())

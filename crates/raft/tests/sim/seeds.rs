@@ -4,6 +4,7 @@
 
 use std::io::{BufRead, BufReader, Write, stdout};
 use std::ops::Range;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{available_parallelism, scope};
@@ -11,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::Begun;
 use crate::system::in_copy;
+use crate::tally::Tally;
+use crate::{Begun, Told};
 
 /// Seeds that share a beginning: those with the same quotient.
 pub(crate) const TOGETHER: u64 = 50;
@@ -61,54 +63,44 @@ impl Asked {
 /// Set for a process that runs seeds with one beginning.
 const PART: &str = "TWINKEEP_SIM_PART";
 
-/// Runs a seed and prints a line with what became of it. The first of those that share a beginning runs twice: it has to
-/// give the same history. Returns `false` when nobody listens.
+/// Runs a seed and prints a line with what became of it: seed, faults, calls, and the rule that it broke, if any. The first of
+/// those that share a beginning runs twice: it has to give the same history. Returns `false` when nobody listens.
 pub(crate) fn look(begun: &mut Begun, seed: u64) -> bool {
     let mut live = || {
         in_copy(|| {
-            let told = begun.live(seed);
-            let digest = crc32c::crc32c(told.diary.as_bytes());
-            match told.broken {
-                None => format!("{digest:08x}"),
-                Some(broken) => {
-                    let broken: String = broken.chars().take(REASON_LEN_MAX).collect();
-                    format!("{digest:08x} {}", broken.replace('\n', " "))
-                }
-            }
+            let Told { diary, broken, faults, calls } = begun.live(seed);
+            let digest = crc32c::crc32c(diary.as_bytes());
+            let broken = broken.map_or(String::new(), |broken| format!(" {broken}"));
+            let broken: String = broken.chars().take(REASON_LEN_MAX).collect();
+            format!("{digest:08x} {faults} {calls}{}", broken.replace('\n', " "))
         })
     };
     let first = live();
     let is_same = !seed.is_multiple_of(TOGETHER) || live() == first;
-    let broken = match first.as_deref().map(|told| told.split_once(' ')) {
-        Some(None) if is_same => None,
-        Some(None) => Some("it gives another history the second time"),
-        Some(Some((_, broken))) => Some(broken),
-        None => Some("it ended in the middle, or took too long"),
+    let told = match first.as_deref().and_then(|told| told.split_once(' ')) {
+        Some((_digest, told)) if is_same => told,
+        Some(_) => "0 0 it gives another history the second time",
+        None => "0 0 it ended in the middle, or took too long",
     };
-    let broken = broken.map_or(String::new(), |broken| format!(" {broken}"));
-    writeln!(stdout(), "{seed}{broken}").is_ok()
+    writeln!(stdout(), "{seed} {told}").is_ok()
 }
 
-/// Runs seeds on all processors, and stops at the first that breaks a rule if that is all that is asked for.
+/// Runs seeds on all processors, and stops at the first that breaks a rule if that is all that is asked for. Writes a report
+/// into the folder that `REPORTS` names, if it names one.
 pub(crate) fn run(seeds: Range<u64>, is_over_when_broken: bool) -> ExitCode {
     let began = Instant::now();
     let count = seeds.end - seeds.start;
-    let (next, done) = (AtomicU64::new(seeds.start), AtomicU64::new(0));
-    let (broken, told) = (Mutex::new(Vec::new()), Mutex::new(began));
-    #[expect(clippy::cast_precision_loss, reason = "for people")]
-    let per_minute = |done: u64| (done as f64 / began.elapsed().as_secs_f64() * 60.0).round();
+    let next = AtomicU64::new(seeds.start);
+    let (tally, told) = (Mutex::new(Tally::default()), Mutex::new(began));
     let hear = |line: &str| {
-        if let Some((seed, why)) = line.split_once(' ') {
-            println!("seed {seed}: {why}\n  again: make sim SEED={seed}");
-            broken.lock().push(seed.to_owned());
-        }
-        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        let mut tally = tally.lock();
+        add(&mut tally, line);
         let mut told = told.lock();
         if told.elapsed() >= TELL_INTERVAL {
             *told = Instant::now();
-            println!("{done} of {count} seeds, {} a minute", per_minute(done));
+            println!("{} of {count} seeds, {} a minute", tally.seeds, tally.rate(began.elapsed()));
         }
-        !is_over_when_broken || broken.lock().is_empty()
+        !is_over_when_broken || tally.violations == 0
     };
     scope(|threads| {
         for _ in 0..available_parallelism().map_or(1, usize::from) {
@@ -126,15 +118,32 @@ pub(crate) fn run(seeds: Range<u64>, is_over_when_broken: bool) -> ExitCode {
             });
         }
     });
-    let (broken, done) = (broken.into_inner(), done.into_inner());
-    let rate = per_minute(done);
+    let (tally, took) = (tally.into_inner(), began.elapsed());
+    let Tally { seeds: done, faults, calls, violations } = tally;
     println!(
-        "{done} seeds from {} on, {rate} a minute, {} broke a rule",
+        "{done} seeds from {} on, {} a minute, {faults} faults, {calls} calls, {violations} broke a rule",
         seeds.start,
-        broken.len()
+        tally.rate(took)
     );
-    let is_well = broken.is_empty() && done == count;
-    if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if let Some(folder) = std::env::var_os("REPORTS") {
+        tally.report(count, took, Path::new(&folder));
+    }
+    if violations == 0 && done == count { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Counts a line that [`look`] has printed, and tells of a rule that was broken.
+fn add(tally: &mut Tally, line: &str) {
+    let mut words = line.splitn(4, ' ');
+    let mut number =
+        || words.next().and_then(|word| word.parse::<u64>().ok()).expect("this program printed it");
+    let (seed, faults, calls) = (number(), number(), number());
+    tally.seeds += 1;
+    tally.faults += faults;
+    tally.calls += calls;
+    if let Some(why) = words.next() {
+        println!("seed {seed}: {why}\n  again: make sim SEED={seed}");
+        tally.violations += 1;
+    }
 }
 
 fn end_of_part(first: u64) -> u64 {
