@@ -308,6 +308,12 @@ fn batch_of_another_incarnation_or_epoch_changes_nothing() {
     let mut signed = node.signed_by(1, &node.key, vec![create_key(1)]);
     signed.incarnation = Incarnation::new(2).unwrap();
     assert_eq!(node.refused(&signed), Refusal::Unsigned);
+    // With a signature that fits, nothing but the incarnation speaks against it.
+    let SignedBatch { incarnation, epoch, signer, .. } = signed;
+    let signer = Signer { cluster: CLUSTER, incarnation, epoch, node: signer };
+    let signature = node.key.sign(&signer.message(Purpose::Command, &signed.batch));
+    signed.signature = signature.as_ref().try_into().unwrap();
+    assert_eq!(node.refused(&signed), Refusal::Unsigned);
     let mut signed = node.signed_by(1, &node.key, vec![create_key(1)]);
     signed.epoch = Epoch::new(2).unwrap();
     assert_eq!(node.refused(&signed), Refusal::Unsigned);
