@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Signal, kill_process};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use twinkeep_client::{Client, v1};
@@ -34,6 +34,12 @@ const STOPS_MIN: usize = 5;
 const PACE: Duration = Duration::from_millis(20);
 /// Longest time until a node that goes on is fresh again.
 const FRESH_MAX: Duration = Duration::from_secs(20);
+/// Rounds in which nodes catch up while calls wait for their workers.
+const BUSY_ROUNDS: usize = 3;
+/// Calls that are under way on one connection then: as many as a node takes.
+const BUSY_CALLS: usize = 128;
+/// Time in which these calls reach their node.
+const BUSY_AFTER: Duration = Duration::from_millis(200);
 
 async fn fail_closed_key(cluster: &Cluster, admin: &Client, signs: bool) -> anyhow::Result<String> {
     let mut request = cluster.new_key()?;
@@ -214,6 +220,19 @@ impl Patient {
         }
     }
 
+    /// Asks for a key that is disabled everywhere until the node says so, whatever else it says before.
+    async fn insist(mut self) -> anyhow::Result<()> {
+        loop {
+            let refusal = self.use_key().await.err();
+            let status =
+                refusal.context("a key was used by a node that caught up during the call")?;
+            if status.message().contains("is DISABLED") {
+                return Ok(());
+            }
+            sleep(PACE).await;
+        }
+    }
+
     /// Uses the key until a call fails.
     async fn use_until_refused(mut self, pace: Option<Duration>) -> LastCalls {
         let mut used = None;
@@ -320,6 +339,41 @@ impl Site<'_> {
         Ok(())
     }
 
+    /// Disables a key while zone b is away, and lets that come back while its workers have hundreds of signatures to make with
+    /// the key. Returns how many callers were told in time that it is disabled.
+    async fn catch_up_while_busy(&self) -> anyhow::Result<usize> {
+        let through = self.cluster.zone("a").next().context("no such zone")?;
+        let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(50));
+        let (spec, usage) = (v1::KeySpec::Rsa4096.into(), v1::KeyUsage::SignVerify.into());
+        let request = v1::CreateKeyRequest { spec, usage, ..self.cluster.new_key()? };
+        let key_id = create_fail_closed(&admin, request).await?;
+        // Two connections to each node: about half a second of work on two cores.
+        let mut callers = self.callers("b", (&*key_id, true), admin.state_index()).await?;
+        callers.extend(self.callers("b", (&*key_id, true), admin.state_index()).await?);
+
+        if let Some(network) = self.network {
+            network.inject(Fault::Isolated("b"))?;
+        } else {
+            self.cluster.signal("b", Signal::STOP)?;
+        }
+        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        let calls = callers.iter().cycle().take(BUSY_CALLS * callers.len());
+        let mut under_way: JoinSet<_> = calls.cloned().map(Patient::insist).collect();
+        sleep(BUSY_AFTER).await;
+        self.heal()?;
+        self.cluster.signal("b", Signal::CONT)?;
+        // Workers stand back behind everything else. On a busy machine not all of them end, and those that do are judged.
+        let (began, mut told) = (Instant::now(), 0);
+        while let Ok(Some(ended)) =
+            timeout(FRESH_MAX.saturating_sub(began.elapsed()), under_way.join_next()).await
+        {
+            ended??;
+            told += 1;
+        }
+        Ok(told)
+    }
+
     /// Returns a caller for each node of a zone, who has used the key there.
     async fn callers(
         &self,
@@ -385,12 +439,8 @@ async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Res
     Ok(())
 }
 
-/// Makes rounds in a cluster with freshness leases of some length.
-async fn make_rounds(
-    network: Option<&Network>,
-    lease_ms: &str,
-    rounds: usize,
-) -> anyhow::Result<()> {
+/// Starts a cluster with freshness leases of some length.
+async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Result<Site<'a>> {
     let mut arguments = vec!["--freshness-lease-ms", lease_ms];
     let filter = std::env::var("TWINKEEP_TEST_LOG").unwrap_or_default();
     if !filter.is_empty() {
@@ -399,7 +449,16 @@ async fn make_rounds(
     if let Some(network) = network {
         arguments.extend(["--namespaces", network.beginning()]);
     }
-    let site = Site { cluster: Cluster::start_with(&arguments).await?, network };
+    Ok(Site { cluster: Cluster::start_with(&arguments).await?, network })
+}
+
+/// Makes rounds in a cluster with freshness leases of some length.
+async fn make_rounds(
+    network: Option<&Network>,
+    lease_ms: &str,
+    rounds: usize,
+) -> anyhow::Result<()> {
+    let site = start(network, lease_ms).await?;
     let seed = seed();
     println!("seed {seed} (TWINKEEP_TEST_SEED)");
     let mut random = StdRng::seed_from_u64(seed);
@@ -436,6 +495,26 @@ fn node_that_was_cut_off_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Re
 #[test]
 fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()> {
     among_clients(async |network| make_rounds(network, "5000", rounds(1)).await)
+}
+
+/// Such a call finds the key enabled when it begins, and the lease good when it ends: nothing but the second look at the key's
+/// revision keeps its result back. `make chaos-negative` runs this with nodes that lack it.
+#[test]
+fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let site = start(network, "1000").await?;
+        let kept = fail_closed_key(&site.cluster, &site.cluster.client("app")?, false).await?;
+        let mut told = 0;
+        for number in 1..=BUSY_ROUNDS {
+            told += site.catch_up_while_busy().await.with_context(|| format!("round {number}"))?;
+            until_fresh(&site.cluster, "b", &kept).await?;
+        }
+        ensure!(told > 0, "no caller was told that the key is disabled");
+        println!(
+            "{told} callers insisted on a disabled key while their node caught up, and got no result"
+        );
+        Ok(())
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
