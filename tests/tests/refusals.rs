@@ -2,6 +2,8 @@
 //!
 //! Each case starts a second process on a copy of a stopped node's folder in which one thing is not as
 //! it should be. At the end the node itself starts again with all its keys.
+//!
+//! Nor does a switch for guarantees belong into what is shipped: the programs are searched for one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use aho_corasick::AhoCorasick;
 use anyhow::{Context, ensure};
 use rocksdb::{DB, Options};
 use tempfile::TempDir;
 use twinkeep_client::v1;
-use twinkeep_tests::{Cluster, refused_start};
+use twinkeep_tests::{Cluster, program, refused_start};
 
 /// Longest time in which a node has to say why it does not start.
 const REFUSAL_MAX: Duration = Duration::from_secs(20);
@@ -264,4 +267,17 @@ fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
         }
     }
     Ok(all)
+}
+
+/// A build for negative controls (`twinkeep_core::control`) holds the name of the variable that it reads, and
+/// `make chaos-negative` makes sure of that.
+#[test]
+fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
+    for name in ["twinkeepd", "twinkeep"] {
+        let bytes = fs::read(program(name)?)?;
+        let holds = |text: &str| AhoCorasick::new([text]).map(|search| search.is_match(&bytes));
+        ensure!(holds("twinkeep.v1.")?, "the search finds no text in {name}");
+        ensure!(!holds("TWINKEEP_WITHOUT")?, "{name} was built with --cfg twinkeep_controls");
+    }
+    Ok(())
 }
