@@ -51,7 +51,7 @@ sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on
 	@scripts/setup
 	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test sim
 
-chaos-negative: build ## Switches guarantees off, one at a time, and sees simulations and tests notice, as root
+chaos-negative: build ## Switches guarantees off, one at a time, and sees that noticed, as root; writes reports/chaos-negative.json
 	@scripts/setup test
 	@scripts/chaos-negative
 
