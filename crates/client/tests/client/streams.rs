@@ -130,7 +130,8 @@ async fn answers_to_calls_that_are_not_open_do_no_harm_and_many_end_the_stream()
 async fn stream_that_breaks_ends_no_call_that_another_node_can_answer() {
     let cluster = Cluster::new();
     let (one, two) = (cluster.node(), cluster.node());
-    one.streams(Streams::BreakAfter(100));
+    // Not all calls go to the near node: a few keep the other zone warm.
+    one.streams(Streams::BreakAfter(90));
     let client = cluster.client(&[&one, &two]).with_deadline(Duration::from_secs(10));
     let began = Instant::now();
     many(&client, 100).await;
