@@ -22,14 +22,23 @@ pub const DEFAULT: Family = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
 /// The store below could not read or write.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error(transparent)]
-pub struct Error(Arc<dyn StdError + Send + Sync>);
+#[error("{cause}")]
+pub struct Error {
+    cause: Arc<dyn StdError + Send + Sync>,
+    is_damage: bool,
+}
 
 impl Error {
     /// Takes what the store says.
     #[must_use]
     pub fn new(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
-        Self(cause.into().into())
+        Self { cause: cause.into().into(), is_damage: false }
+    }
+
+    /// Tells whether the files are not what was written, as against a disk that is full or does not answer.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        self.is_damage
     }
 }
 
@@ -123,6 +132,11 @@ pub trait Engine: Rows + Send + Sync {
 
     /// Returns what some families take up.
     fn usage(&self, families: &[Family]) -> Usage;
+
+    /// Returns the first damage that a read has met, whoever read.
+    fn damage(&self) -> Option<Error> {
+        None
+    }
 }
 
 /// Opens the databases of states: a snapshot that is installed brings a new one.

@@ -1,11 +1,12 @@
 //! [`Engine`] on RocksDB.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBIteratorWithThreadMode, Direction, IteratorMode,
-    Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBIteratorWithThreadMode, Direction, ErrorKind,
+    IteratorMode, Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 use twinkeep_core::state::Table;
 
@@ -15,7 +16,7 @@ use crate::options;
 
 impl From<rocksdb::Error> for Error {
     fn from(error: rocksdb::Error) -> Self {
-        Self::new(error)
+        Self { is_damage: error.kind() == ErrorKind::Corruption, ..Self::new(error) }
     }
 }
 
@@ -40,6 +41,7 @@ pub(crate) struct Rocks {
     db: DB,
     /// Whether what is scanned stays in the cache: not where everything is read once.
     fills_cache: bool,
+    damage: OnceLock<Error>,
 }
 
 impl Rocks {
@@ -61,7 +63,7 @@ impl Rocks {
         let names = families.into_iter().chain([DEFAULT]);
         let families = names.map(|name| ColumnFamilyDescriptor::new(name, options()));
         let db = DB::open_cf_descriptors(&options(), folder, families)?;
-        Ok(Self { db, fills_cache: true })
+        Ok(Self { db, fills_cache: true, damage: OnceLock::new() })
     }
 
     fn look(
@@ -72,7 +74,7 @@ impl Rocks {
         options.create_if_missing(false);
         let names = families.into_iter().chain([DEFAULT]);
         let db = DB::open_cf_for_read_only(&options, folder, names, false)?;
-        Ok(Self { db, fills_cache: false })
+        Ok(Self { db, fills_cache: false, damage: OnceLock::new() })
     }
 
     /// Returns the number of the last change that was found.
@@ -92,20 +94,29 @@ impl Rocks {
         }
         options
     }
-}
 
-fn rows<'a>(found: DBIteratorWithThreadMode<'a, DB>) -> Scan<'a> {
-    Box::new(found.map(|row| row.map_err(Error::from)))
+    fn rows<'a>(&'a self, found: DBIteratorWithThreadMode<'a, DB>) -> Scan<'a> {
+        Box::new(found.map(|row| row.map_err(|error| self.read_failed(error))))
+    }
+
+    /// Remembers damage: the reader refuses one call and goes on, and the node must not.
+    fn read_failed(&self, error: rocksdb::Error) -> Error {
+        let error = Error::from(error);
+        if error.is_damage() {
+            self.damage.get_or_init(|| error.clone());
+        }
+        error
+    }
 }
 
 impl Rows for Rocks {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.db.get_cf(self.family(family), key)?)
+        self.db.get_cf(self.family(family), key).map_err(|error| self.read_failed(error))
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>) -> Scan<'_> {
         let mode = IteratorMode::From(from, Direction::Forward);
-        rows(self.db.iterator_cf_opt(self.family(family), self.reading(to), mode))
+        self.rows(self.db.iterator_cf_opt(self.family(family), self.reading(to), mode))
     }
 }
 
@@ -117,13 +128,14 @@ struct Past<'a> {
 
 impl Rows for Past<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.snapshot.get_cf(self.rocks.family(family), key)?)
+        let found = self.snapshot.get_cf(self.rocks.family(family), key);
+        found.map_err(|error| self.rocks.read_failed(error))
     }
 
     fn scan(&self, family: Family, from: &[u8], to: Option<&[u8]>) -> Scan<'_> {
         let mode = IteratorMode::From(from, Direction::Forward);
         let (family, options) = (self.rocks.family(family), self.rocks.reading(to));
-        rows(self.snapshot.iterator_cf_opt(family, options, mode))
+        self.rocks.rows(self.snapshot.iterator_cf_opt(family, options, mode))
     }
 }
 
@@ -162,5 +174,9 @@ impl Engine for Rocks {
 
     fn usage(&self, families: &[Family]) -> Usage {
         options::usage(&self.db, families)
+    }
+
+    fn damage(&self) -> Option<Error> {
+        self.damage.get().cloned()
     }
 }

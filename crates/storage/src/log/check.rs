@@ -94,6 +94,24 @@ pub enum OpenError {
     Disk(#[from] DiskError),
 }
 
+impl OpenError {
+    /// Tells whether the files are not what was written, so that no later try will open them.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged(_)
+            | Self::Stranded { .. }
+            | Self::Behind { .. }
+            | Self::Gap { .. }
+            | Self::Missing(_)
+            | Self::EndsBelow { .. }
+            | Self::StateBelowPurged { .. } => true,
+            Self::Rocks(error) => error.is_damage(),
+            Self::Foreign(_) | Self::InUse(_) | Self::Disk(_) => false,
+        }
+    }
+}
+
 struct End(Option<u64>);
 
 impl std::fmt::Display for End {

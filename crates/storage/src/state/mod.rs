@@ -81,6 +81,18 @@ pub enum OpenError {
     Disk(#[from] DiskError),
 }
 
+impl OpenError {
+    /// Tells whether the files are not what was written, so that no later try will open them.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Damaged(_) | Self::Missing(_) => true,
+            Self::Rocks(error) => error.is_damage(),
+            Self::Foreign(_) | Self::ForeignCluster { .. } | Self::Disk(_) => false,
+        }
+    }
+}
+
 /// The state of one node. Readers and one applier may use it from any thread.
 pub struct StateDb {
     folder: Folder,
@@ -219,6 +231,27 @@ impl StateDb {
         disk::sync_dir(&first)?;
         disk::sync_dir(root)?;
         Self::open_on(Arc::clone(&self.engines), root, identity)
+    }
+
+    /// Reads every row and checks it. Opening reads few of them: damage to the others would show when a key is needed.
+    ///
+    /// # Errors
+    /// [`OpenError::Damaged`] or [`OpenError::Rocks`] with the first that is not what was written.
+    pub fn verify(&self) -> Result<(), OpenError> {
+        let store = self.current();
+        for &table in Table::ALL {
+            for row in store.db.scan(table.name(), &[], None) {
+                let (key, framed) = row?;
+                record::unframe(table.name(), &scoped(table as u8, &key), &framed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first damage to its files that a read has met. The node must stop then.
+    #[must_use]
+    pub fn damage(&self) -> Option<engine::Error> {
+        self.current().db.damage()
     }
 
     /// Returns what the state takes up.

@@ -218,3 +218,29 @@ proptest! {
         }
     }
 }
+
+/// A node started with such a state, and failed each call for the key that the block held, for ever.
+#[test]
+fn flipped_bit_in_a_table_file_is_found_by_verify_and_remembered_of_any_read() {
+    let home = tempfile::tempdir().unwrap();
+    put_row(&open(&home).unwrap(), 1, b"key", b"what the disk is going to damage");
+    // Opening writes what the WAL holds into table files.
+    let state = open(&home).unwrap();
+    state.verify().unwrap();
+    let folder = state.folder.active().unwrap();
+    drop(state);
+    for file in fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let mut bytes = fs::read(&path).unwrap();
+        let found = bytes.windows(6).position(|bytes| bytes == b"damage");
+        if let Some(at) = found.filter(|_| path.extension().is_some_and(|kind| kind == "sst")) {
+            bytes[at] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
+    }
+    assert!(open(&home).unwrap().verify().unwrap_err().is_damage());
+    let state = open(&home).unwrap();
+    assert!(state.damage().is_none());
+    state.get(Table::Keys, b"key").unwrap_err();
+    assert!(state.damage().is_some());
+}
