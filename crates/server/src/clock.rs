@@ -1,7 +1,7 @@
 //! The clocks of the machine.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use twinkeep_core::clock::{Clock, UnixMs};
@@ -11,13 +11,17 @@ use twinkeep_core::clock::{Clock, UnixMs};
 pub(crate) struct SystemClock;
 
 impl Clock for SystemClock {
+    #[expect(clippy::disallowed_methods, reason = "this is the clock that others take")]
     fn unix_ms(&self) -> UnixMs {
-        u64::try_from(read(ClockId::Realtime).as_millis()).unwrap_or(u64::MAX)
+        // Through the C library, as TLS reads it: a testbed that sets the clock there sets it for the whole node.
+        // Before 1970 there is no cluster: such a clock reads as zero.
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn elapsed(&self) -> Duration {
         // Counts suspended time, which CLOCK_MONOTONIC does not.
-        read(ClockId::Boottime)
+        Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
     }
 }
 
@@ -38,10 +42,4 @@ pub(crate) fn boot_id() -> io::Result<[u8; 16]> {
         *byte = digit(pair[0]) << 4 | digit(pair[1]);
     }
     Ok(id)
-}
-
-fn read(clock: ClockId) -> Duration {
-    let time = clock_gettime(clock);
-    // Before 1970 there is no cluster: such a clock reads as zero.
-    Duration::try_from(time).unwrap_or_default()
 }
