@@ -6,6 +6,7 @@
 //! | ` ```sh runs=loss ` | the scenario `loss` runs the block, blocks of one scenario in their order |
 //! | `on=b2` | on that node's machine: `systemctl`, `journalctl` and the paths are that node's |
 //! | `until` | typed again and again, until it prints what follows |
+//! | `approved` | two operators approve `heal.order` once it is there, and their approvals are pasted in |
 //! | `fails=5` | its last command ends with that code |
 //! | ` ```sh not-run="why" ` | nothing runs it |
 //! | ` ```text ` behind a block | what it prints; `…` is anything in a line, a line of `…` alone any lines |
@@ -33,7 +34,7 @@ const BOOKS: [(&str, &str); 2] = [
     ("docs/runbook.md", include_str!("../../docs/runbook.md")),
 ];
 /// Who runs which blocks, in the order of the scenarios below.
-const SCENARIOS: [&str; 20] = [
+const SCENARIOS: [&str; 21] = [
     "setup",
     "look",
     "alerts",
@@ -48,6 +49,7 @@ const SCENARIOS: [&str; 20] = [
     "socket",
     "caller",
     "old-disk",
+    "damaged",
     "replace",
     "replace-witness",
     "recovery",
@@ -80,8 +82,8 @@ impl Block {
         }
     }
 
-    fn is_until(&self) -> bool {
-        self.info.split(' ').any(|word| word == "until")
+    fn is(&self, mark: &str) -> bool {
+        self.info.split(' ').any(|word| word == mark)
     }
 }
 
@@ -174,6 +176,13 @@ start() {
 }
 case "$1" in stop) stop ;; start) start ;; restart) stop; start ;; *) exit 1 ;; esac
 "#;
+/// Stands for the operators, and for who pastes their approvals into the command that follows.
+const APPROVALS: &str = "rm -f heal.order
+{
+  timeout 30 sh -c 'until [ -s heal.order ]; do sleep 0.05; done'
+  twinkeep operator approve --key ann.age --name ann heal.order
+  twinkeep operator approve --key bob.age --name bob heal.order
+} 2>/dev/null | ";
 /// Stands for the journal of the machine of `$NODE`: `journalctl -t twinkeepd -o cat -n LINES`.
 const JOURNALCTL: &str = "#!/bin/bash\ntail -n \"${@: -1}\" \"$CLUSTER/$NODE/messages.log\"\n";
 
@@ -246,7 +255,9 @@ impl Place {
         let path = format!("{}:{ours}:/usr/bin:/bin:/usr/sbin:/sbin", self.file("bin").display());
         let mut shell = Command::new("bash");
         // What is printed beside the results is read by the same eyes.
-        let commands = format!("exec 2>&1\nset -e\n{}", self.translate(&block.commands, on));
+        let pasted = if block.is("approved") { APPROVALS } else { "" };
+        let commands =
+            self.translate(&format!("exec 2>&1\nset -e\n{pasted}{}", block.commands), on);
         shell.args(["-c", &commands]).current_dir(self.desk.path()).env_clear();
         shell.envs([("PATH", path.as_str()), ("TERM", "dumb"), ("COLUMNS", "200")]);
         shell.env("HOME", self.desk.path()).env("CLUSTER", self.cluster.path("."));
@@ -291,7 +302,7 @@ impl Place {
             if is_as_shown && output.status.code() == Some(fails) {
                 return Ok(());
             }
-            if !block.is_until() || began.elapsed() > UNTIL_MAX {
+            if !block.is("until") || began.elapsed() > UNTIL_MAX {
                 let shown = shown.unwrap_or_default();
                 bail!(
                     "{}\nprinted, with {}:\n{printed}\nthe book says:\n{shown}",
@@ -345,7 +356,7 @@ fn every_command_of_the_book_is_run_or_says_why_not() -> anyhow::Result<()> {
         match (block.attribute("runs"), block.attribute("not-run")) {
             (Some(name), None) => {
                 ensure!(SCENARIOS.contains(&name), "line {line}: there is no scenario {name}");
-                ensure!(!block.is_until() || block.printed.is_some(), "line {line}: until what?");
+                ensure!(!block.is("until") || block.printed.is_some(), "line {line}: until what?");
             }
             (None, Some(why)) => ensure!(!why.is_empty(), "line {line}: why is it not run?"),
             _ => bail!("line {line}: say runs=<scenario> or not-run=\"<why>\": {}", block.info),
@@ -498,6 +509,50 @@ async fn planned_work_seals_certificates_and_disks_go_as_the_book_says() -> anyh
     place.runs("replace-witness").await?;
     place.keys_work().await?;
     ensure!(place.durability().await? == Durability::EveryZone, "all are replaced");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_nodes_refuse_to_serve_and_are_healed_as_the_book_says() -> anyhow::Result<()> {
+    let place = Place::new().await?;
+    let (b1, witness) = (place.cluster.node("b1")?, place.cluster.node("w")?);
+    let first_key = place.cluster.first_key()?;
+    // A start writes the state into table files.
+    place.cluster.until_caught_up().await?;
+    place.lose(&["b1"])?;
+    place.cluster.start_all()?;
+    place.lose(&["b1"])?;
+    flip_a_bit_in_each(&place.cluster.data(b1).join("state/db-00000001"), "sst")?;
+    place.runs("damaged").await?;
+    let request =
+        v1::EncryptRequest { key_id: first_key, plaintext: "x".into(), ..Default::default() };
+    place
+        .cluster
+        .client_at("app", b1)?
+        .encrypt(request)
+        .await
+        .context("the new node lacks the key")?;
+
+    place.lose(&["w"])?;
+    flip_a_bit_in_each(&place.cluster.data(witness).join("log/db"), "log")?;
+    place
+        .runs_with("damaged", &[("=b1", "=w"), ("node 3", "node 5"), ("node 6", "node 7")])
+        .await?;
+    place.healthy().await?;
+    ensure!(place.durability().await? == Durability::EveryZone, "all are healed");
+    Ok(())
+}
+
+/// Damages the files of one kind in a folder, within the first rows that each holds.
+fn flip_a_bit_in_each(folder: &Path, kind: &str) -> anyhow::Result<()> {
+    for file in fs::read_dir(folder)? {
+        let path = file?.path();
+        let mut bytes = fs::read(&path)?;
+        if path.extension().is_some_and(|own| own == kind) && bytes.len() > 20 {
+            bytes[20] ^= 1;
+            fs::write(path, bytes)?;
+        }
+    }
     Ok(())
 }
 

@@ -27,6 +27,7 @@ mod drill;
 mod effect;
 mod exit;
 mod file;
+mod heal;
 mod init;
 mod instance;
 mod interrupt;
@@ -85,6 +86,7 @@ enum Command {
     #[command(subcommand)]
     Zone(cluster::Zones),
     Doctor(cluster::Doctor),
+    Heal(heal::Heal),
     /// Gives nodes a share of the unseal key, or the passphrase.
     Unseal(seal::Unseal),
     /// Has nodes forget every key.
@@ -141,6 +143,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => return command.run(context).await,
         Command::Zone(command) => command.run(context).await?,
         Command::Doctor(command) => return command.run(context).await,
+        Command::Heal(command) => command.run(context).await?,
         Command::Unseal(command) => command.run(context).await?,
         Command::Seal(command) => command.run(context).await?,
         Command::Audit(command) => return command.run(context).await,
@@ -206,6 +209,7 @@ mod tests {
             "twinkeep cluster promote 6",
             "twinkeep doctor",
             "twinkeep doctor --output json",
+            "twinkeep heal",
             "twinkeep zone list",
             "twinkeep zone drain zone-a",
             "twinkeep zone undrain zone-a",

@@ -90,14 +90,7 @@ pub(crate) fn twinkeepd(
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
 ) -> anyhow::Result<ExitCode> {
-    let own = env::current_exe().context("cannot find this program's own path")?;
-    let program = own.with_file_name("twinkeepd");
-    if !program.exists() {
-        bail!(
-            "{} is missing; install it beside `twinkeep`, or run `make build`",
-            program.display()
-        );
-    }
+    let program = beside("twinkeepd")?;
     let mut command = Command::new(&program);
     command.args(arguments);
     let cannot = || format!("cannot run {}", program.display());
@@ -115,4 +108,17 @@ pub(crate) fn twinkeepd(
     // Ended by a signal, it has no code.
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
     Ok(ExitCode::from(code))
+}
+
+/// Returns the path of another of our programs, which lies beside this one.
+pub(crate) fn beside(name: &str) -> anyhow::Result<PathBuf> {
+    let own = env::current_exe().context("cannot find this program's own path")?;
+    let program = own.with_file_name(name);
+    if !program.exists() {
+        bail!(
+            "{} is missing; install it beside `twinkeep`, or run `make build`",
+            program.display()
+        );
+    }
+    Ok(program)
 }

@@ -28,7 +28,7 @@ use crate::identity::{DataDir, Identity};
 const ENDED: &str = "ended.toml";
 /// The file that names a node that was removed while it was away: `<incarnation>/<id>`.
 const REMOVED: &str = "removed";
-/// Where the pass of a node that joins the next life goes.
+/// Where the pass of a node goes that joins the next life, or in the place of a damaged one.
 pub(crate) const RECOVERY_PASS: &str = "recovery-pass.toml";
 /// Where the first node of a life is put together.
 pub(crate) const NEXT: &str = "next";

@@ -66,6 +66,10 @@ enum Command {
     RecoverUndo(offline::undo::RecoverUndo),
     /// Lists the changes in the log of a lost node that the recovered cluster does not have.
     RecoverExport(offline::export::RecoverExport),
+    /// Says where this node stands, and makes the key of the one that is to take its place. For `twinkeep heal`.
+    HealPrepare(offline::heal::Damaged),
+    /// Sets this node's files aside, and leaves that key and the pass on standard input in their place. For `twinkeep heal`.
+    HealSwitch(offline::heal::Damaged),
     /// Begins the next life of the cluster on this fresh node with a saved snapshot and the recovery bundle.
     SnapshotRestore(offline::snapshot::SnapshotRestore),
     /// Opens a saved snapshot with the recovery bundle, to its end, and writes nothing.
@@ -109,6 +113,8 @@ fn act(command: Command) -> anyhow::Result<()> {
         Command::RecoverApply(command) => command.run(),
         Command::RecoverUndo(command) => command.run(),
         Command::RecoverExport(command) => command.run(),
+        Command::HealPrepare(node) => node.prepare(),
+        Command::HealSwitch(node) => node.switch(),
         Command::SnapshotRestore(command) => command.run(),
         Command::SnapshotVerify(command) => command.run(),
         Command::AuditVerify(command) => command.run(),

@@ -91,6 +91,7 @@ pub(crate) const CASES: &[Case] = &[
     other("zone undrain").refuses("x", 4, "twinkeep zone list"),
     // What it finds depends on the moment, and it ends with 1 when it warns: tests/doctor.rs.
     other("doctor").refuses(AWAY, 1, "leave `--endpoint` out"),
+    other("heal").refuses("{folder}/none", 1, "No such file"),
     one("cluster order", "--csr {csr} --zone b").refuses("--csr {folder}/none --zone b", 1, "No such file"),
     one("operator key", "--out {folder}/operator-{n}.age").refuses("", 2, "operator key --out"),
     one("operator approve", "--key {operator-key} --name operator-1 {order}")

@@ -44,8 +44,8 @@ impl fmt::Display for RolledBack {
         write!(
             f,
             "the disk of node {node} is an older copy: it holds {shown}, and node {told_by} remembers that node \
-             {node} acknowledged {held}; put the newest disk back, or remove node {node} from the cluster and \
-             join a new node with an empty data folder"
+             {node} acknowledged {held}; put the newest disk back, or type `twinkeep heal` on this machine, which \
+             replaces node {node} with what its peers have"
         )
     }
 }

@@ -99,6 +99,7 @@ pub(crate) async fn assemble(
     let log = Arc::new(LogDb::open(&data.path("log"), owner).context("the log cannot be opened")?);
     let state =
         Arc::new(StateDb::open(&data.path("state"), owner).context("the state cannot be opened")?);
+    state.verify().context("the state cannot be used")?;
     check_placement(config, &state, id)?;
     let snapshots = Arc::new(snapshots);
     let roster = Roster::new(identity.genesis_node()?, pins(data)?);

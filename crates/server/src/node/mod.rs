@@ -10,6 +10,7 @@
 pub(crate) mod assembly;
 mod begin;
 mod caller_threads;
+mod damage;
 mod desk_client;
 mod endpoint;
 mod fence;
@@ -33,11 +34,15 @@ use crate::telemetry::Telemetry;
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
+    live(config, telemetry).await.map_err(damage::advise)
+}
+
+async fn live(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
     let data = DataDir::open(&config.node.data_dir)?;
     let _lock = data.lock()?;
     let identity = data.identity()?;
     lives::check(&data, identity.as_ref())?;
-    // A pass of a recovery is newer than the one that the node first joined with.
+    // A pass of a recovery or of a healing is newer than the one that the node first joined with.
     let paths = [Some(data.path(lives::RECOVERY_PASS)), config.join.pass_file.clone()];
     let pass = paths.into_iter().flatten().find(|path| path.exists()).map(|path| Pass::load(&path));
     if let Some(identity) = identity {

@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{caller_threads, endpoint, fence, local_desk};
+use super::{caller_threads, damage, endpoint, fence, local_desk};
 use crate::config::{Config, Role};
 use crate::identity::{DataDir, check_private};
 use crate::lives;
@@ -84,6 +84,7 @@ pub(crate) async fn serve(
             lives::check(data, None)?;
             bail!("this node was given up");
         }
+        damage = damage::met(&assembly.state) => return Err(damage),
         fatal = node.fatal() => bail!("{fatal}; the process ends so that nobody counts on this node"),
         () = gone(data) => bail!(
             "the data folder {} is gone, and what this node writes would go with its process: put it back, or replace the \

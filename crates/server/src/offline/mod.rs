@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod export;
+pub(crate) mod heal;
 pub(crate) mod identity;
 pub(crate) mod operator;
 pub(crate) mod recover;

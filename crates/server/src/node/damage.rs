@@ -1,0 +1,54 @@
+//! A node whose files are not what it wrote ends, and says what mends it.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use twinkeep_raft::{OpenError, StoresError};
+use twinkeep_storage::{StateDb, engine, log, state};
+
+/// How often the node asks whether a read has met damage.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Adds the way out to an error that tells of damage, and leaves others as they are: a full disk needs room, not healing.
+pub(super) fn advise(error: anyhow::Error) -> anyhow::Error {
+    if !error.chain().any(is_damage) {
+        return error;
+    }
+    anyhow::anyhow!(
+        "{error:#}; this node serves nobody with damaged files: type `twinkeep heal` on this machine, which replaces it with \
+         what its peers have"
+    )
+}
+
+/// Waits until a read of the state has met damage. That call has failed; the next ones are better made elsewhere.
+pub(super) async fn met(state: &StateDb) -> anyhow::Error {
+    loop {
+        if let Some(damage) = state.damage() {
+            return anyhow::Error::new(damage).context("the state is damaged");
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
+    cause.downcast_ref().is_some_and(log::OpenError::is_damage)
+        || cause.downcast_ref().is_some_and(state::OpenError::is_damage)
+        || cause.downcast_ref().is_some_and(engine::Error::is_damage)
+        || matches!(cause.downcast_ref(), Some(OpenError::Stores(StoresError::NoSnapshot { .. })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn healing_is_advised_for_damage_alone() {
+        let advised = |error: log::OpenError| {
+            let error = anyhow::Error::new(error).context("the log cannot be opened");
+            format!("{:#}", advise(error)).contains("twinkeep heal")
+        };
+        assert!(advised(log::OpenError::Gap { expected: 1, found: 3 }));
+        assert!(!advised(log::OpenError::InUse("log".into())));
+        assert!(!advised(engine::Error::new("No space left on device").into()));
+    }
+}

@@ -1,0 +1,146 @@
+//! `twinkeepd heal-prepare` and `heal-switch`: what `twinkeep heal` does to the files of a damaged node.
+//!
+//! Preparing adds `successor/node.key` to the data folder and changes nothing else. Switching moves everything that the node had
+//! into `damaged-<n>/`, where it stays for whoever wants to look, audit log included. Either may be cut off and done again.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
+use serde_json::json;
+use twinkeep_pki::pem;
+use twinkeep_pki::text::from_toml;
+
+use crate::config::{Config, Role};
+use crate::identity::{DataDir, Pass};
+use crate::lives::RECOVERY_PASS;
+use crate::node::node_key;
+
+/// The folder with the key of the node that is to come.
+const SUCCESSOR: &str = "successor";
+/// What the names of folders with files that were set aside begin with.
+const ASIDE: &str = "damaged-";
+
+/// Which node.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Damaged {
+    /// The node's configuration.
+    #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
+    config: PathBuf,
+}
+
+impl Damaged {
+    /// Prints, as JSON, where the node stands and the signing request of its successor; no request while a node runs here.
+    pub(crate) fn prepare(self) -> anyhow::Result<()> {
+        let (config, data) = self.open()?;
+        let csr_pem = match data.lock() {
+            Ok(_alone) => {
+                let key = node_key(&DataDir::open(&data.path(SUCCESSOR))?)?;
+                Some(pem::certificate_request(&key.certificate_request()?))
+            }
+            Err(_) => None,
+        };
+        // The identity may be what is damaged.
+        let identity = data.identity().ok().flatten();
+        let cluster = identity.and_then(|own| own.cluster().ok()).or(config.cluster_id()?);
+        let facts = json!({
+            "cluster_id": cluster.map(|cluster| cluster.to_string()),
+            "is_witness": config.node.role == Role::Witness,
+            "zone": config.placement()?.zone.to_string(),
+            "peer_address": config.node.peer_address.to_string(),
+            "csr_pem": csr_pem,
+        });
+        println!("{facts}");
+        Ok(())
+    }
+
+    /// Makes the folder that of the successor, whose pass is read from standard input, and prints where the old files are.
+    pub(crate) fn switch(self) -> anyhow::Result<()> {
+        let (_, data) = self.open()?;
+        let text = io::read_to_string(io::stdin()).context("cannot read the pass")?;
+        let pass = from_toml(&text).context("standard input holds no pass")?;
+        println!("{}", switch(&data, &pass)?.display());
+        Ok(())
+    }
+
+    fn open(self) -> anyhow::Result<(Config, DataDir)> {
+        let config = Config::load(&self.config)?;
+        act_as_owner_of(&config.node.data_dir)?;
+        let data = DataDir::open(&config.node.data_dir)?;
+        Ok((config, data))
+    }
+}
+
+fn switch(data: &DataDir, pass: &Pass) -> anyhow::Result<PathBuf> {
+    let _alone = data.lock()?;
+    let key = data.path(SUCCESSOR).join("node.key");
+    ensure!(key.exists(), "{} is missing: type `twinkeep heal` again", key.display());
+    let aside = set_aside(data)?;
+    fs::rename(&key, data.path("node.key")).context("cannot put the new key in its place")?;
+    fs::remove_dir_all(data.path(SUCCESSOR)).context("cannot remove the new key's folder")?;
+    data.write(RECOVERY_PASS, pass.to_toml()?.as_bytes())?;
+    Ok(aside)
+}
+
+/// Moves the node's files into a new folder, which it returns.
+fn set_aside(data: &DataDir) -> anyhow::Result<PathBuf> {
+    let mut folders = (1..).map(|number: u32| data.path(&format!("{ASIDE}{number}")));
+    let aside = folders.find(|folder| !folder.exists()).context("there is no name left")?;
+    let aside_data = DataDir::open(&aside)?;
+    let entries = fs::read_dir(data.path("")).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.context("cannot list the data folder")?;
+    let mut names: Vec<_> = entries.iter().map(fs::DirEntry::file_name).collect();
+    names.retain(|name| {
+        // The data folder may be a file system of its own, whose `lost+found` is root's.
+        name != SUCCESSOR && name != "lost+found" && !name.to_string_lossy().starts_with(ASIDE)
+    });
+    // The identity first: with it and without its databases, the node would start under its old id with an empty log.
+    names.sort_by_key(|name| name != "identity.toml");
+    for name in names {
+        let from = data.path("").join(&name);
+        let moved = fs::rename(&from, aside.join(&name));
+        moved.with_context(|| format!("cannot move {}", from.display()))?;
+        aside_data.sync()?;
+        data.sync()?;
+    }
+    Ok(aside)
+}
+
+/// Goes on as the node's user where root has typed the command, who can start the node afterwards: the node could not read what
+/// root writes. There is one thread here, so that its ids are those of the process.
+fn act_as_owner_of(folder: &Path) -> anyhow::Result<()> {
+    let Ok(owner) = fs::metadata(folder) else { return Ok(()) };
+    if geteuid().is_root() && owner.uid() != 0 {
+        set_thread_groups(&[])
+            .and_then(|()| set_thread_gid(Gid::from_raw(owner.gid())))
+            .and_then(|()| set_thread_uid(Uid::from_raw(owner.uid())))
+            .with_context(|| format!("cannot act as the owner of {}", folder.display()))?;
+        // Another user id has made the process dumpable as the system's default says.
+        twinkeep_sysmem::process::harden().context("cannot protect the process")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_set_aside_and_those_of_an_earlier_healing_stay() {
+        let home = tempfile::tempdir().unwrap();
+        let data = DataDir::open(&home.path().join("data")).unwrap();
+        DataDir::open(&data.path(SUCCESSOR)).unwrap();
+        for (number, text) in [(1, "first"), (2, "second")] {
+            data.write("identity.toml", text.as_bytes()).unwrap();
+            fs::create_dir(data.path("log")).unwrap();
+            assert_eq!(set_aside(&data).unwrap(), data.path(&format!("damaged-{number}")));
+            assert_eq!(data.identity().unwrap(), None, "the folder is that of a fresh node");
+        }
+        assert_eq!(fs::read(data.path("damaged-1/identity.toml")).unwrap(), b"first");
+        assert!(data.path("damaged-2/log").exists() && data.path(SUCCESSOR).exists());
+    }
+}
