@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 
 use fuser::Errno;
 
+use super::Trouble;
 use super::rng::Rng;
 
 /// An inode number. The root is [`ROOT`].
@@ -14,20 +15,25 @@ pub(super) const ROOT: Ino = 1;
 /// The kernel writes a page at once or not; it does not say in which order.
 const PAGE_BYTES: usize = 4096;
 
+#[derive(Clone)]
 pub(super) struct Disk {
     nodes: BTreeMap<Ino, Node>,
+    /// Kind and rights, as `stat` gives them. They count as durable at once.
+    modes: BTreeMap<Ino, u32>,
     next: Ino,
     changes: u64,
     /// Changes until the power goes; none for never.
     left: Option<u64>,
+    pub(super) trouble: Trouble,
 }
 
+#[derive(Clone)]
 pub(super) enum Node {
     File(File),
     Dir(Dir),
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct File {
     live: Vec<u8>,
     durable: Vec<u8>,
@@ -35,12 +41,13 @@ pub(super) struct File {
     edits: Vec<Edit>,
 }
 
+#[derive(Clone)]
 enum Edit {
     Write { offset: usize, bytes: Vec<u8> },
     Resize(usize),
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Dir {
     live: Entries,
     durable: Entries,
@@ -50,6 +57,7 @@ pub(super) struct Dir {
 
 type Entries = BTreeMap<OsString, Ino>;
 
+#[derive(Clone)]
 enum Move {
     Add(OsString, Ino),
     Remove(OsString),
@@ -59,7 +67,8 @@ enum Move {
 impl Disk {
     pub(super) fn new() -> Self {
         let nodes = BTreeMap::from([(ROOT, Node::Dir(Dir::default()))]);
-        Self { nodes, next: ROOT + 1, changes: 0, left: None }
+        let modes = BTreeMap::from([(ROOT, libc::S_IFDIR | 0o700)]);
+        Self { nodes, modes, next: ROOT + 1, changes: 0, left: None, trouble: Trouble::default() }
     }
 
     pub(super) fn cut_after(&mut self, changes: u64) {
@@ -90,6 +99,16 @@ impl Disk {
         self.nodes.get(&ino).ok_or(Errno::ENOENT)
     }
 
+    pub(super) fn mode(&self, ino: Ino) -> Result<u32, Errno> {
+        self.modes.get(&ino).copied().ok_or(Errno::ENOENT)
+    }
+
+    pub(super) fn set_rights(&mut self, ino: Ino, rights: u32) -> Result<(), Errno> {
+        let kind = self.mode(ino)? & libc::S_IFMT;
+        self.modes.insert(ino, kind | (rights & !libc::S_IFMT));
+        Ok(())
+    }
+
     pub(super) fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Ino, Errno> {
         self.dir(parent)?.live.get(name).copied().ok_or(Errno::ENOENT)
     }
@@ -108,14 +127,20 @@ impl Disk {
         Ok(&live[start..offset.saturating_add(len).min(live.len())])
     }
 
-    pub(super) fn make(&mut self, parent: Ino, name: &OsStr, node: Node) -> Result<Ino, Errno> {
+    /// Makes a directory, a file or, as a file that stays empty, a socket.
+    pub(super) fn make(&mut self, parent: Ino, name: &OsStr, mode: u32) -> Result<Ino, Errno> {
         self.change()?;
         if self.lookup(parent, name).is_ok() {
             return Err(Errno::EEXIST);
         }
         let ino = self.next;
         self.dir_mut(parent)?.go(Move::Add(name.to_owned(), ino));
+        let node = match mode & libc::S_IFMT {
+            libc::S_IFDIR => Node::Dir(Dir::default()),
+            _ => Node::File(File::default()),
+        };
         self.nodes.insert(ino, node);
+        self.modes.insert(ino, mode);
         self.next += 1;
         Ok(ino)
     }
@@ -162,6 +187,9 @@ impl Disk {
 
     /// Writes; when the power goes at this very write, it may be on the disk in part all the same.
     pub(super) fn write(&mut self, file: Ino, offset: usize, bytes: &[u8]) -> Result<(), Errno> {
+        if self.trouble.is_full && offset + bytes.len() > self.file_mut(file)?.len() {
+            return Err(Errno::ENOSPC);
+        }
         let alive = !self.is_cut();
         let counted = self.change();
         if alive {
@@ -178,7 +206,7 @@ impl Disk {
     }
 
     pub(super) fn sync_file(&mut self, file: Ino) -> Result<(), Errno> {
-        self.change()?;
+        self.sync()?;
         let file = self.file_mut(file)?;
         for edit in file.edits.drain(..) {
             edit.apply(&mut file.durable);
@@ -187,10 +215,24 @@ impl Disk {
     }
 
     pub(super) fn sync_dir(&mut self, dir: Ino) -> Result<(), Errno> {
-        self.change()?;
+        self.sync()?;
         let dir = self.dir_mut(dir)?;
         dir.moves.clear();
         dir.durable = dir.live.clone();
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), Errno> {
+        if self.trouble.syncs_fail { Err(Errno::EIO) } else { self.change() }
+    }
+
+    /// Flips a bit where it lies, synced or not.
+    pub(super) fn flip(&mut self, file: Ino, offset: usize, bit: u32) -> Result<(), Errno> {
+        let file = self.file_mut(file)?;
+        *file.live.get_mut(offset).ok_or(Errno::EINVAL)? ^= 1 << bit;
+        if let Some(byte) = file.durable.get_mut(offset) {
+            *byte ^= 1 << bit;
+        }
         Ok(())
     }
 
@@ -204,6 +246,7 @@ impl Disk {
         }
         let reachable = self.reachable();
         self.nodes.retain(|ino, _| reachable.contains(ino));
+        self.modes.retain(|ino, _| reachable.contains(ino));
         self.changes = 0;
         self.left = None;
     }

@@ -11,7 +11,7 @@ use fuser::{
 };
 use parking_lot::Mutex;
 
-use super::disk::{Dir, Disk, File, Ino, Node};
+use super::disk::{Disk, Ino, Node};
 
 /// How long the kernel may believe an answer.
 const TTL: Duration = Duration::ZERO;
@@ -26,6 +26,18 @@ pub(super) struct Fuse {
 impl Fuse {
     pub(super) fn new(disk: Arc<Mutex<Disk>>) -> Self {
         Self { disk }
+    }
+
+    /// Answers a sync once it has taken its time; other requests do not wait for it.
+    fn sync(&self, sync: fn(&mut Disk, Ino) -> Result<(), Errno>, ino: Ino, reply: ReplyEmpty) {
+        let (disk, takes) = (Arc::clone(&self.disk), self.disk.lock().trouble.sync_takes);
+        if takes.is_zero() {
+            return answer(sync(&mut disk.lock(), ino), reply);
+        }
+        std::thread::spawn(move || {
+            std::thread::sleep(takes);
+            answer(sync(&mut disk.lock(), ino), reply);
+        });
     }
 }
 
@@ -45,9 +57,11 @@ fn answer(done: Result<(), Errno>, reply: ReplyEmpty) {
 }
 
 fn attributes(disk: &Disk, ino: Ino) -> Result<FileAttr, Errno> {
-    let (kind, perm, size) = match disk.node(ino)? {
-        Node::File(file) => (FileType::RegularFile, 0o644, file.len() as u64),
-        Node::Dir(_) => (FileType::Directory, 0o755, 0),
+    let mode = disk.mode(ino)?;
+    let (kind, size) = match disk.node(ino)? {
+        Node::File(_) if mode & libc::S_IFMT == libc::S_IFSOCK => (FileType::Socket, 0),
+        Node::File(file) => (FileType::RegularFile, file.len() as u64),
+        Node::Dir(_) => (FileType::Directory, 0),
     };
     Ok(FileAttr {
         ino: INodeNo(ino),
@@ -58,7 +72,7 @@ fn attributes(disk: &Disk, ino: Ino) -> Result<FileAttr, Errno> {
         ctime: UNIX_EPOCH,
         crtime: UNIX_EPOCH,
         kind,
-        perm,
+        perm: (mode & 0o7777) as u16,
         nlink: 1,
         uid: 0,
         gid: 0,
@@ -86,12 +100,12 @@ impl Filesystem for Fuse {
         }
     }
 
-    /// Changes the length; owner, rights and times are not kept.
+    /// Changes length and rights; owner and times are not kept.
     fn setattr(
         &self,
         _: &Request,
         ino: INodeNo,
-        _mode: Option<u32>,
+        mode: Option<u32>,
         _uid: Option<u32>,
         _gid: Option<u32>,
         size: Option<u64>,
@@ -110,7 +124,9 @@ impl Filesystem for Fuse {
             Some(size) => place(size).and_then(|len| disk.resize(ino.0, len)),
             None => Ok(()),
         };
-        match resized.and_then(|()| attributes(&disk, ino.0)) {
+        let changed =
+            resized.and_then(|()| mode.map_or(Ok(()), |mode| disk.set_rights(ino.0, mode)));
+        match changed.and_then(|()| attributes(&disk, ino.0)) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
             Err(error) => reply.error(error),
         }
@@ -121,12 +137,27 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
+        mode: u32,
         _umask: u32,
         reply: ReplyEntry,
     ) {
         let mut disk = self.disk.lock();
-        let made = disk.make(parent.0, name, Node::Dir(Dir::default()));
+        let made = disk.make(parent.0, name, libc::S_IFDIR | mode);
+        answer_entry(&disk, made, reply);
+    }
+
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _umask: u32,
+        _device: u32,
+        reply: ReplyEntry,
+    ) {
+        let mut disk = self.disk.lock();
+        let made = disk.make(parent.0, name, mode);
         answer_entry(&disk, made, reply);
     }
 
@@ -135,13 +166,13 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
+        mode: u32,
         _umask: u32,
         _flags: i32,
         reply: ReplyCreate,
     ) {
         let mut disk = self.disk.lock();
-        let made = disk.make(parent.0, name, Node::File(File::default()));
+        let made = disk.make(parent.0, name, mode);
         match made.and_then(|ino| attributes(&disk, ino)) {
             Ok(attributes) => {
                 let flags = FopenFlags::FOPEN_DIRECT_IO;
@@ -175,7 +206,8 @@ impl Filesystem for Fuse {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
-        if !flags.is_empty() {
+        // The kernel has looked for what must not be replaced.
+        if !flags.difference(RenameFlags::RENAME_NOREPLACE).is_empty() {
             return reply.error(Errno::EINVAL);
         }
         answer(self.disk.lock().rename((parent.0, name), (to.0, new_name)), reply);
@@ -231,11 +263,11 @@ impl Filesystem for Fuse {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _data: bool, reply: ReplyEmpty) {
-        answer(self.disk.lock().sync_file(ino.0), reply);
+        self.sync(Disk::sync_file, ino.0, reply);
     }
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _data: bool, reply: ReplyEmpty) {
-        answer(self.disk.lock().sync_dir(ino.0), reply);
+        self.sync(Disk::sync_dir, ino.0, reply);
     }
 
     fn readdir(
@@ -253,10 +285,7 @@ impl Filesystem for Fuse {
         };
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         for (number, (name, ino)) in entries.into_iter().enumerate().skip(from) {
-            let kind = match disk.node(ino) {
-                Ok(Node::Dir(_)) => FileType::Directory,
-                _ => FileType::RegularFile,
-            };
+            let kind = attributes(&disk, ino).map_or(FileType::RegularFile, |found| found.kind);
             if reply.add(INodeNo(ino), number as u64 + 1, kind, name) {
                 break;
             }
@@ -265,7 +294,7 @@ impl Filesystem for Fuse {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let free = BLOCKS_FREE;
-        reply.statfs(free, free, free, 1 << 20, 1 << 20, BLOCK_BYTES, 255, BLOCK_BYTES);
+        let free = if self.disk.lock().trouble.is_full { 0 } else { BLOCKS_FREE };
+        reply.statfs(BLOCKS_FREE, free, free, 1 << 20, 1 << 20, BLOCK_BYTES, 255, BLOCK_BYTES);
     }
 }

@@ -15,6 +15,8 @@
 //! durable, as POSIX has it. A rename within a directory is atomic; between two directories it is an
 //! entry added to one and an entry removed from the other.
 //!
+//! It can also be slow, full or fail its syncs ([`Trouble`]), flip a bit, and go back to an older copy of itself.
+//!
 //! Not modelled: a device that lies about a flush, and the reordering of synced data.
 
 mod disk;
@@ -22,9 +24,10 @@ mod fuse;
 mod rng;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fuser::{BackgroundSession, Config, MountOption, Session};
 use parking_lot::Mutex;
@@ -32,18 +35,33 @@ use tempfile::TempDir;
 
 pub use self::rng::Rng;
 
-use self::disk::Disk;
+use self::disk::{Disk, ROOT};
 use self::fuse::Fuse;
 
 /// What the mounts are called in `/proc/mounts`; the id of the process follows.
 const NAME_PREFIX: &str = "twinkeep-crashfs-";
+
+/// What is wrong with a disk that has power. The default is nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Trouble {
+    /// How long each sync takes.
+    pub sync_takes: Duration,
+    /// Whether syncs fail with `EIO`, and make nothing durable.
+    pub syncs_fail: bool,
+    /// Whether writes that would make a file longer fail with `ENOSPC`.
+    pub is_full: bool,
+}
+
+/// A disk as it was at one moment, as a snapshot of a machine has it.
+pub struct DiskCopy(Disk);
 
 /// A mounted crash-model file system. Dropping it unmounts.
 pub struct CrashFs {
     disk: Arc<Mutex<Disk>>,
     // Dropped before the folder that it is mounted on.
     session: Option<BackgroundSession>,
-    folder: TempDir,
+    folder: PathBuf,
+    _made: Option<TempDir>,
 }
 
 impl CrashFs {
@@ -53,16 +71,60 @@ impl CrashFs {
     /// When `/dev/fuse` is missing or may not be used; tests then fail, unless `TWINKEEP_NO_FUSE=1` says to skip.
     pub fn mount() -> io::Result<Self> {
         sweep()?;
-        let folder = tempfile::Builder::new().prefix(NAME_PREFIX).tempdir()?;
+        let made = tempfile::Builder::new().prefix(NAME_PREFIX).tempdir()?;
+        Self::at(made.path().to_owned(), Some(made))
+    }
+
+    /// Mounts an empty one on a folder that exists.
+    ///
+    /// # Errors
+    /// When `/dev/fuse` is missing or may not be used.
+    pub fn mount_on(folder: &Path) -> io::Result<Self> {
+        Self::at(folder.to_owned(), None)
+    }
+
+    fn at(folder: PathBuf, made: Option<TempDir>) -> io::Result<Self> {
         let disk = Arc::new(Mutex::new(Disk::new()));
-        let session = Some(start(&disk, folder.path())?);
-        Ok(Self { disk, session, folder })
+        let session = Some(start(&disk, &folder)?);
+        Ok(Self { disk, session, folder, _made: made })
+    }
+
+    /// Says what is wrong with the disk from now on.
+    pub fn set_trouble(&self, trouble: Trouble) {
+        self.disk.lock().trouble = trouble;
+    }
+
+    /// Flips one of the eight bits of a byte of a file, which is named from the root of this file system. No write is seen.
+    ///
+    /// # Errors
+    /// When there is no such file, or it is shorter.
+    pub fn flip(&self, file: &Path, offset: usize, bit: u32) -> io::Result<()> {
+        let mut disk = self.disk.lock();
+        let found = file.iter().try_fold(ROOT, |parent, name| disk.lookup(parent, name));
+        let flipped = found.and_then(|ino| disk.flip(ino, offset, bit));
+        flipped.map_err(|errno| io::Error::from_raw_os_error(errno.code()))
+    }
+
+    /// Copies the disk as it is now.
+    #[must_use]
+    pub fn copy(&self) -> DiskCopy {
+        DiskCopy(self.disk.lock().clone())
+    }
+
+    /// Puts a copy in the disk's place, of which is left what a power cut at that moment would have left. Close all files before.
+    ///
+    /// # Errors
+    /// When it cannot be unmounted or mounted again.
+    pub fn put_back(&mut self, copy: DiskCopy, seed: u64) -> io::Result<()> {
+        self.unmount()?;
+        *self.disk.lock() = copy.0;
+        self.crash(seed)
     }
 
     /// Returns where it is mounted; the same across crashes.
     #[must_use]
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        &self.folder
     }
 
     /// Lets the power go at the change after the next `changes`. Writes, syncs, and changes of
@@ -91,7 +153,7 @@ impl CrashFs {
     pub fn crash(&mut self, seed: u64) -> io::Result<()> {
         self.unmount()?;
         self.disk.lock().crash(&mut Rng::new(seed));
-        self.session = Some(start(&self.disk, self.folder.path())?);
+        self.session = Some(start(&self.disk, &self.folder)?);
         Ok(())
     }
 
@@ -99,7 +161,7 @@ impl CrashFs {
         let Some(session) = self.session.take() else { return Ok(()) };
         match session.umount_and_join() {
             // Its thread may end with an error after the mount is gone, and then there is nothing to do.
-            Err(_) if is_mounted(self.folder.path())? => detach(self.folder.path()),
+            Err(_) if is_mounted(&self.folder)? => detach(&self.folder),
             _ => Ok(()),
         }
     }
@@ -108,7 +170,7 @@ impl CrashFs {
 impl Drop for CrashFs {
     fn drop(&mut self) {
         if let Err(error) = self.unmount() {
-            eprintln!("{} is left mounted: {error}", self.folder.path().display());
+            eprintln!("{} is left mounted: {error}", self.folder.display());
         }
     }
 }

@@ -162,3 +162,48 @@ fn dropping_unmounts() {
     drop(fs);
     assert!(!is_mounted());
 }
+
+#[test]
+fn full_disk_takes_no_more_and_a_failed_sync_makes_nothing_durable() {
+    let Some(mut fs) = mounted() else { return };
+    let path = fs.path().join("file");
+    write_synced(&path, b"synced");
+    let errno = |done: io::Result<()>| done.unwrap_err().raw_os_error();
+    let mut file = OpenOptions::new().append(true).open(&path).unwrap();
+    fs.set_trouble(Trouble { is_full: true, ..Trouble::default() });
+    assert_eq!(errno(file.write_all(b"more")), Some(libc::ENOSPC));
+    fs.set_trouble(Trouble { syncs_fail: true, ..Trouble::default() });
+    file.write_all(b"more").unwrap();
+    assert_eq!(errno(file.sync_all()), Some(libc::EIO));
+    drop(file);
+    let copies: Vec<_> = (0..20).map(|_| fs.copy()).collect();
+    let is_lost = |(seed, copy)| {
+        fs.put_back(copy, seed).unwrap();
+        fs::read(&path).unwrap() == b"synced"
+    };
+    assert!((0..).zip(copies).any(is_lost));
+}
+
+#[test]
+fn slow_sync_takes_its_time() {
+    let Some(fs) = mounted() else { return };
+    let sync_takes = Duration::from_millis(50);
+    fs.set_trouble(Trouble { sync_takes, ..Trouble::default() });
+    let began = std::time::Instant::now();
+    sync_dir(fs.path());
+    assert!(began.elapsed() >= sync_takes);
+}
+
+#[test]
+fn flipped_bit_outlives_a_crash_and_an_old_copy_does_not_have_it() {
+    let Some(mut fs) = mounted() else { return };
+    let path = fs.path().join("file");
+    write_synced(&path, b"aaa");
+    let copy = fs.copy();
+    fs.flip(Path::new("file"), 1, 1).unwrap();
+    fs.flip(Path::new("file"), 3, 1).unwrap_err();
+    fs.crash(0).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"aca");
+    fs.put_back(copy, 0).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"aaa");
+}
