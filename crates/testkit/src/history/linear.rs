@@ -64,7 +64,11 @@ pub fn is_linearizable<T: Object>(object: &T, calls: &[Call<T::Operation, T::Ans
         for (number, call) in left().filter(|(_, call)| call.called <= first_answer) {
             let mut next = object.clone();
             let answer = next.apply(&call.operation);
-            let fits = call.returned.as_ref().is_none_or(|(_, returned)| *returned == answer);
+            let fits = match &call.returned {
+                Some((_, returned)) => *returned == answer,
+                // One that changes nothing may as well never have come: each would double the sets that are tried.
+                None => next != object,
+            };
             let next = (taken.with(number), next);
             if fits && seen.insert(next.clone()) {
                 open.push(next);
