@@ -15,7 +15,9 @@ mod workload;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use twinkeep_storage::LogDb;
+use twinkeep_core::id::{ClusterId, NodeId};
+use twinkeep_storage::state::Applied;
+use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::crashfs::CrashFs;
 
 use workload::{Opened, Run, Violation};
@@ -26,6 +28,7 @@ const CONTROL_SEEDS: u64 = 24;
 const CUTS_PER_SEED: usize = 4;
 /// Tests run side by side.
 const THREADS: u64 = 2;
+const OWN: Identity = Identity { cluster: ClusterId::from_bytes([7; 16]), node: NodeId::FIRST };
 
 #[test]
 fn no_vote_and_no_acknowledged_entry_is_lost() {
@@ -50,6 +53,47 @@ fn log_without_sync_is_caught() {
     println!("without sync {lost} seeds lost something, {} were refused", violations.len() - lost);
     let example = violations.iter().find(|violation| violation.is_loss());
     println!("for example {}", example.expect("a log without sync lost nothing"));
+}
+
+/// Found by `make chaos`, seed 1. A checkpoint was moved out of a folder of unfinished work, a power cut left it in both places,
+/// and the next start removed that folder with the snapshot's files. The log was purged by then: the node never started again.
+#[test]
+fn snapshot_outlives_a_power_cut_and_the_start_after_it() {
+    if !has_fuse() {
+        return;
+    }
+    for seed in 0..8 {
+        let mut disk = CrashFs::mount().unwrap();
+        let snapshots = disk.path().join("snapshots");
+        let open = || SnapshotStore::open(&snapshots, OWN.cluster).unwrap();
+        let sign = |_: &[u8]| Ok::<_, std::io::Error>(vec![0; 64]);
+        open().build(&first_state(&disk), OWN, 1, sign).unwrap();
+        disk.crash(seed).unwrap();
+        assert!(open().latest_whole().is_some(), "seed {seed}");
+    }
+}
+
+/// Found by `make chaos`, seed 2. The folder of a node's first state was in no synced directory, and a power cut took it away
+/// long after the log was purged behind it.
+#[test]
+fn state_that_was_flushed_outlives_a_power_cut() {
+    if !has_fuse() {
+        return;
+    }
+    for seed in 0..8 {
+        let mut disk = CrashFs::mount().unwrap();
+        first_state(&disk).flush().unwrap();
+        disk.crash(seed).unwrap();
+        let state = StateDb::open(&disk.path().join("state"), OWN).unwrap();
+        assert!(state.applied().unwrap().is_some(), "seed {seed}");
+    }
+}
+
+/// Begins a state, and applies an entry.
+fn first_state(disk: &CrashFs) -> StateDb {
+    let state = StateDb::open(&disk.path().join("state"), OWN).unwrap();
+    state.commit(state.begin(), &Applied { index: 1, meta: Vec::new() }).unwrap();
+    state
 }
 
 /// Says whether power can be cut here. Fails where it cannot, unless told to skip: a proof that did not

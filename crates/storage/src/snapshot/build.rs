@@ -31,19 +31,19 @@ impl SnapshotStore {
     where
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let work = self.workplace()?;
         // RocksDB makes the folder of a checkpoint itself.
-        let folder = work.path().join("checkpoint");
-        state.checkpoint(&folder)?;
-        let applied = state.applied_in(&folder)?.ok_or(SnapshotError::Empty)?;
-        let files = list(&folder)?;
+        let work = self.workplace();
+        let folder = work.path();
+        state.checkpoint(folder)?;
+        let applied = state.applied_in(folder)?.ok_or(SnapshotError::Empty)?;
+        let files = list(folder)?;
         let Identity { cluster, node } = node;
         let origin = Origin { cluster, node, cluster_version, applied };
         let manifest = Manifest::new(origin, files);
         let bytes = manifest.encode();
         let signature = sign(&bytes).map_err(|e| SnapshotError::Signing(e.into()))?;
         let held = manifest.index();
-        self.adopt(&folder, manifest, Signed::new(bytes, signature), held)
+        self.adopt(folder, manifest, Signed::new(bytes, signature), held)
     }
 }
 

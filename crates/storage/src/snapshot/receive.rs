@@ -40,7 +40,8 @@ impl SnapshotStore {
         let (signed, manifest) = Signed::decode(signed)?;
         manifest.check_cluster(self.cluster())?;
         signed.authenticate(&manifest, verify)?;
-        let work = self.workplace()?;
+        let work = self.workplace();
+        std::fs::create_dir(work.path()).at("make", work.path())?;
         for name in manifest.files() {
             // Files without a byte have no chunk, and RocksDB wants to find them.
             let path = work.path().join(name);

@@ -13,7 +13,7 @@ use twinkeep_core::id::ClusterId;
 
 use super::manifest::{Manifest, Signed};
 use super::{MANIFEST_FILE, Snapshot, SnapshotError};
-use crate::disk::{self, At, DiskError};
+use crate::disk::{self, At};
 
 /// Snapshots that are kept: the newest, and the one before in case the newest turns out torn.
 pub const KEPT: usize = 2;
@@ -99,12 +99,13 @@ impl SnapshotStore {
         self.cluster
     }
 
-    /// Makes an empty folder for a snapshot that has no name yet.
-    pub(super) fn workplace(&self) -> Result<Workplace, DiskError> {
+    /// Names the folder for a snapshot that has no name yet; it is not there.
+    ///
+    /// It lies beside the snapshots, so that it becomes one by a rename within one directory. One between two directories may leave
+    /// both names after a power cut, and the next start would empty the snapshot by removing the unfinished work.
+    pub(super) fn workplace(&self) -> Workplace {
         let number = self.works.fetch_add(1, Ordering::Relaxed);
-        let path = self.root.join(format!("{WORK_PREFIX}{number}"));
-        fs::create_dir(&path).at("make", &path)?;
-        Ok(Workplace(path))
+        Workplace(self.root.join(format!("{WORK_PREFIX}{number}")))
     }
 
     /// Gives synced files their manifest and their name, durably; lets the oldest snapshots go.

@@ -133,6 +133,8 @@ impl StateDb {
         // First, since they may have filled the disk, which a database wants to write to when it is opened.
         folder.remove_others()?;
         let store = Store::open(&*engines, &folder.active()?, identity.cluster)?;
+        // RocksDB has made its folder if it is a new one, and syncs what is in it, not the entry that names it.
+        disk::sync_dir(root)?;
         let current = RwLock::new(Arc::new(store));
         Ok(Self { folder, engines, current, exchange: Mutex::new(()) })
     }
