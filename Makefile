@@ -4,9 +4,10 @@
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/twinkeep/target
 RUNS ?= 100
+MINUTES ?= 3
 BIN := $(CARGO_TARGET_DIR)/release
 .DEFAULT_GOAL := help
-.PHONY: help build run down demo bench bench-failover bench-learners flamegraphs test rounds sim chaos-negative fix screenshots
+.PHONY: help build run down demo bench bench-failover bench-learners flamegraphs test rounds sim testbed-up testbed-down chaos chaos-negative fix screenshots
 
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,6 +51,18 @@ rounds: build ## Repeats the tests of revocation, recovery and old disks 1,258 t
 sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, writes reports/sim.json; SEED=n tells of one
 	@scripts/setup
 	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test sim
+
+testbed-up: build ## Starts a cluster in containers, whose zones, links, disks and clocks can be broken by hand
+	@scripts/setup testbed
+	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(BIN)/twinkeep testbed up
+
+testbed-down: ## Removes that cluster, with its keys
+	@$(BIN)/twinkeep testbed down
+
+chaos: build ## Breaks such a cluster for HOURS=n or MINUTES=n, judges what callers saw, draws it in reports/; SEED=n, ONLY=scenario
+	@scripts/setup testbed
+	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(BIN)/twinkeep testbed chaos \
+		--time $(if $(HOURS),$(HOURS)h,$(MINUTES)m) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 chaos-negative: build ## Switches guarantees off, one at a time, and sees that noticed, as root; writes reports/chaos-negative.json
 	@scripts/setup test

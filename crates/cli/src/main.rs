@@ -42,6 +42,7 @@ mod rpcs;
 mod screen;
 mod seal;
 mod stale;
+mod testbed;
 mod yaml;
 
 use std::process::ExitCode;
@@ -113,6 +114,7 @@ enum Command {
     /// Rehearses losses on that cluster and measures what callers notice.
     #[command(subcommand)]
     Drill(drill::Drill),
+    Testbed(testbed::Testbed),
     /// Prints completions for a shell.
     Completions(manual::Completions),
     /// Writes the manual pages.
@@ -154,6 +156,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Operator(command) => return command.run(context.format()),
         Command::Dev(command) => Box::pin(command.run(context.format())).await?,
         Command::Drill(command) => return Box::pin(command.run(context)).await,
+        Command::Testbed(command) => command.run()?,
         Command::Completions(command) => command.run(&mut Arguments::command())?,
         Command::Man(command) => command.run(context.format(), Arguments::command())?,
     }
@@ -210,6 +213,8 @@ mod tests {
             "twinkeep doctor",
             "twinkeep doctor --output json",
             "twinkeep heal",
+            "twinkeep testbed delay a b 20ms --jitter 5ms",
+            "twinkeep testbed cli cluster status --output json",
             "twinkeep zone list",
             "twinkeep zone drain zone-a",
             "twinkeep zone undrain zone-a",

@@ -140,6 +140,7 @@ pub(crate) const CASES: &[Case] = &[
     other("dev demo").refuses("extra", 2, "--help"),
     // It measures for a quarter of a minute, and a promise may be missed: tests/drill.rs.
     other("drill zone-loss").refuses("--home {folder}/none", 1, "twinkeep dev up"),
+    other("testbed"),
     one("dev down", "").refuses("--home {folder}/none", 1, "twinkeep dev up"),
     one("dev up", "").refuses("--snapshot-every x", 2, "--help"),
     other("completions").refuses("csh", 2, "zsh"),

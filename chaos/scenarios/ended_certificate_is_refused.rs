@@ -1,0 +1,68 @@
+//! A caller's certificate ends while its connections and streams to all data nodes are open.
+//!
+//! Promise: no node answers a call that is sent more than a second after the end, whatever else it has heard or missed.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use futures::future::join_all;
+use twinkeep_client::{Client, v1};
+use twinkeep_pki::{PrivateKey, pem};
+
+use crate::plan::Node;
+use crate::run::Scene;
+use crate::testbed::{caller, pinned, with_all_nodes};
+
+const LIFETIME: Duration = Duration::from_secs(3);
+/// Certificates count whole seconds, and hold through their last one.
+const SLACK: Duration = Duration::from_secs(1);
+/// Time of a call, and between two.
+const CALL_MAX: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
+    let clients = scene.block_on(short_lived_clients(scene))?;
+    scene.begin("a certificate ends".to_owned());
+    let ends_at = Instant::now() + LIFETIME + SLACK;
+    let request = v1::EncryptRequest {
+        key_id: scene.steady_key(),
+        plaintext: "x".into(),
+        ..Default::default()
+    };
+    let (mut before, mut after) = (0, 0);
+    while !scene.is_over() {
+        let count = if Instant::now() < ends_at { &mut before } else { &mut after };
+        let answers =
+            scene.block_on(join_all(clients.iter().map(|client| client.encrypt(request.clone()))));
+        *count += answers.iter().flatten().count();
+        scene.wait(PAUSE);
+    }
+    scene.promise("a certificate is refused once it has ended", judge(before, after));
+    Ok(())
+}
+
+fn judge(before: usize, after: usize) -> anyhow::Result<()> {
+    ensure!(
+        before > 0 && after == 0,
+        "{before} calls were answered before its end, and {after} after it"
+    );
+    Ok(())
+}
+
+async fn short_lived_clients(scene: &Scene<'_>) -> anyhow::Result<Vec<Client>> {
+    let key = PrivateKey::generate()?;
+    let request = v1::IssueCallerCertificateRequest {
+        caller: "app".to_owned(),
+        csr_pem: pem::certificate_request(&key.certificate_request()?),
+        lifetime_s: LIFETIME.as_secs(),
+        ..Default::default()
+    };
+    let admin = with_all_nodes(caller("admin"), scene.plan()).build()?;
+    let chain = admin.issue_caller_certificate(request).await?.certificate_chain_pem;
+    let client = |node| {
+        let builder =
+            caller("app").identity(chain.clone(), pem::danger_private_key(&key).as_bytes());
+        Ok(pinned(builder, scene.plan(), node)?.with_deadline(CALL_MAX))
+    };
+    Node::DATA.into_iter().map(client).collect()
+}

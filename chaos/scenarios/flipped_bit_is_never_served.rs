@@ -1,0 +1,40 @@
+//! Bits flip in a node's table files, write-ahead log, vote or snapshots, and it is started on them.
+//!
+//! Promise: it ends before it serves anybody, says `twinkeep heal`, and that command replaces it. A snapshot is a spare copy: with
+//! one that is damaged a node may go on, and hands on none of the damage.
+
+use std::time::Duration;
+
+use rand::RngExt;
+
+use crate::machine::{Harm, Part, Request};
+use crate::run::Scene;
+use crate::testbed::{self, Injury};
+
+/// How long a node takes to have looked at its files.
+const START_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
+    let (node, part) =
+        (scene.node(), scene.one_of(&[Part::Sst, Part::Wal, Part::Vote, Part::Snapshot]));
+    scene.may_end(node);
+    scene.hold([Injury::Machine(node, Harm::Killed)])?;
+    let flipped: Vec<String> = testbed::ask(node, &Request::Flip(part, scene.random.random()))?;
+    scene.begin(format!("{} flipped in {node}'s {part:?}", flipped.len()));
+    scene.release()?;
+    scene.wait(Duration::MAX);
+    scene.until_alone();
+    if part == Part::Snapshot || flipped.is_empty() {
+        // It may have been started a moment ago, by the end of another fault.
+        std::thread::sleep(START_MAX);
+        if testbed::look(node)?.runs {
+            return Ok(());
+        }
+    }
+    scene.promise(
+        "a node with flipped bits ends, and says what to do",
+        scene.until_ended(node, "twinkeep heal"),
+    );
+    scene.heal(node);
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! What goes wrong: one scenario in each file, named after what it promises.
+//!
+//! All are played under the same [load](crate::load), and every [rule](crate::checks) holds in each, so that most only say what
+//! breaks. After each the cluster has 30 s to be whole again.
+
+mod bad_link_changes_no_answer;
+mod busy_node_checks_again;
+mod crash_loop_loses_nothing;
+mod cut_off_zone_uses_no_disabled_key;
+mod dead_zone_fails_no_call;
+mod drained_node_ends_in_good_order;
+mod ended_certificate_is_refused;
+mod failed_sync_ends_the_node;
+mod flapping_link_loses_nothing;
+mod flipped_bit_is_never_served;
+mod full_disk_loses_nothing;
+mod killed_node_loses_nothing;
+mod member_is_replaced_across_a_partition;
+mod old_disk_is_refused;
+mod one_way_cut_splits_no_history;
+mod parted_zones_split_no_history;
+mod refusing_zone_fails_no_call;
+mod rolling_upgrade_loses_nothing;
+mod silent_zone_fails_no_call;
+mod slow_disk_counts_for_what_it_has;
+mod stopped_node_answers_nothing_stale;
+mod wrong_clock_breaks_no_lease;
+
+use anyhow::Context;
+
+use crate::run::Scene;
+
+/// A way for things to go wrong.
+pub(crate) struct Scenario {
+    /// That of its file.
+    pub(crate) name: &'static str,
+    pub(crate) class: Class,
+    /// Its fault in a few words, for the picture.
+    pub(crate) label: &'static str,
+    /// Fails where it cannot do what it is there for.
+    pub(crate) play: fn(&mut Scene<'_>) -> anyhow::Result<()>,
+}
+
+/// What a scenario may be played beside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Takes a zone away. One of these is played during each passing and each leading one.
+    ZoneLoss,
+    /// Leaves nothing behind, and goes with everything.
+    Passing,
+    /// Is only ever the first of a round: two damaged disks and a lost zone are more than is promised, and a certificate's end is
+    /// not judged by wrong clocks.
+    Leading,
+    /// Loses a zone itself, at moments that nothing else may move.
+    Solo,
+}
+
+macro_rules! scenarios {
+    ($($file:ident, $class:ident, $label:literal;)*) => {
+        &[$(Scenario { name: stringify!($file), class: Class::$class, label: $label, play: $file::play }),*]
+    };
+}
+
+/// All scenarios, in the order of the picture.
+pub(crate) static ALL: &[Scenario] = scenarios! {
+    dead_zone_fails_no_call, ZoneLoss, "zone without power";
+    silent_zone_fails_no_call, ZoneLoss, "zone silent";
+    refusing_zone_fails_no_call, ZoneLoss, "zone refuses";
+    killed_node_loses_nothing, Passing, "node killed";
+    crash_loop_loses_nothing, Passing, "crash loop";
+    stopped_node_answers_nothing_stale, Passing, "stopped and resumed";
+    drained_node_ends_in_good_order, Passing, "node drained";
+    one_way_cut_splits_no_history, Passing, "one-way cut";
+    parted_zones_split_no_history, Passing, "a and b apart";
+    cut_off_zone_uses_no_disabled_key, Passing, "zone cut off";
+    flapping_link_loses_nothing, Passing, "flapping link";
+    bad_link_changes_no_answer, Passing, "bad link";
+    slow_disk_counts_for_what_it_has, Passing, "slow disk";
+    full_disk_loses_nothing, Leading, "full disk";
+    failed_sync_ends_the_node, Leading, "failing syncs";
+    flipped_bit_is_never_served, Leading, "flipped bits";
+    old_disk_is_refused, Leading, "old disk";
+    wrong_clock_breaks_no_lease, Leading, "wrong clock";
+    ended_certificate_is_refused, Leading, "certificate ends";
+    member_is_replaced_across_a_partition, Leading, "member replaced";
+    rolling_upgrade_loses_nothing, Leading, "rolling upgrade";
+    busy_node_checks_again, Solo, "zone back while busy";
+};
+
+pub(crate) fn named(name: &str) -> anyhow::Result<&'static Scenario> {
+    let names = || ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ");
+    ALL.iter()
+        .find(|scenario| scenario.name == name)
+        .with_context(|| format!("no scenario is called {name}; there are {}", names()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documentation_names_every_scenario() {
+        let book = include_str!("../../docs/verification.md");
+        for scenario in ALL {
+            assert!(book.contains(scenario.name), "{}", scenario.name);
+        }
+    }
+}

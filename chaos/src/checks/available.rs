@@ -1,0 +1,24 @@
+//! While a zone is lost and nothing else is wrong, and while it comes back, no call that uses a key fails through the client library
+//! (README.md, "What it promises").
+
+use super::Verdict;
+use crate::history::{Caller, History, Outcome};
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict =
+        Verdict::new("available", "a lost zone alone fails no call through the library", "calls");
+    for round in history.rounds.iter().filter(|round| round.is_zone_loss_alone) {
+        let during = round.began..*round.whole.as_ref().unwrap_or(&round.mended);
+        let calls = history.calls.iter().filter(|call| {
+            matches!(call.caller, Caller::Library(_)) && during.contains(&call.sent)
+        });
+        for call in calls {
+            let is_answered =
+                matches!(call.outcome, Outcome::Ciphertext { .. } | Outcome::Plaintext { .. });
+            verdict.case(is_answered, call.sent, || {
+                format!("{:?} was told {:?}", call.caller, call.outcome)
+            });
+        }
+    }
+    verdict
+}

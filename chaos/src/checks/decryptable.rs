@@ -1,0 +1,33 @@
+//! No ciphertext without a key, and no damaged key is used: whatever any node has encrypted gives its plaintext in the end
+//! (docs/architecture.md, "What an answer promises").
+
+use super::Verdict;
+use crate::history::{History, Outcome};
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict = Verdict::new(
+        "decryptable",
+        "every ciphertext that was given out opens in the end",
+        "ciphertexts",
+    );
+    for call in &history.calls {
+        match call.outcome {
+            Outcome::Ciphertext { .. } => verdict.cases += 1,
+            Outcome::Plaintext { is_right: false } => {
+                verdict.broken(call.returned, "a caller got another plaintext".to_owned())
+            }
+            _ => {}
+        }
+    }
+    let (right, wrong) =
+        history.opened.as_ref().map_or((0, &[][..]), |opened| (opened.right, &opened.wrong));
+    if history.is_given_up() {
+        verdict.cases = 0;
+    } else if right != verdict.cases {
+        verdict.broken(
+            history.length(),
+            format!("{right} of {} were seen to open: {wrong:?}", verdict.cases),
+        );
+    }
+    verdict
+}

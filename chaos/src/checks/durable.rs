@@ -1,0 +1,46 @@
+//! Nothing that a caller was shown is lost, and in the end all data nodes have the same (docs/architecture.md, "What an answer
+//! promises").
+
+use std::collections::BTreeMap;
+
+use super::Verdict;
+use crate::history::History;
+use crate::plan::Node;
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict = Verdict::new(
+        "durable",
+        "every acknowledged change is on every data node in the end",
+        "keys on nodes",
+    );
+    if history.is_given_up() {
+        return verdict;
+    }
+    let mut newest = BTreeMap::new();
+    for call in &history.calls {
+        if let Some(key) = call.outcome.key() {
+            let known = newest.entry(&key.id).or_insert((key.revision, call.returned));
+            *known = (*known).max((key.revision, call.returned));
+        }
+    }
+    for node in Node::DATA {
+        let Some(listed) = history.listed.iter().find(|listed| listed.node == node) else {
+            verdict.broken(history.length(), format!("{node} has not said what it has"));
+            continue;
+        };
+        let has: BTreeMap<_, _> = listed.keys.iter().map(|key| (&key.id, key.revision)).collect();
+        for (key, (revision, at)) in &newest {
+            let found = has.get(key);
+            verdict.case(found >= Some(revision), *at, || {
+                format!("{key} was at revision {revision}, and {node} has {found:?}")
+            });
+        }
+        if listed.keys != history.listed[0].keys {
+            verdict.broken(
+                listed.at,
+                format!("{node} and {} have other keys", history.listed[0].node),
+            );
+        }
+    }
+    verdict
+}

@@ -1,0 +1,19 @@
+//! A node ends by itself only for its own disk, and then by its own decision: code 1 and a line, no panic and no signal
+//! (docs/runbook.md).
+
+use super::Verdict;
+use crate::history::History;
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict =
+        Verdict::new("ends", "no node ends without a reason, and each says it", "ends");
+    for end in &history.ends {
+        let is_orderly = end.status == "exit status: 1"
+            && end.said.starts_with("twinkeepd: ")
+            && !end.said.contains("panic");
+        verdict.case(end.has_reason && is_orderly, end.at, || {
+            format!("{} has ended, {}: {}", end.node, end.status, end.said)
+        });
+    }
+    verdict
+}

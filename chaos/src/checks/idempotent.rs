@@ -1,0 +1,32 @@
+//! A token has one effect, and whoever sends it again is told the same; a change that was called undone is not done
+//! (`idempotency_token` in proto/twinkeep/v1/key.proto).
+
+use std::collections::BTreeMap;
+
+use super::Verdict;
+use super::changes::changes;
+use crate::history::{Call, History};
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict =
+        Verdict::new("idempotent", "a change that is sent again happens once", "changes");
+    let mut made: BTreeMap<&str, usize> = BTreeMap::new();
+    for key in history.listed.first().into_iter().flat_map(|listed| &listed.keys) {
+        *made.entry(&key.token).or_default() += 1;
+    }
+    for change in changes(history) {
+        let token = change.ask().token().unwrap_or_default();
+        let told = |call: &Call| call.outcome.key().map(|key| key.id.clone());
+        let mut answers =
+            change.0.iter().filter(|call| !call.outcome.is_failure()).map(|call| told(call));
+        let first = answers.next();
+        verdict.case(answers.all(|later| Some(later) == first), change.sent(), || {
+            format!("token {token} was answered in two ways")
+        });
+        let keys = made.get(token).copied().unwrap_or(0);
+        if keys > usize::from(change.may_have_happened()) {
+            verdict.broken(change.sent(), format!("token {token} has made {keys} keys"));
+        }
+    }
+    verdict
+}

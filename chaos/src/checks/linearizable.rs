@@ -1,0 +1,73 @@
+//! Changes of a key, and what every node shows of it in the end, have one order that agrees with the clock: linearizability, see
+//! [`twinkeep_testkit::history::linear`]. Each key is judged by itself.
+//!
+//! `DescribeKey` answers from the node's own state and promises less: [`super::monotonic`].
+
+use std::collections::BTreeMap;
+
+use twinkeep_core::id::Revision;
+use twinkeep_core::key::{KeyEvent, KeyState};
+use twinkeep_testkit::history::keys::{Answer, Key, KeyCall, Operation};
+use twinkeep_testkit::history::linear::is_linearizable;
+
+use super::Verdict;
+use super::changes::{Change, changes};
+use crate::history::{Ask, History, is_enabled_at};
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict =
+        Verdict::new("linearizable", "the changes of each key have one order", "keys");
+    let mut by_key: BTreeMap<&str, Vec<KeyCall>> = BTreeMap::new();
+    for change in changes(history) {
+        if let Some((key, call)) = as_call(&change) {
+            by_key.entry(key).or_default().push(call);
+        }
+    }
+    for listed in &history.listed {
+        for key in &listed.keys {
+            let returned = Some((listed.at, stands(key.is_enabled, key.revision)));
+            // One whose creation nobody heard of was never changed.
+            if let Some(calls) = by_key.get_mut(&*key.id) {
+                calls.push(KeyCall { called: listed.at, returned, operation: Operation::Read });
+            }
+        }
+    }
+    for (key, calls) in by_key {
+        let first = calls.iter().map(|call| call.called).min().unwrap_or(0);
+        verdict.case(is_linearizable(&Key::default(), &calls), first, || {
+            format!("no order explains the {} calls about {key}", calls.len())
+        });
+    }
+    verdict
+}
+
+/// Returns a change with its key; none if it is known not to have been carried out, or its key is not known.
+fn as_call<'h>(change: &Change<'h>) -> Option<(&'h str, KeyCall)> {
+    let decided = change.decided();
+    // The answer to a repetition shows the key as it is by then, so this goes by what was asked.
+    let (key, operation, made) = match change.ask() {
+        Ask::Flip { key, expected, .. } => {
+            let event = if is_enabled_at(*expected) { KeyEvent::Disable } else { KeyEvent::Enable };
+            (key, Operation::Move(event, revision(*expected)), expected + 1)
+        }
+        _ => (&decided?.outcome.key()?.id, Operation::Create, 1),
+    };
+    let returned = decided.map(|call| match call.outcome.key() {
+        Some(_) => (call.returned, stands(is_enabled_at(made), made)),
+        None => (call.returned, Answer::Changed),
+    });
+    let counts = decided.is_some() || change.may_have_happened();
+    counts.then_some((key, KeyCall { called: change.sent(), returned, operation }))
+}
+
+fn stands(is_enabled: bool, number: u64) -> Answer {
+    Answer::Stands(
+        if is_enabled { KeyState::Enabled } else { KeyState::Disabled },
+        revision(number),
+    )
+}
+
+/// No key has revision 0; [`super::monotonic`] says so of an answer that shows it.
+fn revision(number: u64) -> Revision {
+    Revision::new(number).unwrap_or(Revision::FIRST)
+}

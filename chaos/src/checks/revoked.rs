@@ -1,0 +1,54 @@
+//! Once a disable is acknowledged as effective everywhere, no node uses the key for a call that is sent later, until somebody enables
+//! it again (docs/architecture.md, "Freshness").
+
+use std::collections::BTreeMap;
+
+use super::Verdict;
+use super::changes::changes;
+use crate::history::{Ask, History, Micros, Outcome};
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict = Verdict::new(
+        "revoked",
+        "no node uses a key that is disabled everywhere",
+        "calls for such keys",
+    );
+    let times = times_out_of_use(history);
+    for call in &history.calls {
+        let Ask::Encrypt { key } = &call.ask else { continue };
+        let mut own = times.get(key.as_str()).into_iter().flatten();
+        if let Some((from, _)) =
+            own.find(|(from, until)| *from < call.sent && call.returned < *until)
+        {
+            verdict.case(!matches!(call.outcome, Outcome::Ciphertext { .. }), call.sent, || {
+                format!(
+                    "{key} was used for {:?}, {} ms after it was disabled everywhere",
+                    call.caller,
+                    (call.sent - from) / 1000
+                )
+            });
+        }
+    }
+    verdict
+}
+
+/// Returns, for each key, the times from such an acknowledgement until the first enable that may have followed it was sent.
+fn times_out_of_use(history: &History) -> BTreeMap<&str, Vec<(Micros, Micros)>> {
+    let changes = changes(history);
+    let mut first_sent: BTreeMap<(&str, u64), Micros> = BTreeMap::new();
+    for change in changes.iter().filter(|change| change.may_have_happened()) {
+        if let Ask::Flip { key, expected, .. } = change.ask() {
+            let first = first_sent.entry((key, *expected)).or_insert(Micros::MAX);
+            *first = change.sent().min(*first);
+        }
+    }
+    let mut times: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for call in &history.calls {
+        if let (Ask::Flip { key, expected, .. }, Outcome::Revoked(_)) = (&call.ask, &call.outcome) {
+            let until =
+                first_sent.get(&(key.as_str(), expected + 1)).copied().unwrap_or(Micros::MAX);
+            times.entry(key).or_default().push((call.returned, until));
+        }
+    }
+    times
+}

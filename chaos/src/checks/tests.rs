@@ -1,0 +1,206 @@
+//! A small history that keeps every rule, and for each rule a change of it that breaks that one.
+
+use super::*;
+use crate::history::{
+    Ask, Call, Caller, Captured, Ended, Listed, Opened, Outcome, Promise, Round, Seen,
+    is_enabled_at,
+};
+use crate::plan::{Node, Zone};
+
+/// Places in the good history's calls.
+const CREATE: usize = 0;
+const FIRST_USE: usize = 1;
+const DISABLE: usize = 2;
+const REFUSED_USE: usize = 3;
+const REPETITION: usize = 4;
+const LOST_RACE: usize = 5;
+const ENABLE: usize = 6;
+const LATER_USE: usize = 7;
+const DESCRIBE: usize = 8;
+
+fn key(revision: u64) -> Seen {
+    Seen { id: "key".into(), token: "create".into(), revision, is_enabled: is_enabled_at(revision) }
+}
+
+fn ciphertext(drawn: &str) -> Outcome {
+    Outcome::Ciphertext { salt: format!("salt {drawn}"), iv: format!("iv {drawn}") }
+}
+
+fn good() -> History {
+    let flip =
+        |expected, token: &str| Ask::Flip { key: "key".into(), expected, token: token.into() };
+    let (encrypt, admin, probe) =
+        (Ask::Encrypt { key: "key".into() }, Caller::Admin(0), Caller::Probe(Node::B1));
+    let calls = [
+        (admin, Ask::Create { token: "create".into() }, Outcome::Key(key(1))),
+        (Caller::Library(Zone::A), encrypt.clone(), ciphertext("1")),
+        (admin, flip(1, "disable"), Outcome::Revoked(key(2))),
+        (probe, encrypt.clone(), Outcome::Unusable),
+        (admin, flip(1, "disable"), Outcome::Revoked(key(2))),
+        (Caller::Admin(1), flip(1, "late"), Outcome::Changed),
+        (admin, flip(2, "enable"), Outcome::Unknown("no answer".into())),
+        (probe, encrypt, ciphertext("2")),
+        (admin, Ask::Describe { key: "key".into() }, Outcome::Key(key(3))),
+    ];
+    let call = |((caller, ask, outcome), number): (_, Micros)| Call {
+        caller,
+        sent: 10 * number,
+        returned: 10 * number + 5,
+        ask,
+        outcome,
+    };
+    History {
+        calls: calls.into_iter().zip(0..).map(call).collect(),
+        rounds: vec![Round { began: 0, mended: 50, whole: Ok(60), is_zone_loss_alone: true }],
+        ends: vec![Ended {
+            at: 9,
+            node: Node::W,
+            status: "exit status: 1".into(),
+            said: "twinkeepd: full".into(),
+            has_reason: true,
+        }],
+        promises: vec![Promise { at: 9, what: "it heals".into(), broken: None }],
+        listed: Node::DATA.map(|node| Listed { at: 100, node, keys: vec![key(3)] }).into(),
+        opened: Some(Opened { at: 100, right: 2, wrong: Vec::new() }),
+        captured: Some(Captured {
+            interfaces: vec!["eth0".into()],
+            outside: 0,
+            inside: Some(1000),
+        }),
+        ..History::default()
+    }
+}
+
+/// Returns the rules that the good history breaks once it is changed.
+fn broken_by(change: impl FnOnce(&mut History)) -> Vec<&'static str> {
+    let mut history = good();
+    change(&mut history);
+    judge(&history)
+        .into_iter()
+        .filter(|verdict| !verdict.violations.is_empty())
+        .map(|verdict| verdict.name)
+        .collect()
+}
+
+#[test]
+fn good_history_keeps_every_rule_and_gives_each_a_case() {
+    for verdict in judge(&good()) {
+        assert!(verdict.cases > 0 && verdict.violations.is_empty(), "{verdict:?}");
+        assert!(
+            include_str!("../../../docs/verification.md")
+                .contains(&format!("`{}.rs`", verdict.name))
+        );
+    }
+}
+
+#[test]
+fn two_winners_of_one_revision_are_noticed() {
+    assert_eq!(
+        broken_by(|history| history.calls[LOST_RACE].outcome = Outcome::Key(key(2))),
+        ["linearizable"]
+    );
+}
+
+#[test]
+fn change_that_was_called_undone_and_is_done_is_noticed() {
+    assert!(
+        broken_by(|history| history.calls[ENABLE].outcome = Outcome::Failed(String::new()))
+            .contains(&"linearizable")
+    );
+    assert!(
+        broken_by(|history| history.calls[CREATE].outcome = Outcome::Failed(String::new()))
+            .contains(&"idempotent")
+    );
+}
+
+#[test]
+fn lost_key_and_lost_change_are_noticed() {
+    assert_eq!(broken_by(|history| history.listed[2].keys.clear()), ["durable"]);
+    assert_eq!(
+        broken_by(|history| history.listed.iter_mut().for_each(|listed| listed.keys[0] = key(2))),
+        ["durable"]
+    );
+}
+
+#[test]
+fn run_that_was_cut_off_does_not_pass() {
+    assert_eq!(
+        broken_by(|history| (history.listed, history.opened) = (Vec::new(), None)),
+        ["durable", "decryptable"]
+    );
+}
+
+#[test]
+fn use_of_a_disabled_key_is_noticed_unless_it_was_sent_before_the_answer_or_that_promised_less() {
+    let used = |history: &mut History| {
+        history.calls[REFUSED_USE].outcome = ciphertext("3");
+        history.opened.as_mut().unwrap().right += 1;
+    };
+    assert_eq!(broken_by(used), ["revoked"]);
+    let early = broken_by(|history| {
+        used(history);
+        history.calls[REFUSED_USE].sent = history.calls[DISABLE].returned - 1;
+    });
+    let pending = broken_by(|history| {
+        used(history);
+        history.calls[DISABLE].outcome = Outcome::Key(key(2));
+    });
+    assert!(early.is_empty() && pending.is_empty());
+}
+
+#[test]
+fn token_with_two_answers_or_two_keys_is_noticed() {
+    assert_eq!(
+        broken_by(|history| history.calls[REPETITION].outcome = Outcome::Changed),
+        ["idempotent"]
+    );
+    let twin = Seen { id: "twin".into(), ..key(1) };
+    assert_eq!(
+        broken_by(|history| history
+            .listed
+            .iter_mut()
+            .for_each(|listed| listed.keys.push(twin.clone()))),
+        ["idempotent"]
+    );
+}
+
+#[test]
+fn revision_that_goes_back_is_noticed() {
+    assert_eq!(
+        broken_by(|history| history.calls[DESCRIBE].outcome = Outcome::Key(key(1))),
+        ["monotonic"]
+    );
+}
+
+#[test]
+fn ciphertext_that_does_not_open_and_repeated_salt_are_noticed() {
+    assert_eq!(broken_by(|history| history.opened.as_mut().unwrap().right = 1), ["decryptable"]);
+    assert_eq!(broken_by(|history| history.calls[LATER_USE].outcome = ciphertext("1")), ["unique"]);
+}
+
+#[test]
+fn failed_call_counts_only_where_a_lost_zone_is_all_that_is_wrong() {
+    let failed = |history: &mut History, is_alone| {
+        history.calls[FIRST_USE].outcome = Outcome::Failed(String::new());
+        history.opened.as_mut().unwrap().right -= 1;
+        history.rounds[0].is_zone_loss_alone = is_alone;
+    };
+    assert_eq!(broken_by(|history| failed(history, true)), ["available"]);
+    assert!(broken_by(|history| failed(history, false)).is_empty());
+}
+
+#[test]
+fn what_the_run_itself_has_seen_go_wrong_counts() {
+    assert_eq!(broken_by(|history| history.rounds[0].whole = Err(String::new())), ["whole"]);
+    assert_eq!(broken_by(|history| history.ends[0].has_reason = false), ["ends"]);
+    assert_eq!(
+        broken_by(|history| history.ends[0].status = "signal: 6 (SIGABRT)".into()),
+        ["ends"]
+    );
+    assert_eq!(broken_by(|history| history.promises[0].broken = Some(String::new())), ["promises"]);
+    assert_eq!(broken_by(|history| history.captured.as_mut().unwrap().outside = 1), ["contained"]);
+    assert_eq!(
+        broken_by(|history| history.captured.as_mut().unwrap().inside = Some(0)),
+        ["contained"]
+    );
+}

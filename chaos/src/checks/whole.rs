@@ -1,0 +1,15 @@
+//! Liveness: once nothing goes wrong any more, five voters follow one leader in sync within 30 s.
+
+use super::Verdict;
+use crate::history::History;
+
+pub(super) fn look(history: &History) -> Verdict {
+    let mut verdict =
+        Verdict::new("whole", "the cluster is whole within 30 s of the faults' end", "rounds");
+    for round in &history.rounds {
+        verdict.case(round.whole.is_ok(), round.mended, || {
+            round.whole.clone().err().unwrap_or_default()
+        });
+    }
+    verdict
+}

@@ -1,0 +1,227 @@
+//! The testbed by hand: `twinkeep testbed cut a b`, `kill zone a`, `heal`. Typed on the host, these run in the clients' container.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::value_parser;
+
+use crate::machine::{Harm, Part, Request};
+use crate::plan::{Node, Place};
+use crate::router::{Effect, Link, Shape};
+use crate::testbed::{self, FaultId, Injury};
+
+/// How long a node that is healed may take to catch up.
+const HEAL_MAX: Duration = Duration::from_secs(60);
+
+/// What an operator does to a testbed.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Hand {
+    /// Drops the packets between two places.
+    Cut {
+        #[command(flatten)]
+        ends: Ends,
+        /// Resets their connections instead.
+        #[arg(long)]
+        refuse: bool,
+    },
+    /// Holds back, loses, reorders or doubles the packets between two places.
+    Delay {
+        #[command(flatten)]
+        ends: Ends,
+        /// How long each packet is held back, such as 20ms.
+        #[arg(value_parser = humantime::parse_duration)]
+        delay: Duration,
+        /// Up to so much more.
+        #[arg(long, value_parser = humantime::parse_duration, default_value = "0ms")]
+        jitter: Duration,
+        /// Share of packets that are lost.
+        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        loss: u32,
+        /// Share of packets that others overtake.
+        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        reorder: u32,
+        /// Share of packets that arrive twice.
+        #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = value_parser!(u32).range(..=100))]
+        duplicate: u32,
+        /// Kilobits a second in each direction; 0 for no limit.
+        #[arg(long, value_name = "KBIT", default_value_t = 0)]
+        rate: u32,
+    },
+    /// Kills nodes (SIGKILL).
+    Kill {
+        #[command(flatten)]
+        victims: Victims,
+        /// Their disks lose what was not synced, too.
+        #[arg(long)]
+        power_cut: bool,
+    },
+    /// Stops nodes where they are (SIGSTOP).
+    Stop(Victims),
+    /// Tells nodes to hand over and end (SIGTERM).
+    Drain(Victims),
+    /// Makes a node's disk slow, full or failing.
+    Disk {
+        node: Node,
+        /// `full`, `failing`, or how long each sync takes, such as 200ms.
+        #[arg(value_parser = disk_harm)]
+        trouble: Harm,
+    },
+    /// Sets a node's wall clock wrong.
+    Clock {
+        node: Node,
+        /// Seconds ahead; behind if negative.
+        #[arg(allow_negative_numbers = true)]
+        seconds: i32,
+    },
+    /// Kills a node, flips bits on its disk, and starts it again.
+    Flip { node: Node, part: Part },
+    /// Ends every fault and starts every node. With a node: types `twinkeep heal` on its machine and approves.
+    Heal { node: Option<Node> },
+    /// Starts a node that has ended by itself.
+    Start { node: Node },
+    /// Prints what a node has said.
+    Logs { node: Node },
+    /// Runs `twinkeep` among the clients, as a caller who may make and use keys and operate the cluster.
+    #[command(disable_help_flag = true)]
+    Cli {
+        /// Its arguments, such as `cluster status`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+}
+
+/// The two ends of a link.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Ends {
+    /// A zone, a node or `clients`.
+    from: Place,
+    /// Another one, in another network.
+    to: Place,
+    /// Leaves the packets that go back alone.
+    #[arg(long)]
+    one_way: bool,
+}
+
+/// Some nodes.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Victims {
+    /// `zone a`, or nodes, such as `a1 w`.
+    #[arg(required = true)]
+    names: Vec<String>,
+}
+
+impl Hand {
+    pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
+        match self {
+            Self::Cut { ends, refuse } => {
+                ends.hold(if refuse { Effect::Refuse } else { Effect::Drop })?
+            }
+            Self::Delay { ends, delay, jitter, loss, reorder, duplicate, rate } => {
+                ends.hold(Effect::Shape(Shape {
+                    delay,
+                    jitter,
+                    loss_percent: loss,
+                    reorder_percent: reorder,
+                    duplicate_percent: duplicate,
+                    kbit_s: rate,
+                }))?
+            }
+            Self::Kill { victims, power_cut: true } => hold(&victims.nodes()?, Harm::PowerCut)?,
+            Self::Kill { victims, power_cut: false } => hold(&victims.nodes()?, Harm::Killed)?,
+            Self::Stop(victims) => hold(&victims.nodes()?, Harm::Stopped)?,
+            Self::Drain(victims) => hold(&victims.nodes()?, Harm::Drained)?,
+            Self::Disk { node, trouble } => hold(&[node], trouble)?,
+            Self::Clock { node, seconds } => {
+                hold(&[node], Harm::ClockAhead(i64::from(seconds) * 1000))?
+            }
+            Self::Flip { node, part } => flip(node, part)?,
+            Self::Heal { node: Some(node) } => println!("{}", testbed::heal(node, HEAL_MAX)?),
+            Self::Heal { node: None } => {
+                testbed::release_all()?;
+                println!("every fault has ended; look with `twinkeep testbed cli cluster status`");
+            }
+            Self::Start { node } => testbed::ask(node, &Request::Start)?,
+            Self::Logs { node } => {
+                return Err(Command::new("cat").arg(testbed::log_of(node)).exec().into());
+            }
+            Self::Cli { arguments } => {
+                return Err(Command::new("twinkeep").args(arguments).exec().into());
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl Ends {
+    fn hold(self, effect: Effect) -> anyhow::Result<()> {
+        let Self { from, to, one_way } = self;
+        ensure!(
+            from.zone() != to.zone(),
+            "{from} and {to} are in one network, and their packets do not pass the router: name places in two of them"
+        );
+        Injury::Link(Link { is_one_way: one_way, ..Link::between(from, vec![to], effect) })
+            .hold(own_id())?;
+        let way = if one_way { "from" } else { "between" };
+        println!(
+            "in force {way} {from} {} {to}, until `twinkeep testbed heal`",
+            if one_way { "to" } else { "and" }
+        );
+        Ok(())
+    }
+}
+
+impl Victims {
+    fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        let mut nodes = Vec::new();
+        for name in self.names.iter().filter(|name| *name != "zone") {
+            match name.parse() {
+                Ok(Place::Zone(zone)) => nodes.extend(zone.nodes()),
+                Ok(Place::Node(node)) => nodes.push(node),
+                _ => bail!("`{name}` is no zone and no node: there are a, b, w, a1, a2, b1 and b2"),
+            }
+        }
+        ensure!(!nodes.is_empty(), "which zone? a, b or w");
+        Ok(nodes)
+    }
+}
+
+fn hold(nodes: &[Node], harm: Harm) -> anyhow::Result<()> {
+    for node in nodes {
+        Injury::Machine(*node, harm).hold(own_id())?;
+        println!("in force on {node}, until `twinkeep testbed heal`");
+    }
+    Ok(())
+}
+
+fn flip(node: Node, part: Part) -> anyhow::Result<()> {
+    let killed = Injury::Machine(node, Harm::Killed);
+    killed.hold(own_id())?;
+    let flipped: anyhow::Result<Vec<String>> = testbed::ask(node, &Request::Flip(part, own_id()));
+    killed.release(own_id())?;
+    let flipped = flipped?;
+    flipped
+        .first()
+        .with_context(|| format!("{node} has no such file yet: make some keys, and try again"))?;
+    println!(
+        "flipped: {}\nsee what it says with `twinkeep testbed logs {node}`",
+        flipped.join("\nflipped: ")
+    );
+    Ok(())
+}
+
+fn disk_harm(text: &str) -> Result<Harm, &'static str> {
+    match text {
+        "full" => Ok(Harm::FullDisk),
+        "failing" => Ok(Harm::FailingSyncs),
+        time => humantime::parse_duration(time)
+            .map(Harm::SlowDisk)
+            .map_err(|_| "write full, failing or a time such as 200ms"),
+    }
+}
+
+/// Each command is a process of its own in one container.
+fn own_id() -> FaultId {
+    std::process::id().into()
+}

@@ -1,0 +1,320 @@
+//! What happened in a run: a file of JSON lines, one for each [`Event`], that is all a judge needs.
+//!
+//! Times are microseconds since the run began, on the monotonic clock of the one process that calls and injects. Events are written
+//! when they are over, so lines are in no order. No line holds a plaintext or a key.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::plan::{Node, Zone};
+
+/// The name of a history's file.
+pub(crate) const FILE: &str = "history.jsonl";
+/// Microseconds in a second.
+pub(crate) const SECOND: Micros = 1_000_000;
+
+pub(crate) type Micros = u64;
+
+/// One line of a history.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Event {
+    Begun(Begun),
+    Call(Call),
+    Fault(Fault),
+    Round(Round),
+    Lead(Lead),
+    Ended(Ended),
+    Promise(Promise),
+    Listed(Listed),
+    Opened(Opened),
+    Captured(Captured),
+}
+
+/// What was asked of the run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Begun {
+    pub(crate) seed: u64,
+    pub(crate) time_s: u64,
+    pub(crate) only: Option<String>,
+}
+
+/// A call, from before it was sent until after it was answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Call {
+    pub(crate) caller: Caller,
+    pub(crate) sent: Micros,
+    pub(crate) returned: Micros,
+    pub(crate) ask: Ask,
+    pub(crate) outcome: Outcome,
+}
+
+/// Who calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Caller {
+    /// An application that prefers a zone, through the client library as it comes.
+    Library(Zone),
+    /// Somebody who asks one node alone, once, whatever state it has.
+    Probe(Node),
+    /// One of those who change keys, each with a client of their own and one call at a time.
+    Admin(u8),
+}
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Ask {
+    /// The idempotency token becomes the key's description, too.
+    Create {
+        token: String,
+    },
+    /// Disables a key that is at an odd revision, and enables one at an even one. Nothing else changes keys.
+    Flip {
+        key: String,
+        expected: u64,
+        token: String,
+    },
+    Describe {
+        key: String,
+    },
+    Encrypt {
+        key: String,
+    },
+    Decrypt,
+}
+
+/// What a caller was told.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Outcome {
+    Key(Seen),
+    /// A disable that is effective everywhere.
+    Revoked(Seen),
+    /// What the node drew for it, in hex.
+    Ciphertext {
+        salt: String,
+        iv: String,
+    },
+    Plaintext {
+        is_right: bool,
+    },
+    /// The key is at another revision than expected.
+    Changed,
+    /// The key is disabled, not usable yet, or not known to the node.
+    Unusable,
+    /// It failed, and did not happen.
+    Failed(String),
+    /// It failed, and may happen at any time.
+    Unknown(String),
+}
+
+/// A key as an answer shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Seen {
+    pub(crate) id: String,
+    pub(crate) token: String,
+    pub(crate) revision: u64,
+    pub(crate) is_enabled: bool,
+}
+
+/// One scenario, played once.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Fault {
+    pub(crate) scenario: String,
+    /// What went wrong where, in a few words.
+    pub(crate) what: String,
+    pub(crate) began: Micros,
+    pub(crate) ended: Micros,
+    /// How many packets have met it in the router.
+    pub(crate) packets: u64,
+}
+
+/// Some faults at once, and the time after them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub(crate) began: Micros,
+    /// When the last of them had ended.
+    pub(crate) mended: Micros,
+    /// When the cluster was whole again, or why it never was.
+    pub(crate) whole: Result<Micros, String>,
+    /// Whether a zone was lost and nothing else went wrong.
+    pub(crate) is_zone_loss_alone: bool,
+}
+
+/// Who says that it leads, from a time on.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Lead {
+    pub(crate) at: Micros,
+    /// None if no data node says so that the clients reach.
+    pub(crate) node: Option<Node>,
+    pub(crate) is_in_sync: bool,
+}
+
+/// A node has ended by itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Ended {
+    /// When that was noticed.
+    pub(crate) at: Micros,
+    pub(crate) node: Node,
+    pub(crate) status: String,
+    pub(crate) said: String,
+    /// Whether a scenario had given it a reason.
+    pub(crate) has_reason: bool,
+}
+
+/// Something that a scenario has looked at itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Promise {
+    pub(crate) at: Micros,
+    pub(crate) what: String,
+    /// What was found instead.
+    pub(crate) broken: Option<String>,
+}
+
+/// All keys that a node has in the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Listed {
+    pub(crate) at: Micros,
+    pub(crate) node: Node,
+    pub(crate) keys: Vec<Seen>,
+}
+
+/// How the ciphertexts of the run opened in the end.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Opened {
+    pub(crate) at: Micros,
+    /// How many gave their plaintext.
+    pub(crate) right: u64,
+    /// What the first others gave.
+    pub(crate) wrong: Vec<String>,
+}
+
+/// Packets with an address of the testbed that the host has seen.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Captured {
+    /// The host's outer interfaces.
+    pub(crate) interfaces: Vec<String>,
+    pub(crate) outside: u64,
+    /// On a bridge of the testbed, up to a thousand; none where nobody could listen.
+    pub(crate) inside: Option<u64>,
+}
+
+/// A whole history, by the kinds of its events.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) begun: Begun,
+    /// In the order in which they returned.
+    pub(crate) calls: Vec<Call>,
+    /// In the order in which they began.
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) rounds: Vec<Round>,
+    pub(crate) leads: Vec<Lead>,
+    pub(crate) ends: Vec<Ended>,
+    pub(crate) promises: Vec<Promise>,
+    pub(crate) listed: Vec<Listed>,
+    pub(crate) opened: Option<Opened>,
+    pub(crate) captured: Option<Captured>,
+}
+
+impl History {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
+        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let mut history = Self::default();
+        for (line, number) in BufReader::new(file).lines().zip(1..) {
+            let event = serde_json::from_str(&line?);
+            history.add(event.with_context(|| format!("{}:{number} is no event", path.display()))?);
+        }
+        history.calls.sort_by_key(|call| call.returned);
+        history.faults.sort_by_key(|fault| fault.began);
+        Ok(history)
+    }
+
+    fn add(&mut self, event: Event) {
+        match event {
+            Event::Begun(begun) => self.begun = begun,
+            Event::Call(call) => self.calls.push(call),
+            Event::Fault(fault) => self.faults.push(fault),
+            Event::Round(round) => self.rounds.push(round),
+            Event::Lead(lead) => self.leads.push(lead),
+            Event::Ended(ended) => self.ends.push(ended),
+            Event::Promise(promise) => self.promises.push(promise),
+            Event::Listed(listed) => self.listed.push(listed),
+            Event::Opened(opened) => self.opened = Some(opened),
+            Event::Captured(captured) => self.captured = Some(captured),
+        }
+    }
+
+    /// Tells whether the run ended early, at a cluster that did not become whole. Nothing was read from that one.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.rounds.iter().any(|round| round.whole.is_err())
+    }
+
+    /// Returns when the last call returned.
+    pub(crate) fn length(&self) -> Micros {
+        self.calls.last().map_or(0, |call| call.returned)
+    }
+}
+
+impl Ask {
+    pub(crate) fn token(&self) -> Option<&str> {
+        match self {
+            Self::Create { token } | Self::Flip { token, .. } => Some(token),
+            Self::Describe { .. } | Self::Encrypt { .. } | Self::Decrypt => None,
+        }
+    }
+}
+
+impl Outcome {
+    pub(crate) fn key(&self) -> Option<&Seen> {
+        match self {
+            Self::Key(seen) | Self::Revoked(seen) => Some(seen),
+            _ => None,
+        }
+    }
+
+    /// Tells whether the caller is left without an answer to what it asked.
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(self, Self::Failed(_) | Self::Unknown(_))
+    }
+}
+
+/// Tells whether a key is enabled at a revision, given that each change flips it.
+pub(crate) fn is_enabled_at(revision: u64) -> bool {
+    revision % 2 == 1
+}
+
+/// Writes a history, and keeps its time.
+pub(crate) struct Recorder {
+    began: Instant,
+    file: Mutex<File>,
+}
+
+impl Recorder {
+    /// Writes behind what a file holds.
+    pub(crate) fn go_on(path: &Path) -> anyhow::Result<Self> {
+        let file = File::options().create(true).append(true).open(path);
+        let file = file.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(Self { began: Instant::now(), file: Mutex::new(file) })
+    }
+
+    pub(crate) fn now(&self) -> Micros {
+        self.began.elapsed().as_micros().try_into().unwrap_or(Micros::MAX)
+    }
+
+    /// Writes one line with one write, so that a run that is cut off leaves whole ones.
+    pub(crate) fn add(&self, event: &Event) {
+        let line = serde_json::to_string(event).expect("events are plain data") + "\n";
+        if let Err(error) = self.file.lock().write_all(line.as_bytes()) {
+            // A history with holes would be judged wrongly, one way or the other.
+            eprintln!("the history cannot be written: {error}");
+            std::process::exit(1);
+        }
+    }
+}

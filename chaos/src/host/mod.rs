@@ -1,0 +1,100 @@
+//! What happens outside the containers: they are made and removed, and what a run leaves is kept.
+
+mod capture;
+mod compose;
+
+use std::fs;
+use std::hash::{BuildHasher, RandomState};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::capture::Capture;
+pub(crate) use self::compose::Compose;
+use crate::history::{self, Event, Recorder};
+use crate::report;
+
+/// How long, from which seed, and where the report goes.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Chaos {
+    /// How long faults go on, such as 3m or 1h.
+    #[arg(long, value_parser = humantime::parse_duration, default_value = "3m")]
+    time: Duration,
+    /// What the schedule is drawn from; a new one without it.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The only scenario, beside the losses of zones: the name of a file in chaos/scenarios.
+    #[arg(long)]
+    only: Option<String>,
+    /// The folder in which the run gets one of its own.
+    #[arg(long, default_value = "reports")]
+    out: PathBuf,
+}
+
+/// Starts the testbed that is driven by hand.
+pub(crate) fn up() -> anyhow::Result<()> {
+    let mut compose = Compose::by_hand();
+    if !compose.is_up() {
+        compose.up(0)?;
+    }
+    compose.pass_on(["cli", "cluster", "status"].map(String::from))?;
+    let own = std::env::current_exe()?;
+    println!(
+        "\nThe testbed is up. Try:\n\n  export PATH={}:$PATH\n  twinkeep testbed kill zone a\n  twinkeep testbed cli cluster status\n  \
+         twinkeep testbed heal\n\n`twinkeep testbed help` lists every fault; `make testbed-down` removes it all.",
+        own.parent().context("a program lies in a folder")?.display()
+    );
+    Ok(())
+}
+
+impl Chaos {
+    pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
+        if let Some(name) = &self.only {
+            crate::scenarios::named(name)?;
+        }
+        let drawn = RandomState::new().hash_one(0);
+        let seed = self.seed.unwrap_or(drawn % 1_000_000);
+        let folder = self.out.join(format!("chaos-{seed}"));
+        fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        let mut compose = Compose::named(format!("twinkeep-chaos-{:08x}", drawn >> 32));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let lived = runtime.block_on(self.live(&mut compose, seed, &folder));
+        let removed = compose.down();
+        lived.and(removed).with_context(|| {
+            format!("seed {seed}; what there is of it is in {}", folder.display())
+        })?;
+        let verdict = report::judge(&folder.join(history::FILE))?;
+        fs::copy(folder.join("chaos.json"), self.out.join("chaos.json"))?;
+        Ok(verdict)
+    }
+
+    /// Has a new testbed live through the run, and fetches its history and logs, also where it fails or is interrupted.
+    async fn live(&self, compose: &mut Compose, seed: u64, folder: &Path) -> anyhow::Result<()> {
+        // From here on a signal ends the run and not this process, which has containers to remove.
+        let (mut interrupt, mut terminate) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let plan = compose.up(std::process::id().to_le_bytes()[0])?;
+        let capture = Capture::start(plan)?;
+        let mut arguments = ["inside", "run"].map(String::from).to_vec();
+        arguments.extend([seed.to_string(), self.time.as_secs().to_string()]);
+        arguments.extend(self.only.clone());
+        let mut run = tokio::process::Command::from(compose.among_clients(arguments)).spawn()?;
+        let has_ended = tokio::select! {
+            status = run.wait() => status?.success(),
+            _ = interrupt.recv() => false,
+            _ = terminate.recv() => false,
+        };
+        let captured = capture.end();
+        compose.fetch("logs", folder)?;
+        compose.fetch(history::FILE, folder)?;
+        Recorder::go_on(&folder.join(history::FILE))?.add(&Event::Captured(captured?));
+        ensure!(
+            has_ended,
+            "the run has not come to its end; `twinkeep testbed judge` shows how far it came"
+        );
+        Ok(())
+    }
+}

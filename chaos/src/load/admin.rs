@@ -1,0 +1,100 @@
+//! Those who change keys. Each change names the revision that it expects and has a token; it is sent again where nobody knows what
+//! became of it, and now and then where everybody does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use tokio::time::sleep;
+use twinkeep_client::{Client, Error, v1};
+
+use super::{Shared, seen};
+use crate::history::{Ask, Caller, Outcome, Seen, is_enabled_at};
+
+/// Longest pause between two calls, in milliseconds.
+const PAUSE_MAX_MS: u64 = 100;
+/// How many of the newest keys are changed: few, so that admins get in each other's way.
+const CHANGED_KEYS: usize = 4;
+
+pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client, number: u8) {
+    let mut again: Option<Ask> = None;
+    while shared.goes_on() {
+        let ask = again.take().unwrap_or_else(|| draw(&shared, &mut random));
+        shared.share_state(&client);
+        let outcome = shared.record(Caller::Admin(number), ask.clone(), call(&client, &ask)).await;
+        shared.share_state(&client);
+        if let Some(key) = outcome.key() {
+            learn(&mut shared.keys.lock(), key);
+        }
+        let repeats_in_ten = if matches!(outcome, Outcome::Unknown(_)) { 7 } else { 1 };
+        again = Some(ask).filter(|_| random.random_ratio(repeats_in_ten, 10));
+        sleep(Duration::from_millis(random.random_range(0..PAUSE_MAX_MS))).await;
+    }
+}
+
+fn draw(shared: &Shared, random: &mut StdRng) -> Ask {
+    let token = hex::encode(random.random::<[u8; 16]>());
+    let keys = shared.keys.lock();
+    let key = keys[keys.len().saturating_sub(CHANGED_KEYS)..].choose(random);
+    match (key, random.random_range(0..10)) {
+        (None, _) | (_, 0) => Ask::Create { token },
+        (Some(key), 1..4) => Ask::Describe { key: key.id.clone() },
+        (Some(key), _) => Ask::Flip { key: key.id.clone(), expected: key.revision, token },
+    }
+}
+
+fn learn(keys: &mut Vec<Seen>, key: &Seen) {
+    match keys.iter_mut().rfind(|known| known.id == key.id) {
+        Some(known) if known.revision < key.revision => *known = key.clone(),
+        Some(_) => {}
+        None => keys.push(key.clone()),
+    }
+}
+
+async fn call(client: &Client, ask: &Ask) -> Result<Outcome, Error> {
+    let idempotency_token = hex::decode(ask.token().unwrap_or_default()).unwrap_or_default().into();
+    let key = match ask.clone() {
+        Ask::Create { token } => {
+            let choice = Some(v1::when_stale::Choice::FailClosed(v1::FailClosed {}));
+            let request = v1::CreateKeyRequest {
+                spec: v1::KeySpec::Aes256.into(),
+                description: token,
+                when_stale: Some(v1::WhenStale { choice }),
+                idempotency_token,
+                ..Default::default()
+            };
+            client.create_key(request).await?.key
+        }
+        Ask::Flip { key: key_id, expected: expected_revision, .. }
+            if is_enabled_at(expected_revision) =>
+        {
+            let request = v1::DisableKeyRequest {
+                key_id,
+                expected_revision,
+                idempotency_token,
+                ..Default::default()
+            };
+            let answer = client.disable_key(request).await?;
+            if answer.effective_everywhere {
+                return Ok(Outcome::Revoked(seen(answer.key.unwrap_or_default())));
+            }
+            answer.key
+        }
+        Ask::Flip { key: key_id, expected: expected_revision, .. } => {
+            let request = v1::EnableKeyRequest {
+                key_id,
+                expected_revision,
+                idempotency_token,
+                ..Default::default()
+            };
+            client.enable_key(request).await?.key
+        }
+        Ask::Describe { key: key_id } => {
+            client.describe_key(v1::DescribeKeyRequest { key_id, ..Default::default() }).await?.key
+        }
+        Ask::Encrypt { .. } | Ask::Decrypt => unreachable!("admins use no keys"),
+    };
+    Ok(Outcome::Key(seen(key.unwrap_or_default())))
+}

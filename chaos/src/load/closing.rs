@@ -1,0 +1,97 @@
+//! The end of a run, in a cluster that is whole and quiet: what does each node have, and does every ciphertext open?
+
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::{StreamExt, TryStreamExt, stream};
+use twinkeep_client::{Client, v1};
+
+use super::{Ciphertext, Shared, seen};
+use crate::history::{Event, Listed, Opened, Seen};
+use crate::plan::{Node, Plan};
+use crate::testbed::{caller, with_all_nodes};
+
+/// Time of each call: nobody is in a hurry any more.
+const CALL_MAX: Duration = Duration::from_secs(30);
+/// Ciphertexts in one call.
+const BATCH: usize = 64;
+/// Keys that are enabled at a time.
+const ENABLED_AT_ONCE: usize = 16;
+/// How many ciphertexts that do not open are described.
+const WRONG_MAX: usize = 20;
+
+/// Lists the keys of every data node. Then enables all, which the history does not tell, and opens every ciphertext at one of them.
+pub(crate) async fn close(plan: Plan, shared: &Shared) -> anyhow::Result<()> {
+    let client = with_all_nodes(caller("app"), plan).build()?.with_deadline(CALL_MAX);
+    let at = |node| client.at(&plan.client_address(node).to_string()).context("an address is one");
+    // A change that changes nothing: the state of its answer holds every earlier one, and all nodes are asked for that.
+    enable(&client, &shared.steady_key).await?;
+    let mut keys = Vec::new();
+    for node in Node::DATA {
+        keys = list(&at(node)?).await.with_context(|| format!("{node} lists no keys"))?;
+        keys.retain(|key| key.id != shared.steady_key);
+        shared.history.add(&Event::Listed(Listed {
+            at: shared.history.now(),
+            node,
+            keys: keys.clone(),
+        }));
+    }
+    let disabled = stream::iter(keys.iter().filter(|key| !key.is_enabled)).map(Ok);
+    disabled.try_for_each_concurrent(ENABLED_AT_ONCE, |key| enable(&client, &key.id)).await?;
+
+    let ciphertexts = std::mem::take(&mut *shared.ciphertexts.lock());
+    let mut opened = Opened { at: shared.history.now(), right: 0, wrong: Vec::new() };
+    for (batch, node) in ciphertexts.chunks(BATCH).zip(Node::DATA.into_iter().cycle()) {
+        open(&at(node)?, batch, &mut opened)
+            .await
+            .with_context(|| format!("{node} decrypts nothing"))?;
+    }
+    shared.history.add(&Event::Opened(opened));
+    Ok(())
+}
+
+async fn enable(client: &Client, key: &str) -> anyhow::Result<()> {
+    client
+        .enable_key(v1::EnableKeyRequest { key_id: key.to_owned(), ..Default::default() })
+        .await?;
+    Ok(())
+}
+
+async fn list(client: &Client) -> anyhow::Result<Vec<Seen>> {
+    let (mut keys, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let page =
+            client.list_keys(v1::ListKeysRequest { page_token, ..Default::default() }).await?;
+        keys.extend(page.keys.into_iter().map(seen));
+        if page.next_page_token.is_empty() {
+            return Ok(keys);
+        }
+        page_token = page.next_page_token;
+    }
+}
+
+async fn open(client: &Client, batch: &[Ciphertext], opened: &mut Opened) -> anyhow::Result<()> {
+    use v1::decrypt_result::Result as Item;
+
+    let item = |one: &Ciphertext| v1::DecryptRequest {
+        ciphertext: one.bytes.clone(),
+        ..Default::default()
+    };
+    let request =
+        v1::DecryptBatchRequest { items: batch.iter().map(item).collect(), ..Default::default() };
+    for (Ciphertext { serial, .. }, result) in
+        batch.iter().zip(client.decrypt_batch(request).await?.results)
+    {
+        match result.result {
+            Some(Item::Ok(answer)) if *answer.plaintext == serial.to_be_bytes() => {
+                opened.right += 1
+            }
+            _ if opened.wrong.len() == WRONG_MAX => {}
+            Some(Item::Error(error)) => {
+                opened.wrong.push(format!("ciphertext {serial}: {}", error.message))
+            }
+            _ => opened.wrong.push(format!("ciphertext {serial} gives another plaintext")),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! The callers of a run. Every call of theirs goes into the history.
+//!
+//! | who | does | shows |
+//! |---|---|---|
+//! | an application in each zone | encrypts and decrypts with one key that is never changed | what users of the library notice |
+//! | a probe for each data node | encrypts with the newest keys, enabled or not | what each node would do for whoever reaches it |
+//! | three admins | create, disable, enable and describe a few keys, against each other | whether changes have one order |
+
+mod admin;
+mod closing;
+mod users;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use tokio::task::JoinSet;
+use twinkeep_client::{Client, Error, v1};
+
+pub(crate) use self::closing::close;
+use crate::history::{Ask, Call, Caller, Event, Outcome, Recorder, Seen};
+use crate::plan::{Node, Plan, Zone};
+use crate::testbed::{caller, pinned, with_all_nodes};
+
+const ADMINS: u8 = 3;
+/// Time of a change: a disable may have to wait for a freshness lease to run out.
+const CHANGE_MAX: Duration = Duration::from_secs(4);
+/// Time of a probe's call.
+const PROBE_MAX: Duration = Duration::from_secs(1);
+/// How much of an error's text is kept, in characters.
+const WHY_MAX: usize = 160;
+
+/// The callers at work.
+pub(crate) struct Load {
+    pub(crate) shared: Arc<Shared>,
+    callers: JoinSet<()>,
+}
+
+/// What callers know together.
+pub(crate) struct Shared {
+    history: Arc<Recorder>,
+    /// The applications' key, which has the instance's grace.
+    pub(crate) steady_key: String,
+    /// The admins' keys as last seen, oldest first. They are `fail_closed`.
+    keys: Mutex<Vec<Seen>>,
+    /// The newest state that an admin has heard of.
+    state_index: AtomicU64,
+    ciphertexts: Mutex<Vec<Ciphertext>>,
+    serial: AtomicU64,
+    is_over: AtomicBool,
+}
+
+/// A ciphertext that was given out.
+#[derive(Clone)]
+struct Ciphertext {
+    /// Its plaintext, big-endian.
+    serial: u64,
+    bytes: Bytes,
+}
+
+impl Load {
+    pub(crate) async fn start(
+        plan: Plan,
+        history: Arc<Recorder>,
+        seed: u64,
+    ) -> anyhow::Result<Self> {
+        let first = with_all_nodes(caller("app"), plan).build()?;
+        let request =
+            v1::CreateKeyRequest { spec: v1::KeySpec::Aes256.into(), ..Default::default() };
+        let key = first.create_key(request).await?.key.context("the answer has no key")?;
+        let shared = Arc::new(Shared {
+            history,
+            steady_key: key.key_id,
+            keys: Mutex::default(),
+            state_index: first.state_index().into(),
+            ciphertexts: Mutex::default(),
+            serial: AtomicU64::new(0),
+            is_over: AtomicBool::new(false),
+        });
+        let mut seeds = StdRng::seed_from_u64(seed);
+        let mut own = || (Arc::clone(&shared), StdRng::from_rng(&mut seeds));
+        let in_zone = |zone: Zone| with_all_nodes(caller("app"), plan).zone(zone.to_string());
+        let mut callers = JoinSet::new();
+        for zone in Zone::DATA {
+            let ((shared, random), client) = (own(), in_zone(zone).build()?);
+            client.require_state_index(first.state_index());
+            callers.spawn(users::application(shared, random, client, zone));
+        }
+        for node in Node::DATA {
+            let ((shared, random), client) = (own(), pinned(caller("app"), plan, node)?);
+            callers.spawn(users::probe(shared, random, client.with_deadline(PROBE_MAX), node));
+        }
+        for (number, zone) in (0..ADMINS).zip(Zone::DATA.into_iter().cycle()) {
+            let ((shared, random), client) =
+                (own(), in_zone(zone).control_deadline(CHANGE_MAX).build()?);
+            callers.spawn(admin::work(shared, random, client, number));
+        }
+        Ok(Self { shared, callers })
+    }
+
+    /// Waits until every call that was sent has returned.
+    pub(crate) async fn stop(self) -> Arc<Shared> {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.callers.join_all().await;
+        self.shared
+    }
+}
+
+impl Shared {
+    fn goes_on(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    /// Makes a call, which has not begun yet, and writes it down.
+    async fn record(
+        &self,
+        caller: Caller,
+        ask: Ask,
+        call: impl Future<Output = Result<Outcome, Error>>,
+    ) -> Outcome {
+        let sent = self.history.now();
+        let outcome = call.await.unwrap_or_else(|error| outcome_of(&ask, &error));
+        let returned = self.history.now();
+        self.history.add(&Event::Call(Call {
+            caller,
+            sent,
+            returned,
+            ask,
+            outcome: outcome.clone(),
+        }));
+        outcome
+    }
+
+    /// Has a client ask for all that admins have heard of, and tells them what it has heard.
+    fn share_state(&self, client: &Client) {
+        client.require_state_index(
+            self.state_index.fetch_max(client.state_index(), Ordering::Relaxed),
+        );
+    }
+}
+
+fn outcome_of(ask: &Ask, error: &Error) -> Outcome {
+    let why = || error.to_string().chars().take(WHY_MAX).collect();
+    match (ask, error) {
+        (Ask::Flip { .. }, Error::Aborted(_)) => Outcome::Changed,
+        (Ask::Encrypt { .. }, Error::Precondition(_) | Error::NotFound(_) | Error::Denied(_)) => {
+            Outcome::Unusable
+        }
+        _ if error.outcome() == twinkeep_client::Outcome::Unknown => Outcome::Unknown(why()),
+        _ => Outcome::Failed(why()),
+    }
+}
+
+fn seen(key: v1::Key) -> Seen {
+    let is_enabled = key.state() == v1::KeyState::Enabled;
+    Seen { id: key.key_id, token: key.description, revision: key.revision, is_enabled }
+}

@@ -1,0 +1,108 @@
+//! Those who use keys. They call at a steady rate, whether earlier calls have returned or not, as the world does.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
+use twinkeep_client::{Client, v1};
+
+use super::{Ciphertext, Shared};
+use crate::history::{Ask, Caller, Outcome};
+use crate::plan::{Node, Zone};
+
+/// Time between two calls of an application, and of a probe.
+const APPLICATION_INTERVAL: Duration = Duration::from_millis(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(40);
+/// Among how many of the newest keys a probe chooses: some seconds' worth, so that it meets keys that stay disabled.
+const PROBED_KEYS: usize = 16;
+/// Where a ciphertext has what was drawn for it (docs/formats.md).
+const SALT: Range<usize> = 24..40;
+const IV: Range<usize> = 72..84;
+
+/// Encrypts, and decrypts every other ciphertext at once, most often through another node.
+pub(super) async fn application(
+    shared: Arc<Shared>,
+    mut random: StdRng,
+    client: Client,
+    zone: Zone,
+) {
+    steadily(&shared, APPLICATION_INTERVAL, || {
+        let (shared, client, decrypts) = (Arc::clone(&shared), client.clone(), random.random());
+        async move {
+            let made =
+                encrypt(&shared, &client, Caller::Library(zone), shared.steady_key.clone()).await;
+            if let Some(ciphertext) = made.filter(|_| decrypts) {
+                decrypt(&shared, &client, Caller::Library(zone), ciphertext).await;
+            }
+        }
+    })
+    .await;
+}
+
+pub(super) async fn probe(shared: Arc<Shared>, mut random: StdRng, client: Client, node: Node) {
+    steadily(&shared, PROBE_INTERVAL, || {
+        let keys = shared.keys.lock();
+        let newest = &keys[keys.len().saturating_sub(PROBED_KEYS)..];
+        let key = newest.choose(&mut random).map_or(&shared.steady_key, |key| &key.id).clone();
+        let (shared, client) = (Arc::clone(&shared), client.clone());
+        async move { drop(encrypt(&shared, &client, Caller::Probe(node), key).await) }
+    })
+    .await;
+}
+
+async fn steadily<F>(shared: &Shared, every: Duration, mut call: impl FnMut() -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (mut tick, mut open) = (interval(every), JoinSet::new());
+    tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    while shared.goes_on() {
+        tick.tick().await;
+        open.spawn(call());
+        while open.try_join_next().is_some() {}
+    }
+    open.join_all().await;
+}
+
+async fn encrypt(
+    shared: &Shared,
+    client: &Client,
+    caller: Caller,
+    key: String,
+) -> Option<Ciphertext> {
+    let serial = shared.serial.fetch_add(1, Ordering::Relaxed);
+    let plaintext = serial.to_be_bytes().to_vec().into();
+    let request = v1::EncryptRequest { key_id: key.clone(), plaintext, ..Default::default() };
+    let mut made = None;
+    let call = async {
+        // Copied, since it would keep the whole buffer of its connection.
+        let bytes = client.encrypt(request).await?.ciphertext.to_vec();
+        let part = |range| hex::encode(bytes.get(range).unwrap_or_default());
+        let outcome = Outcome::Ciphertext { salt: part(SALT), iv: part(IV) };
+        made = Some(Ciphertext { serial, bytes: bytes.into() });
+        Ok(outcome)
+    };
+    shared.record(caller, Ask::Encrypt { key }, call).await;
+    shared.ciphertexts.lock().extend(made.clone());
+    made
+}
+
+async fn decrypt(
+    shared: &Shared,
+    client: &Client,
+    caller: Caller,
+    Ciphertext { serial, bytes }: Ciphertext,
+) {
+    let call = async {
+        let answer =
+            client.decrypt(v1::DecryptRequest { ciphertext: bytes, ..Default::default() }).await?;
+        Ok(Outcome::Plaintext { is_right: *answer.plaintext == serial.to_be_bytes() })
+    };
+    shared.record(caller, Ask::Decrypt, call).await;
+}

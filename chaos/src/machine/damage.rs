@@ -1,0 +1,79 @@
+//! Where bits are flipped: in what a node reads again, since a flip in padding or in a file that is about to go shows nothing.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
+use twinkeep_testkit::crashfs::CrashFs;
+
+/// A table file of RocksDB begins with a block of rows that is longer than this.
+const FIRST_BLOCK_BYTES: usize = 24;
+/// A write-ahead log is made of blocks of this size, whose last six bytes may be padding.
+const WAL_BLOCK_BYTES: usize = 32 << 10;
+
+/// What is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// The table files of the state.
+    Sst,
+    /// The write-ahead log of the Raft log.
+    Wal,
+    /// The files of the snapshots.
+    Snapshot,
+    /// The vote, wherever the Raft log has it.
+    Vote,
+}
+
+/// Flips one bit in each file that holds the part, and returns which.
+pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<String>> {
+    let folder = match part {
+        Part::Sst => "state",
+        Part::Wal | Part::Vote => "log",
+        Part::Snapshot => "snapshots",
+    };
+    let (mut random, mut flipped) = (StdRng::seed_from_u64(seed), Vec::new());
+    for path in files_below(&disk.path().join(folder))? {
+        let kind = path.extension().and_then(|kind| kind.to_str()).unwrap_or_default();
+        if let Some(offset) = aim(part, kind, &fs::read(&path)?, &mut random) {
+            let (file, bit) = (path.strip_prefix(disk.path())?, random.random_range(0..8));
+            disk.flip(file, offset, bit)?;
+            flipped.push(format!("{}, byte {offset}, bit {bit}", file.display()));
+        }
+    }
+    Ok(flipped)
+}
+
+/// Returns the byte of a file that is damaged, if any is.
+fn aim(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usize> {
+    let mut below = |end: usize| (end > 0).then(|| random.random_range(0..end));
+    match (part, kind) {
+        (Part::Sst, "sst") => below(FIRST_BLOCK_BYTES.min(bytes.len())),
+        (Part::Snapshot, _) => below(bytes.len()),
+        // The last record may not have been synced, and is dropped as a torn one.
+        (Part::Wal, "log") => below((bytes.len() / 2).min(WAL_BLOCK_BYTES - 6)),
+        // The row with the key 0x02 (docs/formats.md). In a write batch: a put, the key's length, the key, the value's length,
+        // the record's format.
+        (Part::Vote, "log") => {
+            bytes.windows(6).rposition(|row| matches!(row, [1, 1, 2, 6..64, 1, _])).map(|at| at + 5)
+        }
+        // In a table file: no shared prefix, the lengths, the key, a put, its sequence number, the record's format.
+        (Part::Vote, "sst") => bytes
+            .windows(14)
+            .position(|row| matches!(row, [0, 9, 6..64, 2, 1, .., 1, _]))
+            .map(|at| at + 13),
+        _ => None,
+    }
+}
+
+fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        match entry?.path() {
+            path if path.is_dir() => files.extend(files_below(&path)?),
+            path => files.push(path),
+        }
+    }
+    Ok(files)
+}

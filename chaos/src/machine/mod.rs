@@ -1,0 +1,259 @@
+//! A node's container: the machine that `twinkeepd` runs on, with a disk and a wall clock that can be made to fail.
+//!
+//! Faults are *held*, each under its id, and the machine is as all that are held make it. So they overlap freely: a node that two
+//! faults have killed starts when both have ended. The disk is [`CrashFs`], in this process's memory; the clock is libfaketime's.
+
+mod damage;
+mod process;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use twinkeep_testkit::crashfs::{CrashFs, DiskCopy, Trouble};
+
+pub(crate) use self::damage::Part;
+use self::process::Process;
+pub(crate) use self::process::{Build, End, OTHER_BUILD};
+use crate::plan::{Node, Place, Plan};
+use crate::testbed::{self, FaultId};
+use crate::wire::{self, shell};
+
+/// The node's data folder.
+pub(crate) const DATA: &str = "/var/lib/twinkeep";
+/// The node's configuration.
+const CONFIG: &str = "/etc/twinkeep/twinkeepd.toml";
+/// Where libfaketime reads by how much the wall clock is wrong.
+const CLOCK: &str = "/run/clock";
+
+/// What a machine is asked.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Begins a fault, or changes the one of this id.
+    Hold(FaultId, Harm),
+    /// Ends one, or all. The node starts if nothing holds it down, also one that had ended by itself.
+    Release(Option<FaultId>),
+    /// Starts the node, if nothing holds it down.
+    Start,
+    /// Kills the node, and has it started by [`Request::Start`] alone.
+    Disable,
+    /// Says which program is started from now on.
+    Use(Build),
+    /// Takes a copy of the disk.
+    CopyDisk,
+    /// Puts that copy back. The node has to be held down.
+    PutCopyBack,
+    /// Flips bits, drawn from a seed; the answer says which. The node has to be held down.
+    Flip(Part, u64),
+    /// Runs a line of shell; the answer is what it printed.
+    Shell(String),
+    /// The answer is a [`Condition`].
+    Look,
+}
+
+/// What can be wrong with a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Harm {
+    /// SIGKILL; the disk keeps what was written.
+    Killed,
+    /// The same, and the disk loses or tears what was not synced.
+    PowerCut,
+    /// SIGTERM.
+    Drained,
+    /// SIGSTOP.
+    Stopped,
+    /// Each sync takes so long.
+    SlowDisk(Duration),
+    FullDisk,
+    FailingSyncs,
+    /// The wall clock is ahead by so many milliseconds, within a second.
+    ClockAhead(i64),
+}
+
+/// How a node is.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Condition {
+    pub(crate) runs: bool,
+    /// Each time that it has ended without being told to, oldest first.
+    pub(crate) ends: Vec<End>,
+}
+
+/// Is the machine of a node until the container ends. The node is not started before somebody asks for that.
+pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
+    testbed::route_through(plan, Some(node.zone()))?;
+    for folder in [Path::new(DATA), Path::new("/etc/twinkeep"), &testbed::path("logs")] {
+        fs::create_dir_all(folder)?;
+    }
+    fs::write(CONFIG, config(plan, node))?;
+    set_clock(0)?;
+    let disk = CrashFs::mount_on(Path::new(DATA)).context("the container has no FUSE")?;
+    let machine = Mutex::new(Machine {
+        node,
+        disk,
+        copy: None,
+        faults: BTreeMap::new(),
+        build: Build::Own,
+        is_disabled: true,
+        process: None,
+        ends: Vec::new(),
+    });
+    wire::serve(&testbed::socket(node), |request| match request {
+        // It may take long, and ask this machine for something meanwhile.
+        Request::Shell(script) => Ok(json!(shell(&script)?)),
+        request => machine.lock().answer(request),
+    })
+}
+
+/// Returns a node's configuration. Snapshots are frequent, so that one who was away for a fault's time needs one.
+fn config(plan: Plan, node: Node) -> String {
+    let (zone, role) = (node.zone(), if node == Node::W { "witness" } else { "data" });
+    let (client, peer) = (plan.client_address(node), plan.peer_address(node));
+    format!(
+        r#"[node]
+data-dir = "{DATA}"
+role = "{role}"
+zone = "{zone}"
+vpc = "vpc-testbed"
+vswitch = "vsw-{zone}"
+cidr = "{cidr}"
+client-address = "{client}"
+peer-address = "{peer}"
+
+[join]
+pass-file = "/etc/twinkeep/node.pass"
+
+[api]
+threads = 1
+
+[audit]
+reserve-mib = 4
+
+[snapshot]
+every-entries = 600
+kept-entries = 200
+"#,
+        cidr = plan.range(Place::Zone(zone))
+    )
+}
+
+struct Machine {
+    node: Node,
+    disk: CrashFs,
+    copy: Option<DiskCopy>,
+    faults: BTreeMap<FaultId, Harm>,
+    build: Build,
+    is_disabled: bool,
+    process: Option<Process>,
+    ends: Vec<End>,
+}
+
+impl Machine {
+    fn answer(&mut self, request: Request) -> anyhow::Result<Value> {
+        self.notice_end()?;
+        match request {
+            Request::Hold(fault, harm) => self.hold(fault, harm)?,
+            Request::Release(which) => {
+                self.faults.retain(|fault, _| which.is_some_and(|one| one != *fault));
+                self.follow_faults()?;
+                self.start()?;
+            }
+            Request::Start => {
+                self.is_disabled = false;
+                self.start()?;
+            }
+            Request::Disable => {
+                self.is_disabled = true;
+                self.end(Signal::KILL)?;
+            }
+            Request::Use(build) => self.build = build,
+            Request::CopyDisk => self.copy = Some(self.disk.copy()),
+            Request::PutCopyBack => {
+                self.disk.put_back(self.copy.take().context("no copy was taken")?, 0)?;
+                self.follow_faults()?;
+            }
+            Request::Flip(part, seed) => return Ok(json!(damage::flip(&self.disk, part, seed)?)),
+            Request::Look => {
+                return Ok(json!(Condition {
+                    runs: self.process.is_some(),
+                    ends: self.ends.clone()
+                }));
+            }
+            Request::Shell(_) => unreachable!("it is answered without the machine"),
+        }
+        Ok(Value::Null)
+    }
+
+    fn hold(&mut self, fault: FaultId, harm: Harm) -> anyhow::Result<()> {
+        self.faults.insert(fault, harm);
+        // One that stands still would never get to its end.
+        let signal = match harm {
+            Harm::Drained if !self.has(Harm::Stopped) => Signal::TERM,
+            Harm::Drained | Harm::Killed | Harm::PowerCut => Signal::KILL,
+            _ => return self.follow_faults(),
+        };
+        self.end(signal)?;
+        if harm == Harm::PowerCut {
+            self.disk.crash(fault)?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, signal: Signal) -> anyhow::Result<()> {
+        if let Some(process) = self.process.take() {
+            self.ends.extend(process.end(signal)?);
+        }
+        Ok(())
+    }
+
+    /// Makes disk, clock and a process that runs what the faults say.
+    fn follow_faults(&mut self) -> anyhow::Result<()> {
+        let (mut trouble, mut ahead_ms) = (Trouble::default(), 0);
+        for harm in self.faults.values() {
+            match *harm {
+                Harm::SlowDisk(takes) => trouble.sync_takes += takes,
+                Harm::FullDisk => trouble.is_full = true,
+                Harm::FailingSyncs => trouble.syncs_fail = true,
+                Harm::ClockAhead(ms) => ahead_ms += ms,
+                Harm::Killed | Harm::PowerCut | Harm::Drained | Harm::Stopped => {}
+            }
+        }
+        self.disk.set_trouble(trouble);
+        set_clock(ahead_ms)?;
+        let signal = if self.has(Harm::Stopped) { Signal::STOP } else { Signal::CONT };
+        self.process.as_ref().map_or(Ok(()), |process| process.signal(signal))
+    }
+
+    fn start(&mut self) -> anyhow::Result<()> {
+        let is_held_down =
+            [Harm::Killed, Harm::PowerCut, Harm::Drained].into_iter().any(|harm| self.has(harm));
+        if self.process.is_none() && !is_held_down && !self.is_disabled {
+            self.process = Some(Process::start(self.node, self.build)?);
+        }
+        self.follow_faults()
+    }
+
+    fn notice_end(&mut self) -> anyhow::Result<()> {
+        if let Some(end) = self.process.as_mut().map(Process::own_end).transpose()?.flatten() {
+            self.ends.push(end);
+            self.process = None;
+        }
+        Ok(())
+    }
+
+    fn has(&self, harm: Harm) -> bool {
+        self.faults.values().any(|held| *held == harm)
+    }
+}
+
+fn set_clock(ahead_ms: i64) -> anyhow::Result<()> {
+    // Renamed into place: a node may read it at any moment.
+    let fresh = format!("{CLOCK}.new");
+    fs::write(&fresh, format!("{:+.3}\n", ahead_ms as f64 / 1000.0))?;
+    Ok(fs::rename(fresh, CLOCK)?)
+}

@@ -1,0 +1,114 @@
+//! One life of `twinkeepd`, and the people who unseal it after each start.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+use super::{CLOCK, CONFIG, DATA};
+use crate::plan::Node;
+use crate::testbed::{self, SHARES};
+use crate::wire::output;
+
+/// Where the image has the `twinkeepd` of another build, if it was given one.
+pub(crate) const OTHER_BUILD: &str = "/opt/other/twinkeepd";
+/// Pause between two tries to unseal.
+const UNSEAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Which `twinkeepd`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Build {
+    Own,
+    Other,
+}
+
+/// How a node ended that nobody had told to, or that failed when told.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct End {
+    /// Exit code or signal, in words.
+    pub(crate) status: String,
+    /// Its last line.
+    pub(crate) said: String,
+}
+
+pub(super) struct Process {
+    child: Child,
+    log: PathBuf,
+    /// Those who unseal give up when this is gone.
+    _life: Arc<()>,
+}
+
+impl Process {
+    pub(super) fn start(node: Node, build: Build) -> anyhow::Result<Self> {
+        let log = testbed::log_of(node);
+        let mut messages = File::options().create(true).append(true).open(&log)?;
+        writeln!(messages, "testbed: the node is started ({build:?} build)")?;
+        let program = match build {
+            Build::Own => "twinkeepd",
+            Build::Other => OTHER_BUILD,
+        };
+        let child = Command::new(program)
+            .args(["run", "--config", CONFIG])
+            .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
+            .env("FAKETIME_TIMESTAMP_FILE", CLOCK)
+            .env("FAKETIME_CACHE_DURATION", "1")
+            .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+            .stdin(Stdio::null())
+            .stderr(messages)
+            .spawn()
+            .with_context(|| format!("cannot start {program}"))?;
+        let life = Arc::new(());
+        if node != Node::W {
+            let life = Arc::downgrade(&life);
+            std::thread::spawn(move || unseal(&life));
+        }
+        Ok(Self { child, log, _life: life })
+    }
+
+    pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// Tells how it ended, if it has.
+    pub(super) fn own_end(&mut self) -> anyhow::Result<Option<End>> {
+        Ok(self.child.try_wait()?.map(|status| self.describe(status)))
+    }
+
+    /// Ends it and waits for that. Tells of a failure on its way out.
+    pub(super) fn end(mut self, signal: Signal) -> anyhow::Result<Option<End>> {
+        self.signal(signal)?;
+        let status = self.child.wait()?;
+        Ok(status.code().is_some_and(|code| code != 0).then(|| self.describe(status)))
+    }
+
+    fn describe(&self, status: ExitStatus) -> End {
+        let messages = fs::read(&self.log).unwrap_or_default();
+        let messages = String::from_utf8_lossy(&messages);
+        // Other threads may have written something behind the reason.
+        let own = messages.lines().rev().take_while(|line| !line.starts_with("testbed: "));
+        let reason = own.clone().find(|line| line.starts_with("twinkeepd: "));
+        let said = reason.or(own.clone().next()).unwrap_or_default().to_owned();
+        End { status: status.to_string(), said }
+    }
+}
+
+/// Gives a node shares until it is unsealed or gone.
+fn unseal(life: &Weak<()>) {
+    let socket = format!("{DATA}/admin.sock");
+    for share in SHARES.iter().cycle().map(|share| testbed::path(share)) {
+        let mut command = Command::new("twinkeep");
+        let said = output(command.args(["unseal", "--socket", &socket, "--from"]).arg(share));
+        if life.strong_count() == 0 || said.as_ref().is_ok_and(|said| said.trim() == "unsealed") {
+            return;
+        }
+        if said.is_err() {
+            std::thread::sleep(UNSEAL_PAUSE);
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! What is said of a judged history: on the terminal, as `chaos.json` for programs, as `chaos.svg` and `chaos.html` for people.
+
+mod canvas;
+mod page;
+mod picture;
+mod series;
+
+use std::fs;
+use std::path::Path;
+use std::process::ExitCode;
+
+use twinkeep_report::{Report, Target};
+
+use crate::checks::{self, Verdict};
+use crate::history::{Begun, Call, Caller, History, Micros, SECOND};
+
+/// How many violations of one rule are printed.
+const SHOWN_MAX: usize = 5;
+
+/// Judges a history and writes its reports beside it. Ends with 1 if a rule is broken.
+pub(crate) fn judge(path: &Path) -> anyhow::Result<ExitCode> {
+    let (history, folder) = (History::read(path)?, path.parent().unwrap_or(Path::new(".")));
+    let verdicts = checks::judge(&history);
+    let report = figures(&history, &verdicts);
+    let picture = picture::draw(&history, &verdicts);
+    report.write(folder, "chaos")?;
+    fs::write(folder.join("chaos.html"), page::write(&history, &verdicts, &report, &picture))?;
+    fs::write(folder.join("chaos.svg"), picture)?;
+
+    println!("\n{report}\n");
+    for verdict in &verdicts {
+        for violation in verdict.violations.iter().take(SHOWN_MAX) {
+            println!(
+                "VIOLATION of `{}` at {}: {}",
+                verdict.name,
+                clock(violation.at),
+                violation.what
+            );
+        }
+    }
+    println!("report, history and the nodes' logs: {}", folder.join("chaos.html").display());
+    if verdicts.iter().all(|verdict| verdict.violations.is_empty()) {
+        return Ok(ExitCode::SUCCESS);
+    }
+    println!("the same faults again: {}", replay(&history.begun));
+    Ok(ExitCode::FAILURE)
+}
+
+fn figures(history: &History, verdicts: &[Verdict]) -> Report {
+    let mut report = Report::new();
+    let mut show =
+        |name: &str, value: u64, unit| report.add(name, value as f64, unit, Target::None);
+    let calls =
+        |counts: fn(&Call) -> bool| history.calls.iter().filter(|call| counts(call)).count() as u64;
+    let whole_ms = history
+        .rounds
+        .iter()
+        .filter_map(|round| Some((round.whole.as_ref().ok()? - round.mended) / 1000));
+    show("seed", history.begun.seed, "");
+    show("length", history.length() / SECOND, "s");
+    show("faults", history.faults.len() as u64, "faults");
+    show("time with two faults or more", 100 * overlapped(history) / history.length().max(1), "%");
+    show(
+        "packets that met a fault",
+        history.faults.iter().map(|fault| fault.packets).sum(),
+        "packets",
+    );
+    show("calls", history.calls.len() as u64, "calls");
+    show(
+        "calls through the library",
+        calls(|call| matches!(call.caller, Caller::Library(_))),
+        "calls",
+    );
+    show(
+        "of them failed",
+        calls(|call| matches!(call.caller, Caller::Library(_)) && call.outcome.is_failure()),
+        "calls",
+    );
+    show(
+        "changes acknowledged",
+        calls(|call| call.ask.token().is_some() && call.outcome.key().is_some()),
+        "calls",
+    );
+    show("longest time until whole", whole_ms.max().unwrap_or(0), "ms");
+    for verdict in verdicts {
+        let name = format!("{}: violations in {} {}", verdict.name, verdict.cases, verdict.unit);
+        report.add(name, verdict.violations.len() as f64, "", Target::AtMost(0.0));
+    }
+    report
+}
+
+/// Returns for how long two faults or more were going on.
+fn overlapped(history: &History) -> Micros {
+    let mut turns: Vec<_> =
+        history.faults.iter().flat_map(|fault| [(fault.began, 1), (fault.ended, -1)]).collect();
+    turns.sort_unstable();
+    let (mut going_on, mut total) = (0, 0);
+    for pair in turns.windows(2) {
+        going_on += pair[0].1;
+        total += if going_on >= 2 { pair[1].0 - pair[0].0 } else { 0 };
+    }
+    total
+}
+
+/// Returns the command that plays the same schedule.
+fn replay(Begun { seed, time_s, only }: &Begun) -> String {
+    let only = only.as_ref().map(|name| format!(" ONLY={name}")).unwrap_or_default();
+    format!("make chaos SEED={seed} MINUTES={}{only}", time_s.div_ceil(60))
+}
+
+/// Writes a time of the run as minutes and seconds.
+fn clock(at: Micros) -> String {
+    format!("{}:{:02}", at / SECOND / 60, at / SECOND % 60)
+}
+
+/// Makes text safe inside HTML and SVG.
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Event, Fault, Recorder};
+
+    fn fault(began: Micros, ended: Micros) -> Fault {
+        Fault {
+            scenario: "killed_node_loses_nothing".into(),
+            what: "<a1> killed".into(),
+            began,
+            ended,
+            packets: 0,
+        }
+    }
+
+    #[test]
+    fn time_with_three_faults_counts_once_and_that_with_one_does_not() {
+        let faults = vec![fault(0, 10), fault(2, 12), fault(4, 6), fault(20, 30)];
+        assert_eq!(overlapped(&History { faults, ..History::default() }), 8);
+    }
+
+    #[test]
+    fn history_of_a_run_that_was_cut_off_is_judged_again_and_fails() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(crate::history::FILE);
+        let recorder = Recorder::go_on(&path).unwrap();
+        recorder.add(&Event::Begun(Begun { seed: 7, time_s: 90, only: None }));
+        recorder.add(&Event::Fault(fault(0, SECOND)));
+        assert_eq!(judge(&path).unwrap(), ExitCode::FAILURE);
+        let page = fs::read_to_string(folder.path().join("chaos.html")).unwrap();
+        assert!(page.contains("make chaos SEED=7 MINUTES=2") && page.contains("&lt;a1&gt; killed"));
+        assert!(!page.contains("NaN") && folder.path().join("chaos.json").exists());
+    }
+}

@@ -1,0 +1,345 @@
+//! The picture of a run: the verdicts, and below them what went wrong when, over what nodes did and callers noticed. A long run has
+//! a stretch of it from close by too, where faults can be read.
+
+use std::ops::Range;
+
+use super::canvas::{AMBER, BAD, Canvas, FAINT, GOOD, LEFT, PAPER, RIGHT, RULE, Style, width_of};
+use super::series::Series;
+use super::{clock, overlapped};
+use crate::checks::Verdict;
+use crate::history::{Caller, Fault, History, Micros, SECOND};
+use crate::plan::{Node, Zone};
+use crate::scenarios::{ALL, Class};
+
+/// The longest stretch in which faults have room for their words.
+const CLOSE: Micros = 120 * SECOND;
+/// Heights of a lane and of a panel.
+const LANE: f64 = 13.0;
+const PANEL: f64 = 62.0;
+/// Most slices of a stretch, and the shortest one.
+const SLICES_MAX: u64 = 595;
+const SLICE_MIN: Micros = SECOND / 2;
+/// The panel of times reaches from 1 ms to this power of ten.
+const DECADES: f64 = 3.5;
+
+const ZONES: [(Zone, &str); 2] = [(Zone::A, "#2b6cb0"), (Zone::B, "#9b51b8")];
+const LOST_ZONE: &str = "#39424e";
+const OTHER_FAULT: &str = "#8795a5";
+
+pub(super) fn draw(history: &History, verdicts: &[Verdict]) -> String {
+    let mut canvas = Canvas::default();
+    let length = history.length().max(SECOND);
+    let violations: Vec<_> = verdicts
+        .iter()
+        .flat_map(|verdict| &verdict.violations)
+        .map(|violation| violation.at)
+        .collect();
+    head(&mut canvas, history, verdicts, violations.len());
+    Stretch { history, time: 0..length, violations: &violations }
+        .draw(&mut canvas, "The whole run");
+    if length > CLOSE {
+        let (title, start) = match violations.iter().min() {
+            Some(first) => {
+                ("Around the first violation", first.saturating_sub(CLOSE / 2).min(length - CLOSE))
+            }
+            None => ("The first two minutes from close by", 0),
+        };
+        Stretch { history, time: start..start + CLOSE, violations: &violations }
+            .draw(&mut canvas, title);
+    }
+    canvas.end()
+}
+
+fn head(canvas: &mut Canvas, history: &History, verdicts: &[Verdict], violations: usize) {
+    let colour = if violations == 0 { GOOD } else { BAD };
+    let title = format!("{violations} violations in {} minutes of chaos", clock(history.length()));
+    canvas.text(20.0, 36.0, &title, Style { size: 22.0, colour, ..Style::HEADING });
+    let facts = format!(
+        "Five nodes in two zones and a witness, seed {}: {} faults in {} rounds, two or more at once for {} % of the time, {} calls. \
+         Many rounds take the majority away, on purpose.",
+        history.begun.seed,
+        history.faults.len(),
+        history.rounds.len(),
+        100 * overlapped(history) / history.length().max(1),
+        history.calls.len()
+    );
+    canvas.text(20.0, 58.0, &facts, Style { colour: FAINT, ..Style::PLAIN });
+    let rows = verdicts.len().div_ceil(2);
+    for (number, verdict) in verdicts.iter().enumerate() {
+        let (x, y) = (20.0 + 690.0 * (number / rows) as f64, 86.0 + 19.0 * (number % rows) as f64);
+        let (word, colour) = match (verdict.violations.len(), verdict.cases) {
+            (0, 0) => ("no case", FAINT),
+            (0, _) => ("holds", GOOD),
+            _ => ("BROKEN", BAD),
+        };
+        canvas.text(x, y, word, Style { colour, weight: "bold", ..Style::PLAIN });
+        canvas.text(
+            x + 68.0,
+            y,
+            &format!("{} ({} {})", verdict.rule, verdict.cases, verdict.unit),
+            Style::PLAIN,
+        );
+    }
+    canvas.y = 76.0 + 19.0 * rows as f64;
+}
+
+/// A stretch of a run.
+struct Stretch<'a> {
+    history: &'a History,
+    time: Range<Micros>,
+    violations: &'a [Micros],
+}
+
+impl Stretch<'_> {
+    fn draw(&self, canvas: &mut Canvas, title: &str) {
+        canvas.y += 14.0;
+        canvas.bar((20.0, RIGHT), canvas.y, 1.0, RULE);
+        canvas.text(20.0, canvas.y + 24.0, title, Style::HEADING);
+        canvas.y += 20.0;
+        let top = canvas.y + 30.0;
+        canvas.caption(
+            "What went wrong",
+            &[(LOST_ZONE, "a zone is lost"), (OTHER_FAULT, "another fault")],
+        );
+        if self.time.end - self.time.start > CLOSE {
+            self.faults_by_scenario(canvas);
+        } else {
+            self.faults_in_words(canvas);
+        }
+        self.nodes(canvas);
+        self.applications(canvas);
+        self.changes(canvas);
+        for at in self
+            .violations
+            .iter()
+            .filter(|at| (self.time.start..=self.time.end).contains(at))
+            .take(200)
+        {
+            canvas.bar((self.x(*at), self.x(*at) + 1.5), top, canvas.y - top, BAD);
+        }
+        self.axis(canvas);
+    }
+
+    fn faults_by_scenario(&self, canvas: &mut Canvas) {
+        for scenario in ALL {
+            let own: Vec<_> =
+                self.faults().filter(|fault| fault.scenario == scenario.name).collect();
+            lane(canvas, &format!("{} × {}", scenario.label, own.len()));
+            for fault in own {
+                canvas.bar(
+                    self.span(fault.began, fault.ended),
+                    canvas.y,
+                    LANE - 2.0,
+                    colour_of(fault),
+                );
+            }
+            canvas.y += LANE;
+        }
+    }
+
+    /// Gives each fault the first row in which its bar and its words have room.
+    fn faults_in_words(&self, canvas: &mut Canvas) {
+        let mut taken_until: Vec<f64> = Vec::new();
+        for fault in self.faults() {
+            let (from, to) = self.span(fault.began, fault.ended);
+            let words_from = from.min(RIGHT - width_of(&fault.what));
+            let row = taken_until
+                .iter()
+                .position(|until| *until < words_from)
+                .unwrap_or(taken_until.len());
+            taken_until.resize(taken_until.len().max(row + 1), 0.0);
+            taken_until[row] = to.max(words_from + width_of(&fault.what)) + 4.0;
+            let y = canvas.y + 2.0 * LANE * row as f64;
+            canvas.text(
+                words_from,
+                y + 11.0,
+                &fault.what,
+                Style { colour: LOST_ZONE, ..Style::NOTE },
+            );
+            canvas.bar((from, to), y + 15.0, 7.0, colour_of(fault));
+        }
+        canvas.y += 2.0 * LANE * taken_until.len() as f64;
+    }
+
+    fn nodes(&self, canvas: &mut Canvas) {
+        canvas.caption(
+            "Which node answers, when asked alone for a key that must not be stale",
+            &[(GOOD, "all calls"), (AMBER, "some"), (BAD, "none")],
+        );
+        for node in Node::DATA {
+            lane(canvas, &node.to_string());
+            let slices = self.series(|caller| caller == Caller::Probe(node)).slices;
+            let colours: Vec<_> = slices
+                .iter()
+                .map(|slice| match (slice.answered, slice.failed) {
+                    (0, 0) => PAPER,
+                    (_, 0) => GOOD,
+                    (0, _) => BAD,
+                    _ => AMBER,
+                })
+                .collect();
+            let (step, mut x) = ((RIGHT - LEFT) / colours.len() as f64, LEFT);
+            for run in colours.chunk_by(|one, next| one == next) {
+                canvas.bar((x, x + step * run.len() as f64), canvas.y, LANE - 2.0, run[0]);
+                x += step * run.len() as f64;
+            }
+            canvas.y += LANE;
+        }
+        canvas.caption(
+            "Who leads",
+            &[
+                (ZONES[0].1, "zone a"),
+                (ZONES[1].1, "zone b"),
+                (AMBER, "one zone is not counted on"),
+                (PAPER, "nobody in reach"),
+            ],
+        );
+        lane(canvas, "leader");
+        let ends = self.history.leads.iter().skip(1).map(|next| next.at).chain([self.time.end]);
+        for (lead, until) in
+            self.history.leads.iter().zip(ends).filter(|(lead, until)| self.shows(lead.at, *until))
+        {
+            if let Some(node) = lead.node {
+                canvas.bar(
+                    self.span(lead.at, until),
+                    canvas.y,
+                    LANE - 2.0,
+                    ZONES[node.zone() as usize].1,
+                );
+                canvas.bar(
+                    self.span(lead.at, until),
+                    canvas.y + LANE - 2.0,
+                    5.0,
+                    if lead.is_in_sync { "none" } else { AMBER },
+                );
+            }
+        }
+        canvas.y += LANE + 3.0;
+    }
+
+    fn applications(&self, canvas: &mut Canvas) {
+        let zones = ZONES
+            .map(|(zone, colour)| (self.series(|caller| caller == Caller::Library(zone)), colour));
+        let legend = [(ZONES[0].1, "application in zone a"), (ZONES[1].1, "in zone b")];
+        canvas
+            .caption("Encrypt and Decrypt through the client library: answered a second", &legend);
+        rates(
+            canvas,
+            &zones
+                .each_ref()
+                .map(|(series, colour)| (series.rates(|slice| slice.answered), *colour)),
+        );
+        canvas.caption("Failed a second", &legend);
+        rates(
+            canvas,
+            &zones.each_ref().map(|(series, colour)| (series.rates(|slice| slice.failed), *colour)),
+        );
+        canvas.caption("The slowest answer of each moment", &legend);
+        let marks = [(0.0, "1 ms"), (1.0, "10 ms"), (2.0, "100 ms"), (3.0, "1 s")];
+        panel(canvas, marks.map(|(decade, text)| (decade / DECADES, text.to_owned())));
+        for (series, colour) in &zones {
+            let share = |longest: Micros| (longest as f64 / 1000.0).max(1.0).log10() / DECADES;
+            canvas.curve(
+                &series.slices.iter().map(|slice| share(slice.longest)).collect::<Vec<_>>(),
+                PANEL,
+                colour,
+            );
+        }
+        canvas.y += PANEL;
+    }
+
+    fn changes(&self, canvas: &mut Canvas) {
+        canvas.caption(
+            "Keys created, disabled and enabled, a second: this stops without a majority",
+            &[(GOOD, "answered"), (BAD, "failed")],
+        );
+        let series =
+            Series::of(self.history, &self.time, self.slices(), |call| call.ask.token().is_some());
+        rates(
+            canvas,
+            &[
+                (series.rates(|slice| slice.answered), GOOD),
+                (series.rates(|slice| slice.failed), BAD),
+            ],
+        );
+    }
+
+    fn axis(&self, canvas: &mut Canvas) {
+        let steps = [10, 30, 60, 300, 1_800, 7_200].map(|seconds| seconds * SECOND);
+        let step = steps
+            .into_iter()
+            .find(|step| (self.time.end - self.time.start) / step <= 14)
+            .unwrap_or(steps[5]);
+        canvas.y += 16.0;
+        canvas.text(LEFT - 30.0, canvas.y, "minutes", Style::LABEL);
+        for at in
+            (self.time.start.div_ceil(step)..=self.time.end / step).map(|number| number * step)
+        {
+            canvas.text(
+                self.x(at),
+                canvas.y,
+                &clock(at),
+                Style { anchor: "middle", ..Style::NOTE },
+            );
+        }
+    }
+
+    fn series(&self, counts: impl Fn(Caller) -> bool) -> Series {
+        Series::of(self.history, &self.time, self.slices(), |call| counts(call.caller))
+    }
+
+    fn slices(&self) -> usize {
+        ((self.time.end - self.time.start) / SLICE_MIN).min(SLICES_MAX) as usize
+    }
+
+    fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.history.faults.iter().filter(|fault| self.shows(fault.began, fault.ended))
+    }
+
+    fn shows(&self, from: Micros, until: Micros) -> bool {
+        from < self.time.end && until > self.time.start
+    }
+
+    fn span(&self, from: Micros, until: Micros) -> (f64, f64) {
+        (self.x(from), self.x(until))
+    }
+
+    fn x(&self, at: Micros) -> f64 {
+        let Range { start, end } = self.time;
+        LEFT + (RIGHT - LEFT) * (at.clamp(start, end) - start) as f64 / (end - start) as f64
+    }
+}
+
+fn colour_of(fault: &Fault) -> &'static str {
+    let is_lost_zone = ALL
+        .iter()
+        .any(|scenario| scenario.name == fault.scenario && scenario.class == Class::ZoneLoss);
+    if is_lost_zone { LOST_ZONE } else { OTHER_FAULT }
+}
+
+fn lane(canvas: &mut Canvas, label: &str) {
+    canvas.text(LEFT - 8.0, canvas.y + 9.5, label, Style::LABEL);
+    canvas.bar((LEFT, RIGHT), canvas.y, LANE - 2.0, PAPER);
+}
+
+/// Draws the rules of a panel, each at a share of its height.
+fn panel(canvas: &mut Canvas, marks: impl IntoIterator<Item = (f64, String)>) {
+    for (share, text) in marks {
+        let y = canvas.y + PANEL * (1.0 - share);
+        canvas.bar((LEFT, RIGHT), y, 0.7, RULE);
+        canvas.text(LEFT - 8.0, y + 4.0, &text, Style::LABEL);
+    }
+}
+
+fn rates(canvas: &mut Canvas, curves: &[(Vec<f64>, &str)]) {
+    let highest = curves
+        .iter()
+        .flat_map(|(rates, _)| rates)
+        .fold(1.0, |highest: f64, rate| highest.max(*rate));
+    let top = (highest / 20.0).ceil() * 20.0;
+    panel(canvas, [0.0, 0.5, 1.0].map(|share| (share, format!("{}", share * top))));
+    for (rates, colour) in curves {
+        canvas.curve(&rates.iter().map(|rate| rate / top).collect::<Vec<_>>(), PANEL, colour);
+    }
+    canvas.y += PANEL;
+}

@@ -1,0 +1,238 @@
+//! What a scenario works with: its victims, its time, and faults that end with it whatever becomes of it.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+use std::sync::mpsc::Receiver;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use tokio::task::JoinHandle;
+
+use super::Stage;
+use super::schedule::Part;
+use crate::history::{Event, Fault, Micros};
+use crate::plan::{Node, Plan, Zone};
+use crate::testbed::{self, FaultId, Injury, until};
+
+/// Longest time that a node may go on with a disk that it must not go on with, once it hears its peers.
+const END_MAX: Duration = Duration::from_secs(15);
+/// Entries by which a node has to get further, so that its peers have written down that it did.
+const MORE: u64 = 20;
+/// How long one `twinkeep heal` waits for the new node, and how long it is typed again.
+const HEAL_WAIT: Duration = Duration::from_secs(10);
+const HEAL_MAX: Duration = Duration::from_secs(60);
+
+/// One scenario that is being played.
+pub(crate) struct Scene<'a> {
+    stage: &'a Stage,
+    part: &'a Part,
+    /// Set when the first scene of the round has prepared what it needs.
+    opening: &'a OnceLock<()>,
+    /// Ends when the other scenes of the round have; only the first one has it.
+    others: Option<Receiver<()>>,
+    pub(crate) random: StdRng,
+    ends_at: Instant,
+    what: String,
+    began: Micros,
+    held: Vec<(FaultId, Injury)>,
+    packets: u64,
+}
+
+impl<'a> Scene<'a> {
+    pub(super) fn new(
+        stage: &'a Stage,
+        part: &'a Part,
+        opening: &'a OnceLock<()>,
+        others: Option<Receiver<()>>,
+    ) -> Self {
+        Self {
+            stage,
+            part,
+            opening,
+            others,
+            random: StdRng::seed_from_u64(part.seed),
+            ends_at: Instant::now(),
+            what: part.scenario.name.to_owned(),
+            began: 0,
+            held: Vec::new(),
+            packets: 0,
+        }
+    }
+
+    /// Plays the scenario, writes it down, and returns what went wrong in it.
+    pub(super) fn play(mut self) -> String {
+        if self.others.is_none() {
+            self.opening.wait();
+            sleep(self.part.after);
+        }
+        self.began = self.stage.history.now();
+        let played = (self.part.scenario.play)(&mut self);
+        self.opening.get_or_init(|| ());
+        let released = self.release();
+        let Self { stage, part, what, began, packets, .. } = self;
+        if let Err(error) = played.and(released) {
+            stage.promise(format!("{}: {what}", part.scenario.name), Err(error));
+        }
+        let (scenario, ended) = (part.scenario.name.to_owned(), stage.history.now());
+        stage.history.add(&Event::Fault(Fault {
+            scenario,
+            what: what.clone(),
+            began,
+            ended,
+            packets,
+        }));
+        what
+    }
+
+    /// Draws a node: one time in three the leader, whoever that is.
+    pub(crate) fn node(&mut self) -> Node {
+        let (drawn, wants_leader) = (self.one_of(&Node::ALL), self.random.random_ratio(1, 3));
+        self.stage.watch.leader().filter(|_| wants_leader).unwrap_or(drawn)
+    }
+
+    /// Draws a zone with data.
+    pub(crate) fn zone(&mut self) -> Zone {
+        self.one_of(&Zone::DATA)
+    }
+
+    pub(crate) fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
+        *all.choose(&mut self.random).expect("scenarios choose from lists that they spell out")
+    }
+
+    /// Draws a time, given in milliseconds.
+    pub(crate) fn time(&mut self, ms: Range<u64>) -> Duration {
+        Duration::from_millis(self.random.random_range(ms))
+    }
+
+    /// Says in a few words what goes wrong from now on. The scene's time counts from here, and the round's other scenes wait for
+    /// the first one's.
+    pub(crate) fn begin(&mut self, what: String) {
+        self.what = what;
+        (self.began, self.ends_at) = (self.stage.history.now(), Instant::now() + self.part.lasts);
+        self.opening.get_or_init(|| ());
+    }
+
+    /// Waits until every node has acknowledged entries that nobody has now.
+    pub(crate) fn until_all_have_more(&self) -> anyhow::Result<()> {
+        let mark = || self.block_on(self.stage.watch.until_whole()).map_err(anyhow::Error::msg);
+        let first = mark()?;
+        until(END_MAX, || (mark()? > first + MORE).then_some(()).context("nothing is changed"))
+    }
+
+    /// Holds faults for all the time that is left.
+    pub(crate) fn suffer(
+        &mut self,
+        injuries: impl IntoIterator<Item = Injury>,
+    ) -> anyhow::Result<()> {
+        self.hold(injuries)?;
+        self.wait(Duration::MAX);
+        Ok(())
+    }
+
+    /// Holds faults and lets go in turns, for all the time that is left. Each turn's time is drawn, in milliseconds.
+    pub(crate) fn flap(
+        &mut self,
+        injuries: &[Injury],
+        on_ms: Range<u64>,
+        off_ms: Range<u64>,
+    ) -> anyhow::Result<()> {
+        while !self.is_over() {
+            let (on, off) = (self.time(on_ms.clone()), self.time(off_ms.clone()));
+            self.hold(injuries.iter().cloned())?;
+            self.wait(on);
+            self.release()?;
+            self.wait(off);
+        }
+        Ok(())
+    }
+
+    /// Begins faults; they last until [`Self::release`] or the end of the scene.
+    pub(crate) fn hold(
+        &mut self,
+        injuries: impl IntoIterator<Item = Injury>,
+    ) -> anyhow::Result<()> {
+        for injury in injuries {
+            // Short enough for the name of a chain of iptables.
+            let fault = self.random.random::<u64>() >> 16;
+            self.held.push((fault, injury.clone()));
+            injury.hold(fault)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the faults that are held, the newest first.
+    pub(crate) fn release(&mut self) -> anyhow::Result<()> {
+        while let Some((fault, injury)) = self.held.pop() {
+            self.packets += injury.release(fault)?;
+        }
+        Ok(())
+    }
+
+    /// Waits, but not beyond the scene's time.
+    pub(crate) fn wait(&self, time: Duration) {
+        sleep(time.min(self.ends_at.saturating_duration_since(Instant::now())));
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        Instant::now() >= self.ends_at
+    }
+
+    /// Waits until nothing else goes wrong.
+    pub(crate) fn until_alone(&self) {
+        // Nobody sends.
+        self.others.iter().flatten().for_each(drop);
+    }
+
+    /// Says that a node has been given a reason to end by itself.
+    pub(crate) fn may_end(&self, node: Node) {
+        self.stage.may_end.lock().push(node);
+    }
+
+    /// Writes down whether something that the scenario promises has held.
+    pub(crate) fn promise(&self, what: &str, kept: anyhow::Result<()>) {
+        self.stage.promise(what, kept.with_context(|| self.what.clone()));
+    }
+
+    /// Waits until a node has ended by itself, and fails unless its last line has some words.
+    pub(crate) fn until_ended(&self, node: Node, words: &str) -> anyhow::Result<()> {
+        let said = until(END_MAX, || {
+            let mut condition = testbed::look(node)?;
+            ensure!(!condition.runs, "{node} goes on");
+            Ok(condition.ends.pop().context("it was never started")?.said)
+        })?;
+        ensure!(said.contains(words), "{node} has ended without saying `{words}`: {said}");
+        Ok(())
+    }
+
+    /// Types `twinkeep heal` on a node's machine, again if it fails, as its errors say.
+    pub(crate) fn heal(&self, node: Node) {
+        let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
+        self.promise("`twinkeep heal` replaces a node", healed.map(drop));
+    }
+
+    pub(crate) fn plan(&self) -> Plan {
+        self.stage.plan
+    }
+
+    /// Returns a key that is always enabled.
+    pub(crate) fn steady_key(&self) -> String {
+        self.stage.steady_key.clone()
+    }
+
+    /// Begins calls of the scenario's own, which go on beside it.
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        calls: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.stage.runtime.spawn(calls)
+    }
+
+    /// Makes calls of the scenario's own.
+    pub(crate) fn block_on<T>(&self, calls: impl Future<Output = T>) -> T {
+        self.stage.runtime.block_on(calls)
+    }
+}

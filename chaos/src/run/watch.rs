@@ -1,0 +1,116 @@
+//! Asks the data nodes how they stand: who leads, and whether the cluster is whole.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+use twinkeep_client::{Client, v1};
+
+use crate::history::{Event, Lead, Recorder};
+use crate::plan::{Node, Plan};
+use crate::testbed::{caller, pinned};
+
+/// How long a cluster may take to be whole again once nothing goes wrong any more.
+const WHOLE_MAX: Duration = Duration::from_secs(30);
+/// Time of one look at a node, and between two.
+const LOOK_MAX: Duration = Duration::from_millis(400);
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) struct Watch {
+    clients: Vec<(Node, Client)>,
+    leader: Mutex<Option<Node>>,
+}
+
+type Look = Result<(Node, v1::GetStatusResponse), String>;
+
+impl Watch {
+    /// Writes down who leads, from now on.
+    pub(super) async fn start(plan: Plan, history: Arc<Recorder>) -> anyhow::Result<Arc<Self>> {
+        let client =
+            |node| anyhow::Ok((node, pinned(caller("app"), plan, node)?.with_deadline(LOOK_MAX)));
+        let clients = Node::DATA.into_iter().map(client).collect::<Result<_, _>>()?;
+        let watch = Arc::new(Self { clients, leader: Mutex::default() });
+        tokio::spawn(Arc::clone(&watch).follow(history));
+        Ok(watch)
+    }
+
+    pub(super) fn leader(&self) -> Option<Node> {
+        *self.leader.lock()
+    }
+
+    /// Waits until five voters follow one leader in sync, have all that it had at one moment, and the data nodes are unsealed.
+    /// Returns the end of the log at that moment; the error says what was missing last.
+    pub(super) async fn until_whole(&self) -> Result<u64, String> {
+        let (began, mut mark) = (Instant::now(), None);
+        loop {
+            match judge(self.look().await, &mut mark) {
+                Err(_) if began.elapsed() < WHOLE_MAX => sleep(LOOK_INTERVAL / 2).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn follow(self: Arc<Self>, history: Arc<Recorder>) {
+        let mut last = None;
+        loop {
+            let looks: Vec<_> = self.look().await.into_iter().flatten().collect();
+            let leader = leader_among(&looks);
+            let (node, is_in_sync) =
+                (leader.map(|(node, _)| *node), leader.is_some_and(|(_, own)| is_in_sync(own)));
+            *self.leader.lock() = node;
+            if last.replace((node, is_in_sync)) != Some((node, is_in_sync)) {
+                history.add(&Event::Lead(Lead { at: history.now(), node, is_in_sync }));
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn look(&self) -> Vec<Look> {
+        join_all(self.clients.iter().map(async |(node, client)| {
+            let status = client.get_status(v1::GetStatusRequest::default()).await;
+            status.map(|status| (*node, status)).map_err(|error| format!("{node}: {error}"))
+        }))
+        .await
+    }
+}
+
+/// Says what keeps the cluster from being whole. The mark is the end of the log at the first look with a leader.
+fn judge(looks: Vec<Look>, mark: &mut Option<u64>) -> Result<u64, String> {
+    let looks = looks.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let (_, leader) = leader_among(&looks).ok_or("no data node leads")?;
+    let mark = *mark.get_or_insert(leader.last_log_index);
+    if let Some((node, _)) = looks.iter().find(|(_, own)| {
+        own.sealed || own.leader_node_id != leader.node_id || own.applied_index < mark
+    }) {
+        return Err(format!("{node} is sealed, lags or follows another leader"));
+    }
+    let is_there = |member: &&v1::Member| {
+        let has_all =
+            member.node_id == leader.node_id || (member.reachable && member.matched_index >= mark);
+        member.standing() == v1::Standing::Voter && has_all
+    };
+    match leader.members.iter().filter(is_there).count() {
+        voters if voters != Node::ALL.len() => {
+            Err(format!("{voters} voters are heard and have everything"))
+        }
+        _ if !is_in_sync(leader) => Err("the zones are not in sync".to_owned()),
+        _ => Ok(mark),
+    }
+}
+
+/// Returns the node that says it leads; of several, the one of the latest term.
+fn leader_among(looks: &[(Node, v1::GetStatusResponse)]) -> Option<&(Node, v1::GetStatusResponse)> {
+    looks
+        .iter()
+        .filter(|(_, own)| own.leader_node_id == own.node_id)
+        .max_by_key(|(_, own)| own.term)
+}
+
+fn is_in_sync(status: &v1::GetStatusResponse) -> bool {
+    status
+        .replication
+        .as_ref()
+        .is_some_and(|replication| replication.mode() == v1::ReplicationMode::Sync)
+}

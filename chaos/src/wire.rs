@@ -1,0 +1,76 @@
+//! How containers are told what to do: a line of JSON each way, over a socket in the volume that they share. It does not go
+//! through the network, so no fault keeps a fault from ending.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// Longest wait for an answer: a command on a machine may take minutes.
+const ANSWER_MAX: Duration = Duration::from_secs(180);
+
+/// Answers requests for ever, each in a thread of its own.
+pub(crate) fn serve<R: DeserializeOwned>(
+    socket: &Path,
+    answer: impl Fn(R) -> anyhow::Result<Value> + Sync,
+) -> anyhow::Result<()> {
+    // A container that was started again finds its old one.
+    let _ = std::fs::remove_file(socket);
+    let listener = UnixListener::bind(socket).with_context(|| socket.display().to_string())?;
+    std::thread::scope(|threads| {
+        loop {
+            let (stream, answer) = (listener.accept()?.0, &answer);
+            threads.spawn(move || {
+                let answered = read(&stream).and_then(answer).map_err(|error| format!("{error:#}"));
+                // Who asked may have been interrupted.
+                let _ = write(&stream, &answered);
+            });
+        }
+    })
+}
+
+/// Asks, and returns the answer.
+pub(crate) fn ask<A: DeserializeOwned>(
+    socket: &Path,
+    request: &impl Serialize,
+) -> anyhow::Result<A> {
+    let stream = UnixStream::connect(socket);
+    let stream =
+        stream.with_context(|| format!("{}: does its container run?", socket.display()))?;
+    stream.set_read_timeout(Some(ANSWER_MAX))?;
+    write(&stream, request)?;
+    read::<Result<A, String>>(&stream)?.map_err(|why| anyhow!(why))
+}
+
+/// Runs a program to its end and returns what it printed; what it complained of is the error.
+pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.output().with_context(|| format!("cannot run {program}"))?;
+    ensure!(
+        output.status.success(),
+        "{program}: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Runs a line of shell, which ends at the first command that fails.
+pub(crate) fn shell(script: &str) -> anyhow::Result<String> {
+    output(Command::new("bash").args(["-euo", "pipefail", "-c", script]))
+}
+
+fn read<T: DeserializeOwned>(stream: &UnixStream) -> anyhow::Result<T> {
+    let mut line = String::new();
+    BufReader::new(stream).read_line(&mut line).context("no answer")?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+fn write(mut stream: &UnixStream, message: &impl Serialize) -> anyhow::Result<()> {
+    Ok(stream.write_all((serde_json::to_string(message)? + "\n").as_bytes())?)
+}
