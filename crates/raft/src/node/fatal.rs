@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Node;
 use crate::boot::RolledBack;
@@ -39,7 +39,10 @@ impl Node {
         tokio::select! {
             fatal = self.raft_stopped() => fatal,
             why = self.shared.boot.refused() => Fatal::RolledBack(why),
-            () = self.state_machine_ended() => Fatal::StateMachine,
+            () = self.state_machine_ended() => {
+                // It also ends when Raft does, which knows why: a failed sync, say.
+                timeout(PROBE_INTERVAL, self.raft_stopped()).await.unwrap_or(Fatal::StateMachine)
+            }
             () = self.task_panicked() => Fatal::Task,
         }
     }
