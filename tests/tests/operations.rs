@@ -17,7 +17,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -540,6 +540,18 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_as_the_book_says() -> anyh
         .await?;
     place.healthy().await?;
     ensure!(place.durability().await? == Durability::EveryZone, "all are healed");
+
+    // Typed again, it finds nothing left to do; on an empty disk with a running node's configuration, it removes nobody.
+    let config = |node: &str| place.cluster.path(node).join("twinkeepd.toml").display().to_string();
+    ensure!(place.cluster.twinkeep(&["heal", &config("b1")])?.contains("node 6"));
+    let (b2, empty) = (place.cluster.node("b2")?, place.file("empty"));
+    fs::DirBuilder::new().mode(0o700).create(&empty)?;
+    let own = place.cluster.data(b2).display().to_string();
+    let copied = fs::read_to_string(config("b2"))?.replace(&own, &empty.display().to_string());
+    fs::write(place.file("copied.toml"), copied)?;
+    let refused =
+        place.cluster.twinkeep(&["heal", &place.file("copied.toml").display().to_string()]);
+    ensure!(refused.is_err_and(|error| error.to_string().contains("answers, from somewhere else")));
     Ok(())
 }
 

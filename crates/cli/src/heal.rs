@@ -9,7 +9,7 @@
 //! | the files are set aside, the node is started and joins | the same, and perhaps a learner |
 //! | it gets its vote | |
 //!
-//! Typed again, the command goes on from any of these. A node is never mended under its old id: it has promised votes and copies
+//! Typed again, the command goes on from any of these; once the old node is out, it has to be told whether that one voted. A node is never mended under its old id: it has promised votes and copies
 //! that it may not have any more (ADR 18).
 
 use std::io::{self, Write};
@@ -26,13 +26,17 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::OrderFile;
 
 use crate::admission::{self, LIFETIME_S};
+use crate::cluster::by_leader;
 use crate::context::Context;
+use crate::exit::Usage;
 use crate::offline::beside;
 use crate::output::said;
 
 /// Longest wait for the new node to join and to catch up, in seconds: as long as its pass is good.
 const WAIT_S: u64 = 600;
-/// Pause between two tries to give it its vote.
+/// How long the leader may still take a node that has just ended for one that it hears.
+const HEARD_MAX: Duration = Duration::from_secs(3);
+/// Pause between two looks at the cluster.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Replaces the node of this machine, whose files are damaged, old or gone, with what its peers have.
@@ -44,6 +48,9 @@ pub(crate) struct Heal {
     /// The node's configuration.
     #[arg(value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     node_config: PathBuf,
+    /// What the new node becomes. Needed unless it takes the place of a voter that is still a member.
+    #[arg(long, value_enum)]
+    standing: Option<Standing>,
     /// Where the order for the operators is written.
     #[arg(long, value_name = "FILE", default_value = "heal.order")]
     order: PathBuf,
@@ -53,6 +60,13 @@ pub(crate) struct Heal {
     /// How long to wait for the new node to join and to catch up.
     #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S)]
     wait: u64,
+}
+
+/// Whether a node votes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Standing {
+    Voter,
+    Learner,
 }
 
 /// What `twinkeepd heal-prepare` says.
@@ -65,6 +79,8 @@ struct Place {
     peer_address: String,
     /// The new node's signing request; absent while a node runs here.
     csr_pem: Option<String>,
+    /// The node that an earlier try has put here.
+    successor_id: Option<u64>,
 }
 
 impl Heal {
@@ -72,24 +88,30 @@ impl Heal {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let place: Place = serde_json::from_str(&self.twinkeepd("heal-prepare", "")?)?;
         let client = context.client()?;
-        let members = members_of(&client, &place).await?;
-        let old = members.iter().find(|member| stands_at(member, &place));
-        let gets_vote = gets_vote(old, &members);
-        let node_id = match (&place.csr_pem, old) {
-            (Some(csr_pem), _) => self.replace(&client, &place, csr_pem, old).await?,
-            (None, Some(own)) if own.standing() == v1::Standing::Learner && gets_vote => {
-                own.node_id
+        let (node_id, standing) = match (&place.csr_pem, place.successor_id) {
+            (Some(csr_pem), _) => {
+                let old = silent_member_at(&client, &place).await?;
+                let standing = standing_of(self.standing, old.as_ref())?;
+                (self.replace(&client, &place, csr_pem, old.as_ref()).await?, standing)
             }
-            (None, _) => bail!(
+            (None, Some(node_id)) => {
+                let own = status_of(&client, &place)
+                    .await?
+                    .members
+                    .into_iter()
+                    .find(|member| member.node_id == node_id);
+                (node_id, standing_of(self.standing, own.as_ref())?)
+            }
+            (None, None) => bail!(
                 "a node runs here, and one that finds its files damaged ends by itself. To replace it all the same, stop it \
                  first"
             ),
         };
-        self.finish(&client, node_id, gets_vote).await?;
-        let standing = if gets_vote { "votes" } else { "catches up, as a learner" };
+        self.finish(&client, node_id, standing).await?;
+        let does = if standing == Standing::Voter { "votes" } else { "catches up, as a learner" };
         said(
             context.format(),
-            format!("healed: node {node_id} stands in the place of the old one and {standing}"),
+            format!("healed: node {node_id} stands in the place of the old one and {does}"),
         )
     }
 
@@ -105,6 +127,17 @@ impl Heal {
         let (zone, lifetime) = (place.zone.parse()?, Duration::from_secs(LIFETIME_S));
         let (order, needed) =
             admission::order(client, csr_pem.to_owned(), role, zone, lifetime).await?;
+        let cluster = order.order().cluster;
+        match old {
+            Some(old) => eprintln!(
+                "node {} of cluster {cluster} is to be taken out for ever, and a new one let in",
+                old.node_id
+            ),
+            None => eprintln!(
+                "cluster {cluster} has no member at {} any more, and a new one is to be let in",
+                place.peer_address
+            ),
+        }
         let approvals = ask_operators(&order, &self.order, needed)?;
         // First, since it is what checks the approvals: without them nothing is taken away.
         let admitted = admission::admit(client, &order, &approvals).await?;
@@ -113,7 +146,10 @@ impl Heal {
             eprintln!("node {node_id} is out");
         }
         let aside = self.twinkeepd("heal-switch", &admitted.pass)?;
-        eprintln!("its files are in {}: keep the audit log there, and wipe the rest", aside.trim());
+        eprintln!(
+            "its files are in {}: keep the audit log, there or in an earlier such folder, and wipe the rest",
+            aside.trim()
+        );
         let mut start = Command::new("sh");
         let started = start.args(["-c", &self.start]).stdout(io::stderr()).status()?;
         ensure!(
@@ -125,11 +161,16 @@ impl Heal {
     }
 
     /// Waits until the new node is a member, with a vote if it is to have one.
-    async fn finish(&self, client: &Client, node_id: u64, gets_vote: bool) -> anyhow::Result<()> {
+    async fn finish(
+        &self,
+        client: &Client,
+        node_id: u64,
+        standing: Standing,
+    ) -> anyhow::Result<()> {
         eprintln!("node {node_id} joins and gets everything from its peers");
         let began = Instant::now();
         loop {
-            let Err(error) = take_in(client, node_id, gets_vote).await else { return Ok(()) };
+            let Err(error) = take_in(client, node_id, standing).await else { return Ok(()) };
             if began.elapsed() > Duration::from_secs(self.wait) {
                 return Err(error.context(format!(
                     "node {node_id} is not ready; look at what it says, and type `twinkeep heal` again"
@@ -157,27 +198,54 @@ impl Heal {
     }
 }
 
-/// Returns the members, if the cluster that answers is the node's.
-async fn members_of(client: &Client, place: &Place) -> anyhow::Result<Vec<v1::Member>> {
-    let mut status = client.get_status(v1::GetStatusRequest::default()).await?;
+/// Returns how the cluster stands, as its leader sees it where there is one, if it is the node's cluster.
+async fn status_of(client: &Client, place: &Place) -> anyhow::Result<v1::GetStatusResponse> {
+    let status = by_leader(client, false).await?;
     if let Some(own) = place.cluster_id.as_ref().filter(|own| **own != status.cluster_id) {
         bail!(
             "this node is of cluster {own}, and the context names {}: see `twinkeep context list`",
             status.cluster_id
         );
     }
-    status.members.retain(|member| member.standing() != v1::Standing::Removed);
-    Ok(status.members)
+    Ok(status)
+}
+
+/// Returns the member with this machine's address. One that is heard runs somewhere else, and is not the one that has ended here: an
+/// empty disk does not say whose it is, and two clusters may have the same private addresses.
+async fn silent_member_at(client: &Client, place: &Place) -> anyhow::Result<Option<v1::Member>> {
+    let began = Instant::now();
+    loop {
+        let status = status_of(client, place).await?;
+        ensure!(
+            status.node_id == status.leader_node_id,
+            "no leader answers, and healing takes a majority: see `twinkeep doctor`"
+        );
+        match status.members.into_iter().find(|member| stands_at(member, place)) {
+            Some(old) if old.reachable || old.node_id == status.node_id => ensure!(
+                began.elapsed() < HEARD_MAX,
+                "node {} of cluster {} has this machine's address and answers, from somewhere else: is this the right context, \
+                 and the right configuration?",
+                old.node_id,
+                status.cluster_id
+            ),
+            silent => return Ok(silent),
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 fn stands_at(member: &v1::Member, place: &Place) -> bool {
-    member.placement.as_ref().is_some_and(|own| own.peer_address == place.peer_address)
+    let is_there =
+        member.placement.as_ref().is_some_and(|own| own.peer_address == place.peer_address);
+    is_there && member.standing() != v1::Standing::Removed
 }
 
-/// Tells whether the node of this place is to vote: if it does, or if a healing that was cut off has left the votes even.
-fn gets_vote(old: Option<&v1::Member>, members: &[v1::Member]) -> bool {
-    let votes = |member: &v1::Member| member.standing() == v1::Standing::Voter;
-    old.is_some_and(votes) || members.iter().filter(|member| votes(member)).count() % 2 == 0
+/// Returns what the new node becomes. A learner, or nobody, may be what an earlier try has left of a voter: that is not guessed.
+fn standing_of(asked: Option<Standing>, member: Option<&v1::Member>) -> Result<Standing, Usage> {
+    let votes = member.is_some_and(|member| member.standing() == v1::Standing::Voter);
+    asked.or(votes.then_some(Standing::Voter)).ok_or_else(|| {
+        Usage("no voter stands here now: say what the new node becomes, with `--standing voter` or `--standing learner`".to_owned())
+    })
 }
 
 /// Writes the order, and reads approvals from standard input until there are enough.
@@ -217,13 +285,13 @@ fn read_approvals(input: impl io::BufRead, needed: usize) -> anyhow::Result<Vec<
     )
 }
 
-async fn take_in(client: &Client, node_id: u64, gets_vote: bool) -> anyhow::Result<()> {
-    if gets_vote {
+async fn take_in(client: &Client, node_id: u64, standing: Standing) -> anyhow::Result<()> {
+    let members = client.list_members(v1::ListMembersRequest::default()).await?.members;
+    let own =
+        members.iter().find(|member| member.node_id == node_id).context("it has not joined")?;
+    if standing == Standing::Voter && own.standing() != v1::Standing::Voter {
         let request = v1::PromoteNodesRequest { node_ids: vec![node_id], ..Default::default() };
         client.promote_nodes(request).await?;
-    } else {
-        let members = client.list_members(v1::ListMembersRequest::default()).await?.members;
-        ensure!(members.iter().any(|member| member.node_id == node_id), "it has not joined");
     }
     Ok(())
 }
@@ -233,18 +301,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn learner_is_replaced_by_a_learner_unless_a_vote_is_missing() {
-        use v1::Standing::{Learner, Voter};
+    fn voter_is_replaced_by_a_voter_and_nothing_else_is_guessed() {
         let member =
             |standing: v1::Standing| v1::Member { standing: standing.into(), ..Default::default() };
-        let voters = |count| vec![member(Voter); count];
-        assert!(gets_vote(Some(&member(Voter)), &voters(5)));
-        assert!(!gets_vote(Some(&member(Learner)), &voters(5)));
-        assert!(
-            gets_vote(Some(&member(Learner)), &voters(4)),
-            "it had joined and was not promoted"
-        );
-        assert!(gets_vote(None, &voters(4)), "the old one was removed already");
+        assert_eq!(standing_of(None, Some(&member(v1::Standing::Voter))).unwrap(), Standing::Voter);
+        standing_of(None, Some(&member(v1::Standing::Learner))).unwrap_err();
+        standing_of(None, None).unwrap_err();
+        assert_eq!(standing_of(Some(Standing::Learner), None).unwrap(), Standing::Learner);
     }
 
     #[test]

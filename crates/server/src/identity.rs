@@ -249,7 +249,7 @@ impl DataDir {
             }
         };
         let identity: Identity = from_toml(&text).with_context(|| {
-            format!("{} is damaged; restore it, or join as a fresh node", path.display())
+            format!("{} is damaged; restore it, or type `twinkeep heal`", path.display())
         })?;
         identity
             .trust()

@@ -118,7 +118,7 @@ impl Status {
 }
 
 /// Returns the status as the leader sees it, else as the node sees it that answered.
-pub(super) async fn by_leader(
+pub(crate) async fn by_leader(
     client: &Client,
     pinned: bool,
 ) -> Result<v1::GetStatusResponse, twinkeep_client::Error> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use twinkeep_raft::{OpenError, StoresError};
+use twinkeep_raft::{Fatal, OpenError, StoresError};
 use twinkeep_storage::{StateDb, engine, log, state};
 
 /// How often the node asks whether a read has met damage.
@@ -23,18 +23,38 @@ pub(super) fn advise(error: anyhow::Error) -> anyhow::Error {
 /// Waits until a read of the state has met damage. That call has failed; the next ones are better made elsewhere.
 pub(super) async fn met(state: &StateDb) -> anyhow::Error {
     loop {
-        if let Some(damage) = state.damage() {
-            return anyhow::Error::new(damage).context("the state is damaged");
+        if let Some(damage) = of(state) {
+            return damage;
         }
         sleep(LOOK_INTERVAL).await;
     }
+}
+
+/// Says why a node ends whose Raft has stopped. What stopped it comes as text, so that damage to the log is not told from other failures.
+pub(super) fn behind(fatal: &Fatal, state: &StateDb) -> anyhow::Error {
+    let way_out = match fatal {
+        Fatal::Raft(_) | Fatal::StateMachine => {
+            ". If its files are damaged, `twinkeep heal` replaces it"
+        }
+        Fatal::RolledBack(_) | Fatal::Task => "",
+    };
+    of(state).unwrap_or_else(|| {
+        anyhow::anyhow!("{fatal}; the process ends so that nobody counts on this node{way_out}")
+    })
+}
+
+fn of(state: &StateDb) -> Option<anyhow::Error> {
+    state.damage().map(|damage| anyhow::Error::new(damage).context("the state is damaged"))
 }
 
 fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
     cause.downcast_ref().is_some_and(log::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(state::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(engine::Error::is_damage)
-        || matches!(cause.downcast_ref(), Some(OpenError::Stores(StoresError::NoSnapshot { .. })))
+        || matches!(
+            cause.downcast_ref(),
+            Some(OpenError::Stores(StoresError::NoSnapshot { .. } | StoresError::Applied(_)))
+        )
 }
 
 #[cfg(test)]

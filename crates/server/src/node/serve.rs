@@ -85,7 +85,7 @@ pub(crate) async fn serve(
             bail!("this node was given up");
         }
         damage = damage::met(&assembly.state) => return Err(damage),
-        fatal = node.fatal() => bail!("{fatal}; the process ends so that nobody counts on this node"),
+        fatal = node.fatal() => return Err(damage::behind(&fatal, &assembly.state)),
         () = gone(data) => bail!(
             "the data folder {} is gone, and what this node writes would go with its process: put it back, or replace the \
              node",

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::json;
+use twinkeep_core::id::NodeId;
 use twinkeep_pki::pem;
 use twinkeep_pki::text::from_toml;
 
@@ -47,12 +48,14 @@ impl Damaged {
         // The identity may be what is damaged.
         let identity = data.identity().ok().flatten();
         let cluster = identity.and_then(|own| own.cluster().ok()).or(config.cluster_id()?);
+        let pass = Pass::load(&data.path(RECOVERY_PASS)).ok();
         let facts = json!({
             "cluster_id": cluster.map(|cluster| cluster.to_string()),
             "is_witness": config.node.role == Role::Witness,
             "zone": config.placement()?.zone.to_string(),
             "peer_address": config.node.peer_address.to_string(),
             "csr_pem": csr_pem,
+            "successor_id": pass.and_then(|pass| pass.identity.node().ok()).map(NodeId::get),
         });
         println!("{facts}");
         Ok(())
@@ -113,12 +116,15 @@ fn set_aside(data: &DataDir) -> anyhow::Result<PathBuf> {
 /// Goes on as the node's user where root has typed the command, who can start the node afterwards: the node could not read what
 /// root writes. There is one thread here, so that its ids are those of the process.
 fn act_as_owner_of(folder: &Path) -> anyhow::Result<()> {
-    let Ok(owner) = fs::metadata(folder) else { return Ok(()) };
+    let shown = folder.display();
+    let owner = fs::metadata(folder).with_context(|| {
+        format!("a new disk needs `install -d -m 0700 -o twinkeep {shown}` first")
+    })?;
     if geteuid().is_root() && owner.uid() != 0 {
         set_thread_groups(&[])
             .and_then(|()| set_thread_gid(Gid::from_raw(owner.gid())))
             .and_then(|()| set_thread_uid(Uid::from_raw(owner.uid())))
-            .with_context(|| format!("cannot act as the owner of {}", folder.display()))?;
+            .with_context(|| format!("cannot act as the owner of {shown}"))?;
         // Another user id has made the process dumpable as the system's default says.
         twinkeep_sysmem::process::harden().context("cannot protect the process")?;
     }
