@@ -4,16 +4,16 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures::future::join_all;
 use twinkeep_client::{Client, v1};
 use twinkeep_pki::{PrivateKey, pem};
 
 use crate::plan::Node;
 use crate::run::Scene;
-use crate::testbed::{caller, pinned, with_all_nodes};
+use crate::testbed::{caller, pinned, until, with_all_nodes};
 
-const LIFETIME: Duration = Duration::from_secs(3);
+const LIFETIME: Duration = Duration::from_secs(5);
 /// Certificates count whole seconds, and hold through their last one.
 const SLACK: Duration = Duration::from_secs(1);
 /// Time of a call, and between two.
@@ -22,30 +22,30 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let clients = scene.block_on(short_lived_clients(scene))?;
-    scene.begin("a certificate ends".to_owned());
     let ends_at = Instant::now() + LIFETIME + SLACK;
     let request = v1::EncryptRequest {
         key_id: scene.steady_key(),
         plaintext: "x".into(),
         ..Default::default()
     };
-    let (mut before, mut after) = (0, 0);
+    let answered = |scene: &Scene<'_>| {
+        let calls = clients.iter().map(|client| client.encrypt(request.clone()));
+        scene.block_on(join_all(calls)).iter().flatten().count()
+    };
+    until(LIFETIME, || (answered(scene) > 0).then_some(()).context("it was never good"))?;
+    scene.begin("a certificate ends".to_owned());
+    let mut late = 0;
     while !scene.is_over() {
-        let count = if Instant::now() < ends_at { &mut before } else { &mut after };
-        let answers =
-            scene.block_on(join_all(clients.iter().map(|client| client.encrypt(request.clone()))));
-        *count += answers.iter().flatten().count();
+        let has_ended = Instant::now() > ends_at;
+        late += answered(scene) * usize::from(has_ended);
         scene.wait(PAUSE);
     }
-    scene.promise("a certificate is refused once it has ended", judge(before, after));
+    scene.promise("a certificate is refused once it has ended", judge(late));
     Ok(())
 }
 
-fn judge(before: usize, after: usize) -> anyhow::Result<()> {
-    ensure!(
-        before > 0 && after == 0,
-        "{before} calls were answered before its end, and {after} after it"
-    );
+fn judge(late: usize) -> anyhow::Result<()> {
+    ensure!(late == 0, "{late} calls were answered after its end");
     Ok(())
 }
 

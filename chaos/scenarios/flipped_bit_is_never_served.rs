@@ -8,6 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::machine::{Harm, Part, Request};
+use crate::plan::Node;
 use crate::run::Scene;
 use crate::testbed::{self, Injury};
 
@@ -15,16 +16,16 @@ use crate::testbed::{self, Injury};
 const START_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let (node, part) =
+    let (node, drawn) =
         (scene.node(), scene.one_of(&[Part::Sst, Part::Wal, Part::Vote, Part::Snapshot]));
     scene.may_end(node);
     scene.hold([Injury::Machine(node, Harm::Killed)])?;
-    let flipped: Vec<String> = testbed::ask(node, &Request::Flip(part, scene.random.random()))?;
-    scene.begin(format!("{} flipped in {node}'s {part:?}", flipped.len()));
+    let (part, files) = flip(node, drawn, scene.random.random())?;
+    scene.begin(format!("{node}'s {part:?} flips in {files} files"));
     scene.release()?;
     scene.wait(Duration::MAX);
     scene.until_alone();
-    if part == Part::Snapshot || flipped.is_empty() {
+    if part == Part::Snapshot {
         // It may have been started a moment ago, by the end of another fault.
         std::thread::sleep(START_MAX);
         if testbed::look(node)?.runs {
@@ -35,6 +36,20 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         "a node with flipped bits ends, and says what to do",
         scene.until_ended(node, "twinkeep heal"),
     );
+    if part != Part::Snapshot {
+        scene.promise("a node with flipped bits serves nobody", scene.has_served_nobody(node));
+    }
     scene.heal(node);
     Ok(())
+}
+
+/// Returns what was damaged, and in how many files.
+fn flip(node: Node, part: Part, seed: u64) -> anyhow::Result<(Part, usize)> {
+    let flipped: Vec<String> = testbed::ask(node, &Request::Flip(part, seed))?;
+    match (part, flipped.len()) {
+        // A young node has none of these yet.
+        (Part::Sst | Part::Snapshot, 0) => flip(node, Part::Wal, seed),
+        (_, 0) => anyhow::bail!("{node}'s {part:?} was not found"),
+        found => Ok(found),
+    }
 }

@@ -9,6 +9,12 @@ pub(super) fn look(history: &History) -> Verdict {
         Verdict::new("available", "a lost zone alone fails no call through the library", "calls");
     for round in history.rounds.iter().filter(|round| round.is_zone_loss_alone) {
         let during = round.began..*round.whole.as_ref().unwrap_or(&round.mended);
+        if history.faults.iter().any(|fault| during.contains(&fault.began) && fault.packets == 0) {
+            verdict.broken(
+                round.began,
+                "the zone was not lost: no packet has met the fault".to_owned(),
+            );
+        }
         let calls = history.calls.iter().filter(|call| {
             matches!(call.caller, Caller::Library(_)) && during.contains(&call.sent)
         });

@@ -28,5 +28,5 @@ pub(super) fn look(history: &History) -> Verdict {
             verdict.broken(change.sent(), format!("token {token} has made {keys} keys"));
         }
     }
-    verdict
+    verdict.needs_cases(history)
 }

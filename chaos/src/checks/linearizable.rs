@@ -38,7 +38,7 @@ pub(super) fn look(history: &History) -> Verdict {
             format!("no order explains the {} calls about {key}", calls.len())
         });
     }
-    verdict
+    verdict.needs_cases(history)
 }
 
 /// Returns a change with its key; none if it is known not to have been carried out, or its key is not known.

@@ -1,6 +1,6 @@
 //! The judge: what has to hold in a history, whatever went wrong. One rule in each file, with where it comes from.
 //!
-//! A rule that met no case proves nothing, so each says how many it has looked at.
+//! A rule that met no case proves nothing, so each says how many it has looked at, and those that every run meets fail without one.
 
 mod available;
 mod changes;
@@ -71,6 +71,14 @@ impl Verdict {
         if !holds {
             self.broken(at, what());
         }
+    }
+
+    /// Counts it as a violation that a run which came to its end has had no case: its callers have not done their work.
+    fn needs_cases(mut self, history: &History) -> Self {
+        if self.cases == 0 && !history.is_given_up() {
+            self.broken(history.length(), "there was no case to look at".to_owned());
+        }
+        self
     }
 
     fn broken(&mut self, at: Micros, what: String) {

@@ -24,5 +24,5 @@ pub(super) fn look(history: &History) -> Verdict {
         );
         *known = key.revision.max(least);
     }
-    verdict
+    verdict.needs_cases(history)
 }

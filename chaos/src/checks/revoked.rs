@@ -29,7 +29,7 @@ pub(super) fn look(history: &History) -> Verdict {
             });
         }
     }
-    verdict
+    verdict.needs_cases(history)
 }
 
 /// Returns, for each key, the times from such an acknowledgement until the first enable that may have followed it was sent.

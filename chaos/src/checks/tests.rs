@@ -14,9 +14,9 @@ const DISABLE: usize = 2;
 const REFUSED_USE: usize = 3;
 const REPETITION: usize = 4;
 const LOST_RACE: usize = 5;
-const ENABLE: usize = 6;
-const LATER_USE: usize = 7;
-const DESCRIBE: usize = 8;
+const ENABLE: usize = 7;
+const LATER_USE: usize = 8;
+const DESCRIBE: usize = 9;
 
 fn key(revision: u64) -> Seen {
     Seen { id: "key".into(), token: "create".into(), revision, is_enabled: is_enabled_at(revision) }
@@ -38,6 +38,7 @@ fn good() -> History {
         (probe, encrypt.clone(), Outcome::Unusable),
         (admin, flip(1, "disable"), Outcome::Revoked(key(2))),
         (Caller::Admin(1), flip(1, "late"), Outcome::Changed),
+        (probe, encrypt.clone(), Outcome::Unusable),
         (admin, flip(2, "enable"), Outcome::Unknown("no answer".into())),
         (probe, encrypt, ciphertext("2")),
         (admin, Ask::Describe { key: "key".into() }, Outcome::Key(key(3))),
@@ -146,6 +147,13 @@ fn use_of_a_disabled_key_is_noticed_unless_it_was_sent_before_the_answer_or_that
         history.calls[DISABLE].outcome = Outcome::Key(key(2));
     });
     assert!(early.is_empty() && pending.is_empty());
+}
+
+#[test]
+fn run_whose_probes_never_met_a_disabled_key_does_not_pass() {
+    let unmet =
+        |history: &mut History| history.calls.retain(|call| call.outcome != Outcome::Unusable);
+    assert_eq!(broken_by(unmet), ["revoked"]);
 }
 
 #[test]

@@ -15,5 +15,5 @@ pub(super) fn look(history: &History) -> Verdict {
             });
         }
     }
-    verdict
+    verdict.needs_cases(history)
 }

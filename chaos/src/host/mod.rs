@@ -57,7 +57,12 @@ impl Chaos {
         }
         let drawn = RandomState::new().hash_one(0);
         let seed = self.seed.unwrap_or(drawn % 1_000_000);
-        let folder = self.out.join(format!("chaos-{seed}"));
+        // What an earlier run of the seed has left may be all there is of a defect.
+        let mut names = (2..).map(|number| format!("chaos-{seed}-{number}"));
+        let mut folder = self.out.join(format!("chaos-{seed}"));
+        while folder.exists() {
+            folder.set_file_name(names.next().unwrap_or_default());
+        }
         fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
         let mut compose = Compose::named(format!("twinkeep-chaos-{:08x}", drawn >> 32));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -76,6 +81,7 @@ impl Chaos {
         // From here on a signal ends the run and not this process, which has containers to remove.
         let (mut interrupt, mut terminate) =
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut hangup = signal(SignalKind::hangup())?;
         let plan = compose.up(std::process::id().to_le_bytes()[0])?;
         let capture = Capture::start(plan)?;
         let mut arguments = ["inside", "run"].map(String::from).to_vec();
@@ -86,6 +92,7 @@ impl Chaos {
             status = run.wait() => status?.success(),
             _ = interrupt.recv() => false,
             _ = terminate.recv() => false,
+            _ = hangup.recv() => false,
         };
         let captured = capture.end();
         compose.fetch("logs", folder)?;

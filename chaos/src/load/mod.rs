@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use twinkeep_client::{Client, Error, v1};
 
 pub(crate) use self::closing::close;
-use crate::history::{Ask, Call, Caller, Event, Outcome, Recorder, Seen};
+use crate::history::{Ask, Call, Caller, Event, Micros, Outcome, Recorder, Seen};
 use crate::plan::{Node, Plan, Zone};
 use crate::testbed::{caller, pinned, with_all_nodes};
 
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     /// The newest state that an admin has heard of.
     state_index: AtomicU64,
     ciphertexts: Mutex<Vec<Ciphertext>>,
+    /// For each node, when the last probe was sent that it answered.
+    served: [AtomicU64; Node::ALL.len()],
     serial: AtomicU64,
     is_over: AtomicBool,
 }
@@ -79,6 +81,7 @@ impl Load {
             keys: Mutex::default(),
             state_index: first.state_index().into(),
             ciphertexts: Mutex::default(),
+            served: Default::default(),
             serial: AtomicU64::new(0),
             is_over: AtomicBool::new(false),
         });
@@ -112,6 +115,11 @@ impl Load {
 }
 
 impl Shared {
+    /// Tells whether a node has answered a probe that was sent after some time.
+    pub(crate) fn has_served(&self, node: Node, since: Micros) -> bool {
+        self.served[node as usize].load(Ordering::Relaxed) > since
+    }
+
     fn goes_on(&self) -> bool {
         !self.is_over.load(Ordering::Relaxed)
     }
@@ -126,6 +134,9 @@ impl Shared {
         let sent = self.history.now();
         let outcome = call.await.unwrap_or_else(|error| outcome_of(&ask, &error));
         let returned = self.history.now();
+        if let (Caller::Probe(node), false) = (caller, outcome.is_failure()) {
+            self.served[node as usize].fetch_max(sent, Ordering::Relaxed);
+        }
         self.history.add(&Event::Call(Call {
             caller,
             sent,

@@ -2,10 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,6 +18,9 @@ use crate::wire::output;
 
 /// Where the image has the `twinkeepd` of another build, if it was given one.
 pub(crate) const OTHER_BUILD: &str = "/opt/other/twinkeepd";
+/// How long a node has to end when it is told to, as under systemd, and how often that is looked for.
+const END_MAX: Duration = Duration::from_secs(60);
+const END_PAUSE: Duration = Duration::from_millis(2);
 /// Pause between two tries to unseal.
 const UNSEAL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -40,8 +43,6 @@ pub(crate) struct End {
 pub(super) struct Process {
     child: Child,
     log: PathBuf,
-    /// Those who unseal give up when this is gone.
-    _life: Arc<()>,
 }
 
 impl Process {
@@ -63,12 +64,11 @@ impl Process {
             .stderr(messages)
             .spawn()
             .with_context(|| format!("cannot start {program}"))?;
-        let life = Arc::new(());
         if node != Node::W {
-            let life = Arc::downgrade(&life);
-            std::thread::spawn(move || unseal(&life));
+            let pid = child.id();
+            std::thread::spawn(move || unseal(pid));
         }
-        Ok(Self { child, log, _life: life })
+        Ok(Self { child, log })
     }
 
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
@@ -80,11 +80,18 @@ impl Process {
         Ok(self.child.try_wait()?.map(|status| self.describe(status)))
     }
 
-    /// Ends it and waits for that. Tells of a failure on its way out.
+    /// Ends it and waits for that. Tells of any other end than the one that was asked for, and of one that does not come.
     pub(super) fn end(mut self, signal: Signal) -> anyhow::Result<Option<End>> {
         self.signal(signal)?;
+        let began = Instant::now();
+        while self.child.try_wait()?.is_none() && began.elapsed() < END_MAX {
+            std::thread::sleep(END_PAUSE);
+        }
+        self.child.kill()?;
         let status = self.child.wait()?;
-        Ok(status.code().is_some_and(|code| code != 0).then(|| self.describe(status)))
+        // One that has just started has no handler yet.
+        let is_as_asked = status.success() || status.signal() == Some(signal.as_raw());
+        Ok((!is_as_asked).then(|| self.describe(status)))
     }
 
     fn describe(&self, status: ExitStatus) -> End {
@@ -99,12 +106,14 @@ impl Process {
 }
 
 /// Gives a node shares until it is unsealed or gone.
-fn unseal(life: &Weak<()>) {
+fn unseal(pid: u32) {
+    // One that has ended, and was not waited for yet, has no program any more.
+    let is_gone = || fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
     let socket = format!("{DATA}/admin.sock");
     for share in SHARES.iter().cycle().map(|share| testbed::path(share)) {
         let mut command = Command::new("twinkeep");
         let said = output(command.args(["unseal", "--socket", &socket, "--from"]).arg(share));
-        if life.strong_count() == 0 || said.as_ref().is_ok_and(|said| said.trim() == "unsealed") {
+        if is_gone() || said.as_ref().is_ok_and(|said| said.trim() == "unsealed") {
             return;
         }
         if said.is_err() {

@@ -40,7 +40,7 @@ struct Stage {
     history: Arc<Recorder>,
     runtime: Handle,
     watch: Arc<Watch>,
-    steady_key: String,
+    callers: Arc<load::Shared>,
     /// The nodes that have been given a reason to end in this round.
     may_end: Mutex<Vec<Node>>,
 }
@@ -54,13 +54,12 @@ pub(crate) fn run(plan: Plan, asked: &Asked) -> anyhow::Result<()> {
     let watch = runtime.block_on(Watch::start(plan, Arc::clone(&history)))?;
     runtime.block_on(watch.until_whole()).map_err(anyhow::Error::msg)?;
     let load = runtime.block_on(Load::start(plan, Arc::clone(&history), seed))?;
-    let steady_key = load.shared.steady_key.clone();
     let stage = Stage {
         plan,
         history,
         runtime: runtime.handle().clone(),
         watch,
-        steady_key,
+        callers: Arc::clone(&load.shared),
         may_end: Mutex::default(),
     };
 

@@ -208,6 +208,12 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
+    /// Fails if a node has answered a probe that was sent since the scene began.
+    pub(crate) fn has_served_nobody(&self, node: Node) -> anyhow::Result<()> {
+        ensure!(!self.stage.callers.has_served(node, self.began), "{node} has answered a call");
+        Ok(())
+    }
+
     /// Types `twinkeep heal` on a node's machine, again if it fails, as its errors say.
     pub(crate) fn heal(&self, node: Node) {
         let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
@@ -220,7 +226,7 @@ impl<'a> Scene<'a> {
 
     /// Returns a key that is always enabled.
     pub(crate) fn steady_key(&self) -> String {
-        self.stage.steady_key.clone()
+        self.stage.callers.steady_key.clone()
     }
 
     /// Begins calls of the scenario's own, which go on beside it.

@@ -14,7 +14,9 @@ use crate::testbed::{caller, pinned};
 
 /// How long a cluster may take to be whole again once nothing goes wrong any more.
 const WHOLE_MAX: Duration = Duration::from_secs(30);
-/// Time of one look at a node, and between two.
+/// Time of a look at a node that has to be there: a busy machine is no cluster that is not whole.
+const PATIENT_LOOK_MAX: Duration = Duration::from_secs(2);
+/// Time of one at a node that may be lost, and between two.
 const LOOK_MAX: Duration = Duration::from_millis(400);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -28,8 +30,7 @@ type Look = Result<(Node, v1::GetStatusResponse), String>;
 impl Watch {
     /// Writes down who leads, from now on.
     pub(super) async fn start(plan: Plan, history: Arc<Recorder>) -> anyhow::Result<Arc<Self>> {
-        let client =
-            |node| anyhow::Ok((node, pinned(caller("app"), plan, node)?.with_deadline(LOOK_MAX)));
+        let client = |node| anyhow::Ok((node, pinned(caller("app"), plan, node)?));
         let clients = Node::DATA.into_iter().map(client).collect::<Result<_, _>>()?;
         let watch = Arc::new(Self { clients, leader: Mutex::default() });
         tokio::spawn(Arc::clone(&watch).follow(history));
@@ -45,7 +46,7 @@ impl Watch {
     pub(super) async fn until_whole(&self) -> Result<u64, String> {
         let (began, mut mark) = (Instant::now(), None);
         loop {
-            match judge(self.look().await, &mut mark) {
+            match judge(self.look(PATIENT_LOOK_MAX).await, &mut mark) {
                 Err(_) if began.elapsed() < WHOLE_MAX => sleep(LOOK_INTERVAL / 2).await,
                 outcome => return outcome,
             }
@@ -55,7 +56,7 @@ impl Watch {
     async fn follow(self: Arc<Self>, history: Arc<Recorder>) {
         let mut last = None;
         loop {
-            let looks: Vec<_> = self.look().await.into_iter().flatten().collect();
+            let looks: Vec<_> = self.look(LOOK_MAX).await.into_iter().flatten().collect();
             let leader = leader_among(&looks);
             let (node, is_in_sync) =
                 (leader.map(|(node, _)| *node), leader.is_some_and(|(_, own)| is_in_sync(own)));
@@ -67,9 +68,10 @@ impl Watch {
         }
     }
 
-    async fn look(&self) -> Vec<Look> {
+    async fn look(&self, limit: Duration) -> Vec<Look> {
         join_all(self.clients.iter().map(async |(node, client)| {
-            let status = client.get_status(v1::GetStatusRequest::default()).await;
+            let status =
+                client.with_deadline(limit).get_status(v1::GetStatusRequest::default()).await;
             status.map(|status| (*node, status)).map_err(|error| format!("{node}: {error}"))
         }))
         .await

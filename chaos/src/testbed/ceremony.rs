@@ -59,7 +59,7 @@ pub(crate) fn heal(node: Node, wait: Duration) -> anyhow::Result<String> {
            {approve}
          }}
          operators | {{ trap 'touch {node}.ended' EXIT
-           twinkeep heal --order {node}.order --start 'twinkeep testbed start {node}' --wait {wait_s}; }}",
+           twinkeep heal --standing voter --order {node}.order --start 'twinkeep testbed start {node}' --wait {wait_s}; }}",
         approve = approvals_of(node),
         wait_s = wait.as_secs(),
     );
