@@ -49,7 +49,8 @@ pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<
 fn aim(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usize> {
     let mut below = |end: usize| (end > 0).then(|| random.random_range(0..end));
     match (part, kind) {
-        (Part::Sst, "sst") => below(FIRST_BLOCK_BYTES.min(bytes.len())),
+        // The vote's key is among the lowest, so that it lies in the first block, which may be compressed.
+        (Part::Sst | Part::Vote, "sst") => below(FIRST_BLOCK_BYTES.min(bytes.len())),
         (Part::Snapshot, _) => below(bytes.len()),
         // The last record may not have been synced, and is dropped as a torn one.
         (Part::Wal, "log") => below((bytes.len() / 2).min(WAL_BLOCK_BYTES - 6)),
@@ -58,11 +59,6 @@ fn aim(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usiz
         (Part::Vote, "log") => {
             bytes.windows(6).rposition(|row| matches!(row, [1, 1, 2, 6..64, 1, _])).map(|at| at + 5)
         }
-        // In a table file: no shared prefix, the lengths, the key, a put, its sequence number, the record's format.
-        (Part::Vote, "sst") => bytes
-            .windows(14)
-            .position(|row| matches!(row, [0, 9, 6..64, 2, 1, .., 1, _]))
-            .map(|at| at + 13),
         _ => None,
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn draw(history: &History, verdicts: &[Verdict]) -> String {
 
 fn head(canvas: &mut Canvas, history: &History, verdicts: &[Verdict], violations: usize) {
     let colour = if violations == 0 { GOOD } else { BAD };
-    let title = format!("{violations} violations in {} minutes of chaos", clock(history.length()));
+    let title = format!("{} minutes of chaos, violations: {violations}", clock(history.length()));
     canvas.text(20.0, 36.0, &title, Style { size: 22.0, colour, ..Style::HEADING });
     let facts = format!(
         "Five nodes in two zones and a witness, seed {}: {} faults in {} rounds, two or more at once for {} % of the time, {} calls. \
