@@ -543,7 +543,7 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_as_the_book_says() -> anyh
 
     // Typed again, it finds nothing left to do; on an empty disk with a running node's configuration, it removes nobody.
     let config = |node: &str| place.cluster.path(node).join("twinkeepd.toml").display().to_string();
-    ensure!(place.cluster.twinkeep(&["heal", &config("b1")])?.contains("node 6"));
+    ensure!(place.cluster.twinkeep(&["heal", &config("b1")])?.contains("nothing to heal"));
     let (b2, empty) = (place.cluster.node("b2")?, place.file("empty"));
     fs::DirBuilder::new().mode(0o700).create(&empty)?;
     let own = place.cluster.data(b2).display().to_string();

@@ -100,6 +100,12 @@ impl Heal {
                     .members
                     .into_iter()
                     .find(|member| member.node_id == node_id);
+                if own.as_ref().is_some_and(|own| own.standing() == v1::Standing::Voter) {
+                    return said(
+                        context.format(),
+                        format!("node {node_id} runs here and votes: there is nothing to heal"),
+                    );
+                }
                 (node_id, standing_of(self.standing, own.as_ref())?)
             }
             (None, None) => bail!(
