@@ -15,6 +15,9 @@ use crate::testbed::{self, FaultId, Injury};
 /// How long a node that is healed may take to catch up.
 const HEAL_MAX: Duration = Duration::from_secs(60);
 
+/// How long a node takes to have looked at its files.
+const START_MAX: Duration = Duration::from_secs(1);
+
 /// What an operator does to a testbed.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Hand {
@@ -138,10 +141,7 @@ impl Hand {
             }
             Self::Flip { node, part } => flip(node, part)?,
             Self::Heal { node: Some(node) } => println!("{}", testbed::heal(node, HEAL_MAX)?),
-            Self::Heal { node: None } => {
-                testbed::release_all()?;
-                println!("every fault has ended; look with `twinkeep testbed cli cluster status`");
-            }
+            Self::Heal { node: None } => heal_all()?,
             Self::Start { node } => testbed::ask(node, &Request::Start)?,
             Self::Logs { node } => {
                 return Err(Command::new("cat").arg(testbed::log_of(node)).exec().into());
@@ -190,7 +190,23 @@ impl Victims {
 fn hold(nodes: &[Node], harm: Harm) -> anyhow::Result<()> {
     for node in nodes {
         Injury::Machine(*node, harm).hold(own_id())?;
-        println!("in force on {node}, until `twinkeep testbed heal`");
+        println!("{harm:?} is in force on {node}, until `twinkeep testbed heal`");
+    }
+    Ok(())
+}
+
+fn heal_all() -> anyhow::Result<()> {
+    testbed::release_all()?;
+    std::thread::sleep(START_MAX);
+    println!(
+        "every fault has ended; `twinkeep testbed cli cluster status` shows the cluster whole within some seconds"
+    );
+    for node in Node::ALL {
+        if !testbed::look(node)?.runs {
+            println!(
+                "but {node} does not run: see `twinkeep testbed logs {node}`, and perhaps `twinkeep testbed heal {node}`"
+            );
+        }
     }
     Ok(())
 }
@@ -201,9 +217,11 @@ fn flip(node: Node, part: Part) -> anyhow::Result<()> {
     let flipped: anyhow::Result<Vec<String>> = testbed::ask(node, &Request::Flip(part, own_id()));
     killed.release(own_id())?;
     let flipped = flipped?;
-    flipped
-        .first()
-        .with_context(|| format!("{node} has no such file yet: make some keys, and try again"))?;
+    flipped.first().with_context(|| {
+        format!(
+            "{node} was restarted, and has no such file yet: a snapshot takes about 200 changes"
+        )
+    })?;
     println!(
         "flipped: {}\nsee what it says with `twinkeep testbed logs {node}`",
         flipped.join("\nflipped: ")

@@ -38,7 +38,10 @@ pub(crate) fn judge(path: &Path) -> anyhow::Result<ExitCode> {
             );
         }
     }
-    println!("report, history and the nodes' logs: {}", folder.join("chaos.html").display());
+    println!(
+        "the report, with the history and the nodes' logs beside it: {}",
+        folder.join("chaos.html").display()
+    );
     if verdicts.iter().all(|verdict| verdict.violations.is_empty()) {
         return Ok(ExitCode::SUCCESS);
     }
