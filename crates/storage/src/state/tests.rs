@@ -223,12 +223,12 @@ proptest! {
 #[test]
 fn flipped_bit_in_a_table_file_is_found_by_verify_and_remembered_of_any_read() {
     let home = tempfile::tempdir().unwrap();
-    put_row(&open(&home).unwrap(), 1, b"key", b"what the disk is going to damage");
-    // Opening writes what the WAL holds into table files.
     let state = open(&home).unwrap();
+    put_row(&state, 1, b"key", b"what the disk is going to damage");
     state.verify().unwrap();
-    let folder = state.folder.active().unwrap();
     drop(state);
+    // Opening writes what the WAL holds into table files. None is read yet: this process's block cache would keep the good block.
+    let folder = open(&home).unwrap().folder.active().unwrap();
     for file in fs::read_dir(folder).unwrap() {
         let path = file.unwrap().path();
         let mut bytes = fs::read(&path).unwrap();
