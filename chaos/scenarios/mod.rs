@@ -51,7 +51,7 @@ pub(crate) enum Class {
     /// Is only ever the first of a round: two damaged disks and a lost zone are more than is promised, and a certificate's end is
     /// not judged by wrong clocks.
     Leading,
-    /// Loses a zone itself, at moments that nothing else may move.
+    /// Loses a zone itself. Another loss would hide that zone from its callers, or take the majority that disables keys.
     Solo,
 }
 
@@ -72,7 +72,7 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     drained_node_ends_in_good_order, Passing, "node drained";
     one_way_cut_splits_no_history, Passing, "one-way cut";
     parted_zones_split_no_history, Passing, "a and b apart";
-    cut_off_zone_uses_no_disabled_key, Passing, "zone cut off";
+    cut_off_zone_uses_no_disabled_key, Solo, "zone cut off";
     flapping_link_loses_nothing, Passing, "flapping link";
     bad_link_changes_no_answer, Passing, "bad link";
     slow_disk_counts_for_what_it_has, Passing, "slow disk";
