@@ -86,13 +86,10 @@ fn main() -> ExitCode {
         eprintln!("twinkeepd: cannot protect the process: {error}");
         return ExitCode::FAILURE;
     }
-    match act(Arguments::parse().command) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("twinkeepd: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let Err(error) = act(Arguments::parse().command) else { return ExitCode::SUCCESS };
+    eprintln!("twinkeepd: {error:#}");
+    // A node that must not go on has waited for none of its threads.
+    twinkeep_sysmem::process::end(1)
 }
 
 fn act(command: Command) -> anyhow::Result<()> {

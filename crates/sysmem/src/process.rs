@@ -93,3 +93,11 @@ fn core_limit() -> Result<libc::rlimit, HardenError> {
         _ => Err(HardenError::CoreLimit(io::Error::last_os_error())),
     }
 }
+
+/// Ends the process at once, without the destructors of C and C++ libraries (`_exit(2)`).
+///
+/// Threads may still be inside RocksDB when a node has to end, and `exit(3)` would take its statics away under them.
+pub fn end(code: u8) -> ! {
+    // SAFETY: it takes a number, touches no memory and does not return.
+    unsafe { libc::_exit(code.into()) }
+}
