@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::metrics::Usage;
+use crate::record::Damaged;
 
 pub(crate) use self::rocks::Rocks;
 pub use self::rocks::RocksDb;
@@ -39,6 +40,12 @@ impl Error {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         self.is_damage
+    }
+}
+
+impl From<Damaged> for Error {
+    fn from(damaged: Damaged) -> Self {
+        Self { is_damage: true, ..Self::new(damaged) }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twinkeep_core::state::{Fault, Read, Rows, Table};
 
-use super::{Store, View, get};
+use super::{Store, View};
 
 /// The state as it is at each read: two reads may see different points in time.
 ///
@@ -22,7 +22,7 @@ impl Latest {
 
 impl Read for Latest {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        get(&*self.store.db, table, key)
+        self.store.get(table, key)
     }
 
     fn scan(&self, table: Table, prefix: &[u8], from: &[u8], limit: usize) -> Result<Rows, Fault> {

@@ -20,8 +20,8 @@ mod transaction;
 mod view;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use twinkeep_core::id::ClusterId;
@@ -106,6 +106,8 @@ pub struct StateDb {
 pub(crate) struct Store {
     db: Box<dyn Engine>,
     commits: AtomicU64,
+    /// The first row that the database gave out as good, and that was not.
+    damaged_row: OnceLock<Damaged>,
     // Dropped after `db`: the folder goes once the database is closed.
     folder: RemoveLater,
 }
@@ -153,7 +155,7 @@ impl StateDb {
     /// # Errors
     /// [`Fault`] when the store fails or the row is damaged.
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        get(&*self.current().db, table, key)
+        self.current().get(table, key)
     }
 
     /// Reads from one point in time. Nothing that is written meanwhile shows in the view.
@@ -250,10 +252,11 @@ impl StateDb {
         Ok(())
     }
 
-    /// Returns the first damage to its files that a read has met. The node must stop then.
+    /// Returns damage that a read has met, to a file or to a row. The node must stop then.
     #[must_use]
     pub fn damage(&self) -> Option<engine::Error> {
-        self.current().db.damage()
+        let store = self.current();
+        store.db.damage().or_else(|| store.damaged_row.get().cloned().map(engine::Error::from))
     }
 
     /// Returns what the state takes up.
@@ -274,8 +277,12 @@ impl Store {
         folder: &Path,
         cluster: ClusterId,
     ) -> Result<Self, OpenError> {
-        let db = engines.open(folder)?;
-        let store = Self { db, commits: AtomicU64::new(0), folder: RemoveLater::new(folder) };
+        let store = Self {
+            db: engines.open(folder)?,
+            commits: AtomicU64::new(0),
+            damaged_row: OnceLock::new(),
+            folder: RemoveLater::new(folder),
+        };
         store.check_cluster(cluster)?;
         Ok(store)
     }
@@ -299,6 +306,22 @@ impl Store {
         applied(&*self.db)
     }
 
+    /// Returns the newest value under a key of a table.
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        let found = self.db.get(table.name(), key).map_err(read_fault)?;
+        found.map(|framed| self.unframe(table, key, framed)).transpose()
+    }
+
+    /// Returns the value of a row. Remembers damage: the reader refuses one call and goes on, and the node must not.
+    fn unframe(&self, table: Table, key: &[u8], mut framed: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        let value = record::unframe(table.name(), &scoped(table as u8, key), &framed)
+            .inspect_err(|damaged| _ = self.damaged_row.set(damaged.clone()))
+            .map_err(damage_fault)?;
+        let header_bytes = framed.len() - value.len();
+        framed.drain(..header_bytes);
+        Ok(framed)
+    }
+
     /// Takes the turn of the one applier; false if somebody else wrote since `base`.
     fn take_turn(&self, base: u64) -> bool {
         let (done, failed) = (Ordering::AcqRel, Ordering::Acquire);
@@ -310,12 +333,6 @@ impl Store {
 fn applied(rows: &(impl Rows + ?Sized)) -> Result<Option<Applied>, Fault> {
     let found = rows.get(DEFAULT, APPLIED).map_err(read_fault)?;
     found.map(|framed| decode_applied(&framed).map_err(damage_fault)).transpose()
-}
-
-/// Returns the value under a key of a table.
-fn get(rows: &(impl Rows + ?Sized), table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-    let found = rows.get(table.name(), key).map_err(read_fault)?;
-    found.map(|framed| unframe(table, key, framed)).transpose()
 }
 
 fn decode_applied(framed: &[u8]) -> Result<Applied, Damaged> {
@@ -342,13 +359,6 @@ fn unframe_meta<'a>(what: &'static str, key: &[u8], framed: &'a [u8]) -> Result<
 fn put(table: Table, key: Vec<u8>, value: &[u8]) -> Change {
     let value = record::frame(&scoped(table as u8, &key), value);
     Change::Put { family: table.name(), key, value }
-}
-
-fn unframe(table: Table, key: &[u8], mut framed: Vec<u8>) -> Result<Vec<u8>, Fault> {
-    let value = record::unframe(table.name(), &scoped(table as u8, key), &framed);
-    let header_bytes = framed.len() - value.map_err(damage_fault)?.len();
-    framed.drain(..header_bytes);
-    Ok(framed)
 }
 
 fn read_fault(error: engine::Error) -> Fault {

@@ -111,7 +111,9 @@ fn damaged_row_is_a_fault_and_not_an_answer() {
         store.db.write(vec![Change::Put { family, key, value }], Durable::Later).unwrap();
     };
     put_raw(Table::Nodes, &framed);
+    assert!(state.damage().is_none());
     state.get(Table::Nodes, b"k").unwrap_err();
+    assert!(state.damage().is_some_and(|met| met.is_damage()), "the node learns of it, and ends");
     *framed.last_mut().unwrap() ^= 1;
     put_raw(Table::Keys, &framed);
     state.get(Table::Keys, b"k").unwrap_err();

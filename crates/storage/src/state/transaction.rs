@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use twinkeep_core::state::{Fault, Read, Rows, Table, Write};
 
 use super::view::after_prefix;
-use super::{Store, get, put, read_fault, unframe};
+use super::{Store, put, read_fault};
 use crate::engine::Change;
 
 /// Rows of one table that a transaction keeps once it has read them.
@@ -42,7 +42,7 @@ impl Transaction {
         if let Some(row) = rows.get(key) {
             return Ok(row.clone());
         }
-        let row = get(&*self.store.db, table, key)?;
+        let row = self.store.get(table, key)?;
         if rows.len() < READ_ROWS_MAX {
             rows.insert(key.to_vec(), row.clone());
         }
@@ -95,7 +95,7 @@ impl Read for Transaction {
                 (None, None) => break,
                 (Some(old), new) if new.is_none_or(|new| old < new) => {
                     let (key, framed) = stored.next().expect("just peeked").map_err(read_fault)?;
-                    let value = unframe(table, &key, framed.into_vec())?;
+                    let value = self.store.unframe(table, &key, framed.into_vec())?;
                     found.push((key.into_vec(), value));
                 }
                 (old, _) => {

@@ -2,17 +2,18 @@
 
 use twinkeep_core::state::{Fault, Read, Rows, Table};
 
-use super::{Applied, Store, applied, get, read_fault, unframe};
+use super::{Applied, Store, applied, read_fault};
 use crate::engine;
 
 /// The state as it was when the view was taken.
 pub struct View<'a> {
+    store: &'a Store,
     snapshot: Box<dyn engine::Rows + 'a>,
 }
 
 impl<'a> View<'a> {
     pub(super) fn of(store: &'a Store) -> Self {
-        Self { snapshot: store.db.snapshot() }
+        Self { store, snapshot: store.db.snapshot() }
     }
 
     /// Returns the last entry that this view holds.
@@ -26,7 +27,8 @@ impl<'a> View<'a> {
 
 impl Read for View<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        get(&*self.snapshot, table, key)
+        let found = self.snapshot.get(table.name(), key).map_err(read_fault)?;
+        found.map(|framed| self.store.unframe(table, key, framed)).transpose()
     }
 
     fn scan(&self, table: Table, prefix: &[u8], from: &[u8], limit: usize) -> Result<Rows, Fault> {
@@ -36,7 +38,7 @@ impl Read for View<'_> {
         let mut found = Vec::new();
         for row in rows.take(limit) {
             let (key, framed) = row.map_err(read_fault)?;
-            let value = unframe(table, &key, framed.into_vec())?;
+            let value = self.store.unframe(table, &key, framed.into_vec())?;
             found.push((key.into_vec(), value));
         }
         Ok(found)
