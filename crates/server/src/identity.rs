@@ -211,15 +211,22 @@ impl DataDir {
     /// Keeps other processes of the same node away until what is returned is dropped: before there are databases, which
     /// have locks of their own, a second one would take the first one's socket.
     pub(crate) fn lock(&self) -> anyhow::Result<File> {
-        let folder = File::open(&self.0)
-            .with_context(|| format!("cannot open the data folder {}", self.0.display()))?;
-        match folder.try_lock() {
-            Ok(()) => Ok(folder),
-            Err(TryLockError::WouldBlock) => bail!(
+        self.try_lock()?.with_context(|| {
+            format!(
                 "the data folder {} is in use by another twinkeepd, which goes on: stop that one first, or give this node a \
                  folder of its own",
                 self.0.display()
-            ),
+            )
+        })
+    }
+
+    /// As [`Self::lock`], but returns nothing where another process has the folder.
+    pub(crate) fn try_lock(&self) -> anyhow::Result<Option<File>> {
+        let folder = File::open(&self.0)
+            .with_context(|| format!("cannot open the data folder {}", self.0.display()))?;
+        match folder.try_lock() {
+            Ok(()) => Ok(Some(folder)),
+            Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => {
                 Err(error).with_context(|| format!("cannot lock {}", self.0.display()))
             }

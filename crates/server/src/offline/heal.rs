@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::json;
@@ -38,12 +38,12 @@ impl Damaged {
     /// Prints, as JSON, where the node stands and the signing request of its successor; no request while a node runs here.
     pub(crate) fn prepare(self) -> anyhow::Result<()> {
         let (config, data) = self.open()?;
-        let csr_pem = match data.lock() {
-            Ok(_alone) => {
+        let csr_pem = match data.try_lock()? {
+            Some(_alone) => {
                 let key = node_key(&DataDir::open(&data.path(SUCCESSOR))?)?;
                 Some(pem::certificate_request(&key.certificate_request()?))
             }
-            Err(_) => None,
+            None => None,
         };
         // The identity may be what is damaged.
         let identity = data.identity().ok().flatten();
@@ -117,9 +117,14 @@ fn set_aside(data: &DataDir) -> anyhow::Result<PathBuf> {
 /// root writes. There is one thread here, so that its ids are those of the process.
 fn act_as_owner_of(folder: &Path) -> anyhow::Result<()> {
     let shown = folder.display();
-    let owner = fs::metadata(folder).with_context(|| {
-        format!("a new disk needs `install -d -m 0700 -o twinkeep {shown}` first")
-    })?;
+    let owner = match fs::metadata(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            bail!(
+                "{shown} is not there: a new disk needs `install -d -m 0700 -o twinkeep {shown}` first"
+            )
+        }
+        found => found.with_context(|| format!("cannot look at {shown}"))?,
+    };
     if geteuid().is_root() && owner.uid() != 0 {
         set_thread_groups(&[])
             .and_then(|()| set_thread_gid(Gid::from_raw(owner.gid())))
@@ -134,6 +139,15 @@ fn act_as_owner_of(folder: &Path) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_folder_that_is_not_there_is_taken_for_a_new_disk() {
+        let home = tempfile::tempdir().unwrap();
+        let said = |name| format!("{:#}", act_as_owner_of(&home.path().join(name)).unwrap_err());
+        assert!(said("data").contains("a new disk needs"));
+        fs::write(home.path().join("file"), "").unwrap();
+        assert!(said("file/data").starts_with("cannot look at"));
+    }
 
     #[test]
     fn files_are_set_aside_and_those_of_an_earlier_healing_stay() {
