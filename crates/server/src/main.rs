@@ -11,6 +11,7 @@ mod ports;
 mod telemetry;
 
 use std::alloc::System;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -86,10 +87,12 @@ fn main() -> ExitCode {
         eprintln!("twinkeepd: cannot protect the process: {error}");
         return ExitCode::FAILURE;
     }
-    let Err(error) = act(Arguments::parse().command) else { return ExitCode::SUCCESS };
-    eprintln!("twinkeepd: {error:#}");
-    // A node that must not go on has waited for none of its threads.
-    twinkeep_sysmem::process::end(1)
+    let done = act(Arguments::parse().command).and_then(|()| Ok(io::stdout().flush()?));
+    if let Err(error) = &done {
+        eprintln!("twinkeepd: {error:#}");
+    }
+    // A node that must not go on has waited for none of its threads, and one that was told to stop only for a second.
+    twinkeep_sysmem::process::end(done.is_err().into())
 }
 
 fn act(command: Command) -> anyhow::Result<()> {
