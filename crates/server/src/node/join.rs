@@ -57,6 +57,10 @@ async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Op
         for peer in pass.peers.iter().filter(|peer| !peer.witness) {
             match ask(config, pass, tls, peer).await {
                 Ok(root) => return Ok(root),
+                Err(Refused::ForGood(why)) if last.is_some() => bail!(
+                    "the cluster refuses this node: {why}. An earlier try got no answer and may have been recorded, and the root \
+                     key is handed out once: if `twinkeep cluster members` lists this node, `twinkeep heal` replaces it"
+                ),
                 Err(Refused::ForGood(why)) => bail!("the cluster refuses this node: {why}"),
                 Err(Refused::ForNow(why)) => {
                     tracing::info!(peer = %peer.address, why, "a peer could not take the node in");
