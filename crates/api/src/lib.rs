@@ -33,6 +33,7 @@ pub mod metrics;
 mod operation;
 mod page;
 pub mod ports;
+mod ration;
 mod records;
 mod services;
 mod status;

@@ -16,7 +16,7 @@
 //! as fixed text with the request's id; the chain of causes goes to the log.
 
 use std::error::Error;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
@@ -30,6 +30,7 @@ use twinkeep_proto::v1::{CallError as CallFailure, ItemError};
 use crate::error::CallError;
 use crate::limits::{BUSY_RETRY, OVERLOADED_RETRY};
 use crate::ports::{ClusterError, ControlError, IssueError, Leader, VaultError};
+use crate::ration::Ration;
 
 /// An error that knows its code.
 pub(crate) trait Coded {
@@ -307,7 +308,7 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
         }
         // A caller may ask for a state that will never come, as often as it likes.
         Code::Unavailable if !matches!(error, CallError::Control(ControlError::Lagging { .. })) => {
-            tracing::warn!(%request, operation, error = error as &dyn Error, "call not served");
+            log_not_served(error, request, operation);
             match error {
                 CallError::Control(ControlError::NoLeader | ControlError::Busy { .. }) => {
                     format!("{error}: this attempt changed nothing")
@@ -319,6 +320,16 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
             tracing::debug!(%request, operation, error = error as &dyn Error, "call refused");
             error.to_string()
         }
+    }
+}
+
+/// Warns of a call that the node could not serve; in a flood, of the first few in each second.
+fn log_not_served(error: &(dyn Error + 'static), request: RequestId, operation: &str) {
+    // One for the process, as its log is.
+    static WARNINGS: Ration = Ration::new();
+    match WARNINGS.draw(Instant::now()) {
+        Some(left_out) => tracing::warn!(%request, operation, error, left_out, "call not served"),
+        None => tracing::debug!(%request, operation, error, "call not served"),
     }
 }
 
