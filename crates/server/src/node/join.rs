@@ -58,8 +58,8 @@ async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Op
             match ask(config, pass, tls, peer).await {
                 Ok(root) => return Ok(root),
                 Err(Refused::ForGood(why)) if last.is_some() => bail!(
-                    "the cluster refuses this node: {why}. An earlier try got no answer and may have been recorded, and the root \
-                     key is handed out once: if `twinkeep cluster members` lists this node, `twinkeep heal` replaces it"
+                    "the cluster refuses this node: {why}. An earlier try failed and may have been recorded all the same, and the \
+                     root key is handed out once: if `twinkeep cluster members` lists this node, `twinkeep heal` replaces it"
                 ),
                 Err(Refused::ForGood(why)) => bail!("the cluster refuses this node: {why}"),
                 Err(Refused::ForNow(why)) => {
