@@ -109,6 +109,8 @@ pub(crate) enum Outcome {
     Changed,
     /// The key is disabled, not usable yet, or not known to the node.
     Unusable,
+    /// An error that no fault excuses: a key that the caller has seen is not there, or a good ciphertext does not open.
+    Wrong(String),
     /// It failed, and did not happen.
     Failed(String),
     /// It failed, and may happen at any time.
@@ -281,7 +283,7 @@ impl Outcome {
 
     /// Tells whether the caller is left without an answer to what it asked.
     pub(crate) fn is_failure(&self) -> bool {
-        matches!(self, Self::Failed(_) | Self::Unknown(_))
+        matches!(self, Self::Wrong(_) | Self::Failed(_) | Self::Unknown(_))
     }
 }
 

@@ -2,7 +2,7 @@
 //! (docs/architecture.md, "What an answer promises").
 
 use super::Verdict;
-use crate::history::{History, Outcome};
+use crate::history::{Ask, History, Outcome};
 
 pub(super) fn look(history: &History) -> Verdict {
     let mut verdict = Verdict::new(
@@ -11,10 +11,13 @@ pub(super) fn look(history: &History) -> Verdict {
         "ciphertexts",
     );
     for call in &history.calls {
-        match call.outcome {
+        match &call.outcome {
             Outcome::Ciphertext { .. } => verdict.cases += 1,
             Outcome::Plaintext { is_right: false } => {
                 verdict.broken(call.returned, "a caller got another plaintext".to_owned())
+            }
+            Outcome::Wrong(why) if call.ask == Ask::Decrypt => {
+                verdict.broken(call.returned, format!("a ciphertext did not open: {why}"))
             }
             _ => {}
         }

@@ -1,16 +1,19 @@
-//! A client never sees a key's revision go back, whichever node answers, nor a state that the key did not have at that revision
-//! (`min_state_index` in docs/clients.md).
+//! A client never sees a key vanish or its revision go back, whichever node answers, nor a state that the key did not have at that
+//! revision (`min_state_index` in docs/clients.md).
 
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use crate::history::{Ask, History, is_enabled_at};
+use crate::history::{Ask, Caller, History, Outcome, is_enabled_at};
 
 pub(super) fn look(history: &History) -> Verdict {
     let mut verdict =
         Verdict::new("monotonic", "no client sees a key's revision go back", "answers");
     let mut newest = BTreeMap::new();
     for call in &history.calls {
+        if let (Caller::Admin(_), Outcome::Wrong(why)) = (call.caller, &call.outcome) {
+            verdict.broken(call.returned, format!("{:?} was told: {why}", call.ask));
+        }
         let Some(key) = call.outcome.key() else { continue };
         let known = newest.entry((call.caller, &key.id)).or_insert(1);
         let least = match call.ask {

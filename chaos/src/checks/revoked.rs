@@ -14,13 +14,16 @@ pub(super) fn look(history: &History) -> Verdict {
         "calls for such keys",
     );
     let times = times_out_of_use(history);
-    for call in &history.calls {
+    let mut was_usable = false;
+    for call in history.calls.iter().filter(|call| !call.outcome.is_failure()) {
         let Ask::Encrypt { key } = &call.ask else { continue };
-        let mut own = times.get(key.as_str()).into_iter().flatten();
+        let Some(own) = times.get(key.as_str()) else { continue };
+        let is_used = matches!(call.outcome, Outcome::Ciphertext { .. });
+        was_usable |= is_used;
         if let Some((from, _)) =
-            own.find(|(from, until)| *from < call.sent && call.returned < *until)
+            own.iter().find(|(from, until)| *from < call.sent && call.returned < *until)
         {
-            verdict.case(!matches!(call.outcome, Outcome::Ciphertext { .. }), call.sent, || {
+            verdict.case(!is_used, call.sent, || {
                 format!(
                     "{key} was used for {:?}, {} ms after it was disabled everywhere",
                     call.caller,
@@ -28,6 +31,10 @@ pub(super) fn look(history: &History) -> Verdict {
                 )
             });
         }
+    }
+    // Refusals prove nothing of keys that nobody could ever use.
+    if !was_usable {
+        verdict.cases = 0;
     }
     verdict.needs_cases(history)
 }

@@ -154,6 +154,31 @@ fn run_whose_probes_never_met_a_disabled_key_does_not_pass() {
     let unmet =
         |history: &mut History| history.calls.retain(|call| call.outcome != Outcome::Unusable);
     assert_eq!(broken_by(unmet), ["revoked"]);
+    let unanswered = |history: &mut History| {
+        let refused = history.calls.iter_mut().filter(|call| call.outcome == Outcome::Unusable);
+        refused.for_each(|call| call.outcome = Outcome::Failed(String::new()));
+    };
+    assert_eq!(broken_by(unanswered), ["revoked"]);
+}
+
+#[test]
+fn run_in_which_no_disabled_key_was_ever_usable_does_not_pass() {
+    let never_used = |history: &mut History| {
+        history.calls.retain(|call| !matches!(call.outcome, Outcome::Ciphertext { .. }));
+        history.opened.as_mut().unwrap().right = 0;
+    };
+    assert!(broken_by(never_used).contains(&"revoked"));
+}
+
+#[test]
+fn key_that_vanishes_for_a_while_and_ciphertext_that_once_does_not_open_are_noticed() {
+    let wrong = Outcome::Wrong(String::new());
+    assert_eq!(broken_by(|history| history.calls[DESCRIBE].outcome = wrong.clone()), ["monotonic"]);
+    let unopened = |history: &mut History| {
+        let call = &mut history.calls[DESCRIBE];
+        (call.caller, call.ask, call.outcome) = (Caller::Library(Zone::A), Ask::Decrypt, wrong);
+    };
+    assert_eq!(broken_by(unopened), ["decryptable"]);
 }
 
 #[test]

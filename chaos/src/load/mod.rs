@@ -162,6 +162,8 @@ fn outcome_of(ask: &Ask, error: &Error) -> Outcome {
         (Ask::Encrypt { .. }, Error::Precondition(_) | Error::NotFound(_) | Error::Denied(_)) => {
             Outcome::Unusable
         }
+        (Ask::Describe { .. } | Ask::Flip { .. }, Error::NotFound(_))
+        | (Ask::Decrypt, Error::Invalid(_) | Error::NotFound(_)) => Outcome::Wrong(why()),
         _ if error.outcome() == twinkeep_client::Outcome::Unknown => Outcome::Unknown(why()),
         _ => Outcome::Failed(why()),
     }
