@@ -25,6 +25,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Time of a change: RSA keys of this size take seconds to find.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
 
+/// How a call has ended.
+#[derive(PartialEq, Eq)]
+enum Told {
+    Signature,
+    Disabled,
+    Nothing,
+}
+
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let zone = scene.zone();
     let (admin, clients, key_id) = scene.block_on(prepare(scene, zone))?;
@@ -39,13 +47,15 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let calls = scene.spawn(calls);
     scene.wait(BUSY_AFTER);
     scene.release()?;
-    let signed = scene.block_on(calls)?.into_iter().filter(|is_signed| *is_signed).count();
-    scene.promise("a result is discarded when its key was disabled meanwhile", judge(signed));
+    let told = scene.block_on(calls)?;
+    scene.promise("a result is discarded when its key was disabled meanwhile", judge(&told));
     Ok(())
 }
 
-fn judge(signed: usize) -> anyhow::Result<()> {
+fn judge(told: &[Told]) -> anyhow::Result<()> {
+    let signed = told.iter().filter(|told| **told == Told::Signature).count();
     ensure!(signed == 0, "{signed} signatures were made with a key that was disabled everywhere");
+    ensure!(told.contains(&Told::Disabled), "no call was answered at all");
     Ok(())
 }
 
@@ -74,17 +84,17 @@ async fn prepare(scene: &Scene<'_>, zone: Zone) -> anyhow::Result<(Client, Vec<C
     Ok((admin, clients, key_id))
 }
 
-/// Asks until the node says that the key is disabled. Tells whether it signed instead.
-async fn insist(client: Client, key_id: String) -> bool {
+/// Asks until the node signs or says that the key is disabled.
+async fn insist(client: Client, key_id: String) -> Told {
     let began = Instant::now();
     while began.elapsed() < INSIST_MAX {
         match client.sign(request_with(key_id.clone())).await {
-            Ok(_) => return true,
-            Err(Error::Precondition(_)) => break,
+            Ok(_) => return Told::Signature,
+            Err(Error::Precondition(_)) => return Told::Disabled,
             Err(_) => sleep(PAUSE).await,
         }
     }
-    false
+    Told::Nothing
 }
 
 fn request_with(key_id: String) -> v1::SignRequest {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
 use twinkeep_pki::{PrivateKey, pem};
 
 use crate::plan::Node;
@@ -16,6 +16,8 @@ use crate::testbed::{caller, pinned, until, with_all_nodes};
 const LIFETIME: Duration = Duration::from_secs(5);
 /// Certificates count whole seconds, and hold through their last one.
 const SLACK: Duration = Duration::from_secs(1);
+/// How long it may take until some node is reached, once nothing else is wrong.
+const REFUSAL_MAX: Duration = Duration::from_secs(15);
 /// Time of a call, and between two.
 const CALL_MAX: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,10 +30,10 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         plaintext: "x".into(),
         ..Default::default()
     };
-    let answered = |scene: &Scene<'_>| {
-        let calls = clients.iter().map(|client| client.encrypt(request.clone()));
-        scene.block_on(join_all(calls)).iter().flatten().count()
+    let ask_all = |scene: &Scene<'_>| {
+        scene.block_on(join_all(clients.iter().map(|client| client.encrypt(request.clone()))))
     };
+    let answered = |scene: &Scene<'_>| ask_all(scene).iter().flatten().count();
     until(LIFETIME, || (answered(scene) > 0).then_some(()).context("it was never good"))?;
     scene.begin("a certificate ends".to_owned());
     let mut late = 0;
@@ -40,13 +42,23 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         late += answered(scene) * usize::from(has_ended);
         scene.wait(PAUSE);
     }
-    scene.promise("a certificate is refused once it has ended", judge(late));
+    // Silence is no refusal: during the other faults, perhaps nobody was reached.
+    scene.until_alone();
+    let refused = until(REFUSAL_MAX, || {
+        ensure!(ask_all(scene).iter().any(is_refusal), "no node has refused it");
+        Ok(())
+    });
+    scene.promise("a certificate is refused once it has ended", refused.and(judge(late)));
     Ok(())
 }
 
 fn judge(late: usize) -> anyhow::Result<()> {
     ensure!(late == 0, "{late} calls were answered after its end");
     Ok(())
+}
+
+fn is_refusal<T>(answer: &Result<T, Error>) -> bool {
+    matches!(answer, Err(Error::Unauthenticated(_) | Error::CertificateRefused { .. }))
 }
 
 async fn short_lived_clients(scene: &Scene<'_>) -> anyhow::Result<Vec<Client>> {

@@ -32,9 +32,15 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
             return Ok(());
         }
     }
+    // Whatever stops Raft names the command too, and a snapshot is read by Raft.
+    let words = if part == Part::Snapshot {
+        "`twinkeep heal`"
+    } else {
+        "damaged files: type `twinkeep heal`"
+    };
     scene.promise(
         "a node with flipped bits ends, and says what to do",
-        scene.until_ended(node, "twinkeep heal"),
+        scene.until_ended(node, words),
     );
     if part != Part::Snapshot {
         scene.promise("a node with flipped bits serves nobody", scene.has_served_nobody(node));

@@ -24,7 +24,7 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     scene.until_alone();
     scene.promise(
         "a node with an old disk ends, and says what to do",
-        scene.until_ended(node, "twinkeep heal"),
+        scene.until_ended(node, "put the newest disk back, or type `twinkeep heal`"),
     );
     scene.heal(node);
     Ok(())
