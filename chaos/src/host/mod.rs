@@ -64,7 +64,11 @@ impl Chaos {
             folder.set_file_name(names.next().unwrap_or_default());
         }
         fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        let mut compose = Compose::named(format!("twinkeep-chaos-{:08x}", drawn >> 32));
+        let name = format!("twinkeep-chaos-{:08x}", drawn >> 32);
+        eprintln!(
+            "testbed: should this be killed, `TWINKEEP_TESTBED={name} make testbed-down` removes what it leaves"
+        );
+        let mut compose = Compose::named(name);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let lived = runtime.block_on(self.live(&mut compose, seed, &folder));
         let removed = compose.down();

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use super::Stage;
 use super::schedule::Part;
 use crate::history::{Event, Fault, Micros};
+use crate::machine::DATA;
 use crate::plan::{Node, Plan, Zone};
 use crate::testbed::{self, FaultId, Injury, until};
 
@@ -164,12 +165,13 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// Ends the faults that are held, the newest first.
+    /// Ends the faults that are held, the newest first; also behind one that fails, or the cluster would be blamed for them.
     pub(crate) fn release(&mut self) -> anyhow::Result<()> {
+        let mut outcome = Ok(());
         while let Some((fault, injury)) = self.held.pop() {
-            self.packets += injury.release(fault)?;
+            outcome = outcome.and(injury.release(fault).map(|packets| self.packets += packets));
         }
-        Ok(())
+        outcome
     }
 
     /// Waits, but not beyond the scene's time.
@@ -217,7 +219,10 @@ impl<'a> Scene<'a> {
     /// Types `twinkeep heal` on a node's machine, again if it fails, as its errors say.
     pub(crate) fn heal(&self, node: Node) {
         let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
-        self.promise("`twinkeep heal` replaces a node", healed.map(drop));
+        // Disks are in memory, and a long run heals hundreds of times.
+        let wipe = format!("rm -rf {DATA}/damaged-* && sync {DATA}");
+        let wiped = healed.and_then(|_| testbed::shell_on(node, &wipe));
+        self.promise("`twinkeep heal` replaces a node", wiped.map(drop));
     }
 
     pub(crate) fn plan(&self) -> Plan {
