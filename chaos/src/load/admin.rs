@@ -17,6 +17,9 @@ use crate::history::{Ask, Caller, Outcome, Seen, is_enabled_at};
 const PAUSE_MAX_MS: u64 = 100;
 /// How many of the newest keys are changed: few, so that admins get in each other's way.
 const CHANGED_KEYS: usize = 4;
+/// The shares of calls that are sent again: of those whose outcome is unknown, and of the others.
+const UNKNOWN_REPEATED: f64 = 0.7;
+const KNOWN_REPEATED: f64 = 0.1;
 
 pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client, number: u8) {
     let mut again: Option<Ask> = None;
@@ -28,12 +31,14 @@ pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client
         if let Some(key) = outcome.key() {
             learn(&mut shared.keys.lock(), key);
         }
-        let repeats_in_ten = if matches!(outcome, Outcome::Unknown(_)) { 7 } else { 1 };
-        again = Some(ask).filter(|_| random.random_ratio(repeats_in_ten, 10));
+        let repeated =
+            if matches!(outcome, Outcome::Unknown(_)) { UNKNOWN_REPEATED } else { KNOWN_REPEATED };
+        again = Some(ask).filter(|_| random.random_bool(repeated));
         sleep(Duration::from_millis(random.random_range(0..PAUSE_MAX_MS))).await;
     }
 }
 
+/// Draws a call: one in ten creates a key, three describe one, and the rest disable or enable one.
 fn draw(shared: &Shared, random: &mut StdRng) -> Ask {
     let token = hex::encode(random.random::<[u8; 16]>());
     let keys = shared.keys.lock();

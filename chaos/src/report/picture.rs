@@ -19,6 +19,8 @@ const PANEL: f64 = 62.0;
 /// Most slices of a stretch, and the shortest one.
 const SLICES_MAX: u64 = 595;
 const SLICE_MIN: Micros = SECOND / 2;
+/// How many violations are marked in a stretch.
+const MARKS_MAX: usize = 200;
 /// The panel of times reaches from 1 ms to this power of ten.
 const DECADES: f64 = 3.5;
 
@@ -106,14 +108,15 @@ impl Stretch<'_> {
         } else {
             self.faults_in_words(canvas);
         }
-        self.nodes(canvas);
+        self.probes(canvas);
+        self.leaders(canvas);
         self.applications(canvas);
         self.changes(canvas);
         for at in self
             .violations
             .iter()
             .filter(|at| (self.time.start..=self.time.end).contains(at))
-            .take(200)
+            .take(MARKS_MAX)
         {
             canvas.bar((self.x(*at), self.x(*at) + 1.5), top, canvas.y - top, BAD);
         }
@@ -161,7 +164,7 @@ impl Stretch<'_> {
         canvas.y += 2.0 * LANE * taken_until.len() as f64;
     }
 
-    fn nodes(&self, canvas: &mut Canvas) {
+    fn probes(&self, canvas: &mut Canvas) {
         canvas.caption(
             "Which node answers, when asked alone for a key that must not be stale",
             &[(GOOD, "all calls"), (AMBER, "some"), (BAD, "none")],
@@ -185,6 +188,9 @@ impl Stretch<'_> {
             }
             canvas.y += LANE;
         }
+    }
+
+    fn leaders(&self, canvas: &mut Canvas) {
         canvas.caption(
             "Who leads",
             &[

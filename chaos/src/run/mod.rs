@@ -18,6 +18,7 @@ use self::schedule::Schedule;
 use self::watch::Watch;
 use crate::history::{self, Begun, Ended, Event, Promise, Recorder, Round, SECOND};
 use crate::load::{self, Load};
+use crate::machine::DATA;
 use crate::plan::{Node, Plan};
 use crate::scenarios::{self, Class};
 use crate::testbed;
@@ -68,19 +69,7 @@ pub(crate) fn run(plan: Plan, asked: &Asked) -> anyhow::Result<()> {
     let is_whole = stage.play_all(schedule, time_s)?;
     let shared = runtime.block_on(load.stop());
     if is_whole {
-        println!("chaos: reading every key and opening every ciphertext");
-        stage
-            .promise("every node answers in the end", runtime.block_on(load::close(plan, &shared)));
-        for node in Node::DATA {
-            let verified = testbed::shell_on(
-                node,
-                &format!("twinkeep audit verify {}/audit", crate::machine::DATA),
-            );
-            stage.promise(
-                format!("the chain of {node}'s audit log is unbroken"),
-                verified.map(drop),
-            );
-        }
+        stage.close(&shared);
     }
     Ok(())
 }
@@ -114,6 +103,20 @@ impl Stage {
             sleep(CALM);
         }
         Ok(true)
+    }
+
+    /// Writes down what the nodes have in the end: keys, ciphertexts that open, audit logs.
+    fn close(&self, callers: &load::Shared) {
+        println!("chaos: reading every key and opening every ciphertext");
+        let read = self.runtime.block_on(load::close(self.plan, callers));
+        self.promise("every node answers in the end", read);
+        for node in Node::DATA {
+            let verified = testbed::shell_on(node, &format!("twinkeep audit verify {DATA}/audit"));
+            self.promise(
+                format!("the chain of {node}'s audit log is unbroken"),
+                verified.map(drop),
+            );
+        }
     }
 
     /// Plays the parts of one round side by side, and returns what each was.

@@ -29,7 +29,7 @@ pub(super) struct Schedule {
 /// A scenario in a round.
 pub(super) struct Part {
     pub(super) scenario: &'static Scenario,
-    /// From the begin of the round.
+    /// From when the round's first scene has begun its fault.
     pub(super) after: Duration,
     pub(super) lasts: Duration,
     /// What it draws its victims from.

@@ -23,6 +23,8 @@ const VOLUME: &str = "/testbed";
 const OUTCOME: &str = "outcome";
 /// Longest wait for containers to start and the cluster to begin.
 const READY_MAX: Duration = Duration::from_secs(180);
+/// Time between two tries.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Names a fault for as long as it is held. What it draws, it draws from this number.
 pub(crate) type FaultId = u64;
@@ -139,7 +141,7 @@ pub(crate) fn until<T>(
     let began = Instant::now();
     loop {
         match try_it() {
-            Err(_) if began.elapsed() < limit => std::thread::sleep(Duration::from_millis(100)),
+            Err(_) if began.elapsed() < limit => std::thread::sleep(PAUSE),
             outcome => return outcome,
         }
     }
