@@ -43,7 +43,7 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     ensure!(answer.effective_everywhere, "the disable is pending in {:?}", answer.pending_in);
 
     let calls = clients.iter().cycle().take(CALLS * clients.len());
-    let calls = join_all(calls.map(|client| insist(client.clone(), key_id.clone())));
+    let calls = join_all(calls.map(|client| insist(client.clone(), request_with(key_id.clone()))));
     let calls = scene.spawn(calls);
     scene.wait(BUSY_AFTER);
     scene.release()?;
@@ -74,21 +74,25 @@ async fn prepare(scene: &Scene<'_>, zone: Zone) -> anyhow::Result<(Client, Vec<C
         ..Default::default()
     };
     let key_id = admin.create_key(request).await?.key.context("the answer has no key")?.key_id;
+    let min_state_index = admin.state_index();
+    let request = v1::SignRequest { min_state_index, ..request_with(key_id.clone()) };
     let mut clients = Vec::new();
     for node in zone.nodes() {
         let client = pinned(caller("app"), scene.plan(), node)?.with_deadline(INSIST_MAX);
-        let min_state_index = admin.state_index();
-        client.sign(v1::SignRequest { min_state_index, ..request_with(key_id.clone()) }).await?;
+        ensure!(
+            insist(client.clone(), request.clone()).await == Told::Signature,
+            "{node} does not sign with a new key"
+        );
         clients.push(client);
     }
     Ok((admin, clients, key_id))
 }
 
 /// Asks until the node signs or says that the key is disabled.
-async fn insist(client: Client, key_id: String) -> Told {
+async fn insist(client: Client, request: v1::SignRequest) -> Told {
     let began = Instant::now();
     while began.elapsed() < INSIST_MAX {
-        match client.sign(request_with(key_id.clone())).await {
+        match client.sign(request.clone()).await {
             Ok(_) => return Told::Signature,
             Err(Error::Precondition(_)) => return Told::Disabled,
             Err(_) => sleep(PAUSE).await,
