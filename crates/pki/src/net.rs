@@ -1,0 +1,100 @@
+//! What lies below TLS: the kernel's TCP, or in a simulation a network that is put in its place.
+//!
+//! Nothing is trusted to it. Whichever it is, every connection has its handshake and its certificates.
+
+use std::fmt::Debug;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+
+static NETWORK: OnceLock<&'static dyn Network> = OnceLock::new();
+
+/// Where a process connects and listens.
+pub trait Network: Sync {
+    /// Connects to an address. Callers bound the wait.
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Socket>>>;
+
+    /// Listens on an address of this machine.
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
+}
+
+/// A connection that sends what is written at once.
+pub trait Socket: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Socket for S {}
+
+/// A port that is listened on.
+pub trait Listener: Send + Sync + 'static {
+    /// Waits for the next connection, and tells where it comes from.
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Arrival, SocketAddr)>>;
+
+    /// Returns where it listens.
+    ///
+    /// # Errors
+    /// Those of `getsockname(2)`.
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+}
+
+/// A connection that belongs to no runtime yet. It is called on the one that serves it.
+pub type Arrival = Box<dyn FnOnce() -> io::Result<Box<dyn Socket>> + Send>;
+
+/// Returns the network of this process.
+#[must_use]
+pub fn network() -> &'static dyn Network {
+    *NETWORK.get_or_init(|| &Kernel)
+}
+
+/// Puts a network in place of the kernel's, for the whole process: nodes and clients of a simulation need no other change.
+///
+/// # Panics
+/// When the process has a network already, as it has after its first connection.
+pub fn simulate(network: &'static dyn Network) {
+    assert!(NETWORK.set(network).is_ok(), "a process has one network");
+}
+
+struct Kernel;
+
+impl Network for Kernel {
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+        async move { without_delay(TcpStream::connect(address).await?) }.boxed()
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        async move { Ok(Box::new(TcpListener::bind(address).await?) as Box<dyn Listener>) }.boxed()
+    }
+}
+
+impl Listener for TcpListener {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Arrival, SocketAddr)>> {
+        Box::pin(async {
+            let (tcp, remote) = Self::accept(self).await?;
+            let tcp = tcp.into_std();
+            let arrival: Arrival = Box::new(move || without_delay(TcpStream::from_std(tcp?)?));
+            Ok((arrival, remote))
+        })
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Self::local_addr(self)
+    }
+}
+
+impl Listener for Box<dyn Listener> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<(Arrival, SocketAddr)>> {
+        (**self).accept()
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        (**self).local_addr()
+    }
+}
+
+fn without_delay(tcp: TcpStream) -> io::Result<Box<dyn Socket>> {
+    tcp.set_nodelay(true)?;
+    Ok(Box::new(tcp))
+}
