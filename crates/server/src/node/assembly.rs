@@ -4,7 +4,6 @@ use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
@@ -14,6 +13,7 @@ use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::record::{Admission, NodeRecord, Record};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::certificate::SpkiSha256;
+use twinkeep_pki::net::network;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{Credential, Limits, PeerTrust, incoming, pem};
 use twinkeep_proto::peer::v1::fence_service_server::FenceServiceServer;
@@ -24,8 +24,8 @@ use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 use super::fence::FenceDesk;
 use super::join_desk::JoinDesk;
 use super::possession::Possession;
-use crate::clock::{SystemClock, boot_id};
 use crate::config::Config;
+use crate::host::Host;
 use crate::identity::{DataDir, Identity, Pass};
 use crate::ports::control::Control;
 use crate::ports::issuer::Issuer;
@@ -50,6 +50,7 @@ pub(crate) struct Assembly {
     pub(crate) issuer: Arc<Issuer>,
     pub(crate) unsealer: Arc<Unsealer>,
     pub(crate) possession: Possession,
+    pub(crate) host: Arc<dyn Host>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) credential: Arc<Credential>,
     pub(crate) tls: PeerTls,
@@ -84,10 +85,11 @@ impl Assembly {
 /// Opens everything on disk and the peer port. Nothing is sent before [`Node::run`].
 pub(crate) async fn assemble(
     config: &Config,
+    host: &Arc<dyn Host>,
     data: &DataDir,
     identity: &Identity,
 ) -> anyhow::Result<Assembly> {
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let clock = host.clock();
     let (cluster, incarnation, id) =
         (identity.cluster()?, identity.incarnation()?, identity.node()?);
     let me = Me { cluster, incarnation, node: id };
@@ -96,9 +98,10 @@ pub(crate) async fn assemble(
     // First: it removes what a crash has left of one, which may have filled the disk. This process has the folder for itself.
     let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
         .context("the snapshots cannot be opened")?;
-    let log = Arc::new(LogDb::open(&data.path("log"), owner).context("the log cannot be opened")?);
-    let state =
-        Arc::new(StateDb::open(&data.path("state"), owner).context("the state cannot be opened")?);
+    let log = host.open_log(&data.path("log"), owner).context("the log cannot be opened")?;
+    let state = Arc::new(
+        host.open_state(&data.path("state"), owner).context("the state cannot be opened")?,
+    );
     state.verify().context("the state cannot be used")?;
     check_placement(config, &state, id)?;
     let snapshots = Arc::new(snapshots);
@@ -127,7 +130,7 @@ pub(crate) async fn assemble(
         signer: Arc::<NodeVault>::clone(&vault),
     };
     let role = config.node.role.into();
-    let boot_id = boot_id().context("the kernel's boot id cannot be read")?;
+    let boot_id = host.boot_id().context("the kernel's boot id cannot be read")?;
     let parts =
         Parts { role, config: raft_config, stores, wire, clock: Arc::clone(&clock), boot_id };
     let node = Node::open(parts).await.context("the node cannot start")?;
@@ -145,6 +148,7 @@ pub(crate) async fn assemble(
         log: shown.0,
         snapshots: shown.1,
         vault,
+        host: Arc::clone(host),
         clock,
         credential,
         tls: tls.clone(),
@@ -233,7 +237,8 @@ async fn serve_peers(
     tls: &PeerTls,
 ) -> anyhow::Result<()> {
     let address = config.node.peer_address;
-    let listener = TcpListener::bind(address)
+    let listener = network()
+        .listen(address)
         .await
         .with_context(|| format!("node.peer-address {address} cannot be listened on"))?;
     // Peers give up after a second themselves. Silent connections must not keep them out for longer than need be.

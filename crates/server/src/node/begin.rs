@@ -4,10 +4,10 @@
 //! Nothing is handed out before the genesis command is applied: a beginning that was cut short leaves a
 //! data folder that no start accepts, and nobody holds a share of it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -15,7 +15,6 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::apply::Trust;
-use twinkeep_core::clock::Clock;
 use twinkeep_core::command::{Batch, Command, Genesis, Proposal};
 use twinkeep_core::freshness::{LEASE_MAX, LEASE_MIN};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
@@ -29,6 +28,7 @@ use twinkeep_envelope::SecretBytes;
 use twinkeep_keyring::{
     AuthorityName, Founded, Founding, Keyring, NewSeal, OperatorKey, Quorum, found,
 };
+use twinkeep_pki::net::network;
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
@@ -39,9 +39,9 @@ use twinkeep_raft::Contact;
 use twinkeep_sysmem::Arena;
 
 use super::assembly::{Assembly, assemble};
-use super::node_key;
-use crate::clock::SystemClock;
+use super::{node_key, random};
 use crate::config::Config;
+use crate::host::Host;
 use crate::identity::{DataDir, Identity};
 use crate::ports::issuer::NODE_LIFETIME;
 
@@ -55,7 +55,11 @@ const GENESIS_MAX: Duration = Duration::from_secs(30);
 const PASSPHRASE_LEN_MIN: usize = 12;
 
 /// Waits for `init` and begins the cluster; `None` when the process was told to stop first.
-pub(crate) async fn begin(config: &Config, data: &DataDir) -> anyhow::Result<Option<Assembly>> {
+pub(crate) async fn begin(
+    config: &Config,
+    host: &Arc<dyn Host>,
+    data: &DataDir,
+) -> anyhow::Result<Option<Assembly>> {
     check_addresses(config).await?;
     let listener = super::own_socket(data)?;
     let socket = listener.local_addr()?;
@@ -72,14 +76,18 @@ pub(crate) async fn begin(config: &Config, data: &DataDir) -> anyhow::Result<Opt
         ),
     }
     let (begun, mut assemblies) = mpsc::channel(1);
-    let desk =
-        BeginDesk { config: config.clone(), data: data.clone(), begun: Mutex::new(Some(begun)) };
+    let desk = BeginDesk {
+        config: config.clone(),
+        host: Arc::clone(host),
+        data: data.clone(),
+        begun: Mutex::new(Some(begun)),
+    };
     let server = Server::builder().add_service(LocalServiceServer::new(desk));
     // Goes on after the beginning, to answer that there is a cluster now.
     tokio::spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
     tokio::select! {
         begun = assemblies.recv() => begun.context("nobody can begin a cluster here any more")?.map(Some),
-        () = super::serve::told_to_stop() => Ok(None),
+        () = host.told_to_stop() => Ok(None),
     }
 }
 
@@ -89,7 +97,8 @@ async fn check_addresses(config: &Config) -> anyhow::Result<()> {
     for (field, address) in
         [("client-address", node.client_address), ("peer-address", node.peer_address)]
     {
-        TcpListener::bind(address)
+        network()
+            .listen(address)
             .await
             .with_context(|| format!("node.{field} {address} cannot be listened on"))?;
     }
@@ -99,6 +108,7 @@ async fn check_addresses(config: &Config) -> anyhow::Result<()> {
 /// Answers `LocalService`.
 struct BeginDesk {
     config: Config,
+    host: Arc<dyn Host>,
     data: DataDir,
     begun: Mutex<Option<mpsc::Sender<anyhow::Result<Assembly>>>>,
 }
@@ -118,9 +128,9 @@ impl LocalService for BeginDesk {
             }
         };
         // A task of its own: somebody who asks and goes away must not leave half a beginning.
-        let (config, data) = (self.config.clone(), self.data.clone());
+        let (config, host, data) = (self.config.clone(), Arc::clone(&self.host), self.data.clone());
         let beginning = tokio::spawn(async move {
-            let (ended, answer) = match plan.carry_out(&config, &data).await {
+            let (ended, answer) = match plan.carry_out(&config, &host, &data).await {
                 Ok((assembly, response)) => (Ok(assembly), Ok(response)),
                 Err(error) => {
                     let text =
@@ -250,11 +260,12 @@ impl Plan {
     async fn carry_out(
         self,
         config: &Config,
+        host: &Arc<dyn Host>,
         data: &DataDir,
     ) -> anyhow::Result<(Assembly, InitResponse)> {
         let cluster = ClusterId::from_bytes(random()?);
         let founded = self.found(cluster)?;
-        let now_ms = SystemClock.unix_ms();
+        let now_ms = host.clock().unix_ms();
         let authorities = Authorities::create(cluster, now_ms / 1000)?;
         let genesis_key = founded.keyring.command_key();
         let trust = Trust { cluster, genesis_key: genesis_key.public };
@@ -288,7 +299,7 @@ impl Plan {
             },
             unix_ms: now_ms,
         };
-        let assembly = assemble(config, data, &identity).await?;
+        let assembly = assemble(config, host, data, &identity).await?;
         propose(&assembly, &founded.keyring, genesis, now_ms).await?;
         assembly.vault.unseal(founded.keyring);
         data.save_identity(&identity)?;
@@ -435,11 +446,4 @@ async fn propose(
         [Outcome::Refused(refusal), ..] => Err(refusal.clone().into()),
         _ => anyhow::bail!("the genesis command led to something else"),
     }
-}
-
-fn random() -> anyhow::Result<[u8; 16]> {
-    let mut bytes = [0; 16];
-    let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    anyhow::ensure!(filled == bytes.len(), "the system gave too few random bytes");
-    Ok(bytes)
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tokio::time::sleep;
 use tonic::{Code, Status};
+use twinkeep_core::clock::Clock;
 use twinkeep_envelope::OpenKey;
-use twinkeep_keyring::join::Joiner;
+use twinkeep_keyring::join::{Exporter, Joiner};
 use twinkeep_pki::pem;
 use twinkeep_pki::tls::PeerTls;
-use twinkeep_proto::peer::v1::JoinRequest;
+use twinkeep_proto::peer::v1::{JoinRequest, JoinResponse};
 use twinkeep_raft::Roster;
 
 use super::desk_client::Desk;
-use super::{assembly, node_key};
-use crate::clock::SystemClock;
+use super::{assembly, node_key, random};
 use crate::config::{Config, Role};
 use crate::identity::{DataDir, Pass, PinnedPeer};
 
@@ -30,6 +30,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// The identity is written last: a node without one has not joined.
 pub(crate) async fn join(
     config: &Config,
+    clock: &dyn Clock,
     data: &DataDir,
     pass: &Pass,
 ) -> anyhow::Result<Option<OpenKey>> {
@@ -37,7 +38,7 @@ pub(crate) async fn join(
     data.write("node.pem", pass.certificate.as_bytes())?;
     data.write("node-root.pem", pass.node_root.as_bytes())?;
     data.write("pass.toml", pass.to_toml()?.as_bytes())?;
-    let credential = assembly::credential(data, &pass.identity, &SystemClock)
+    let credential = assembly::credential(data, &pass.identity, clock)
         .context("the pass was written for another key; admit this node's own signing request")?;
     let pins = pass.peers.iter().map(PinnedPeer::pin).collect::<anyhow::Result<Vec<_>>>()?;
     let roster = Roster::new(pass.identity.genesis_node()?, pins);
@@ -50,17 +51,20 @@ pub(crate) async fn join(
     Ok(root)
 }
 
-/// Asks the data nodes in turn until one has recorded this node.
+/// Asks the data nodes in turn until one has recorded this node. All get the same request: one may have recorded it and died.
 async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Option<OpenKey>> {
+    let joiner = Joiner::new()?;
+    let request = request(config, pass, &joiner)?;
     let mut last = None;
     for _ in 0..ROUNDS {
         for peer in pass.peers.iter().filter(|peer| !peer.witness) {
-            match ask(config, pass, tls, peer).await {
-                Ok(root) => return Ok(root),
-                Err(Refused::ForGood(why)) if last.is_some() => bail!(
-                    "the cluster refuses this node: {why}. An earlier try failed and may have been recorded all the same, and the \
-                     root key is handed out once: if `twinkeep cluster members` lists this node, `twinkeep heal` replaces it"
-                ),
+            match ask(tls, peer, request.clone()).await {
+                Ok(_) if request.witness => return Ok(None),
+                Ok((answer, exporter)) => {
+                    let (cluster, node) = (pass.identity.cluster()?, pass.identity.node()?);
+                    let root = joiner.receive(cluster, node, &exporter, &answer.sealed_root_key)?;
+                    return Ok(Some(root));
+                }
                 Err(Refused::ForGood(why)) => bail!("the cluster refuses this node: {why}"),
                 Err(Refused::ForNow(why)) => {
                     tracing::info!(peer = %peer.address, why, "a peer could not take the node in");
@@ -96,27 +100,18 @@ impl From<Status> for Refused {
     }
 }
 
+/// Returns a peer's answer, and the keying material of the connection that it is bound to.
 async fn ask(
-    config: &Config,
-    pass: &Pass,
     tls: &PeerTls,
     peer: &PinnedPeer,
-) -> Result<Option<OpenKey>, Refused> {
+    request: JoinRequest,
+) -> Result<(JoinResponse, Exporter), Refused> {
     let for_now = |error: anyhow::Error| Refused::ForNow(format!("{error:#}"));
-    let for_good = |error: &dyn std::fmt::Display| Refused::ForGood(error.to_string());
-    let id = peer.id().map_err(|e| for_good(&e))?;
+    let for_good = |error: anyhow::Error| Refused::ForGood(format!("{error:#}"));
+    let id = peer.id().map_err(for_good)?;
     let mut desk = Desk::of(tls, id, peer.address, PEER_MAX).await.map_err(for_now)?;
-    let joiner = Joiner::new().map_err(|e| for_good(&e))?;
-    let request = request(config, pass, &joiner).map_err(|e| for_good(&format!("{e:#}")))?;
     let answer = desk.client.join(request).await?.into_inner();
-    if config.node.role == Role::Witness {
-        return Ok(None);
-    }
-    let exporter = desk.exporter().map_err(|e| for_good(&e))?;
-    let (cluster, node) = (pass.identity.cluster(), pass.identity.node());
-    let (cluster, node) = (cluster.map_err(|e| for_good(&e))?, node.map_err(|e| for_good(&e))?);
-    let root = joiner.receive(cluster, node, &exporter, &answer.sealed_root_key);
-    root.map(Some).map_err(|e| for_good(&e))
+    Ok((answer, desk.exporter().map_err(for_good)?))
 }
 
 fn request(config: &Config, pass: &Pass, joiner: &Joiner) -> anyhow::Result<JoinRequest> {
@@ -133,5 +128,6 @@ fn request(config: &Config, pass: &Pass, joiner: &Joiner) -> anyhow::Result<Join
         cidr: placement.cidr.to_string(),
         client_address: placement.client_address.to_string(),
         peer_address: placement.peer_address.to_string(),
+        idempotency_token: random()?.to_vec().into(),
     })
 }

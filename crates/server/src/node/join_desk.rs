@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ring::digest::{SHA256, digest};
 use tonic::{Request, Response, Status};
 use twinkeep_api::ports::ControlPlane;
+use twinkeep_core::access::Permission;
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{NodeId, Revision};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome};
-use twinkeep_core::record::NodeRecord;
+use twinkeep_core::record::{Digest, NodeRecord, Token};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::join::DataNode;
 use twinkeep_pki::{ConnectInfo, Facts, Identity};
@@ -46,10 +49,12 @@ impl JoinDesk {
         }
     }
 
-    /// Records the node. The replicated state checks admission and placement.
-    async fn record(&self, node: NodeRecord) -> Result<NodeRecord, Status> {
+    /// Records the node, or finds that it was recorded with this token. The replicated state checks admission and placement.
+    async fn record(&self, node: NodeRecord, token: Option<Token>) -> Result<NodeRecord, Status> {
+        // A token counts only with the name of whoever drew it.
+        let actor = CallerName::parse(&format!("node-{}", node.id)).ok();
         let command = Command::JoinNode { node: Box::new(node) };
-        let proposal = Proposal { actor: None, token: None, command };
+        let proposal = Proposal { actor, token, command };
         let committed = self.control.propose(proposal, Instant::now() + RECORD_MAX).await;
         match committed.map_err(|error| Status::unavailable(error.to_string()))?.outcome {
             Outcome::Applied(Applied::Nodes(mut nodes)) if nodes.len() == 1 => Ok(nodes.remove(0)),
@@ -85,17 +90,24 @@ impl JoinService for JoinDesk {
         let keyring =
             self.vault.keyring().map_err(|error| Status::unavailable(error.to_string()))?;
         let record = self
-            .record(NodeRecord {
-                id: node,
-                role: if request.witness { NodeRole::Witness } else { NodeRole::Data },
-                standing: Standing::Learner,
-                placement: placement(&request)?,
-                spki_sha256: facts.spki_sha256,
-                incarnation,
-                revision: Revision::FIRST,
-                removed_ms: None,
-            })
+            .record(
+                NodeRecord {
+                    id: node,
+                    role: if request.witness { NodeRole::Witness } else { NodeRole::Data },
+                    standing: Standing::Learner,
+                    placement: placement(&request)?,
+                    spki_sha256: facts.spki_sha256,
+                    incarnation,
+                    revision: Revision::FIRST,
+                    removed_ms: None,
+                },
+                token(&request, &facts)?,
+            )
             .await?;
+        // What a token led to is as old as the first try.
+        if self.control.node().roster().is_removed(node.get()) {
+            return Err(Status::failed_precondition("this node was removed while it joined"));
+        }
         tracing::info!(node = %record.id, zone = %record.placement.zone, "a node has joined");
         let sealed_root_key = match DataNode::of(&record) {
             Some(to) => keyring
@@ -149,6 +161,19 @@ impl JoinService for JoinDesk {
         tracing::info!(%node, "a member has a new certificate");
         Ok(Response::new(RenewCertificateResponse { certificate_chain_pem }))
     }
+}
+
+/// Binds a join's token to the key that the root key is sealed to: a second answer opens for nobody but who asked first.
+fn token(request: &JoinRequest, facts: &Facts) -> Result<Option<Token>, Status> {
+    if request.idempotency_token.is_empty() {
+        return Ok(None);
+    }
+    let token = <[u8; 16]>::try_from(&request.idempotency_token[..])
+        .map_err(|_| Status::invalid_argument("idempotency_token: 16 bytes, or none"))?;
+    // Public keys, so that the digest needs no key.
+    let keys = [&facts.spki_sha256[..], &request.kem_public_key[..]].concat();
+    let digest = digest(&SHA256, &keys).as_ref().try_into().expect("SHA-256 gives 32 bytes");
+    Ok(Some(Token { token, operation: Permission::AdmitNode, digest: Digest(digest) }))
 }
 
 fn placement(request: &JoinRequest) -> Result<Placement, Status> {

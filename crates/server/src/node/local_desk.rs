@@ -57,7 +57,7 @@ impl LocalService for LocalDesk {
         request: Request<UnsealRequest>,
     ) -> Result<Response<UnsealResponse>, Status> {
         let witness = || Status::failed_precondition("a witness holds no keys");
-        let unsealer = Arc::clone(self.unsealer.as_ref().ok_or_else(witness)?);
+        let unsealer = self.unsealer.as_ref().ok_or_else(witness)?;
         let missing = || Status::invalid_argument("secret: give a share or a passphrase");
         let secret = match request.into_inner().secret.ok_or_else(missing)? {
             unseal_request::Secret::Share(text) => UnsealSecret::Share(Zeroizing::new(text)),
@@ -65,8 +65,7 @@ impl LocalService for LocalDesk {
                 UnsealSecret::Passphrase(Zeroizing::new(text))
             }
         };
-        let offered = tokio::task::spawn_blocking(move || unsealer.offer(secret)).await;
-        let progress = offered.map_err(|_| Status::internal("unsealing panicked"))?;
+        let progress = unsealer.offer_aside(secret).await;
         let UnsealProgress { sealed, shares_given, shares_needed } =
             progress.map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(Response::new(UnsealResponse { sealed, shares_given, shares_needed }))

@@ -9,7 +9,7 @@
 
 pub(crate) mod assembly;
 mod begin;
-mod caller_threads;
+pub(crate) mod caller_threads;
 mod damage;
 mod desk_client;
 mod endpoint;
@@ -22,22 +22,29 @@ mod renewal;
 mod serve;
 
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::UnixListener;
 use twinkeep_pki::{PrivateKey, pem};
 
 use crate::config::{Config, Role};
+use crate::host::Host;
 use crate::identity::{DataDir, Pass};
 use crate::lives;
-use crate::telemetry::Telemetry;
+use crate::telemetry::Scrape;
 
 /// Runs a node until it is told to stop.
-pub(crate) async fn run(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
-    live(config, telemetry).await.map_err(damage::advise)
+pub(crate) async fn run(
+    config: Config,
+    host: &Arc<dyn Host>,
+    scrape: &Scrape,
+) -> anyhow::Result<()> {
+    live(config, host, scrape).await.map_err(damage::advise)
 }
 
-async fn live(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
+async fn live(config: Config, host: &Arc<dyn Host>, scrape: &Scrape) -> anyhow::Result<()> {
     let data = DataDir::open(&config.node.data_dir)?;
     let _lock = data.lock()?;
     let identity = data.identity()?;
@@ -51,17 +58,17 @@ async fn live(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
         identity.check_expected(config.cluster_id()?, pass.as_ref()).with_context(|| {
             format!("the data folder {} is not this node's", config.node.data_dir.display())
         })?;
-        let assembly = assembly::assemble(&config, &data, &identity).await?;
-        return serve::serve(&config, &data, assembly, None, telemetry).await;
+        let assembly = assembly::assemble(&config, host, &data, &identity).await?;
+        return serve::serve(&config, &data, assembly, None, scrape).await;
     }
     if let Some(pass) = pass.transpose()? {
         pass.identity
             .check_expected(config.cluster_id()?, None)
             .context("the pass in join.pass-file is not for this node")?;
-        let root = join::join(&config, &data, &pass).await?;
+        let root = join::join(&config, &*host.clock(), &data, &pass).await?;
         let identity = data.identity()?.context("joining left no identity")?;
-        let assembly = assembly::assemble(&config, &data, &identity).await?;
-        return serve::serve(&config, &data, assembly, root, telemetry).await;
+        let assembly = assembly::assemble(&config, host, &data, &identity).await?;
+        return serve::serve(&config, &data, assembly, root, scrape).await;
     }
     if config.node.role == Role::Witness {
         match &config.join.pass_file {
@@ -75,8 +82,8 @@ async fn live(config: Config, telemetry: &Telemetry) -> anyhow::Result<()> {
             ),
         }
     }
-    match begin::begin(&config, &data).await? {
-        Some(assembly) => serve::serve(&config, &data, assembly, None, telemetry).await,
+    match begin::begin(&config, host, &data).await? {
+        Some(assembly) => serve::serve(&config, &data, assembly, None, scrape).await,
         None => Ok(()),
     }
 }
@@ -114,4 +121,11 @@ fn own_key(data: &DataDir, name: &str) -> anyhow::Result<PrivateKey> {
     let key = PrivateKey::generate().context("cannot make a private key")?;
     data.write(name, pem::danger_private_key(&key).as_bytes())?;
     Ok(key)
+}
+
+/// Draws an id or a token.
+fn random() -> anyhow::Result<[u8; 16]> {
+    let mut bytes = [0; 16];
+    SystemRandom::new().fill(&mut bytes).ok().context("the system gives no random bytes")?;
+    Ok(bytes)
 }

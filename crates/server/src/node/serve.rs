@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use futures::FutureExt as _;
-use tokio::net::TcpListener;
+use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -19,20 +18,22 @@ use twinkeep_audit::Log;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_crypto::SoftwareBackend;
 use twinkeep_envelope::OpenKey;
-use twinkeep_pki::{Credential, Limits, lanes, tls};
+use twinkeep_pki::net::network;
+use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
 use zeroize::Zeroizing;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{caller_threads, damage, endpoint, fence, local_desk};
+use super::{damage, endpoint, fence, local_desk};
 use crate::config::{Config, Role};
+use crate::host::Serving;
 use crate::identity::{DataDir, check_private};
 use crate::lives;
 use crate::metrics;
 use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, tell_of_machine};
 use crate::ports::saving::Saving;
-use crate::telemetry::{Begin, Disk, Telemetry, TraceCalls};
+use crate::telemetry::{Begin, Disk, Scrape, TraceCalls};
 
 /// Longest time for handing leadership over; nobody takes it while the whole cluster is being stopped.
 const HAND_OVER_MAX: Duration = Duration::from_secs(3);
@@ -55,10 +56,10 @@ pub(crate) async fn serve(
     data: &DataDir,
     assembly: Assembly,
     root: Option<OpenKey>,
-    telemetry: &Telemetry,
+    scrape: &Scrape,
 ) -> anyhow::Result<()> {
     let assembly = Arc::new(assembly);
-    metrics::of_node(&telemetry.scrape, &assembly, config.node.role);
+    metrics::of_node(scrape, &assembly, config.node.role);
     assembly.run();
     local_desk::open(data, &assembly, config.node.role)?;
     tokio::spawn(renewal(config, data, &assembly).of_node());
@@ -67,7 +68,7 @@ pub(crate) async fn serve(
     let stop = Stop::default();
     let work = async {
         match config.node.role {
-            Role::Data => serve_callers(config, data, &assembly, root, telemetry, &stop).await,
+            Role::Data => serve_callers(config, data, &assembly, root, scrape, &stop).await,
             // A witness has no callers.
             Role::Witness => {
                 let disk = Disk(config.node.data_dir.clone());
@@ -92,7 +93,7 @@ pub(crate) async fn serve(
             config.node.data_dir.display()
         ),
         ended = &mut work => return ended.context("the endpoint has closed"),
-        () = told_to_stop() => tracing::info!("told to stop; handing over"),
+        () = assembly.host.told_to_stop() => tracing::info!("told to stop; handing over"),
         () = removed(&assembly) => tracing::info!("this node was removed; finishing its calls"),
     }
     // Callers are to go elsewhere while this node still answers them.
@@ -161,27 +162,12 @@ fn renewal(config: &Config, data: &DataDir, assembly: &Arc<Assembly>) -> Renewal
     Renewal { config: config.clone(), data: data.clone(), assembly: Arc::clone(assembly) }
 }
 
-/// Waits for SIGTERM or SIGINT.
-pub(crate) async fn told_to_stop() {
-    let streams = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
-    match streams {
-        (Ok(mut terminate), Ok(mut interrupt)) => {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-        }
-        // Without handlers the signals end the process by themselves.
-        _ => std::future::pending().await,
-    }
-}
-
 async fn serve_callers(
     config: &Config,
     data: &DataDir,
     assembly: &Arc<Assembly>,
     root: Option<OpenKey>,
-    telemetry: &Telemetry,
+    scrape: &Scrape,
     stop: &Stop,
 ) -> anyhow::Result<()> {
     let Stop { leaving, ending: stop } = stop;
@@ -206,7 +192,7 @@ async fn serve_callers(
     }
     let credential = endpoint::credential(config, data, assembly)?;
     let audit = open_audit(config, data, assembly)?;
-    metrics::of_callers(&telemetry.scrape, assembly, &audit, &credential);
+    metrics::of_callers(scrape, assembly, &audit, &credential);
     let saving = Saving::new(
         assembly.node().clone(),
         Arc::clone(&assembly.vault),
@@ -251,7 +237,8 @@ async fn serve_callers(
     tokio::spawn(renewal(config, data, assembly).of_endpoint(Arc::clone(&credential)));
     tokio::spawn(reload_on_hangup(Arc::clone(assembly), Arc::clone(&credential)));
     let address = config.node.client_address;
-    let listener = TcpListener::bind(address)
+    let listener = network()
+        .listen(address)
         .await
         .with_context(|| format!("node.client-address {address} cannot be listened on"))?;
     let caller_roots = [cluster.roots.caller.clone().into()];
@@ -272,14 +259,18 @@ async fn serve_callers(
     let server = if config.api.reflection { reflection(server) } else { server };
     let threads = config.api.threads();
     tracing::info!(%address, threads, "serving callers");
-    let serving = caller_threads::run(lanes(listener, tls, limits, threads), || {
-        let (server, stop) = (server.clone(), stop.clone());
-        Box::new(move |connections| {
-            server.serve_with_incoming_shutdown(connections, stop.cancelled_owned()).boxed()
+    let serve = |lane: Lane| -> Serving {
+        let (server, stop) = (server.clone(), stop.clone().cancelled_owned());
+        Box::new(move || {
+            let serving = server.serve_with_incoming_shutdown(lane.incoming(), stop);
+            serving
+                .map_err(|error| anyhow::Error::new(error).context("the endpoint failed"))
+                .boxed()
         })
-    });
+    };
+    let lanes: Vec<_> = lanes(listener, tls, limits, threads).into_iter().map(serve).collect();
     let served = tokio::select! {
-        served = serving => served,
+        served = assembly.host.serve_callers(lanes) => served,
         () = time_is_up(stop) => {
             tracing::warn!("calls were still running at the end of the time for stopping");
             Ok(())
@@ -331,10 +322,8 @@ async fn unseal(
         .map(Zeroizing::new)
         .with_context(|| format!("unseal.passphrase-file {} cannot be read", path.display()))?;
     let words = Zeroizing::new(text.trim_end_matches('\n').to_owned());
-    let unsealer = Arc::clone(&assembly.unsealer);
-    let offered =
-        tokio::task::spawn_blocking(move || unsealer.offer(UnsealSecret::Passphrase(words)));
-    offered.await?.context("unseal.passphrase-file does not unseal this node")?;
+    let offered = assembly.unsealer.offer_aside(UnsealSecret::Passphrase(words));
+    offered.await.context("unseal.passphrase-file does not unseal this node")?;
     Ok(())
 }
 
@@ -354,8 +343,8 @@ fn open_audit(config: &Config, data: &DataDir, assembly: &Assembly) -> anyhow::R
         reserve_bytes,
         ..defaults
     };
-    let log = Log::open(&data.path("audit"), identity, &options, Arc::clone(&assembly.clock));
-    Ok(Arc::new(log.context("the audit log cannot be opened")?))
+    let log = assembly.host.open_audit(&data.path("audit"), identity, &options);
+    log.context("the audit log cannot be opened")
 }
 
 /// Reports to load balancers and clients what the node can do; once it leaves, that it serves nothing.

@@ -285,9 +285,7 @@ impl ClusterControl for Cluster {
     }
 
     async fn unseal(&self, secret: UnsealSecret) -> Result<UnsealProgress, ClusterError> {
-        let unsealer = Arc::clone(&self.unsealer);
-        let offered = tokio::task::spawn_blocking(move || unsealer.offer(secret)).await;
-        offered.unwrap_or_else(|_| Err(ClusterError::Failed("unsealing panicked".into())))
+        self.unsealer.offer_aside(secret).await
     }
 
     fn forget_shares(&self) -> UnsealProgress {

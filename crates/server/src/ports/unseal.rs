@@ -45,6 +45,19 @@ impl Unsealer {
         Ok(self.progress())
     }
 
+    /// As [`Self::offer`], on an I/O thread: a passphrase goes to another one, and a share takes no time.
+    pub(crate) async fn offer_aside(
+        self: &Arc<Self>,
+        secret: UnsealSecret,
+    ) -> Result<UnsealProgress, ClusterError> {
+        if matches!(secret, UnsealSecret::Share(_)) {
+            return self.offer(secret);
+        }
+        let unsealer = Arc::clone(self);
+        let offered = tokio::task::spawn_blocking(move || unsealer.offer(secret)).await;
+        offered.unwrap_or_else(|_| Err(failed("unsealing panicked")))
+    }
+
     fn offer_share(&self, text: &str) -> Result<(), ClusterError> {
         let mut shares = self.shares.lock();
         let progress = match &mut *shares {
