@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tracing::warn;
 use twinkeep_core::clock::Clock;
@@ -121,6 +122,8 @@ pub struct Log {
     /// Held here and by the writer: a tail or a ticket that outlives the log does not keep it locked,
     /// and a writer that a dead disk holds does.
     _lock: Arc<Directory>,
+    /// The writer, unless a thread has it.
+    writer: Mutex<Option<Writer>>,
 }
 
 /// A promise to take one record.
@@ -149,7 +152,47 @@ impl Log {
         Self::open_on(Arc::new(Files), path, identity, options, clock)
     }
 
+    /// Opens a log that writes nothing by itself: [`Log::write_queued`] does. For simulations, which have one thread.
+    ///
+    /// # Errors
+    /// As [`Log::open`].
+    pub fn open_by_hand(
+        path: &Path,
+        identity: Identity,
+        options: &Options,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, OpenError> {
+        Self::prepare(Arc::new(Files), path, identity, options, clock)
+    }
+
+    /// Writes and syncs what is queued. Does nothing where a thread does that.
+    pub fn write_queued(&self) {
+        let mut writer = self.writer.lock();
+        if let Some(Err(outage)) = writer.as_mut().map(|own| own.work_once(&self.shared.queue)) {
+            *writer = None;
+            self.shared.queue.ended(outage);
+        }
+    }
+
     pub(crate) fn open_on(
+        device: Arc<dyn Device>,
+        path: &Path,
+        identity: Identity,
+        options: &Options,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, OpenError> {
+        let log = Self::prepare(device, path, identity, options, clock)?;
+        let writer = log.writer.lock().take().expect("a new log has its writer");
+        let shared = Arc::clone(&log.shared);
+        let thread = thread::Builder::new().name("audit-sync".into());
+        if let Err(source) = thread.spawn(move || writer.run(&shared.queue)) {
+            log.shared.queue.ended(Outage::Closed);
+            return Err(io_error("start the audit thread", source));
+        }
+        Ok(log)
+    }
+
+    fn prepare(
         device: Arc<dyn Device>,
         path: &Path,
         identity: Identity,
@@ -194,12 +237,7 @@ impl Log {
         let queue = Queue::new(writer.head(), options.queue_records_max, options.stall_limit);
         let counters = writer.counters();
         let shared = Arc::new(Shared { queue, directory, clock, counters });
-        let of_writer = Arc::clone(&shared);
-        thread::Builder::new()
-            .name("audit-sync".into())
-            .spawn(move || writer.run(&of_writer.queue))
-            .map_err(|source| io_error("start the audit thread", source))?;
-        Ok(Self { shared, _lock: lock })
+        Ok(Self { shared, _lock: lock, writer: Mutex::new(Some(writer)) })
     }
 
     /// Promises to take one record.
@@ -250,14 +288,23 @@ impl Log {
     /// # Errors
     /// The [`Outage`] that kept the mark from the disk. The next run takes that for a crash.
     pub fn close(&self) -> Result<Head, Outage> {
-        self.shared.queue.end(true)?;
+        self.end(true)?;
         Ok(self.shared.queue.progress().head)
+    }
+
+    fn end(&self, closed: bool) -> Result<(), Outage> {
+        let queue = &self.shared.queue;
+        if let Some(writer) = self.writer.lock().take() {
+            queue.ask_to_end(closed);
+            writer.run(queue);
+        }
+        queue.end(closed)
     }
 }
 
 impl Drop for Log {
     fn drop(&mut self) {
-        if let Err(outage) = self.shared.queue.end(false) {
+        if let Err(outage) = self.end(false) {
             warn!(error = %outage, "audit log ends with records that are not on the disk");
         }
     }

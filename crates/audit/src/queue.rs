@@ -108,6 +108,14 @@ impl State {
         self.awaited_by.map_or(all, |awaited_by| awaited_by.min(all))
     }
 
+    /// Gives the writer all that is pending.
+    fn hand_over(&mut self, batch: &mut VecDeque<Pending>) {
+        std::mem::swap(&mut self.pending, batch);
+        self.in_commit = batch.len();
+        self.in_commit_since = batch.front().map(|first| first.queued_at);
+        self.awaited_by = None;
+    }
+
     fn refuse_if_out(&self) -> Result<(), AppendError> {
         match (self.outage, self.ending) {
             (Some(outage), _) => Err(outage.into()),
@@ -243,11 +251,13 @@ impl Queue {
             self.work.wait(&mut state);
         }
         self.gather(&mut state);
-        std::mem::swap(&mut state.pending, batch);
-        state.in_commit = batch.len();
-        state.in_commit_since = batch.front().map(|first| first.queued_at);
-        state.awaited_by = None;
+        state.hand_over(batch);
         Work::Commit
+    }
+
+    /// Takes what there is, without waiting. The batch must be empty.
+    pub(crate) fn take_now(&self, batch: &mut VecDeque<Pending>) {
+        self.state.lock().hand_over(batch);
     }
 
     /// Waits for more records, for as long as nobody minds.
@@ -295,11 +305,16 @@ impl Queue {
         state.ending.is_none()
     }
 
+    /// Asks the writer to end. The first to ask says whether the log was closed.
+    pub(crate) fn ask_to_end(&self, closed: bool) {
+        self.state.lock().ending.get_or_insert(closed);
+        self.work.notify_one();
+    }
+
     /// Asks the writer to end, and waits until it has, for at most the stall limit. Safe to repeat.
     pub(crate) fn end(&self, closed: bool) -> Result<(), Outage> {
+        self.ask_to_end(closed);
         let mut state = self.state.lock();
-        state.ending.get_or_insert(closed);
-        self.work.notify_one();
         while !state.ended {
             if self.ended.wait_for(&mut state, self.stall_limit).timed_out() && !state.ended {
                 return Err(Outage::Stalled);

@@ -132,6 +132,15 @@ impl Writer {
         }
     }
 
+    /// Commits what is queued now, for whoever has no thread for [`Self::run`].
+    pub(crate) fn work_once(&mut self, queue: &Queue) -> Result<(), Outage> {
+        let mut batch = VecDeque::new();
+        queue.take_now(&mut batch);
+        self.commit_all(&mut batch, queue)?;
+        self.fill_reserve();
+        Ok(())
+    }
+
     /// Commits the batch, waiting for room where there is none.
     fn commit_all(&mut self, batch: &mut VecDeque<Pending>, queue: &Queue) -> Result<(), Outage> {
         while !batch.is_empty() {

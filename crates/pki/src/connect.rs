@@ -17,7 +17,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -26,10 +26,11 @@ use tower::Service;
 use crate::ahead::Ahead;
 use crate::counted::{Counted, Counter};
 use crate::gather::Gathered;
+use crate::net::{Socket, network};
 use crate::server::{ConnectInfo, EXPORTER_LABEL};
 
 /// A connection to a server.
-pub type Connection = Gathered<TlsStream<Ahead<Counted<TcpStream>>>>;
+pub type Connection = Gathered<TlsStream<Ahead<Counted<Box<dyn Socket>>>>>;
 
 /// Is told of each new connection.
 type Observer = Arc<dyn Fn(&ConnectInfo) + Send + Sync>;
@@ -108,14 +109,11 @@ async fn connect_tcp(
     host: &str,
     port: u16,
     limit: Duration,
-) -> io::Result<(TcpStream, SocketAddr)> {
+) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
     for address in lookup_host((host, port)).await? {
-        match timeout(limit, TcpStream::connect(address)).await {
-            Ok(Ok(tcp)) => {
-                tcp.set_nodelay(true)?;
-                return Ok((tcp, address));
-            }
+        match timeout(limit, network().connect(address)).await {
+            Ok(Ok(tcp)) => return Ok((tcp, address)),
             Ok(Err(error)) => last = error,
             Err(_) => {
                 last = io::Error::new(io::ErrorKind::TimedOut, format!("{address} is silent"))

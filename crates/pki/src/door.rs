@@ -8,7 +8,7 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::io;
-use std::net::{SocketAddr, TcpStream as StdTcpStream};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::Permit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -26,6 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_stream::Stream;
 use tracing::{Instrument, debug, info_span, warn};
 
+use crate::net::{Arrival, Listener};
 use crate::server::{Limits, TlsConnection, shake_hands};
 
 /// Pause after an accept that failed for want of file descriptors or memory.
@@ -35,7 +35,7 @@ const READY_MAX: usize = 64;
 
 /// Accepts connections and does their handshakes side by side, in tasks of their own on this runtime.
 #[must_use]
-pub fn incoming(listener: TcpListener, config: Arc<ServerConfig>, limits: Limits) -> Incoming {
+pub fn incoming(listener: impl Listener, config: Arc<ServerConfig>, limits: Limits) -> Incoming {
     let mut lanes = lanes(listener, config, limits, 1);
     lanes.remove(0).incoming()
 }
@@ -43,7 +43,7 @@ pub fn incoming(listener: TcpListener, config: Arc<ServerConfig>, limits: Limits
 /// Accepts connections on this runtime, for `count` threads, at least one.
 #[must_use]
 pub fn lanes(
-    listener: TcpListener,
+    listener: impl Listener,
     config: Arc<ServerConfig>,
     limits: Limits,
     count: usize,
@@ -111,10 +111,9 @@ impl Drop for Place {
     }
 }
 
-/// A connection without its handshake. Of the operating system alone: a lane has another runtime.
-#[derive(Debug)]
+/// A connection without its handshake.
 struct Accepted {
-    tcp: StdTcpStream,
+    tcp: Arrival,
     remote: SocketAddr,
     place: Place,
     handshake: OwnedSemaphorePermit,
@@ -164,7 +163,7 @@ struct Door {
 }
 
 impl Door {
-    async fn accept_all(self, listener: TcpListener) {
+    async fn accept_all(self, listener: impl Listener) {
         loop {
             let connection = permit(&self.connections).await;
             let handshake = permit(&self.handshakes).await;
@@ -183,15 +182,11 @@ impl Door {
     /// Gives a connection to the lane that has the fewest.
     async fn hand_on(
         &self,
-        tcp: TcpStream,
+        tcp: Arrival,
         remote: SocketAddr,
         connection: OwnedSemaphorePermit,
         handshake: OwnedSemaphorePermit,
     ) {
-        let tcp = match tcp.into_std() {
-            Ok(tcp) => tcp,
-            Err(error) => return debug!(%remote, %error, "connection broke at once"),
-        };
         // All lanes are gone only when the server stops; the connection ends with it.
         let Some((room, open)) = self.room().await else { return };
         open.fetch_add(1, Ordering::Relaxed);

@@ -7,7 +7,7 @@
 //! take no early data: each connection proves its identity anew.
 //!
 //! Certificates and keys come from files that are read again on demand ([`credential`]); [`server`]
-//! and [`connect`] tie both ends to tonic. What people write, orders and configurations, is read by [`text`], whose
+//! and [`connect`] tie both ends to tonic, over [`net`]. What people write, orders and configurations, is read by [`text`], whose
 //! errors show nothing of it: the wrong file may be one with a key.
 //!
 //! The crate reads no clock but the one inside rustls: times of validity are unix seconds given by the
@@ -23,6 +23,7 @@ mod door;
 mod gather;
 pub mod identity;
 pub mod key;
+pub mod net;
 pub mod order;
 pub mod pem;
 mod recovery_order;

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use rustls::CommonState;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -26,6 +25,7 @@ use crate::certificate::{Facts, InvalidCertificate};
 use crate::door::Place;
 use crate::gather::Gathered;
 use crate::identity::Identity;
+use crate::net::{Arrival, Socket};
 
 /// Label of the exported keying material that binds a join to its connection (RFC 8446, 7.5).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-twinkeep-join-v1";
@@ -117,12 +117,11 @@ impl fmt::Debug for ConnectInfo {
 /// Does the handshake of a connection, on the runtime that this is called in.
 pub(crate) async fn shake_hands(
     acceptor: &TlsAcceptor,
-    tcp: std::net::TcpStream,
+    arrival: Arrival,
     remote: SocketAddr,
     place: Place,
 ) -> io::Result<TlsConnection> {
-    let tcp = TcpStream::from_std(tcp)?;
-    tcp.set_nodelay(true)?;
+    let tcp = arrival()?;
     let stream = acceptor.accept(Ahead::new(tcp)).await?;
     let tls = stream.get_ref().1;
     let exporter =
@@ -134,7 +133,7 @@ pub(crate) async fn shake_hands(
 /// A connection whose handshake is done.
 #[derive(Debug)]
 pub struct TlsConnection {
-    stream: Gathered<TlsStream<Ahead<TcpStream>>>,
+    stream: Gathered<TlsStream<Ahead<Box<dyn Socket>>>>,
     info: ConnectInfo,
     /// When the connection has to end, if it has to.
     end: Option<Pin<Box<Sleep>>>,

@@ -66,7 +66,12 @@ impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, value, unit, target, holds } = self;
         let width = f.width().unwrap_or(0);
-        let decimals = if value.abs() < 10.0 { 2 } else { 1 };
+        let decimals = match value.abs() {
+            // Counts are whole.
+            size if size.fract() == 0.0 => 0,
+            ..10.0 => 2,
+            _ => 1,
+        };
         write!(f, "{name:width$}  {value:>10.decimals$} {unit:<8}")?;
         match target {
             Target::None => Ok(()),
