@@ -10,10 +10,11 @@ use futures::future::join_all;
 use tokio::time::sleep;
 use twinkeep_client::{Client, Error, v1};
 
+use crate::load::{pinned, with_all_nodes};
 use crate::plan::{Place, Zone};
 use crate::router::{Effect, Link};
 use crate::run::Scene;
-use crate::testbed::{Injury, caller, pinned, with_all_nodes};
+use crate::testbed::{Injury, caller};
 
 /// Calls that are under way at each node: a second of work, and as many as a stream takes.
 const CALLS: usize = 250;

@@ -9,9 +9,10 @@ use futures::future::join_all;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_pki::{PrivateKey, pem};
 
+use crate::load::{pinned, with_all_nodes};
 use crate::plan::Node;
 use crate::run::Scene;
-use crate::testbed::{caller, pinned, until, with_all_nodes};
+use crate::testbed::{caller, until};
 
 const LIFETIME: Duration = Duration::from_secs(5);
 /// Certificates count whole seconds, and hold through their last one.

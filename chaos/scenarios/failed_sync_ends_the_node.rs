@@ -10,7 +10,7 @@ use crate::testbed::Injury;
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let node = scene.node();
     scene.begin(format!("{node}'s syncs fail"));
-    scene.may_end(node);
+    scene.may_end(node, &["Input/output error"]);
     scene.suffer([Injury::Machine(node, Harm::FailingSyncs)])?;
     scene.until_alone();
     scene.promise(

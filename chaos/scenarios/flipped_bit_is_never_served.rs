@@ -18,7 +18,7 @@ const START_MAX: Duration = Duration::from_secs(2);
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let (node, drawn) =
         (scene.node(), scene.one_of(&[Part::Sst, Part::Wal, Part::Vote, Part::Snapshot]));
-    scene.may_end(node);
+    scene.may_end(node, &["`twinkeep heal`"]);
     scene.hold([Injury::Machine(node, Harm::Killed)])?;
     let (part, files) = flip(node, drawn, scene.random.random())?;
     scene.begin(format!("{node}'s {part:?} flips in {files} files"));

@@ -9,7 +9,7 @@ use crate::testbed::Injury;
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let node = scene.node();
     scene.begin(format!("{node}'s disk full"));
-    scene.may_end(node);
+    scene.may_end(node, &["No space left"]);
     scene.suffer([Injury::Machine(node, Harm::FullDisk)])?;
     // One that has met the full disk a moment ago would end after it was to be started.
     scene.hold([Injury::Machine(node, Harm::Killed)])

@@ -13,7 +13,7 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     testbed::ask::<()>(node, &Request::CopyDisk)?;
     scene.until_all_have_more()?;
     scene.begin(format!("{node} gets an old disk"));
-    scene.may_end(node);
+    scene.may_end(node, &["`twinkeep heal`"]);
     // Before the zone is lost, or after.
     let later = scene.time(0..4_000);
     scene.wait(later);

@@ -19,7 +19,8 @@ pub(crate) const FILE: &str = "history.jsonl";
 /// Microseconds in a second.
 pub(crate) const SECOND: Micros = 1_000_000;
 
-pub(crate) type Micros = u64;
+/// Microseconds.
+pub type Micros = u64;
 
 /// One line of a history.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,10 +40,13 @@ pub(crate) enum Event {
 
 /// What was asked of the run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Begun {
-    pub(crate) seed: u64,
-    pub(crate) time_s: u64,
-    pub(crate) only: Option<String>,
+pub struct Begun {
+    /// What faults and calls are drawn from.
+    pub seed: u64,
+    /// How long faults go on.
+    pub time_s: u64,
+    /// The only scenario, if one was named.
+    pub only: Option<String>,
 }
 
 /// A call, from before it was sent until after it was answered.
@@ -128,14 +132,17 @@ pub(crate) struct Seen {
 
 /// One scenario, played once.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Fault {
-    pub(crate) scenario: String,
+pub struct Fault {
+    /// The name of its file in `chaos/scenarios`.
+    pub scenario: String,
     /// What went wrong where, in a few words.
-    pub(crate) what: String,
-    pub(crate) began: Micros,
-    pub(crate) ended: Micros,
-    /// How many packets have met it in the router.
-    pub(crate) packets: u64,
+    pub what: String,
+    /// When it began.
+    pub began: Micros,
+    /// When it was over.
+    pub ended: Micros,
+    /// How many packets have met it in the network.
+    pub packets: u64,
 }
 
 /// Some faults at once, and the time after them.
@@ -161,14 +168,17 @@ pub(crate) struct Lead {
 
 /// A node has ended by itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub struct Ended {
     /// When that was noticed.
-    pub(crate) at: Micros,
-    pub(crate) node: Node,
-    pub(crate) status: String,
-    pub(crate) said: String,
-    /// Whether a scenario had given it a reason.
-    pub(crate) has_reason: bool,
+    pub at: Micros,
+    /// Which one.
+    pub node: Node,
+    /// Exit code or signal, in words.
+    pub status: String,
+    /// Its last line.
+    pub said: String,
+    /// Whether a scenario had given it a reason, and it has named that one.
+    pub has_reason: bool,
 }
 
 /// Something that a scenario has looked at itself.
@@ -295,6 +305,8 @@ pub(crate) fn is_enabled_at(revision: u64) -> bool {
 /// Writes a history, and keeps its time.
 pub(crate) struct Recorder {
     began: Instant,
+    /// The last time that was told.
+    told: Mutex<Micros>,
     file: Mutex<File>,
 }
 
@@ -303,11 +315,14 @@ impl Recorder {
     pub(crate) fn go_on(path: &Path) -> anyhow::Result<Self> {
         let file = File::options().create(true).append(true).open(path);
         let file = file.with_context(|| format!("cannot write {}", path.display()))?;
-        Ok(Self { began: Instant::now(), file: Mutex::new(file) })
+        Ok(Self { began: Instant::now(), told: Mutex::new(0), file: Mutex::new(file) })
     }
 
+    /// Never tells the same time twice: what happens within one tick of a simulated clock has its order too.
     pub(crate) fn now(&self) -> Micros {
-        self.began.elapsed().as_micros().try_into().unwrap_or(Micros::MAX)
+        let mut told = self.told.lock();
+        *told = self.began.elapsed().as_micros().try_into().unwrap_or(Micros::MAX).max(*told + 1);
+        *told
     }
 
     /// Writes one line with one write, so that a run that is cut off leaves whole ones.

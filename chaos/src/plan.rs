@@ -11,6 +11,7 @@
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context, ensure};
@@ -21,20 +22,28 @@ use serde::{Deserialize, Serialize};
 /// A place that can be lost as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Zone {
+pub enum Zone {
+    /// One of the two with data.
     A,
+    /// The other one.
     B,
+    /// The witness's.
     W,
 }
 
 /// A machine, whichever node id runs on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Node {
+pub enum Node {
+    /// The first data node of zone a.
     A1,
+    /// The second one.
     A2,
+    /// The first data node of zone b.
     B1,
+    /// The second one.
     B2,
+    /// The witness.
     W,
 }
 
@@ -48,15 +57,17 @@ pub(crate) enum Place {
 
 /// The addresses of one testbed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plan {
+pub struct Plan {
     slot: u8,
 }
 
 impl Zone {
     pub(crate) const ALL: [Self; 3] = [Self::A, Self::B, Self::W];
-    pub(crate) const DATA: [Self; 2] = [Self::A, Self::B];
+    /// Those with data nodes.
+    pub const DATA: [Self; 2] = [Self::A, Self::B];
 
-    pub(crate) fn nodes(self) -> impl Iterator<Item = Node> {
+    /// Returns its machines.
+    pub fn nodes(self) -> impl Iterator<Item = Node> {
         Node::ALL.into_iter().filter(move |node| node.zone() == self)
     }
 
@@ -72,10 +83,14 @@ impl Zone {
 }
 
 impl Node {
-    pub(crate) const ALL: [Self; 5] = [Self::A1, Self::A2, Self::B1, Self::B2, Self::W];
-    pub(crate) const DATA: [Self; 4] = [Self::A1, Self::A2, Self::B1, Self::B2];
+    /// All, in the order in which they join.
+    pub const ALL: [Self; 5] = [Self::A1, Self::A2, Self::B1, Self::B2, Self::W];
+    /// All but the witness.
+    pub const DATA: [Self; 4] = [Self::A1, Self::A2, Self::B1, Self::B2];
 
-    pub(crate) fn zone(self) -> Zone {
+    /// Returns where it stands.
+    #[must_use]
+    pub fn zone(self) -> Zone {
         match self {
             Self::A1 | Self::A2 => Zone::A,
             Self::B1 | Self::B2 => Zone::B,
@@ -99,7 +114,9 @@ impl Plan {
     /// How many testbeds fit into 10.66.0.0/16.
     pub(crate) const SLOTS: u8 = 64;
 
-    pub(crate) fn new(slot: u8) -> Self {
+    /// Returns the plan of a slot; they go round.
+    #[must_use]
+    pub fn new(slot: u8) -> Self {
         Self { slot: slot % Self::SLOTS }
     }
 
@@ -123,6 +140,35 @@ impl Plan {
         ]
     }
 
+    /// Returns a node's configuration, given its data folder and where its pass is put.
+    #[must_use]
+    pub fn configuration(self, node: Node, data: &Path, pass: &Path) -> String {
+        let (zone, role) = (node.zone(), if node == Node::W { "witness" } else { "data" });
+        let (client, peer) = (self.client_address(node), self.peer_address(node));
+        let (data, pass, cidr) = (data.display(), pass.display(), self.range(Place::Zone(zone)));
+        format!(
+            r#"[node]
+data-dir = "{data}"
+role = "{role}"
+zone = "{zone}"
+vpc = "vpc-testbed"
+vswitch = "vsw-{zone}"
+cidr = "{cidr}"
+client-address = "{client}"
+peer-address = "{peer}"
+
+[join]
+pass-file = "{pass}"
+
+[api]
+threads = 1
+
+[audit]
+reserve-mib = 4
+"#
+        )
+    }
+
     /// Returns the range that holds all its addresses.
     pub(crate) fn whole(self) -> Ipv4Net {
         Ipv4Net::new_assert(self.host(None, 0), 22)
@@ -140,7 +186,9 @@ impl Plan {
         self.host(zone, 254)
     }
 
-    pub(crate) fn client_address(self, node: Node) -> SocketAddr {
+    /// Returns where callers reach a node.
+    #[must_use]
+    pub fn client_address(self, node: Node) -> SocketAddr {
         (self.address(node), 7100).into()
     }
 
@@ -148,7 +196,15 @@ impl Plan {
         (self.address(node), 7101).into()
     }
 
-    fn address(self, node: Node) -> Ipv4Addr {
+    /// Returns the address of the callers' machine.
+    #[must_use]
+    pub fn clients(self) -> Ipv4Addr {
+        self.host(None, 11)
+    }
+
+    /// Returns the address of a node's machine.
+    #[must_use]
+    pub fn address(self, node: Node) -> Ipv4Addr {
         self.host(Some(node.zone()), if matches!(node, Node::A2 | Node::B2) { 12 } else { 11 })
     }
 

@@ -50,6 +50,18 @@ pub(crate) fn up() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Removes the testbed that is driven by hand.
+pub(crate) fn down() -> anyhow::Result<()> {
+    let compose = Compose::by_hand();
+    let was_up = compose.is_up();
+    compose.down()?;
+    println!(
+        "{}",
+        if was_up { "The testbed is removed, with its keys." } else { "No testbed was up." }
+    );
+    Ok(())
+}
+
 impl Chaos {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         if let Some(name) = &self.only {

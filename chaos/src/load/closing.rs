@@ -6,10 +6,9 @@ use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use twinkeep_client::{Client, v1};
 
-use super::{Ciphertext, Shared, seen};
+use super::{App, Ciphertext, Shared, seen};
 use crate::history::{Event, Listed, Opened, Seen};
-use crate::plan::{Node, Plan};
-use crate::testbed::{caller, with_all_nodes};
+use crate::plan::Node;
 
 /// Time of each call: nobody is in a hurry any more.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -21,9 +20,10 @@ const ENABLED_AT_ONCE: usize = 16;
 const WRONG_MAX: usize = 20;
 
 /// Lists the keys of every data node. Then enables all, which the history does not tell, and opens every ciphertext at one of them.
-pub(crate) async fn close(plan: Plan, shared: &Shared) -> anyhow::Result<()> {
-    let client = with_all_nodes(caller("app"), plan).build()?.with_deadline(CALL_MAX);
-    let at = |node| client.at(&plan.client_address(node).to_string()).context("an address is one");
+pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
+    let client = app.everywhere().build()?.with_deadline(CALL_MAX);
+    let at =
+        |node| client.at(&app.plan.client_address(node).to_string()).context("an address is one");
     // A change that changes nothing: the state of its answer holds every earlier one, and all nodes are asked for that.
     enable(&client, &shared.steady_key).await?;
     let mut keys = Vec::new();

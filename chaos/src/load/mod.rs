@@ -7,6 +7,7 @@
 //! | three admins | create, disable, enable and describe a few keys, against each other | whether changes have one order |
 
 mod admin;
+mod app;
 mod closing;
 mod users;
 
@@ -22,10 +23,10 @@ use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use twinkeep_client::{Client, Error, v1};
 
+pub(crate) use self::app::{App, caller_in, pinned, with_all_nodes};
 pub(crate) use self::closing::close;
 use crate::history::{Ask, Call, Caller, Event, Micros, Outcome, Recorder, Seen};
-use crate::plan::{Node, Plan, Zone};
-use crate::testbed::{caller, pinned, with_all_nodes};
+use crate::plan::{Node, Zone};
 
 const ADMINS: u8 = 3;
 /// Time of a change: a disable may have to wait for a freshness lease to run out.
@@ -38,7 +39,7 @@ const WHY_MAX: usize = 160;
 /// The callers at work.
 pub(crate) struct Load {
     pub(crate) shared: Arc<Shared>,
-    callers: JoinSet<()>,
+    callers: Mutex<JoinSet<()>>,
 }
 
 /// What callers know together.
@@ -67,11 +68,11 @@ struct Ciphertext {
 
 impl Load {
     pub(crate) async fn start(
-        plan: Plan,
+        app: &App,
         history: Arc<Recorder>,
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let first = with_all_nodes(caller("app"), plan).build()?;
+        let first = app.everywhere().build()?;
         let request =
             v1::CreateKeyRequest { spec: v1::KeySpec::Aes256.into(), ..Default::default() };
         let key = first.create_key(request).await?.key.context("the answer has no key")?;
@@ -87,7 +88,7 @@ impl Load {
         });
         let mut seeds = StdRng::seed_from_u64(seed);
         let mut own = || (Arc::clone(&shared), StdRng::from_rng(&mut seeds));
-        let in_zone = |zone: Zone| with_all_nodes(caller("app"), plan).zone(zone.to_string());
+        let in_zone = |zone: Zone| app.everywhere().zone(zone.to_string());
         let mut callers = JoinSet::new();
         for zone in Zone::DATA {
             let ((shared, random), client) = (own(), in_zone(zone).build()?);
@@ -95,7 +96,7 @@ impl Load {
             callers.spawn(users::application(shared, random, client, zone));
         }
         for node in Node::DATA {
-            let ((shared, random), client) = (own(), pinned(caller("app"), plan, node)?);
+            let ((shared, random), client) = (own(), app.at(node)?);
             callers.spawn(users::probe(shared, random, client.with_deadline(PROBE_MAX), node));
         }
         for (number, zone) in (0..ADMINS).zip(Zone::DATA.into_iter().cycle()) {
@@ -103,14 +104,14 @@ impl Load {
                 (own(), in_zone(zone).control_deadline(CHANGE_MAX).build()?);
             callers.spawn(admin::work(shared, random, client, number));
         }
-        Ok(Self { shared, callers })
+        Ok(Self { shared, callers: Mutex::new(callers) })
     }
 
     /// Waits until every call that was sent has returned.
-    pub(crate) async fn stop(self) -> Arc<Shared> {
+    pub(crate) async fn stop(&self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
-        self.callers.join_all().await;
-        self.shared
+        let callers = std::mem::take(&mut *self.callers.lock());
+        callers.join_all().await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! Faults are *held*, each under its id, and the machine is as all that are held make it. So they overlap freely: a node that two
 //! faults have killed starts when both have ended. The disk is [`CrashFs`], in this process's memory; the clock is libfaketime's.
 
+mod audit;
 mod damage;
 mod process;
 
@@ -21,7 +22,7 @@ use twinkeep_testkit::crashfs::{CrashFs, DiskCopy, Trouble};
 pub(crate) use self::damage::Part;
 use self::process::Process;
 pub(crate) use self::process::{Build, End, OTHER_BUILD};
-use crate::plan::{Node, Place, Plan};
+use crate::plan::{Node, Plan};
 use crate::testbed::{self, FaultId};
 use crate::wire::{self, shell};
 
@@ -29,6 +30,10 @@ use crate::wire::{self, shell};
 pub(crate) const DATA: &str = "/var/lib/twinkeep";
 /// The node's configuration.
 const CONFIG: &str = "/etc/twinkeep/twinkeepd.toml";
+/// What it adds to the plan's: snapshots are frequent, so that a node that was away for a fault's time needs one.
+const SNAPSHOTS: &str = "\n[snapshot]\nevery-entries = 600\nkept-entries = 200\n";
+/// The pass that the node joins with.
+pub(crate) const PASS: &str = "/etc/twinkeep/node.pass";
 /// Where libfaketime reads by how much the wall clock is wrong.
 const CLOCK: &str = "/run/clock";
 
@@ -51,6 +56,8 @@ pub(crate) enum Request {
     PutCopyBack,
     /// Flips bits, drawn from a seed; the answer says which. The node has to be held down.
     Flip(Part, u64),
+    /// Checks the audit logs that healing has set aside; the answer has what is wrong with each.
+    CheckAuditAside,
     /// Runs a line of shell; the answer is what it printed.
     Shell(String),
     /// The answer is a [`Condition`].
@@ -90,7 +97,7 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
     for folder in [Path::new(DATA), Path::new("/etc/twinkeep"), &testbed::path("logs")] {
         fs::create_dir_all(folder)?;
     }
-    fs::write(CONFIG, config(plan, node))?;
+    fs::write(CONFIG, plan.configuration(node, Path::new(DATA), Path::new(PASS)) + SNAPSHOTS)?;
     set_clock(0)?;
     let disk = CrashFs::mount_on(Path::new(DATA)).context("the container has no FUSE")?;
     let machine = Mutex::new(Machine {
@@ -106,40 +113,9 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
     wire::serve(&testbed::socket(node), |request| match request {
         // It may take long, and ask this machine for something meanwhile.
         Request::Shell(script) => Ok(json!(shell(&script)?)),
+        Request::CheckAuditAside => Ok(json!(audit::findings_aside()?)),
         request => machine.lock().answer(request),
     })
-}
-
-/// Returns a node's configuration. Snapshots are frequent, so that one who was away for a fault's time needs one.
-fn config(plan: Plan, node: Node) -> String {
-    let (zone, role) = (node.zone(), if node == Node::W { "witness" } else { "data" });
-    let (client, peer) = (plan.client_address(node), plan.peer_address(node));
-    format!(
-        r#"[node]
-data-dir = "{DATA}"
-role = "{role}"
-zone = "{zone}"
-vpc = "vpc-testbed"
-vswitch = "vsw-{zone}"
-cidr = "{cidr}"
-client-address = "{client}"
-peer-address = "{peer}"
-
-[join]
-pass-file = "/etc/twinkeep/node.pass"
-
-[api]
-threads = 1
-
-[audit]
-reserve-mib = 4
-
-[snapshot]
-every-entries = 600
-kept-entries = 200
-"#,
-        cidr = plan.range(Place::Zone(zone))
-    )
 }
 
 struct Machine {
@@ -184,7 +160,9 @@ impl Machine {
                     ends: self.ends.clone()
                 }));
             }
-            Request::Shell(_) => unreachable!("it is answered without the machine"),
+            Request::Shell(_) | Request::CheckAuditAside => {
+                unreachable!("it is answered without the machine")
+            }
         }
         Ok(Value::Null)
     }

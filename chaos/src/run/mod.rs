@@ -3,10 +3,9 @@
 
 mod scene;
 mod schedule;
-mod watch;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::thread::{self, sleep};
 use std::time::Duration;
 
@@ -15,13 +14,12 @@ use tokio::runtime::{Handle, Runtime};
 
 pub(crate) use self::scene::Scene;
 use self::schedule::Schedule;
-use self::watch::Watch;
-use crate::history::{self, Begun, Ended, Event, Promise, Recorder, Round, SECOND};
-use crate::load::{self, Load};
-use crate::machine::DATA;
+use crate::history::{self, Begun, Ended, SECOND};
+use crate::machine::{DATA, End};
 use crate::plan::{Node, Plan};
 use crate::scenarios::{self, Class};
-use crate::testbed;
+use crate::testbed::{self, CALLERS};
+use crate::trial::Trial;
 
 /// How long nothing goes wrong before the first round, and between two.
 const FIRST_CALM: Duration = Duration::from_secs(3);
@@ -38,38 +36,29 @@ pub(crate) struct Asked {
 /// What all scenes of a run share.
 struct Stage {
     plan: Plan,
-    history: Arc<Recorder>,
+    trial: Trial,
     runtime: Handle,
-    watch: Arc<Watch>,
-    callers: Arc<load::Shared>,
-    /// The nodes that have been given a reason to end in this round.
-    may_end: Mutex<Vec<Node>>,
+    /// The nodes that have been given a reason to end in this round, with words of which they have to say some.
+    may_end: Mutex<Vec<(Node, &'static [&'static str])>>,
 }
 
 pub(crate) fn run(plan: Plan, asked: &Asked) -> anyhow::Result<()> {
     let Asked { seed, time_s, ref only } = *asked;
     let schedule = Schedule::new(seed, only.as_deref().map(scenarios::named).transpose()?);
-    let history = Arc::new(Recorder::go_on(&testbed::path(history::FILE))?);
-    history.add(&Event::Begun(Begun { seed, time_s, only: only.clone() }));
+    let (callers, history) = (testbed::path(CALLERS), testbed::path(history::FILE));
     let runtime = Runtime::new()?;
-    let watch = runtime.block_on(Watch::start(plan, Arc::clone(&history)))?;
-    runtime.block_on(watch.until_whole()).map_err(anyhow::Error::msg)?;
-    let load = runtime.block_on(Load::start(plan, Arc::clone(&history), seed))?;
-    let stage = Stage {
-        plan,
-        history,
-        runtime: runtime.handle().clone(),
-        watch,
-        callers: Arc::clone(&load.shared),
-        may_end: Mutex::default(),
-    };
+    let begun = Begun { seed, time_s, only: only.clone() };
+    let trial = runtime.block_on(Trial::begin(plan, &callers, &history, begun))?;
+    let stage = Stage { plan, trial, runtime: runtime.handle().clone(), may_end: Mutex::default() };
 
     println!("chaos: seed {seed}, {}", humantime::format_duration(Duration::from_secs(time_s)));
     sleep(FIRST_CALM);
     let is_whole = stage.play_all(schedule, time_s)?;
-    let shared = runtime.block_on(load.stop());
+    runtime.block_on(stage.trial.stop());
     if is_whole {
-        stage.close(&shared);
+        println!("chaos: reading every key and opening every ciphertext");
+        runtime.block_on(stage.trial.close());
+        Node::DATA.into_iter().for_each(|node| stage.verify_audit(node));
     }
     Ok(())
 }
@@ -78,25 +67,18 @@ impl Stage {
     /// Plays rounds until the time is over, or the cluster does not become whole. Tells whether it is.
     fn play_all(&self, schedule: Schedule, time_s: u64) -> anyhow::Result<bool> {
         let mut ends_seen = BTreeMap::new();
-        for parts in schedule.take_while(|_| self.history.now() < time_s * SECOND) {
-            let began = self.history.now();
+        for parts in schedule.take_while(|_| self.trial.now() < time_s * SECOND) {
+            let began = self.trial.now();
             let told = self.play(&parts);
-            let mended = self.history.now();
-            let whole = self.runtime.block_on(self.watch.until_whole()).map(|_| self.history.now());
+            let is_zone_loss_alone =
+                parts.iter().all(|part| part.scenario.class == Class::ZoneLoss);
+            let whole = self.runtime.block_on(self.trial.end_round(began, is_zone_loss_alone));
             self.note_ends(&mut ends_seen)?;
             let after = match &whole {
-                Ok(at) => format!("whole after {:.1} s", (at - mended) as f64 / SECOND as f64),
+                Ok(took) => format!("whole after {:.1} s", *took as f64 / SECOND as f64),
                 Err(why) => format!("NOT WHOLE: {why}"),
             };
             println!("{:>5} s of {time_s}  {}; {after}", began / SECOND, told.join(" + "));
-            let is_zone_loss_alone =
-                parts.iter().all(|part| part.scenario.class == Class::ZoneLoss);
-            self.history.add(&Event::Round(Round {
-                began,
-                mended,
-                whole: whole.clone(),
-                is_zone_loss_alone,
-            }));
             if whole.is_err() {
                 return Ok(false);
             }
@@ -105,18 +87,9 @@ impl Stage {
         Ok(true)
     }
 
-    /// Writes down what the nodes have in the end: keys, ciphertexts that open, audit logs.
-    fn close(&self, callers: &load::Shared) {
-        println!("chaos: reading every key and opening every ciphertext");
-        let read = self.runtime.block_on(load::close(self.plan, callers));
-        self.promise("every node answers in the end", read);
-        for node in Node::DATA {
-            let verified = testbed::shell_on(node, &format!("twinkeep audit verify {DATA}/audit"));
-            self.promise(
-                format!("the chain of {node}'s audit log is unbroken"),
-                verified.map(drop),
-            );
-        }
+    fn verify_audit(&self, node: Node) {
+        let verified = testbed::shell_on(node, &format!("twinkeep audit verify {DATA}/audit"));
+        self.promise(format!("the chain of {node}'s audit log is unbroken"), verified.map(drop));
     }
 
     /// Plays the parts of one round side by side, and returns what each was.
@@ -146,25 +119,24 @@ impl Stage {
         for node in Node::ALL {
             let ends = testbed::look(node)?.ends;
             let earlier = seen.insert(node, ends.len()).unwrap_or(0);
-            for end in ends.into_iter().skip(earlier) {
-                let (at, has_reason) = (self.history.now(), may_end.contains(&node));
-                self.history.add(&Event::Ended(Ended {
-                    at,
-                    node,
-                    status: end.status,
-                    said: end.said,
-                    has_reason,
-                }));
+            for End { status, said } in ends.into_iter().skip(earlier) {
+                let reasons = may_end.iter().filter(|(who, _)| *who == node);
+                let has_reason =
+                    reasons.flat_map(|(_, words)| *words).any(|words| said.contains(words));
+                if !has_reason {
+                    println!("BROKEN: {node} has ended, {status}: {said}");
+                }
+                self.trial.note_end(Ended { at: self.trial.now(), node, status, said, has_reason });
             }
         }
         Ok(())
     }
 
     fn promise(&self, what: impl Into<String>, kept: anyhow::Result<()>) {
-        let (what, broken) = (what.into(), kept.err().map(|error| format!("{error:#}")));
-        if let Some(why) = &broken {
-            println!("BROKEN: {what}: {why}");
+        let what = what.into();
+        if let Err(why) = &kept {
+            println!("BROKEN: {what}: {why:#}");
         }
-        self.history.add(&Event::Promise(Promise { at: self.history.now(), what, broken }));
+        self.trial.note_promise(what, &kept);
     }
 }

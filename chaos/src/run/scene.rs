@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 
 use super::Stage;
 use super::schedule::Part;
-use crate::history::{Event, Fault, Micros};
-use crate::machine::DATA;
+use crate::history::{Fault, Micros};
+use crate::machine::{DATA, Request};
 use crate::plan::{Node, Plan, Zone};
 use crate::testbed::{self, FaultId, Injury, until};
 
@@ -70,7 +70,7 @@ impl<'a> Scene<'a> {
             self.opening.wait();
             sleep(self.part.after);
         }
-        self.began = self.stage.history.now();
+        self.began = self.stage.trial.now();
         let played = (self.part.scenario.play)(&mut self);
         self.opening.get_or_init(|| ());
         let released = self.release();
@@ -78,21 +78,15 @@ impl<'a> Scene<'a> {
         if let Err(error) = played.and(released) {
             stage.promise(format!("{}: {what}", part.scenario.name), Err(error));
         }
-        let (scenario, ended) = (part.scenario.name.to_owned(), stage.history.now());
-        stage.history.add(&Event::Fault(Fault {
-            scenario,
-            what: what.clone(),
-            began,
-            ended,
-            packets,
-        }));
+        let (scenario, ended) = (part.scenario.name.to_owned(), stage.trial.now());
+        stage.trial.note_fault(Fault { scenario, what: what.clone(), began, ended, packets });
         what
     }
 
     /// Draws a node: one time in three the leader, whoever that is.
     pub(crate) fn node(&mut self) -> Node {
         let (drawn, wants_leader) = (self.one_of(&Node::ALL), self.random.random_ratio(1, 3));
-        self.stage.watch.leader().filter(|_| wants_leader).unwrap_or(drawn)
+        self.stage.trial.leader().filter(|_| wants_leader).unwrap_or(drawn)
     }
 
     /// Draws a zone with data.
@@ -113,13 +107,13 @@ impl<'a> Scene<'a> {
     /// the first one's.
     pub(crate) fn begin(&mut self, what: String) {
         self.what = what;
-        (self.began, self.ends_at) = (self.stage.history.now(), Instant::now() + self.part.lasts);
+        (self.began, self.ends_at) = (self.stage.trial.now(), Instant::now() + self.part.lasts);
         self.opening.get_or_init(|| ());
     }
 
     /// Waits until every node has acknowledged entries that nobody has now.
     pub(crate) fn until_all_have_more(&self) -> anyhow::Result<()> {
-        let mark = || self.block_on(self.stage.watch.until_whole()).map_err(anyhow::Error::msg);
+        let mark = || self.block_on(self.stage.trial.until_whole()).map_err(anyhow::Error::msg);
         let first = mark()?;
         until(END_MAX, || (mark()? > first + MORE).then_some(()).context("nothing is changed"))
     }
@@ -189,9 +183,9 @@ impl<'a> Scene<'a> {
         self.others.iter().flatten().for_each(drop);
     }
 
-    /// Says that a node has been given a reason to end by itself.
-    pub(crate) fn may_end(&self, node: Node) {
-        self.stage.may_end.lock().push(node);
+    /// Says that a node has been given a reason to end by itself, if its last line has some of these words.
+    pub(crate) fn may_end(&self, node: Node, words: &'static [&'static str]) {
+        self.stage.may_end.lock().push((node, words));
     }
 
     /// Writes down whether something that the scenario promises has held.
@@ -212,17 +206,31 @@ impl<'a> Scene<'a> {
 
     /// Fails if a node has answered a probe that was sent since the scene began.
     pub(crate) fn has_served_nobody(&self, node: Node) -> anyhow::Result<()> {
-        ensure!(!self.stage.callers.has_served(node, self.began), "{node} has answered a call");
+        ensure!(
+            !self.stage.trial.load.shared.has_served(node, self.began),
+            "{node} has answered a call"
+        );
         Ok(())
     }
 
     /// Types `twinkeep heal` on a node's machine, again if it fails, as its errors say.
     pub(crate) fn heal(&self, node: Node) {
         let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
+        self.check_audit_aside(node);
         // Disks are in memory, and a long run heals hundreds of times.
         let wipe = format!("rm -rf {DATA}/damaged-* && sync {DATA}");
         let wiped = healed.and_then(|_| testbed::shell_on(node, &wipe));
         self.promise("`twinkeep heal` replaces a node", wiped.map(drop));
+    }
+
+    fn check_audit_aside(&self, node: Node) {
+        let what = "the chain of a replaced node's audit log is unbroken";
+        match testbed::ask::<Vec<Vec<String>>>(node, &Request::CheckAuditAside) {
+            Ok(logs) => logs.into_iter().for_each(|wrong| {
+                self.promise(what, wrong.is_empty().then_some(()).context(wrong.join("; ")));
+            }),
+            Err(error) => self.promise(what, Err(error)),
+        }
     }
 
     pub(crate) fn plan(&self) -> Plan {
@@ -231,7 +239,7 @@ impl<'a> Scene<'a> {
 
     /// Returns a key that is always enabled.
     pub(crate) fn steady_key(&self) -> String {
-        self.stage.callers.steady_key.clone()
+        self.stage.trial.load.shared.steady_key.clone()
     }
 
     /// Begins calls of the scenario's own, which go on beside it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use super::{ask, look, path, shell_on, until};
-use crate::machine::{DATA, Request};
+use crate::machine::{DATA, PASS, Request};
 use crate::plan::{Node, Plan};
 use crate::wire::shell;
 
@@ -79,7 +79,7 @@ fn join(node: Node) -> anyhow::Result<()> {
             approve = approvals_of(node)
         ))
     })?;
-    shell_on(node, &format!("install -m 0644 {node}.pass /etc/twinkeep/node.pass"))?;
+    shell_on(node, &format!("install -m 0644 {node}.pass {PASS}"))?;
     ask::<()>(node, &Request::Start)?;
     until(STEP_MAX, || shell_on(node, &format!("test -e {DATA}/identity.toml"))).map(drop)
 }

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use serde::de::DeserializeOwned;
-use twinkeep_client::{Builder, Client};
+use twinkeep_client::Builder;
 
 pub(crate) use self::ceremony::{SHARES, heal};
+use crate::load::caller_in;
 use crate::machine::{self, Condition, Harm};
 use crate::plan::{Node, Plan, Zone};
 use crate::router::{self, Link};
@@ -19,6 +20,8 @@ use crate::wire::{self, shell};
 
 /// Where the volume is mounted.
 const VOLUME: &str = "/testbed";
+/// The folder in it with the callers' certificates.
+pub(crate) const CALLERS: &str = "callers";
 /// The file that says how the ceremony went: it is empty, or holds the error.
 const OUTCOME: &str = "outcome";
 /// Longest wait for containers to start and the cluster to begin.
@@ -83,24 +86,7 @@ pub(crate) fn shell_on(node: Node, script: &str) -> anyhow::Result<String> {
 
 /// Begins a client of a caller, without endpoints.
 pub(crate) fn caller(name: &str) -> Builder {
-    let file = |ending| path(&format!("callers/{name}.{ending}"));
-    Client::builder()
-        .root_file(path("callers/endpoint-root.pem"))
-        .identity_files(file("pem"), file("key"))
-}
-
-/// Gives a client all data nodes.
-pub(crate) fn with_all_nodes(builder: Builder, plan: Plan) -> Builder {
-    Node::DATA.into_iter().fold(builder, |builder, node| {
-        builder.endpoint_in(node.zone().to_string(), plan.client_address(node).to_string())
-    })
-}
-
-/// Finishes a client that asks one node, once, and takes whatever state that has.
-pub(crate) fn pinned(builder: Builder, plan: Plan, node: Node) -> anyhow::Result<Client> {
-    let address = plan.client_address(node).to_string();
-    let client = builder.endpoint(&address).follow_topology(false).health_probes(false).build()?;
-    Ok(client.at(&address).context("an address is one")?.any_state())
+    caller_in(&path(CALLERS), name)
 }
 
 /// Is the clients' container: begins the cluster, and stays for whoever wants to run something here.

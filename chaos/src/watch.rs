@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
 
 use crate::history::{Event, Lead, Recorder};
-use crate::plan::{Node, Plan};
-use crate::testbed::{caller, pinned};
+use crate::load::App;
+use crate::plan::Node;
 
 /// How long a cluster may take to be whole again once nothing goes wrong any more.
 const WHOLE_MAX: Duration = Duration::from_secs(30);
@@ -20,7 +20,7 @@ const PATIENT_LOOK_MAX: Duration = Duration::from_secs(2);
 const LOOK_MAX: Duration = Duration::from_millis(400);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) struct Watch {
+pub(crate) struct Watch {
     clients: Vec<(Node, Client)>,
     leader: Mutex<Option<Node>>,
 }
@@ -28,22 +28,22 @@ pub(super) struct Watch {
 type Look = Result<(Node, v1::GetStatusResponse), String>;
 
 impl Watch {
-    /// Writes down who leads, from now on.
-    pub(super) async fn start(plan: Plan, history: Arc<Recorder>) -> anyhow::Result<Arc<Self>> {
-        let client = |node| anyhow::Ok((node, pinned(caller("app"), plan, node)?));
+    /// Writes down who leads, from now on and on this runtime.
+    pub(crate) fn start(app: &App, history: Arc<Recorder>) -> anyhow::Result<Arc<Self>> {
+        let client = |node| anyhow::Ok((node, app.at(node)?));
         let clients = Node::DATA.into_iter().map(client).collect::<Result<_, _>>()?;
         let watch = Arc::new(Self { clients, leader: Mutex::default() });
         tokio::spawn(Arc::clone(&watch).follow(history));
         Ok(watch)
     }
 
-    pub(super) fn leader(&self) -> Option<Node> {
+    pub(crate) fn leader(&self) -> Option<Node> {
         *self.leader.lock()
     }
 
     /// Waits until five voters follow one leader in sync, have all that it had at one moment, and the data nodes are unsealed.
     /// Returns the end of the log at that moment; the error says what was missing last.
-    pub(super) async fn until_whole(&self) -> Result<u64, String> {
+    pub(crate) async fn until_whole(&self) -> Result<u64, String> {
         let (began, mut mark) = (Instant::now(), None);
         loop {
             match judge(self.look(PATIENT_LOOK_MAX).await, &mut mark) {

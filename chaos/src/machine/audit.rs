@@ -1,0 +1,23 @@
+//! The audit logs of nodes that were replaced. No later start has marked how they ended.
+
+use std::fs;
+
+use twinkeep_audit::{Finding, verify};
+
+use super::DATA;
+
+/// Returns, for each log that `twinkeep heal` has set aside, what is wrong with it but for the end that a crash leaves.
+pub(super) fn findings_aside() -> anyhow::Result<Vec<Vec<String>>> {
+    let mut logs = Vec::new();
+    for entry in fs::read_dir(DATA)? {
+        let entry = entry?;
+        let audit = entry.path().join("audit");
+        if entry.file_name().to_string_lossy().starts_with("damaged-") && audit.exists() {
+            let findings = verify(&audit, None)?.findings.into_iter();
+            let wrong = findings
+                .filter(|one| !matches!(one, Finding::Torn { .. } | Finding::NotClosed { .. }));
+            logs.push(wrong.map(|finding| finding.to_string()).collect());
+        }
+    }
+    Ok(logs)
+}

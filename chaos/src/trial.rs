@@ -1,0 +1,129 @@
+//! A cluster on trial: callers work on it, and what they see is written down beside what is done to it.
+//!
+//! Whoever holds a trial breaks things, in containers ([`crate::run`]) or in a simulation, and tells it. [`judge`] has the last word.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::checks;
+use crate::history::{Begun, Ended, Event, Fault, History, Micros, Promise, Recorder, Round};
+use crate::load::{self, App, Load};
+use crate::plan::{Node, Plan};
+use crate::watch::Watch;
+
+/// The callers of one cluster, and their history.
+pub struct Trial {
+    app: App,
+    history: Arc<Recorder>,
+    watch: Arc<Watch>,
+    pub(crate) load: Load,
+}
+
+/// What a history comes to.
+#[derive(Debug)]
+pub struct Judgement {
+    /// How many faults there were.
+    pub faults: usize,
+    /// How many calls returned.
+    pub calls: usize,
+    /// Each case in which a rule was broken, in words.
+    pub violations: Vec<String>,
+}
+
+impl Trial {
+    /// Waits until the cluster is whole, and sets the callers to work on this runtime. `callers` is a folder with
+    /// `endpoint-root.pem`, and with `app.pem` and `app.key` of somebody who may make and use keys and read the status.
+    ///
+    /// # Errors
+    /// When the history cannot be written, the cluster does not become whole, or it makes no first key.
+    pub async fn begin(
+        plan: Plan,
+        callers: &Path,
+        history: &Path,
+        begun: Begun,
+    ) -> anyhow::Result<Self> {
+        let (app, seed) = (App::new(plan, callers), begun.seed);
+        let history = Arc::new(Recorder::go_on(history)?);
+        history.add(&Event::Begun(begun));
+        let watch = Watch::start(&app, Arc::clone(&history))?;
+        watch.until_whole().await.map_err(anyhow::Error::msg)?;
+        let load = Load::start(&app, Arc::clone(&history), seed).await?;
+        Ok(Self { app, history, watch, load })
+    }
+
+    /// Returns the time of the history.
+    #[must_use]
+    pub fn now(&self) -> Micros {
+        self.history.now()
+    }
+
+    /// Returns the data node that last said that it leads.
+    #[must_use]
+    pub fn leader(&self) -> Option<Node> {
+        self.watch.leader()
+    }
+
+    /// Writes down a fault that is over.
+    pub fn note_fault(&self, fault: Fault) {
+        self.history.add(&Event::Fault(fault));
+    }
+
+    /// Writes down that a node has ended by itself.
+    pub fn note_end(&self, end: Ended) {
+        self.history.add(&Event::Ended(end));
+    }
+
+    /// Writes down whether something has held that the history does not show.
+    pub fn note_promise(&self, what: String, kept: &anyhow::Result<()>) {
+        let broken = kept.as_ref().err().map(|error| format!("{error:#}"));
+        self.history.add(&Event::Promise(Promise { at: self.now(), what, broken }));
+    }
+
+    /// Ends a round of faults, all of which are over: waits until the cluster is whole, and returns how long that took.
+    ///
+    /// # Errors
+    /// What was still missing when its time was over. The trial is given up then, and not closed.
+    pub async fn end_round(
+        &self,
+        began: Micros,
+        is_zone_loss_alone: bool,
+    ) -> Result<Micros, String> {
+        let mended = self.now();
+        let whole = self.until_whole().await.map(|_| self.now());
+        let took = whole.clone().map(|at| at - mended);
+        self.history.add(&Event::Round(Round { began, mended, whole, is_zone_loss_alone }));
+        took
+    }
+
+    /// Sends the callers home, and waits until each of their calls has returned.
+    pub async fn stop(&self) {
+        self.load.stop().await;
+    }
+
+    /// Writes down which keys each node has in the end, and whether every ciphertext opens. After [`Self::stop`].
+    pub async fn close(&self) {
+        let read = load::close(&self.app, &self.load.shared).await;
+        self.note_promise("every node answers in the end".to_owned(), &read);
+    }
+
+    /// See [`Watch::until_whole`].
+    pub(crate) async fn until_whole(&self) -> Result<u64, String> {
+        self.watch.until_whole().await
+    }
+}
+
+/// Judges the history in a file by every rule.
+///
+/// # Errors
+/// When the file holds no history.
+pub fn judge(history: &Path) -> anyhow::Result<Judgement> {
+    let history = History::read(history)?;
+    let mut violations = Vec::new();
+    for verdict in checks::judge(&history) {
+        let tell = |one: &checks::Violation| {
+            format!("`{}` at {} ms: {}", verdict.name, one.at / 1000, one.what)
+        };
+        violations.extend(verdict.violations.iter().map(tell));
+    }
+    Ok(Judgement { faults: history.faults.len(), calls: history.calls.len(), violations })
+}
