@@ -7,7 +7,7 @@ RUNS ?= 100
 MINUTES ?= 3
 BIN := $(CARGO_TARGET_DIR)/release
 .DEFAULT_GOAL := help
-.PHONY: help build run down demo bench bench-failover bench-learners flamegraphs test rounds sim testbed-up testbed-down chaos chaos-negative fix screenshots
+.PHONY: help build run down demo bench bench-failover bench-learners flamegraphs test rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix screenshots
 
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,7 +50,11 @@ rounds: build ## Repeats the tests of revocation, recovery and old disks 1,258 t
 
 sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, writes reports/sim.json; SEED=n tells of one
 	@scripts/setup
-	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test sim
+	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test protocol
+
+sim-nodes: ## The same with whole nodes and the client library, on turmoil; writes reports/sim-nodes.json
+	@scripts/setup
+	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test nodes
 
 testbed-up: build ## Starts a cluster in containers, whose zones, links, disks and clocks can be broken by hand
 	@scripts/setup testbed

@@ -1,4 +1,4 @@
-//! What many seeds came to, and `reports/sim.json`.
+//! What many seeds came to, and their report.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,14 +24,14 @@ impl Tally {
     }
 
     /// Writes the report of a run that was asked for so many seeds into a folder.
-    pub(crate) fn report(&self, asked: u64, took: Duration, folder: &Path) {
+    pub(crate) fn report(&self, name: &str, asked: u64, took: Duration, folder: &Path) {
         let mut report = Report::new();
         report.add("seeds", self.seeds as f64, "seeds", Target::AtLeast(asked as f64));
         report.add("seeds a minute", self.rate(took), "1/min", Target::None);
         report.add("faults", self.faults as f64, "faults", Target::None);
         report.add("calls", self.calls as f64, "calls", Target::None);
         report.add("violations", self.violations as f64, "seeds", Target::AtMost(0.0));
-        let path = report.write(folder, "sim").expect("the report can be written");
+        let path = report.write(folder, name).expect("the report can be written");
         println!("written to {}", path.display());
     }
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
@@ -30,11 +29,13 @@ use twinkeep_raft::{
     CommandSigner, Config, Contact, Fatal, Me, Node, Part, Parts, Pin, ProposeError, Proposed,
     Roster, Status, Stores,
 };
+use twinkeep_sim::diary::Diary;
+use twinkeep_sim::disk::Disk;
+use twinkeep_sim::system;
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::records::{cluster_record, create_key, node_record};
 
 use crate::clock::{Clocks, Processor, TICK, set_world};
-use crate::disk::Disk;
 use crate::load::{OF_ANOTHER_LIFE, UNSIGNED};
 use crate::net::{Net, Port};
 
@@ -201,17 +202,14 @@ pub(crate) struct World {
     /// The node that was refused so: an operator would replace it.
     pub(crate) lost: Option<u64>,
     folder: TempDir,
-    /// What happened, line by line.
-    diary: Arc<Mutex<String>>,
+    diary: Diary,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, diary: Arc<Mutex<String>>) -> Self {
+    pub(crate) fn new(seed: u64, diary: Diary) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let net = Net::new(random.random());
-        let memory = std::path::Path::new("/dev/shm");
-        let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
-        let folder = folder.expect("a folder for what is not simulated");
+        let folder = system::folder();
         let (machines, running, now) = Default::default();
         let (copied, aged, renewed, lost) = (None, None, None, None);
         set_world(now);
@@ -233,9 +231,7 @@ impl World {
 
     /// Writes down what happens.
     pub(crate) fn note(&self, what: impl Display) {
-        use std::fmt::Write as _;
-        let now = self.now.as_millis();
-        writeln!(self.diary.lock(), "{now:>6} ms  {what}").expect("a string takes all");
+        self.diary.note(self.now, what);
     }
 
     /// Lets every machine run for one tick.

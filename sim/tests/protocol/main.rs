@@ -1,37 +1,29 @@
-//! Whole clusters in one thread, from one seed: the real nodes of this crate on simulated machines, disks, clocks and
+//! Whole clusters in one thread, from one seed: the real nodes of `twinkeep-raft` on simulated machines, disks, clocks and
 //! links, with callers, and with faults that overlap.
 //!
 //! One seed gives one history, to the letter: nothing else decides what happens. Each runs in a process of its own, which
-//! [`seeds`] starts; a seed that breaks a rule of [`invariants`] is printed with the command that repeats it.
+//! [`twinkeep_sim::seeds`] starts; a seed that breaks a rule of [`invariants`] is printed with the command that repeats it.
 //!
-//! Not simulated: RocksDB, TLS, HTTP/2, threads, snapshots. Tests with real processes are for those.
+//! Not simulated: RocksDB, TLS, HTTP/2, threads, snapshots. `../nodes` and tests with real processes are for those.
 
 mod clock;
-mod disk;
 mod faults;
 mod invariants;
 mod load;
 mod net;
-mod seeds;
-mod system;
-mod tally;
 mod world;
 mod zone_loss;
 
-use std::io;
 use std::panic;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rand::RngExt;
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::time::FormatTime;
 use twinkeep_core::replication::Mode;
 use twinkeep_raft::Part;
+use twinkeep_sim::diary::Diary;
+use twinkeep_sim::seeds::{Asked, Simulation, Told};
+use twinkeep_sim::system;
 use twinkeep_testkit::records::{INSTANCE, create_instance};
 
 use crate::faults::Faults;
@@ -48,77 +40,47 @@ const ALONE_AFTER: Duration = Duration::from_secs(8);
 /// One cluster in so many goes on to lose a zone for longer, once it is whole again.
 const ZONE_LOST_ONE_IN: u32 = 4;
 
+const SIMULATION: Simulation =
+    Simulation { name: "sim", seeds: 300, together: 50, log: "info,openraft=warn" };
+
 fn main() -> ExitCode {
-    match seeds::Asked::read() {
-        seeds::Asked::One { seed, log } => {
+    match SIMULATION.asked() {
+        Asked::One(seed, log) => {
             let mut begun = prepare(seed, &log);
             let told = begun.live(seed);
             begun.end();
-            print!("{}", told.diary);
-            match told.broken {
-                None => ExitCode::SUCCESS,
-                Some(broken) => {
-                    println!("BROKEN: {broken}");
-                    ExitCode::FAILURE
-                }
-            }
+            told.show()
         }
-        seeds::Asked::Some { seeds } => {
-            let mut begun = prepare(seeds.start, seeds::LOG);
-            for seed in seeds {
-                if !seeds::look(&mut begun, seed) {
-                    break;
-                }
-            }
+        Asked::Some(mut seeds) => {
+            let mut begun = prepare(seeds.start, SIMULATION.log);
+            seeds.all(|seed| SIMULATION.look(seed, || begun.live(seed)));
             begun.end();
             ExitCode::SUCCESS
         }
-        seeds::Asked::Many { seeds, is_over_when_broken } => seeds::run(seeds, is_over_when_broken),
+        Asked::Many(seeds) => SIMULATION.run(seeds),
     }
 }
 
 /// A cluster that has begun and to which nothing has happened yet. Seeds that follow each other share one.
 struct Begun {
     world: World,
-    diary: Arc<Mutex<String>>,
-    panicked: Arc<Mutex<Option<String>>>,
-}
-
-/// What became of a seed.
-struct Told {
-    /// What happened, line by line.
-    diary: String,
-    /// The rule that was broken, if one was.
-    broken: Option<Broken>,
-    /// Faults that began, and calls that were answered.
-    faults: u64,
-    calls: u64,
+    diary: Diary,
 }
 
 /// Begins the cluster that a seed goes on with.
 fn prepare(seed: u64, log: &str) -> Begun {
-    let first = seed - seed % seeds::TOGETHER;
+    let first = seed - seed % SIMULATION.together;
     system::seed(first);
-    let diary = Arc::new(Mutex::new(String::new()));
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(log))
-        .with_ansi(false)
-        .with_target(false)
-        .with_timer(SimulatedTime)
-        .with_writer(Diary(Arc::clone(&diary)))
-        .init();
-    let panicked = Arc::new(Mutex::new(None));
-    let heard = Arc::clone(&panicked);
-    panic::set_hook(Box::new(move |why| {
-        heard.lock().get_or_insert_with(|| why.to_string());
-    }));
-    let mut world = World::new(first, Arc::clone(&diary));
+    let diary = Diary::open(log, |to| {
+        write!(to, "{:>6} ms  node {}:", clock::now().as_millis(), clock::whose_turn())
+    });
+    let mut world = World::new(first, diary.clone());
     world.begin();
     let is_in_sync = |world: &World| DATA.iter().all(|node| mode(world, *node) == Mode::Sync);
     assert!(world.until(HEALING_MAX, is_in_sync), "a cluster in which nothing goes wrong begins");
     world.apply(vec![create_instance("main", INSTANCE)]);
     world.note("the cluster has begun");
-    Begun { world, diary, panicked }
+    Begun { world, diary }
 }
 
 impl Begun {
@@ -126,19 +88,17 @@ impl Begun {
     fn live(&mut self, seed: u64) -> Told {
         system::seed(seed);
         self.world.seed(seed);
-        let Self { world, panicked, .. } = self;
-        let panicked = || panicked.lock().clone();
+        let Self { world, diary } = self;
         let mut faults = Faults::new(world.now);
         let (load, invariants) = (Load::new(world.now), Invariants::default());
-        let mut life = Life { world, load, invariants, panicked: &panicked };
+        let mut life = Life { world, load, invariants, diary };
         let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| live(&mut life, &mut faults)));
         let (faults, calls) = (faults.count, life.load.answered);
         let broken = match ended {
             Ok(ended) => ended.err(),
-            Err(_) => panicked(),
+            Err(_) => diary.panicked(),
         };
-        let diary = std::mem::take(&mut *self.diary.lock());
-        Told { diary, broken, faults, calls }
+        Told { diary: diary.take(), broken, faults, calls }
     }
 
     /// Leaves nothing behind, without the time that ending every node takes.
@@ -174,7 +134,7 @@ struct Life<'w> {
     world: &'w mut World,
     load: Load,
     invariants: Invariants,
-    panicked: &'w dyn Fn() -> Option<String>,
+    diary: &'w Diary,
 }
 
 impl Life<'_> {
@@ -182,7 +142,7 @@ impl Life<'_> {
     fn step(&mut self, is_open: bool) -> Result<(), Broken> {
         self.world.step();
         let events = self.load.step(self.world, is_open);
-        if let Some(why) = (self.panicked)() {
+        if let Some(why) = self.diary.panicked() {
             return Err(why);
         }
         if let Some((node, fatal)) = self.world.fallen() {
@@ -242,36 +202,4 @@ fn standing(world: &World) -> String {
         )
     };
     world.running.iter().map(of).collect::<Vec<_>>().join("; ")
-}
-
-/// Where log lines go: among what the world notes.
-#[derive(Clone)]
-struct Diary(Arc<Mutex<String>>);
-
-impl io::Write for Diary {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().push_str(&String::from_utf8_lossy(bytes));
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Diary {
-    type Writer = Self;
-
-    fn make_writer(&'a self) -> Self {
-        self.clone()
-    }
-}
-
-/// Says when something happened, and on which machine.
-struct SimulatedTime;
-
-impl FormatTime for SimulatedTime {
-    fn format_time(&self, to: &mut Writer<'_>) -> std::fmt::Result {
-        write!(to, "{:>6} ms  node {}:", clock::now().as_millis(), clock::whose_turn())
-    }
 }

@@ -21,7 +21,7 @@ const VOTE: &[u8] = &[0x02];
 const ENTRIES: &[u8] = &[0x10];
 
 /// The rows of a family; shared with those who look at a point in time.
-type Table = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
+pub type Table = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
 
 #[derive(Clone, Default)]
 struct Tables(BTreeMap<Family, Table>);
@@ -80,16 +80,16 @@ impl Contents {
 
 /// One database.
 #[derive(Clone, Default)]
-pub(crate) struct Database(Arc<Mutex<Contents>>);
+pub struct Database(Arc<Mutex<Contents>>);
 
 impl Database {
     /// Returns a row as a power cut at this moment would leave it.
-    pub(crate) fn synced(&self, family: Family, key: &[u8]) -> Option<Vec<u8>> {
+    pub fn synced(&self, family: Family, key: &[u8]) -> Option<Vec<u8>> {
         self.0.lock().synced.get(family, key).expect("a map can be read")
     }
 
     /// Returns all rows of some families, to compare two databases.
-    pub(crate) fn rows(&self, families: impl Iterator<Item = Family>) -> Vec<Table> {
+    pub fn rows(&self, families: impl Iterator<Item = Family>) -> Vec<Table> {
         let contents = self.0.lock();
         families.map(|family| contents.now.0.get(family).cloned().unwrap_or_default()).collect()
     }
@@ -154,32 +154,33 @@ impl Engine for Database {
 
 /// What a machine keeps while it is off.
 #[derive(Default)]
-pub(crate) struct Disk {
-    pub(crate) log: Database,
+pub struct Disk {
+    /// The Raft log's database.
+    pub log: Database,
     states: Mutex<BTreeMap<PathBuf, Database>>,
 }
 
 impl Disk {
     /// Returns the state's database.
-    pub(crate) fn state(&self) -> Database {
+    pub fn state(&self) -> Database {
         self.states.lock().values().next_back().cloned().unwrap_or_default()
     }
 
     /// Returns an entry of the log as a power cut at this moment would leave it.
-    pub(crate) fn synced_entry(&self, index: u64) -> Option<Vec<u8>> {
+    pub fn synced_entry(&self, index: u64) -> Option<Vec<u8>> {
         let key = [ENTRIES, &index.to_be_bytes()].concat();
         self.log.synced(DEFAULT, &key)
     }
 
     /// Returns whom the vote is for that a power cut at this moment would leave.
-    pub(crate) fn synced_vote(&self) -> Option<LeaderId> {
+    pub fn synced_vote(&self) -> Option<LeaderId> {
         let row = self.log.synced(DEFAULT, VOTE)?;
         let vote = unframe("vote", VOTE, &row).expect("no bit flips here");
         Some(decode_vote(vote).expect("a node wrote it").leader_id)
     }
 
     /// Returns the leader that made the last entry of the log, synced or not.
-    pub(crate) fn last_leader(&self) -> Option<LeaderId> {
+    pub fn last_leader(&self) -> Option<LeaderId> {
         let contents = self.log.0.lock();
         let last = contents.now.0.get(DEFAULT)?.last_key_value();
         let (key, row) = last.filter(|(key, _)| key.starts_with(ENTRIES))?;
@@ -189,14 +190,14 @@ impl Disk {
     }
 
     /// Returns a copy of what a power cut at this moment would leave.
-    pub(crate) fn copy(&self, random: &mut StdRng) -> Self {
+    pub fn copy(&self, random: &mut StdRng) -> Self {
         let copy = self.taken();
         copy.lose_power(random);
         copy
     }
 
     /// Puts a copy in place of what the disk has, and returns that. The machine has to be off.
-    pub(crate) fn replace(&self, copy: &Self) -> Self {
+    pub fn replace(&self, copy: &Self) -> Self {
         let (newest, copy) = (self.taken(), copy.taken());
         *self.log.0.lock() = copy.log.0.lock().clone();
         *self.states.lock() = copy.states.into_inner();
@@ -209,7 +210,8 @@ impl Disk {
         Self { log: self.log.taken(), states: Mutex::new(states.collect()) }
     }
 
-    pub(crate) fn lose_power(&self, random: &mut StdRng) {
+    /// Loses some of what was not synced, the newest first.
+    pub fn lose_power(&self, random: &mut StdRng) {
         self.log.lose_power(random);
         self.states.lock().values().for_each(|state| state.lose_power(random));
     }

@@ -1,4 +1,4 @@
-//! What is asked of the operating system: chance, which comes from the seed here, and copies of this process.
+//! What is asked of the operating system: chance, which comes from the seed here, copies of this process, and a folder.
 
 use std::ffi::{c_uint, c_void};
 use std::io::{PipeWriter, Read, Write, pipe};
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Resource, Rlimit, WaitOptions, setrlimit, waitpid};
+use tempfile::TempDir;
 
 /// Processor time after which a copy counts as hung, in seconds.
 const CPU_MAX_S: u64 = 60;
@@ -20,7 +21,7 @@ static RANDOM: Mutex<Option<StdRng>> = Mutex::new(None);
 ///
 /// openraft draws election timeouts, tokio the order of ready branches, the standard library the order of maps. All of
 /// them ask `getrandom` of the C library, for which this program has its own.
-pub(crate) fn seed(seed: u64) {
+pub fn seed(seed: u64) {
     *RANDOM.lock() = Some(StdRng::seed_from_u64(seed));
     // It drew its own seed when it was first used.
     TokioRuntime::thread_rng().reseed().expect("there is chance");
@@ -44,8 +45,15 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, _flags: c_uint) 
     len.cast_signed()
 }
 
+/// Makes a folder for the files that are not simulated, in memory where the machine has such a place.
+pub fn folder() -> TempDir {
+    let memory = std::path::Path::new("/dev/shm");
+    let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
+    folder.expect("there is room for a folder")
+}
+
 /// Does something in a copy of this process, and returns what it said; `None` when it ended before.
-pub(crate) fn in_copy(work: impl FnOnce() -> String) -> Option<String> {
+pub fn in_copy(work: impl FnOnce() -> String) -> Option<String> {
     let (mut said, say) = pipe().expect("there is room for a pipe");
     #[expect(unsafe_code, reason = "nothing else makes a copy of a cluster")]
     // SAFETY: this process has one thread: the nodes run in turns on it, and nothing of theirs waits for another.

@@ -1,0 +1,81 @@
+//! What happened in a simulation, line by line: the nodes' messages among what the world notes.
+
+use std::fmt::{self, Display, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, panic};
+
+use parking_lot::Mutex;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::format::Writer;
+
+/// Writes when something happened, and perhaps where.
+pub type Stamp = fn(&mut Writer<'_>) -> fmt::Result;
+
+/// The one diary of a process. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Diary {
+    text: Arc<Mutex<String>>,
+    panicked: Arc<Mutex<Option<String>>>,
+}
+
+impl Diary {
+    /// Takes the messages that pass a filter, and panics, from now on.
+    ///
+    /// # Panics
+    /// When the process has a diary already.
+    #[must_use]
+    pub fn open(filter: &str, stamp: Stamp) -> Self {
+        let diary = Self::default();
+        tracing_subscriber::fmt()
+            .with_env_filter(EnvFilter::new(filter))
+            .with_ansi(false)
+            .with_target(false)
+            .with_timer(stamp)
+            .with_writer(diary.clone())
+            .init();
+        let heard = Arc::clone(&diary.panicked);
+        panic::set_hook(Box::new(move |why| {
+            heard.lock().get_or_insert_with(|| why.to_string());
+        }));
+        diary
+    }
+
+    /// Writes down what the world does.
+    pub fn note(&self, now: Duration, what: impl Display) {
+        // A string takes all.
+        let _ = writeln!(self.text.lock(), "{:>6} ms  {what}", now.as_millis());
+    }
+
+    /// Returns what the first panic said, also one in a task that nobody waits for.
+    #[must_use]
+    pub fn panicked(&self) -> Option<String> {
+        self.panicked.lock().clone()
+    }
+
+    /// Takes out all that was written so far.
+    #[must_use]
+    pub fn take(&self) -> String {
+        std::mem::take(&mut *self.text.lock())
+    }
+}
+
+impl io::Write for Diary {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.text.lock().push_str(&String::from_utf8_lossy(bytes));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<'a> MakeWriter<'a> for Diary {
+    type Writer = Self;
+
+    fn make_writer(&'a self) -> Self {
+        self.clone()
+    }
+}

@@ -1,0 +1,206 @@
+//! Runs many seeds on all processors, and tells how it went.
+//!
+//! Seeds that follow each other are given to one process, which may begin a cluster for all of them; each goes on in a copy of
+//! that process.
+
+use std::io::{BufRead, BufReader, Write, stdout};
+use std::ops::Range;
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{available_parallelism, scope};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::system::in_copy;
+use crate::tally::Tally;
+
+/// How often it is told how far it is.
+const TELL_INTERVAL: Duration = Duration::from_secs(10);
+/// Set for a process that runs some seeds for another one.
+const PART: &str = "TWINKEEP_SIM_PART";
+/// Longest part of a reason that is told; the seed tells the rest.
+const REASON_LEN_MAX: usize = 1_000;
+
+/// A program that simulates clusters.
+pub struct Simulation {
+    /// Its command of `make`, and the name of its report.
+    pub name: &'static str,
+    /// How many seeds it runs unless it is told.
+    pub seeds: u64,
+    /// How many seeds share a process: those with the same quotient. The first of them runs twice.
+    pub together: u64,
+    /// Which messages it writes down unless it is told.
+    pub log: &'static str,
+}
+
+/// What such a program was asked for.
+pub enum Asked {
+    /// To tell the history of a seed, with the messages that pass a filter: [`Told::show`].
+    One(u64, String),
+    /// To run seeds that share a process, for the one that was asked for many: [`Simulation::look`].
+    Some(Range<u64>),
+    /// To run seeds on all processors: [`Simulation::run`].
+    Many(Range<u64>),
+}
+
+/// What became of a seed.
+pub struct Told {
+    /// What happened, line by line.
+    pub diary: String,
+    /// The rule that was broken, if one was.
+    pub broken: Option<String>,
+    /// Faults that began.
+    pub faults: u64,
+    /// Calls that were answered.
+    pub calls: u64,
+}
+
+impl Told {
+    /// Prints it, and fails if a rule was broken.
+    #[must_use]
+    pub fn show(self) -> ExitCode {
+        print!("{}", self.diary);
+        let Some(broken) = self.broken else { return ExitCode::SUCCESS };
+        println!("BROKEN: {broken}");
+        ExitCode::FAILURE
+    }
+}
+
+impl Simulation {
+    /// Reads the environment, since arguments are those of all tests: `SEED` for one, whose history is printed, else
+    /// `SEEDS` from `FIRST` on.
+    #[must_use]
+    pub fn asked(&self) -> Asked {
+        let number = |name: &str| {
+            let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
+            Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+        };
+        let first = number("FIRST").unwrap_or(0);
+        let seeds = first..first + number("SEEDS").unwrap_or(self.seeds);
+        match (number("SEED"), std::env::var_os(PART)) {
+            (Some(seed), _) => {
+                Asked::One(seed, std::env::var("LOG").unwrap_or(self.log.to_owned()))
+            }
+            (None, Some(_)) => Asked::Some(seeds),
+            (None, None) => Asked::Many(seeds),
+        }
+    }
+
+    /// Runs a seed and prints a line with what became of it: seed, faults, calls, and the rule that it broke, if any. The first of
+    /// those that share a process runs twice: it has to give the same history. Returns `false` when nobody listens.
+    pub fn look(&self, seed: u64, mut live: impl FnMut() -> Told) -> bool {
+        let mut live = || {
+            in_copy(|| {
+                let Told { diary, broken, faults, calls } = live();
+                let digest = crc32c::crc32c(diary.as_bytes());
+                let broken = broken.map_or(String::new(), |broken| format!(" {broken}"));
+                let broken: String = broken.chars().take(REASON_LEN_MAX).collect();
+                format!("{digest:08x} {faults} {calls}{}", broken.replace('\n', " "))
+            })
+        };
+        let first = live();
+        let is_same = !seed.is_multiple_of(self.together) || live() == first;
+        let told = match first.as_deref().and_then(|told| told.split_once(' ')) {
+            Some((_digest, told)) if is_same => told,
+            Some(_) => "0 0 it gives another history the second time",
+            None => "0 0 it ended in the middle, or took too long",
+        };
+        writeln!(stdout(), "{seed} {told}").is_ok()
+    }
+
+    /// Runs seeds on all processors, and stops at the first that breaks a rule under `UNTIL=broken`. Writes a report
+    /// into the folder that `REPORTS` names, if it names one.
+    #[must_use]
+    pub fn run(&self, seeds: Range<u64>) -> ExitCode {
+        let until = std::env::var("UNTIL").unwrap_or_default();
+        assert!(["", "broken"].contains(&until.as_str()), "UNTIL={until} is not `broken`");
+        let is_over_when_broken = !until.is_empty();
+        let began = Instant::now();
+        let count = seeds.end - seeds.start;
+        let next = AtomicU64::new(seeds.start);
+        let (tally, told) = (Mutex::new(Tally::default()), Mutex::new(began));
+        let hear = |line: &str| {
+            let mut tally = tally.lock();
+            self.add(&mut tally, line);
+            let mut told = told.lock();
+            if told.elapsed() >= TELL_INTERVAL {
+                *told = Instant::now();
+                println!(
+                    "{} of {count} seeds, {} a minute",
+                    tally.seeds,
+                    tally.rate(began.elapsed())
+                );
+            }
+            !is_over_when_broken || tally.violations == 0
+        };
+        scope(|threads| {
+            for _ in 0..available_parallelism().map_or(1, usize::from) {
+                threads.spawn(|| {
+                    loop {
+                        // The next ones that share a process.
+                        let part =
+                            next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |first| {
+                                (first < seeds.end).then(|| self.end_of_part(first).min(seeds.end))
+                            });
+                        let Ok(first) = part else { return };
+                        if !run_part(first..self.end_of_part(first).min(seeds.end), &hear) {
+                            return;
+                        }
+                    }
+                });
+            }
+        });
+        let (tally, took) = (tally.into_inner(), began.elapsed());
+        let Tally { seeds: done, faults, calls, violations } = tally;
+        println!(
+            "{done} seeds from {} on, {} a minute, {faults} faults, {calls} calls, {violations} broke a rule",
+            seeds.start,
+            tally.rate(took)
+        );
+        if let Some(folder) = std::env::var_os("REPORTS") {
+            tally.report(self.name, count, took, Path::new(&folder));
+        }
+        if violations == 0 && done == count { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    /// Counts a line that [`Self::look`] has printed, and tells of a rule that was broken.
+    fn add(&self, tally: &mut Tally, line: &str) {
+        let mut words = line.splitn(4, ' ');
+        let mut number = || {
+            words.next().and_then(|word| word.parse::<u64>().ok()).expect("this program printed it")
+        };
+        let (seed, faults, calls) = (number(), number(), number());
+        tally.seeds += 1;
+        tally.faults += faults;
+        tally.calls += calls;
+        if let Some(why) = words.next() {
+            println!("seed {seed}: {why}\n  again: make {} SEED={seed}", self.name);
+            tally.violations += 1;
+        }
+    }
+
+    fn end_of_part(&self, first: u64) -> u64 {
+        (first / self.together + 1) * self.together
+    }
+}
+
+/// Has another process run some seeds, until enough was heard; `false` then.
+fn run_part(seeds: Range<u64>, hear: &dyn Fn(&str) -> bool) -> bool {
+    let program = std::env::current_exe().expect("this program has a path");
+    let mut part = Command::new(program)
+        .env(PART, "1")
+        .env("FIRST", seeds.start.to_string())
+        .env("SEEDS", (seeds.end - seeds.start).to_string())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("this program can run again");
+    let said = BufReader::new(part.stdout.take().expect("it was asked for"));
+    let is_enough = said.lines().map_while(Result::ok).any(|line| !hear(&line));
+    let ended = part.wait().expect("it was started");
+    if !ended.success() {
+        println!("the seeds from {} on have no beginning: {ended}", seeds.start);
+    }
+    !is_enough
+}

@@ -1,0 +1,230 @@
+//! What people do to begin a cluster, by the calls that `twinkeep` makes: init, the first callers, admissions, promotion; and
+//! unsealing after each start.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context;
+use hyper_util::rt::TokioIo;
+use rand::RngExt;
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep};
+use tonic::transport::{Channel, Endpoint};
+use twinkeep_chaos::Node;
+use twinkeep_client::{Client, v1};
+use twinkeep_core::admission::AdmissionOrder;
+use twinkeep_core::clock::Clock as _;
+use twinkeep_core::id::{ClusterId, Incarnation};
+use twinkeep_core::topology::NodeRole;
+use twinkeep_keyring::recovery::Identity;
+use twinkeep_pki::{PrivateKey, pem};
+use twinkeep_proto::local::v1 as local;
+use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
+
+use crate::world::World;
+
+const OPERATORS: [&str; 2] = ["ann", "bob"];
+/// As in the testbed: a fault of a few seconds sees a lease run out.
+const FRESHNESS_LEASE_MS: u32 = 2_000;
+/// How long an order to admit a node is good.
+const ORDER_LIFE_MS: u64 = 600_000;
+/// During one in so many joins, the node that is asked is killed.
+const SPONSOR_DIES_ONE_IN: u32 = 4;
+/// About as long as a join takes.
+const JOIN_MS: u64 = 20;
+/// How long something is tried again, and the pause between two tries.
+const TRIES_MAX: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Those who have begun a cluster.
+struct Founders {
+    cluster: ClusterId,
+    operators: [Identity; 2],
+    /// May operate the cluster, as an admin may not.
+    app: Client,
+}
+
+/// Begins a cluster of five voters with an instance, and the caller `app`, who may do everything in it.
+pub(crate) fn begin(world: &mut World) -> anyhow::Result<()> {
+    let founders = init(world).context("init")?;
+    for node in &Node::ALL[1..] {
+        join(world, &founders, *node).with_context(|| format!("{node} has not joined"))?;
+    }
+    let request = v1::PromoteNodesRequest { node_ids: vec![2, 3, 4, 5], ..Default::default() };
+    let promote = move || {
+        let (app, request) = (founders.app.clone(), request.clone());
+        async move { Ok(app.promote_nodes(request).await?) }
+    };
+    world.among_clients(until(promote))?.map(drop)
+}
+
+/// Gives a node its shares until it is unsealed.
+pub(crate) async fn unseal(data: PathBuf, shares: Arc<OnceLock<Vec<String>>>) {
+    let offer = async |share: &String| {
+        let secret = Some(local::unseal_request::Secret::Share(share.clone()));
+        let answer =
+            own_socket(data.clone()).await?.unseal(local::UnsealRequest { secret }).await?;
+        anyhow::Ok(answer.into_inner().sealed)
+    };
+    for share in shares.get().into_iter().flatten().cycle() {
+        match offer(share).await {
+            Ok(false) => return,
+            Ok(true) => {}
+            Err(_) => sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Begins a cluster of one node, and furnishes it.
+fn init(world: &mut World) -> anyhow::Result<Founders> {
+    let (operators, callers) = (OPERATORS.map(|_| Identity::generate()), world.callers());
+    let operator = |(name, key): (&str, &Identity)| local::Operator {
+        name: name.to_owned(),
+        public_key: key.public_key().to_string(),
+    };
+    let request = local::InitRequest {
+        admin: "admin".to_owned(),
+        admin_csr_pem: new_key(&callers.join("admin.key"))?.1,
+        operators: OPERATORS.into_iter().zip(&operators).map(operator).collect(),
+        recovery_threshold: 2,
+        seal: Some(local::init_request::Seal::Shamir(local::Shamir { threshold: 2, shares: 3 })),
+        freshness_lease_ms: FRESHNESS_LEASE_MS,
+        ..Default::default()
+    };
+    world.start(Node::A1);
+    let data = world.machine(Node::A1).data();
+    let mut answer = world.among_clients(async move {
+        let mut socket = until(|| own_socket(data.clone())).await?;
+        anyhow::Ok(socket.init(request).await?.into_inner())
+    })??;
+    world.shares.get_or_init(|| std::mem::take(&mut answer.shares));
+    fs::write(callers.join("admin.pem"), &answer.admin_certificate_pem)?;
+    fs::write(callers.join("endpoint-root.pem"), &answer.endpoint_root_pem)?;
+    let admin = client(world, "admin")?;
+    world.among_clients(furnish(admin, callers))??;
+    Ok(Founders { cluster: answer.cluster_id.parse()?, operators, app: client(world, "app")? })
+}
+
+/// Returns a caller's client of the first node.
+fn client(world: &mut World, name: &str) -> anyhow::Result<Client> {
+    let file = |name: String| world.callers().join(name);
+    let builder = Client::builder()
+        .root_file(file("endpoint-root.pem".to_owned()))
+        .identity_files(file(format!("{name}.pem")), file(format!("{name}.key")))
+        .endpoint(world.plan.client_address(Node::A1).to_string());
+    Ok(world.among_clients(async { builder.build() })??)
+}
+
+/// Makes the instance and its caller.
+async fn furnish(admin: Client, callers: PathBuf) -> anyhow::Result<()> {
+    let (name, r#type) = ("main".to_owned(), v1::InstanceType::Software.into());
+    admin.create_instance(v1::CreateInstanceRequest { name, r#type, ..Default::default() }).await?;
+    let (caller, csr_pem) = ("app".to_owned(), new_key(&callers.join("app.key"))?.1);
+    let request =
+        v1::IssueCallerCertificateRequest { caller: caller.clone(), csr_pem, ..Default::default() };
+    let issued = admin.issue_caller_certificate(request).await?;
+    fs::write(callers.join("app.pem"), issued.certificate_chain_pem)?;
+    let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator];
+    let grants = roles.map(|role| v1::Grant { role: role.into(), ..Default::default() }).to_vec();
+    admin.grant_roles(v1::GrantRolesRequest { caller, grants, ..Default::default() }).await?;
+    Ok(())
+}
+
+/// Admits a node and starts it. Now and then whoever records it dies at that, perhaps before its answer has left.
+fn join(world: &mut World, founders: &Founders, node: Node) -> anyhow::Result<()> {
+    let data = world.machine(node).data();
+    DirBuilder::new().mode(0o700).create(&data)?;
+    let expires_ms = world.machine(node).unix_ms() + ORDER_LIFE_MS;
+    let request = founders.approve(node, new_key(&data.join("node.key"))?, expires_ms)?;
+    let app = founders.app.clone();
+    let admit = move || {
+        let (app, request) = (app.clone(), request.clone());
+        async move { Ok(app.admit_node(request).await?) }
+    };
+    let admitted = world.among_clients(until(admit))??;
+    fs::write(world.machine(node).pass(), admitted.pass)?;
+    world.start(node);
+    if world.random.random_ratio(1, SPONSOR_DIES_ONE_IN) {
+        let after = Duration::from_millis(world.random.random_range(0..JOIN_MS));
+        world.pass(after)?;
+        world.note(format_args!("a1 is killed while {node} joins"));
+        world.kill(Node::A1);
+        world.start(Node::A1);
+    }
+    world.until(|_| data.join("identity.toml").exists())
+}
+
+impl Founders {
+    /// Returns the request that admits a node with a key, approved by both operators.
+    fn approve(
+        &self,
+        node: Node,
+        (key, csr_pem): (PrivateKey, String),
+        expires_ms: u64,
+    ) -> anyhow::Result<v1::AdmitNodeRequest> {
+        let (role, on_wire) = match node {
+            Node::W => (NodeRole::Witness, v1::NodeRole::Witness),
+            _ => (NodeRole::Data, v1::NodeRole::Data),
+        };
+        let zone = node.zone().to_string();
+        let order = AdmissionOrder {
+            cluster: self.cluster,
+            incarnation: Incarnation::FIRST,
+            spki_sha256: key.public_key().sha256(),
+            role,
+            zone: zone.parse()?,
+            expires_ms,
+        };
+        let approve = |(name, key): (&str, &Identity)| {
+            let signature = key.approve(name.parse()?, &order).signature.to_vec().into();
+            anyhow::Ok(v1::Approval { operator: name.to_owned(), signature })
+        };
+        let approvals = OPERATORS.into_iter().zip(&self.operators).map(approve);
+        Ok(v1::AdmitNodeRequest {
+            csr_pem,
+            role: on_wire.into(),
+            zone,
+            expires_unix_ms: expires_ms,
+            approvals: approvals.collect::<Result<_, _>>()?,
+            ..Default::default()
+        })
+    }
+}
+
+/// Writes a new key into a file, and returns it with its signing request.
+fn new_key(path: &Path) -> anyhow::Result<(PrivateKey, String)> {
+    let key = PrivateKey::generate()?;
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(pem::danger_private_key(&key).as_bytes())?;
+    let request = pem::certificate_request(&key.certificate_request()?);
+    Ok((key, request))
+}
+
+/// Connects to the socket in a node's data folder.
+async fn own_socket(data: PathBuf) -> anyhow::Result<LocalServiceClient<Channel>> {
+    let connect = tower::service_fn(move |_| {
+        let path = data.join("admin.sock");
+        async { UnixStream::connect(path).await.map(TokioIo::new) }
+    });
+    let channel = Endpoint::from_static("http://local").connect_with_connector(connect).await?;
+    Ok(LocalServiceClient::new(channel))
+}
+
+/// Tries until it works; once the time is over, the last failure is the error.
+async fn until<T, F>(try_it: impl Fn() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = anyhow::Result<T>>,
+{
+    let began = Instant::now();
+    loop {
+        match try_it().await {
+            Err(_) if began.elapsed() < TRIES_MAX => {}
+            outcome => return outcome,
+        }
+        sleep(PAUSE).await;
+    }
+}

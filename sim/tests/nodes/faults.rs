@@ -1,0 +1,239 @@
+//! What goes wrong, drawn from the seed. Faults are held, each for a while, and the world is as all that are held make it.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use twinkeep_chaos::{Fault, Micros, Node, Trial, Zone};
+
+use crate::c_library::now;
+use crate::machine::Machine;
+use crate::net::Link;
+use crate::world::World;
+
+/// Longest time between two faults.
+const PAUSE_MS_MAX: u64 = 900;
+/// Longest time that a fault lasts: longer than a freshness lease.
+const LASTS_MS_MAX: u64 = 3_000;
+/// Shortest time for which a zone is lost alone: until the others go on without it.
+const ALONE_MS_MIN: u64 = 1_500;
+
+/// Something that is wrong.
+#[derive(Debug)]
+enum Harm {
+    /// SIGKILL: nothing is lost, and connections are refused.
+    Killed(Vec<Node>),
+    /// What was not synced is lost, and nothing answers.
+    PowerCut(Vec<Node>),
+    /// SIGTERM.
+    Drained(Node),
+    /// They hear nobody, and nobody hears them.
+    Silent(Vec<Node>),
+    /// They hear callers, and no other node.
+    CutOff(Vec<Node>),
+    /// Zones a and b do not hear each other.
+    Parted,
+    /// What they send is lost.
+    Mute(Vec<Node>),
+    /// What is sent to them is lost.
+    Deaf(Vec<Node>),
+    /// Each segment to and from them takes up to so long.
+    Late(Vec<Node>, Duration),
+    /// Each sync takes up to so many milliseconds.
+    SlowDisk(Node, u64),
+    /// The wall clock is so many milliseconds ahead.
+    WrongClock(Node, i64),
+}
+
+/// The faults of one round.
+pub(crate) struct Faults<'t> {
+    trial: &'t Trial,
+    held: Vec<Held>,
+}
+
+struct Held {
+    harm: Harm,
+    began: Micros,
+    ends: Duration,
+}
+
+impl<'t> Faults<'t> {
+    pub(crate) fn new(trial: &'t Trial) -> Self {
+        Self { trial, held: Vec::new() }
+    }
+
+    /// Loses a zone, and nothing else.
+    pub(crate) fn lose_zone_alone(mut self, world: &mut World) -> anyhow::Result<()> {
+        let nodes = zone(&mut world.random);
+        let harm = if world.random.random() { Harm::PowerCut(nodes) } else { Harm::Silent(nodes) };
+        let lasts = Duration::from_millis(world.random.random_range(ALONE_MS_MIN..LASTS_MS_MAX));
+        self.begin(world, harm, now() + lasts);
+        self.outlast(world)
+    }
+
+    /// Lets one thing after the other go wrong for a time, whether earlier ones are over or not.
+    pub(crate) fn overlap(mut self, world: &mut World, time: Duration) -> anyhow::Result<()> {
+        let (mut next, end) = (now(), now() + time);
+        while now() < end {
+            if now() >= next {
+                let random = &mut world.random;
+                next += Duration::from_millis(random.random_range(0..PAUSE_MS_MAX));
+                let lasts = Duration::from_millis(random.random_range(0..LASTS_MS_MAX));
+                let harm = Harm::draw(random, self.trial.leader());
+                self.begin(world, harm, end.min(now() + lasts));
+            }
+            self.step(world)?;
+        }
+        self.outlast(world)
+    }
+
+    /// Lets time pass until every fault is over, and every node that was told to stop has done so and is started again.
+    fn outlast(&mut self, world: &mut World) -> anyhow::Result<()> {
+        while !self.held.is_empty() {
+            self.step(world)?;
+        }
+        let is_stopping = |world: &World, node| {
+            let condition = world.machine(node).condition.lock();
+            condition.process.as_ref().is_some_and(|process| process.stop.is_cancelled())
+        };
+        world.until(|world| !Node::ALL.into_iter().any(|node| is_stopping(world, node)))?;
+        self.start_nodes(world);
+        Ok(())
+    }
+
+    fn begin(&mut self, world: &mut World, harm: Harm, ends: Duration) {
+        world.note(format_args!("begins: {harm:?}"));
+        match &harm {
+            Harm::Killed(nodes) => nodes.iter().for_each(|node| world.kill(*node)),
+            Harm::PowerCut(nodes) => nodes.iter().for_each(|node| {
+                world.kill(*node);
+                world.machine(*node).lose_power();
+            }),
+            Harm::Drained(node) => {
+                let condition = world.machine(*node).condition.lock();
+                condition.process.iter().for_each(|process| process.stop.cancel());
+            }
+            _ => {}
+        }
+        self.held.push(Held { harm, began: self.trial.now(), ends });
+        self.follow(world);
+    }
+
+    fn step(&mut self, world: &mut World) -> anyhow::Result<()> {
+        world.step()?;
+        while let Some(over) = self.held.iter().position(|held| held.ends <= now()) {
+            let Held { harm, began, .. } = self.held.remove(over);
+            world.note(format_args!("ends: {harm:?}"));
+            let (scenario, what) = (harm.scenario().to_owned(), format!("{harm:?}"));
+            let (ended, packets) = (self.trial.now(), world.segments());
+            self.trial.note_fault(Fault { scenario, what, began, ended, packets });
+            self.follow(world);
+        }
+        self.start_nodes(world);
+        Ok(())
+    }
+
+    fn harms(&self) -> impl Iterator<Item = &Harm> {
+        self.held.iter().map(|held| &held.harm)
+    }
+
+    /// Starts the nodes that nothing holds down.
+    fn start_nodes(&self, world: &mut World) {
+        for node in Node::ALL {
+            if !world.runs(node) && !self.harms().any(|harm| harm.holds_down(node)) {
+                world.start(node);
+            }
+        }
+    }
+
+    /// Makes links, disks and clocks as the faults that are held want them.
+    fn follow(&self, world: &mut World) {
+        world.set_links(|first, second| {
+            self.harms().fold(Link::WELL, |link, harm| harm.spoil(link, first, second))
+        });
+        for node in Node::ALL {
+            let mut condition = world.machine(node).condition.lock();
+            (condition.sync_ms_max, condition.ahead_ms) = (Machine::SYNC_MS_MAX, 0);
+            for harm in self.harms() {
+                match *harm {
+                    Harm::SlowDisk(own, ms) if own == node => condition.sync_ms_max += ms,
+                    Harm::WrongClock(own, ms) if own == node => condition.ahead_ms += ms,
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+impl Harm {
+    /// Draws one, for a zone or for a node: one time in three that is the leader.
+    fn draw(random: &mut StdRng, leader: Option<Node>) -> Self {
+        let any = *Node::ALL.choose(random).expect("there are nodes");
+        let node = leader.filter(|_| random.random_ratio(1, 3)).unwrap_or(any);
+        let nodes = if random.random() { zone(random) } else { vec![node] };
+        match random.random_range(0..11) {
+            0 => Self::Killed(nodes),
+            1 => Self::PowerCut(nodes),
+            2 => Self::Drained(node),
+            3 => Self::Silent(nodes),
+            4 => Self::CutOff(nodes),
+            5 => Self::Parted,
+            6 => Self::Mute(nodes),
+            7 => Self::Deaf(nodes),
+            8 => Self::Late(nodes, Duration::from_millis(random.random_range(20..400))),
+            9 => Self::SlowDisk(node, random.random_range(20..400)),
+            _ => Self::WrongClock(node, random.random_range(-10_000..10_000)),
+        }
+    }
+
+    fn holds_down(&self, node: Node) -> bool {
+        match self {
+            Self::Killed(nodes) | Self::PowerCut(nodes) => nodes.contains(&node),
+            Self::Drained(own) => *own == node,
+            _ => false,
+        }
+    }
+
+    /// Returns what it makes of a link, whose first end is a node or the callers' machine.
+    fn spoil(&self, mut link: Link, first: Option<Node>, second: Node) -> Link {
+        let among = |nodes: &[Node]| {
+            [first.is_some_and(|own| nodes.contains(&own)), nodes.contains(&second)]
+        };
+        let leaves = |nodes: &[Node]| among(nodes)[0] != among(nodes)[1];
+        match self {
+            Self::PowerCut(nodes) | Self::Silent(nodes) => link.is_silent |= leaves(nodes),
+            Self::CutOff(nodes) => link.is_silent |= first.is_some() && leaves(nodes),
+            Self::Parted => {
+                link.is_silent |=
+                    (first.map(Node::zone), second.zone()) == (Some(Zone::A), Zone::B);
+            }
+            Self::Mute(nodes) if leaves(nodes) => link.loses[usize::from(among(nodes)[1])] = true,
+            Self::Deaf(nodes) if leaves(nodes) => link.loses[usize::from(among(nodes)[0])] = true,
+            Self::Late(nodes, latency) if leaves(nodes) => link.latency_max += *latency,
+            _ => {}
+        }
+        link
+    }
+
+    /// Returns the scenario of chaos that is most like it, in whose row it is drawn.
+    fn scenario(&self) -> &'static str {
+        match self {
+            Self::Killed(_) => "killed_node_loses_nothing",
+            Self::PowerCut(_) => "dead_zone_fails_no_call",
+            Self::Drained(_) => "drained_node_ends_in_good_order",
+            Self::Silent(_) => "silent_zone_fails_no_call",
+            Self::CutOff(_) => "cut_off_zone_uses_no_disabled_key",
+            Self::Parted => "parted_zones_split_no_history",
+            Self::Mute(_) | Self::Deaf(_) => "one_way_cut_splits_no_history",
+            Self::Late(..) => "bad_link_changes_no_answer",
+            Self::SlowDisk(..) => "slow_disk_counts_for_what_it_has",
+            Self::WrongClock(..) => "wrong_clock_breaks_no_lease",
+        }
+    }
+}
+
+/// Draws the nodes of a zone with data.
+fn zone(random: &mut StdRng) -> Vec<Node> {
+    Zone::DATA.choose(random).expect("there are zones").nodes().collect()
+}

@@ -1,0 +1,204 @@
+//! The world: five machines and that of the callers, which turmoil lets run in turns, a millisecond each.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use futures::FutureExt as _;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::runtime::Handle;
+use turmoil::Sim;
+use twinkeep_chaos::{Node, Plan};
+use twinkeep_sim::diary::Diary;
+
+use crate::c_library::{BEGINNING, now, set_now};
+use crate::machine::{Machine, Process};
+use crate::net::{LATENCY_MAX, Link, Turmoil};
+
+/// How long one machine runs before the next has its turn.
+const TICK: Duration = Duration::from_millis(1);
+/// Longest wait for anything.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Segments that a connection has under way at most, and connections that wait to be accepted.
+const SEGMENTS_MAX: usize = 4096;
+
+pub(crate) struct World {
+    pub(crate) plan: Plan,
+    pub(crate) random: StdRng,
+    /// What operators unseal with, once there is a cluster.
+    pub(crate) shares: Arc<OnceLock<Vec<String>>>,
+    sim: Sim<'static>,
+    machines: BTreeMap<Node, Arc<Machine>>,
+    /// The links that are not well, or were not.
+    links: BTreeMap<(Ipv4Addr, Ipv4Addr), Link>,
+    clients: Arc<OnceLock<Handle>>,
+    folder: PathBuf,
+    diary: Diary,
+}
+
+impl World {
+    /// Sets up machines, on which no node runs yet.
+    pub(crate) fn new(seed: u64, folder: &Path, diary: Diary) -> Self {
+        twinkeep_pki::net::simulate(&Turmoil);
+        // Nothing may begin before the clocks do: see `before_now`.
+        set_now(2 * TICK);
+        let mut random = StdRng::seed_from_u64(seed);
+        let sim = turmoil::Builder::new()
+            .rng_seed(random.random())
+            .epoch(UNIX_EPOCH + BEGINNING)
+            .simulation_duration(Duration::MAX)
+            .tick_duration(TICK)
+            .max_message_latency(LATENCY_MAX)
+            .tcp_capacity(SEGMENTS_MAX)
+            .enable_random_order()
+            // For each node's own socket, which is the kernel's. One thread has both ends, so that no time passes in it.
+            .enable_tokio_io()
+            .build();
+        let (plan, folder) = (Plan::new(0), folder.to_owned());
+        let (shares, machines, links, clients) = Default::default();
+        let mut world = Self { plan, random, shares, sim, machines, links, clients, folder, diary };
+        Node::ALL.into_iter().for_each(|node| world.set_up(node).expect("files can be written"));
+        world.set_up_clients();
+        world
+    }
+
+    fn set_up(&mut self, node: Node) -> std::io::Result<()> {
+        let folder = self.folder.join(node.to_string());
+        fs::create_dir(&folder)?;
+        let (shares, seed) = (Arc::clone(&self.shares), self.random.random());
+        let machine = Arc::new(Machine::new(node, folder, shares, seed));
+        let config = self.plan.configuration(node, &machine.data(), &machine.pass());
+        fs::write(machine.config(), config)?;
+        self.machines.insert(node, Arc::clone(&machine));
+        before_now(|| self.sim.host(self.plan.address(node), move || Arc::clone(&machine).run()));
+        Ok(())
+    }
+
+    fn set_up_clients(&mut self) {
+        let clients = Arc::clone(&self.clients);
+        before_now(|| {
+            self.sim.host(self.plan.clients(), move || {
+                clients.get_or_init(Handle::current);
+                std::future::pending()
+            });
+        });
+    }
+
+    pub(crate) fn machine(&self, node: Node) -> &Machine {
+        &self.machines[&node]
+    }
+
+    /// Returns the folder with the callers' certificates.
+    pub(crate) fn callers(&self) -> PathBuf {
+        self.folder.clone()
+    }
+
+    pub(crate) fn note(&self, what: impl Display) {
+        self.diary.note(now(), what);
+    }
+
+    /// Lets every machine run for one tick. Fails when anything panics, or a node ends that nobody has told to.
+    pub(crate) fn step(&mut self) -> anyhow::Result<()> {
+        self.sim.step().map_err(|error| anyhow!("{error}"))?;
+        set_now(now() + TICK);
+        if let Some(why) = self.diary.panicked() {
+            bail!(why);
+        }
+        Node::ALL.into_iter().try_for_each(|node| self.notice_end(node))
+    }
+
+    fn notice_end(&mut self, node: Node) -> anyhow::Result<()> {
+        let end =
+            |process: &mut Process| Some((process.ended.take()?, process.stop.is_cancelled()));
+        let ended = self.machine(node).condition.lock().process.as_mut().and_then(end);
+        let Some((ended, was_told)) = ended else { return Ok(()) };
+        ended.with_context(|| format!("{node} has ended"))?;
+        ensure!(was_told, "{node} has ended without a word");
+        self.note(format_args!("{node} has ended as it was told"));
+        self.kill(node);
+        Ok(())
+    }
+
+    pub(crate) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
+        let end = now() + time;
+        self.until(|_| now() >= end)
+    }
+
+    /// Lets time pass until something holds.
+    pub(crate) fn until(&mut self, holds: impl Fn(&Self) -> bool) -> anyhow::Result<()> {
+        let end = now() + WAIT_MAX;
+        while !holds(self) {
+            ensure!(now() < end, "it takes more than {WAIT_MAX:?}");
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Does something on the callers' machine, and lets time pass until it is done.
+    pub(crate) fn among_clients<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let task = self.clients.get().context("the callers have a machine")?.spawn(work);
+        self.until(|_| task.is_finished())?;
+        Ok(task.now_or_never().context("it is finished")??)
+    }
+
+    pub(crate) fn runs(&self, node: Node) -> bool {
+        self.machine(node).condition.lock().process.is_some()
+    }
+
+    /// Starts a node that does not run.
+    pub(crate) fn start(&mut self, node: Node) {
+        self.begin_anew(node, Some(Process::default()));
+    }
+
+    /// Ends a node wherever it is. Its kernel closes its connections.
+    pub(crate) fn kill(&mut self, node: Node) {
+        self.begin_anew(node, None);
+    }
+
+    fn begin_anew(&mut self, node: Node, process: Option<Process>) {
+        let address = self.plan.address(node);
+        // What ends here still reads the clocks.
+        self.sim.crash(address);
+        self.machine(node).condition.lock().process = process;
+        before_now(|| self.sim.bounce(address));
+    }
+
+    /// Makes each link as a function of its two ends says.
+    pub(crate) fn set_links(&mut self, wanted: impl Fn(Option<Node>, Node) -> Link) {
+        for second in Node::ALL {
+            let nodes = Node::ALL.into_iter().filter(|first| *first < second);
+            for first in nodes.map(Some).chain([None]) {
+                let address = first.map_or(self.plan.clients(), |node| self.plan.address(node));
+                let (ends, link) = ((address, self.plan.address(second)), wanted(first, second));
+                if self.links.insert(ends, link).unwrap_or(Link::WELL) != link {
+                    link.set(&self.sim, ends);
+                }
+            }
+        }
+    }
+
+    /// Returns how many segments are on their way, or held.
+    pub(crate) fn segments(&self) -> u64 {
+        let mut count = 0;
+        self.sim.links(|links| count = links.flatten().count());
+        count as u64
+    }
+}
+
+/// Has turmoil make a runtime. Its clock begins a tick after the C library's, and gets one further in each turn while that stands
+/// still. It must never be ahead: whoever sleeps until a deadline of the one clock would wake before it by the other.
+fn before_now(make: impl FnOnce()) {
+    let present = now();
+    set_now(present - 2 * TICK);
+    make();
+    set_now(present);
+}
