@@ -2,10 +2,11 @@
 //! caller sees.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 use twinkeep_core::id::NodeId;
 use twinkeep_keyring::join::Exporter;
@@ -17,7 +18,7 @@ use twinkeep_proto::peer::v1::join_service_client::JoinServiceClient;
 pub(crate) struct Desk {
     /// Makes the calls.
     pub(crate) client: JoinServiceClient<Channel>,
-    exporter: Arc<OnceLock<Exporter>>,
+    exporter: Arc<Mutex<Option<Exporter>>>,
 }
 
 impl Desk {
@@ -28,19 +29,19 @@ impl Desk {
         address: SocketAddr,
         limit: Duration,
     ) -> anyhow::Result<Self> {
-        let exporter = Arc::new(OnceLock::new());
+        let exporter = Arc::new(Mutex::new(None));
         let seen = Arc::clone(&exporter);
         let connector = Connector::new(tls.client(Some(node))?, limit).on_connect(move |end| {
-            // A second connection would be another one than the calls go over; the first counts.
-            let _ = seen.set(*end.exporter());
+            // A channel whose connection has ended makes another one for the next call, and at no other time.
+            *seen.lock() = Some(*end.exporter());
         });
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.timeout(limit);
         let channel = endpoint.connect_with_connector(connector).await?;
         Ok(Self { client: JoinServiceClient::new(channel), exporter })
     }
 
-    /// Returns the keying material that this end of the connection has exported.
+    /// Returns the keying material that this end has exported, of the connection that the last call went over.
     pub(crate) fn exporter(&self) -> anyhow::Result<Exporter> {
-        self.exporter.get().copied().context("the connection has exported no keying material")
+        (*self.exporter.lock()).context("the connection has exported no keying material")
     }
 }
