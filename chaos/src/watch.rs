@@ -41,16 +41,34 @@ impl Watch {
         *self.leader.lock()
     }
 
-    /// Waits until five voters follow one leader in sync, have all that it had at one moment, and the data nodes are unsealed.
+    /// Waits until five voters follow one leader in sync, have all that it had at one moment, and the data nodes are unsealed and
+    /// fresh.
     /// Returns the end of the log at that moment; the error says what was missing last.
     pub(crate) async fn until_whole(&self) -> Result<u64, String> {
         let (began, mut mark) = (Instant::now(), None);
         loop {
-            match judge(self.look(PATIENT_LOOK_MAX).await, &mut mark) {
+            let outcome = match judge(self.look(PATIENT_LOOK_MAX).await, &mut mark) {
+                Ok(mark) => self.are_fresh().await.map(|()| mark),
+                missing => missing,
+            };
+            match outcome {
                 Err(_) if began.elapsed() < WHOLE_MAX => sleep(LOOK_INTERVAL / 2).await,
                 outcome => return outcome,
             }
         }
+    }
+
+    /// A node may have everything and still wait for the answer to a renewal of its lease that a fault has taken.
+    async fn are_fresh(&self) -> Result<(), String> {
+        for (node, client) in &self.clients {
+            let client = client.with_deadline(PATIENT_LOOK_MAX);
+            match client.diagnose(v1::DiagnoseRequest::default()).await {
+                Ok(said) if said.state_fresh => {}
+                Ok(_) => return Err(format!("{node} has no freshness lease")),
+                Err(error) => return Err(format!("{node}: {error}")),
+            }
+        }
+        Ok(())
     }
 
     async fn follow(self: Arc<Self>, history: Arc<Recorder>) {
