@@ -65,7 +65,10 @@ async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Op
                     let root = joiner.receive(cluster, node, &exporter, &answer.sealed_root_key)?;
                     return Ok(Some(root));
                 }
-                Err(Refused::ForGood(why)) => bail!("the cluster refuses this node: {why}"),
+                Err(Refused::ForGood(why)) => bail!(
+                    "the cluster refuses this node: {why}. If `twinkeep cluster members` lists it, an earlier try was recorded: \
+                     `twinkeep heal` replaces it"
+                ),
                 Err(Refused::ForNow(why)) => {
                     tracing::info!(peer = %peer.address, why, "a peer could not take the node in");
                     last = Some(why);

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 use tonic::{Request, Response, Status};
-use twinkeep_api::ports::ControlPlane;
+use twinkeep_api::ports::{Committed, ControlError, ControlPlane};
 use twinkeep_core::access::Permission;
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::outcome::{Applied, Outcome};
-use twinkeep_core::record::{Digest, NodeRecord, Token};
+use twinkeep_core::outcome::Outcome;
+use twinkeep_core::record::{Digest, NodeRecord, Record, Token};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::join::DataNode;
 use twinkeep_pki::{ConnectInfo, Facts, Identity};
@@ -21,6 +21,7 @@ use twinkeep_proto::peer::v1::{
     RenewCertificateRequest, RenewCertificateResponse,
 };
 use twinkeep_raft::Me;
+use twinkeep_storage::StateDb;
 
 use super::assembly::Assembly;
 use crate::ports::control::Control;
@@ -34,6 +35,7 @@ const RECORD_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct JoinDesk {
     me: Me,
     control: Arc<Control>,
+    state: Arc<StateDb>,
     vault: Arc<NodeVault>,
     issuer: Arc<Issuer>,
 }
@@ -44,6 +46,7 @@ impl JoinDesk {
         Self {
             me: assembly.me,
             control: Arc::clone(&assembly.control),
+            state: Arc::clone(&assembly.state),
             vault: Arc::clone(&assembly.vault),
             issuer: Arc::clone(&assembly.issuer),
         }
@@ -53,15 +56,28 @@ impl JoinDesk {
     async fn record(&self, node: NodeRecord, token: Option<Token>) -> Result<NodeRecord, Status> {
         // A token counts only with the name of whoever drew it.
         let actor = CallerName::parse(&format!("node-{}", node.id)).ok();
+        let (id, deadline) = (node.id, Instant::now() + RECORD_MAX);
         let command = Command::JoinNode { node: Box::new(node) };
-        let proposal = Proposal { actor, token, command };
-        let committed = self.control.propose(proposal, Instant::now() + RECORD_MAX).await;
-        match committed.map_err(|error| Status::unavailable(error.to_string()))?.outcome {
-            Outcome::Applied(Applied::Nodes(mut nodes)) if nodes.len() == 1 => Ok(nodes.remove(0)),
-            Outcome::Applied(_) => Err(Status::internal("joining led to something else")),
-            Outcome::Refused(refusal) => Err(Status::failed_precondition(refusal.to_string())),
+        let unavailable = |error: ControlError| Status::unavailable(error.to_string());
+        let committed = self.control.propose(Proposal { actor, token, command }, deadline).await;
+        let Committed { outcome, reached } = committed.map_err(unavailable)?;
+        if let Outcome::Refused(refusal) = outcome {
+            return Err(Status::failed_precondition(refusal.to_string()));
         }
+        // What a token led to is as old as the first try, and a follower may not know yet what became of the node since.
+        self.control.wait_applied(reached.index, deadline).await.map_err(unavailable)?;
+        let present = NodeRecord::load(&self.state.latest(), &id);
+        still_joining(present.map_err(|fault| unavailable(fault.into()))?)
     }
+}
+
+/// Refuses a node that was removed or promoted since it was recorded: nobody is handed the root key after that.
+fn still_joining(present: Option<NodeRecord>) -> Result<NodeRecord, Status> {
+    present.filter(|record| record.standing == Standing::Learner).ok_or_else(|| {
+        Status::failed_precondition(
+            "this node was removed or promoted since it first asked to join",
+        )
+    })
 }
 
 /// Returns what the certificate at the other end says, and the keying material of the connection.
@@ -104,10 +120,6 @@ impl JoinService for JoinDesk {
                 token(&request, &facts)?,
             )
             .await?;
-        // What a token led to is as old as the first try.
-        if self.control.node().roster().is_removed(node.get()) {
-            return Err(Status::failed_precondition("this node was removed while it joined"));
-        }
         tracing::info!(node = %record.id, zone = %record.placement.zone, "a node has joined");
         let sealed_root_key = match DataNode::of(&record) {
             Some(to) => keyring
@@ -191,4 +203,20 @@ fn placement(request: &JoinRequest) -> Result<Placement, Status> {
         client_address: field("client_address", &request.client_address)?,
         peer_address: field("peer_address", &request.peer_address)?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_testkit::records::node_record;
+
+    use super::*;
+
+    #[test]
+    fn join_is_answered_only_while_the_node_is_a_learner() {
+        let is_answered =
+            |standing| still_joining(Some(NodeRecord { standing, ..node_record(2) })).is_ok();
+        assert!(is_answered(Standing::Learner));
+        assert!(!is_answered(Standing::Removed) && !is_answered(Standing::Voter));
+        assert!(still_joining(None).is_err());
+    }
 }
