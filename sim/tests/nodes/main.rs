@@ -33,7 +33,7 @@ use crate::world::World;
 const CALM: Duration = Duration::from_millis(1_500);
 /// How long several things go wrong at once.
 const TROUBLE: Duration = Duration::from_secs(5);
-/// Room for the futures of a whole node, which threads of a runtime have on the heap.
+/// Generous: the large futures of a whole node are made on this stack before they are boxed.
 const STACK_BYTES: usize = 16 << 20;
 
 const SIMULATION: Simulation = Simulation {
