@@ -3,6 +3,8 @@
 //! Each case starts a second process on a copy of a stopped node's folder in which one thing is not as
 //! it should be. At the end the node itself starts again with all its keys.
 //!
+//! A snapshot that is damaged while the node runs is refused when a peer needs it.
+//!
 //! Nor does a switch for guarantees belong into what is shipped: the programs are searched for one.
 
 use std::collections::BTreeMap;
@@ -10,17 +12,20 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aho_corasick::AhoCorasick;
 use anyhow::{Context, ensure};
 use rocksdb::{DB, Options};
 use tempfile::TempDir;
+use tokio::time::sleep;
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, program, refused_start};
 
 /// Longest time in which a node has to say why it does not start.
 const REFUSAL_MAX: Duration = Duration::from_secs(20);
+/// Time in which a node begins a snapshot that is due, or shortens its log behind one.
+const SNAPSHOT_AFTER: Duration = Duration::from_secs(2);
 /// Key of the vote in the log database (docs/formats.md).
 const VOTE: &[u8] = &[0x02];
 
@@ -280,4 +285,54 @@ fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
         ensure!(!holds("TWINKEEP_WITHOUT")?, "{name} was built with --cfg twinkeep_controls");
     }
     Ok(())
+}
+
+/// Returns the folders of a node's snapshots, once it builds no further one.
+async fn settled_snapshots(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let (began, mut before) = (Instant::now(), Vec::new());
+    loop {
+        let folders = fs::read_dir(data.join("snapshots"))?.map(|entry| Ok(entry?.path()));
+        let now = folders.collect::<anyhow::Result<Vec<_>>>()?;
+        let are_finished = now.iter().all(|folder| folder.join("manifest").exists());
+        if !now.is_empty() && now == before && are_finished {
+            return Ok(now);
+        }
+        ensure!(began.elapsed() < REFUSAL_MAX, "the snapshots do not settle: {now:?}");
+        before = now;
+        sleep(SNAPSHOT_AFTER).await;
+    }
+}
+
+/// The leader offered the same torn snapshot again and again, and the node that needed it stayed behind until the next was due.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_whose_snapshot_has_a_flipped_bit_ends_and_another_brings_the_peer_up_to_date()
+-> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--snapshot-every", "50"]).await?;
+    let (app, behind) = (cluster.client("app")?, cluster.node("b2")?);
+    cluster.until_caught_up().await?;
+    cluster.kill([behind])?;
+    for _ in 0..100 {
+        app.create_key(cluster.new_key()?).await?;
+    }
+    let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    for snapshot in settled_snapshots(&cluster.data(leader)).await? {
+        // Not a table file, which the state shares by a hard link.
+        let file = snapshot.join("CURRENT");
+        let mut bytes = fs::read(&file)?;
+        bytes[0] ^= 1;
+        fs::write(&file, bytes)?;
+    }
+
+    let (_running, began) = (cluster.spawn(behind)?, Instant::now());
+    let asked = cluster.client_at("app", behind)?;
+    asked.require_state_index(app.state_index());
+    while let Err(error) = asked.list_keys(v1::ListKeysRequest::default()).await {
+        ensure!(began.elapsed() < REFUSAL_MAX, "b2 stays behind: {error}");
+        sleep(Duration::from_millis(100)).await;
+    }
+    let said = cluster.messages(leader);
+    let is_last_word = |line: &str| line.contains("is torn") && line.contains("`twinkeep heal`");
+    ensure!(said.lines().any(is_last_word), "{} said: {said}", leader.name);
+    let stopped = Stopped::of(&cluster, &leader.name)?;
+    stopped.expect_refused(&stopped.data, "damaged files: type `twinkeep heal`")
 }

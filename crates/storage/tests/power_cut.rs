@@ -69,7 +69,7 @@ fn snapshot_outlives_a_power_cut_and_the_start_after_it() {
         let sign = |_: &[u8]| Ok::<_, std::io::Error>(vec![0; 64]);
         open().build(&first_state(&disk), OWN, 1, sign).unwrap();
         disk.crash(seed).unwrap();
-        assert!(open().latest_whole().is_some(), "seed {seed}");
+        assert!(open().latest().is_some_and(|kept| kept.verify().is_ok()), "seed {seed}");
     }
 }
 

@@ -98,6 +98,9 @@ pub(crate) async fn assemble(
     // First: it removes what a crash has left of one, which may have filled the disk. This process has the folder for itself.
     let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
         .context("the snapshots cannot be opened")?;
+    if let Some(newest) = snapshots.latest() {
+        newest.verify().context("the newest snapshot cannot be handed on")?;
+    }
     let log = host.open_log(&data.path("log"), owner).context("the log cannot be opened")?;
     let state = Arc::new(
         host.open_state(&data.path("state"), owner).context("the state cannot be opened")?,

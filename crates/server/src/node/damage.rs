@@ -1,10 +1,12 @@
 //! A node whose files are not what it wrote ends, and says what mends it.
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use twinkeep_raft::{Fatal, OpenError, StoresError};
-use twinkeep_storage::{StateDb, engine, log, state};
+use twinkeep_storage::snapshot::SnapshotError;
+use twinkeep_storage::{SnapshotStore, StateDb, engine, log, state};
 
 /// How often the node asks whether a read has met damage.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -20,10 +22,12 @@ pub(super) fn advise(error: anyhow::Error) -> anyhow::Error {
     )
 }
 
-/// Waits until a read of the state has met damage. That call has failed; the next ones are better made elsewhere.
-pub(super) async fn met(state: &StateDb) -> anyhow::Error {
+/// Waits until a read has met damage. In the state, a call has failed, and the next ones are better made elsewhere. In a snapshot,
+/// a peer waits for it, and would be offered the same one for as long as this node leads.
+pub(super) async fn met(state: &StateDb, snapshots: &Weak<SnapshotStore>) -> anyhow::Error {
     loop {
-        if let Some(damage) = of(state) {
+        let in_snapshot = || snapshots.upgrade()?.damage().map(anyhow::Error::new);
+        if let Some(damage) = of(state).or_else(in_snapshot) {
             return damage;
         }
         sleep(LOOK_INTERVAL).await;
@@ -51,6 +55,7 @@ fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
     cause.downcast_ref().is_some_and(log::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(state::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(engine::Error::is_damage)
+        || matches!(cause.downcast_ref(), Some(SnapshotError::Torn { .. }))
         || matches!(
             cause.downcast_ref(),
             Some(OpenError::Stores(StoresError::NoSnapshot { .. } | StoresError::Applied(_)))

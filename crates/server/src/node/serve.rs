@@ -85,7 +85,7 @@ pub(crate) async fn serve(
             lives::check(data, None)?;
             bail!("this node was given up");
         }
-        damage = damage::met(&assembly.state) => return Err(damage),
+        damage = damage::met(&assembly.state, &assembly.snapshots) => return Err(damage),
         fatal = node.fatal() => return Err(damage::behind(&fatal, &assembly.state)),
         () = gone(data) => bail!(
             "the data folder {} is gone, and what this node writes would go with its process: put it back, or replace the \

@@ -1,6 +1,7 @@
 //! Reads a snapshot chunk by chunk, each one compared with the manifest.
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 
 use super::{Snapshot, SnapshotError};
@@ -25,18 +26,28 @@ impl<'a> Chunks<'a> {
         let path = self.snapshot.folder().join(at.file);
         let file = match self.open.take() {
             Some((name, file)) if name == at.file => file,
-            _ => File::open(&path).at("open", &path)?,
+            _ => match File::open(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    return Err(self.note_torn(number));
+                }
+                opened => opened.at("open", &path)?,
+            },
         };
         let mut chunk = vec![0; at.len];
         let read = file.read_exact_at(&mut chunk, at.offset);
-        let is_short = read.as_ref().is_err_and(|e| e.kind() == std::io::ErrorKind::UnexpectedEof);
+        let is_short = read.as_ref().is_err_and(|e| e.kind() == ErrorKind::UnexpectedEof);
+        // A sector that cannot be read leaves a chunk that does not fit, and is damage like any other.
         if is_short || !at.fits(&chunk) {
-            let name = self.snapshot.signed().name(manifest);
-            return Err(SnapshotError::Torn { name, file: at.file.to_owned(), chunk: number });
+            return Err(self.note_torn(number));
         }
         read.at("read", &path)?;
         self.open = Some((at.file.to_owned(), file));
         Ok(chunk)
+    }
+
+    fn note_torn(&self, number: u64) -> SnapshotError {
+        self.snapshot.torn_chunk.get_or_init(|| number);
+        self.snapshot.torn(number)
     }
 }
 

@@ -10,8 +10,8 @@
 //! synced. The last [`KEPT`] are kept; one that is still being read goes when the reader is done.
 //!
 //! SST files are hard links that the state and its snapshots share, so a snapshot costs little and
-//! protects against a torn write, not against a bad sector: that is noticed by its checksum, and the
-//! node takes a snapshot from a peer.
+//! protects against a torn write, not against a bad sector: that is noticed by its checksum when the
+//! snapshot is read, and remembered ([`SnapshotStore::damage`]).
 
 mod build;
 mod chunks;
@@ -24,6 +24,7 @@ use std::error::Error;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use twinkeep_core::state::Fault;
@@ -104,6 +105,8 @@ pub struct Snapshot {
     signed: Signed,
     /// Newer ones have taken its place; the folder goes with the last user.
     retired: AtomicBool,
+    /// The first chunk that was read and was not what was signed.
+    torn_chunk: OnceLock<u64>,
 }
 
 impl Snapshot {
@@ -143,6 +146,15 @@ impl Snapshot {
 
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    fn new(folder: PathBuf, manifest: Manifest, signed: Signed) -> Self {
+        Self { folder, manifest, signed, retired: false.into(), torn_chunk: OnceLock::new() }
+    }
+
+    fn torn(&self, chunk: u64) -> SnapshotError {
+        let file = self.manifest.chunk(chunk).expect("it has been read").file.to_owned();
+        SnapshotError::Torn { name: self.signed.name(&self.manifest), file, chunk }
     }
 
     fn retire(&self) {

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use twinkeep_core::id::ClusterId;
@@ -15,7 +15,7 @@ use super::manifest::{Manifest, Signed};
 use super::{MANIFEST_FILE, Snapshot, SnapshotError};
 use crate::disk::{self, At};
 
-/// Snapshots that are kept: the newest, and the one before in case the newest turns out torn.
+/// Snapshots that are kept: the newest, and the one before in case the newest is left out at a start.
 pub const KEPT: usize = 2;
 
 const WORK_PREFIX: &str = "work-";
@@ -76,17 +76,12 @@ impl SnapshotStore {
         kept.iter().rev().find(|snapshot| snapshot.manifest().index() <= index).cloned()
     }
 
-    /// Returns the newest snapshot whose files are all as they were signed. Reads them all.
+    /// Returns [`SnapshotError::Torn`] once a reader has met that in a snapshot that is kept. Reads nothing itself and waits
+    /// for nobody: it is to be asked again and again.
     #[must_use]
-    pub fn latest_whole(&self) -> Option<Arc<Snapshot>> {
-        let kept = self.kept.lock().clone();
-        kept.into_iter().rev().find(|snapshot| match snapshot.verify() {
-            Ok(()) => true,
-            Err(error) => {
-                tracing::warn!(%error, "a snapshot is passed over");
-                false
-            }
-        })
+    pub fn damage(&self) -> Option<SnapshotError> {
+        // Whoever adopts a snapshot holds the lock over a sync.
+        self.kept.try_lock()?.iter().find_map(|kept| Some(kept.torn(*kept.torn_chunk.get()?)))
     }
 
     /// Returns the snapshots that are kept, the newest last.
@@ -132,8 +127,7 @@ impl SnapshotStore {
         fs::rename(files, &folder).at("rename", files)?;
         disk::sync_dir(&self.root)?;
 
-        let snapshot =
-            Arc::new(Snapshot { folder, manifest, signed, retired: AtomicBool::new(false) });
+        let snapshot = Arc::new(Snapshot::new(folder, manifest, signed));
         kept.push(snapshot.clone());
         kept.sort_by_key(|snapshot| snapshot.manifest().index());
         let is_held = |snapshot: &Arc<Snapshot>| snapshot.manifest().index() <= held;
@@ -164,7 +158,7 @@ fn load(folder: &Path, cluster: ClusterId) -> Result<Snapshot, SnapshotError> {
     manifest.check_cluster(cluster)?;
     manifest.check_lengths(folder)?;
     let folder = folder.to_owned();
-    Ok(Snapshot { folder, manifest, signed, retired: AtomicBool::new(false) })
+    Ok(Snapshot::new(folder, manifest, signed))
 }
 
 /// Returns the name that a snapshot's folder has while it is removed.

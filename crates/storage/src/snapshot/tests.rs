@@ -244,14 +244,24 @@ fn torn_snapshot_is_refused_by_name_before_the_state_changes() {
 }
 
 #[test]
-fn torn_newest_snapshot_falls_back_to_the_one_before() {
+fn torn_snapshot_is_remembered_once_it_was_read() {
     let node = Node::filled(1, 1, 10);
     node.build();
     node.apply(11, 20);
     // Not an SST: both snapshots may share it by a hard link.
     damage(&node.build(), "CURRENT");
-    assert_eq!(node.snapshots.latest().unwrap().manifest().index(), 20);
-    assert_eq!(node.snapshots.latest_whole().unwrap().manifest().index(), 10);
+    node.snapshots.latest_upto(10).unwrap().verify().unwrap();
+    assert!(node.snapshots.damage().is_none());
+    let torn = node.snapshots.latest().unwrap().verify().unwrap_err();
+    assert_eq!(node.snapshots.damage().unwrap().to_string(), torn.to_string());
+}
+
+#[test]
+fn snapshot_that_has_lost_a_file_is_torn() {
+    let node = Node::filled(1, 1, 10);
+    let snapshot = node.build();
+    fs::remove_file(snapshot.folder().join("CURRENT")).unwrap();
+    assert!(snapshot.verify().is_err() && node.snapshots.damage().is_some());
 }
 
 #[test]
