@@ -14,8 +14,6 @@ const FIRST_WAIT: Duration = Duration::from_secs(3);
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let (node, delay) = (scene.node(), scene.time(0..1_500));
     scene.begin(format!("{node} replaced, a and b apart"));
-    // A new one that finds nobody to take it in ends.
-    scene.may_end(node, &["no peer could be asked to join"]);
     scene.hold([super::parted_zones_split_no_history::cut()])?;
     scene.wait(delay);
     testbed::ask::<()>(node, &Request::Disable)?;

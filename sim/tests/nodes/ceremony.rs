@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use hyper_util::rt::TokioIo;
 use rand::RngExt;
 use tokio::net::UnixStream;
@@ -32,8 +32,8 @@ const OPERATORS: [&str; 2] = ["ann", "bob"];
 const FRESHNESS_LEASE_MS: u32 = 2_000;
 /// How long an order to admit a node is good.
 const ORDER_LIFE_MS: u64 = 600_000;
-/// During one in so many joins, the node that is asked is killed.
-const SPONSOR_DIES_ONE_IN: u32 = 4;
+/// Longest time for which a node stays down that has died over its answer to a join.
+const DOWN_MAX_MS: u64 = 20_000;
 /// About as long as a join takes.
 const JOIN_MS: u64 = 20;
 /// How long something is tried again, and the pause between two tries.
@@ -134,7 +134,7 @@ async fn furnish(admin: Client, callers: PathBuf) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Admits a node and starts it. Now and then whoever records it dies at that, perhaps before its answer has left.
+/// Admits a node and starts it. Three times in eight, whoever records it dies at that.
 fn join(world: &mut World, founders: &Founders, node: Node) -> anyhow::Result<()> {
     let data = world.machine(node).data();
     DirBuilder::new().mode(0o700).create(&data)?;
@@ -148,14 +148,39 @@ fn join(world: &mut World, founders: &Founders, node: Node) -> anyhow::Result<()
     let admitted = world.among_clients(until(admit))??;
     fs::write(world.machine(node).pass(), admitted.pass)?;
     world.start(node);
-    if world.random.random_ratio(1, SPONSOR_DIES_ONE_IN) {
-        let after = Duration::from_millis(world.random.random_range(0..JOIN_MS));
-        world.pass(after)?;
-        world.note(format_args!("a1 is killed while {node} joins"));
-        world.kill(Node::A1);
-        world.start(Node::A1);
+    match world.random.random_range(0..8) {
+        0 | 1 => kill_sponsor(world, node)?,
+        2 => lose_answer(world, node)?,
+        _ => {}
     }
-    world.until(|_| data.join("identity.toml").exists())
+    world.until(|world| world.machine(node).has_joined())
+}
+
+/// Kills the node that is asked at any moment of a join, and starts it again at once.
+fn kill_sponsor(world: &mut World, joiner: Node) -> anyhow::Result<()> {
+    let after = Duration::from_millis(world.random.random_range(0..JOIN_MS));
+    world.pass(after)?;
+    world.note(format_args!("a1 is killed while {joiner} joins"));
+    world.kill(Node::A1);
+    world.start(Node::A1);
+    Ok(())
+}
+
+/// Kills the node that is asked once it has recorded the join, before its answer arrives, and leaves it down for a while.
+///
+/// A joiner gave up after ten seconds of that. Started again it was another asker for the root key, and refused for good.
+fn lose_answer(world: &mut World, joiner: Node) -> anyhow::Result<()> {
+    let before = world.machine(Node::A1).nodes_recorded();
+    world.lose_segments(Node::A1, joiner, |world| {
+        world.machine(Node::A1).nodes_recorded() > before
+    })?;
+    world.note(format_args!("a1 is killed over its answer to {joiner}"));
+    world.kill(Node::A1);
+    let down = Duration::from_millis(world.random.random_range(0..DOWN_MAX_MS));
+    world.pass(down)?;
+    ensure!(!world.machine(joiner).has_joined(), "the answer that was to be lost has arrived");
+    world.start(Node::A1);
+    Ok(())
 }
 
 impl Founders {

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_chaos::Node;
 use twinkeep_core::clock::{Clock, UnixMs};
+use twinkeep_core::state::Table;
 use twinkeep_server::{Host, Serving};
 use twinkeep_sim::disk::Disk;
 use twinkeep_storage::{Identity, LogDb, StateDb, log, state};
@@ -87,6 +88,15 @@ impl Machine {
 
     pub(crate) fn data(&self) -> PathBuf {
         self.folder.join("data")
+    }
+
+    pub(crate) fn has_joined(&self) -> bool {
+        self.data().join("identity.toml").exists()
+    }
+
+    /// Returns how many nodes its state has records of.
+    pub(crate) fn nodes_recorded(&self) -> usize {
+        self.disk.state().rows([Table::Nodes.name()].into_iter())[0].len()
     }
 
     /// Is all that runs on the machine. Without a process there is only its kernel, which refuses connections.

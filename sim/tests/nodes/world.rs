@@ -186,6 +186,23 @@ impl World {
         }
     }
 
+    /// Lets time pass until something holds, and loses what is then on its way from one node to another, over a link that is well.
+    pub(crate) fn lose_segments(
+        &mut self,
+        from: Node,
+        to: Node,
+        when: impl Fn(&Self) -> bool,
+    ) -> anyhow::Result<()> {
+        let (from, to) = (self.plan.address(from), self.plan.address(to));
+        // Nothing may arrive in the tick in which it was sent: the world looks only between two.
+        self.sim.set_link_latency(from, to, LATENCY_MAX);
+        self.until(when)?;
+        self.sim.partition_oneway(from, to);
+        self.sim.set_link_latency(from, to, Duration::ZERO);
+        Link::WELL.set(&self.sim, (from, to));
+        Ok(())
+    }
+
     /// Returns how many segments are on their way, or held.
     pub(crate) fn segments(&self) -> u64 {
         let mut count = 0;

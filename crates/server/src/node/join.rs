@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
-use tokio::time::sleep;
+use anyhow::{Context, bail, ensure};
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use twinkeep_core::clock::Clock;
+use twinkeep_core::record::Admission;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::join::{Exporter, Joiner};
 use twinkeep_pki::pem;
@@ -20,8 +21,14 @@ use crate::identity::{DataDir, Pass, PinnedPeer};
 
 /// Longest wait for one peer. Above the time that a peer gives the recording itself.
 const PEER_MAX: Duration = Duration::from_secs(12);
-/// How often all peers are asked before the node gives up; its supervisor starts it again.
-const ROUNDS: usize = 20;
+/// How long peers are asked: as long as an admission lasts. A join that was recorded is answered again to this process alone,
+/// and whoever died over the answer has to be started and unsealed first.
+const ASKING_MAX: Duration = Duration::from_millis(Admission::LIFE_MAX_MS);
+/// How often the node says that it still asks.
+const TELL_INTERVAL: Duration = Duration::from_secs(10);
+/// What helps a node that nobody takes in.
+const WAY_OUT: &str = "it needs an unsealed data node with a leader; a pass is good for ten minutes: if they are over, admit the \
+                       node again";
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
@@ -53,34 +60,51 @@ pub(crate) async fn join(
 
 /// Asks the data nodes in turn until one has recorded this node. All get the same request: one may have recorded it and died.
 async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Option<OpenKey>> {
+    ensure!(
+        pass.peers.iter().any(|peer| !peer.witness),
+        "the pass names no data node: admit the node again"
+    );
     let joiner = Joiner::new()?;
     let request = request(config, pass, &joiner)?;
-    let mut last = None;
-    for _ in 0..ROUNDS {
-        for peer in pass.peers.iter().filter(|peer| !peer.witness) {
-            match ask(tls, peer, request.clone()).await {
-                Ok(_) if request.witness => return Ok(None),
-                Ok((answer, exporter)) => {
-                    let (cluster, node) = (pass.identity.cluster()?, pass.identity.node()?);
-                    let root = joiner.receive(cluster, node, &exporter, &answer.sealed_root_key)?;
-                    return Ok(Some(root));
-                }
-                Err(Refused::ForGood(why)) => bail!(
-                    "the cluster refuses this node: {why}. If `twinkeep cluster members` lists it, an earlier try was recorded: \
-                     `twinkeep heal` replaces it"
-                ),
-                Err(Refused::ForNow(why)) => {
-                    tracing::info!(peer = %peer.address, why, "a peer could not take the node in");
-                    last = Some(why);
-                }
-            }
+    let began = Instant::now();
+    let mut next_word = began;
+    let (answer, exporter) = loop {
+        let why = match ask_each(tls, pass, &request).await {
+            Ok(answered) => break answered,
+            Err(Refused::ForNow(why)) => why,
+            Err(Refused::ForGood(why)) => bail!(
+                "the cluster refuses this node: {why}. If `twinkeep cluster members` lists it, an earlier try was recorded: \
+                 `twinkeep heal` replaces it"
+            ),
+        };
+        ensure!(began.elapsed() < ASKING_MAX, "no peer could be asked to join; {WAY_OUT}; {why}");
+        if Instant::now() >= next_word {
+            tracing::warn!(why, "no peer has taken the node in yet; {WAY_OUT}");
+            next_word = Instant::now() + TELL_INTERVAL;
         }
         sleep(ROUND_PAUSE).await;
+    };
+    if request.witness {
+        return Ok(None);
     }
-    bail!(
-        "no peer could be asked to join; a pass is good for ten minutes: if they are over, admit the node again; {}",
-        last.unwrap_or_else(|| "the pass names no data node".into())
-    )
+    let (cluster, node) = (pass.identity.cluster()?, pass.identity.node()?);
+    Ok(Some(joiner.receive(cluster, node, &exporter, &answer.sealed_root_key)?))
+}
+
+/// Asks each data node once, until one takes the node in or refuses it for good.
+async fn ask_each(
+    tls: &PeerTls,
+    pass: &Pass,
+    request: &JoinRequest,
+) -> Result<(JoinResponse, Exporter), Refused> {
+    let mut reasons = Vec::new();
+    for peer in pass.peers.iter().filter(|peer| !peer.witness) {
+        match ask(tls, peer, request.clone()).await {
+            Err(Refused::ForNow(why)) => reasons.push(format!("{}: {why}", peer.address)),
+            settled => return settled,
+        }
+    }
+    Err(Refused::ForNow(reasons.join("; ")))
 }
 
 /// Why one peer did not take the node in.
