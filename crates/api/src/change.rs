@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use twinkeep_core::apply;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::LEASE_MAX;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, Digest, NodeRecord, Record as _, Token, TokenRecord};
@@ -233,7 +234,9 @@ impl Changes {
         call: &Entered<O>,
         token: Option<&Token>,
     ) -> Result<Option<Done>, CallError> {
-        let Some(token) = token else { return Ok(None) };
+        let Some(token) = token.filter(|_| !is_off(Guarantee::Idempotency)) else {
+            return Ok(None);
+        };
         let id = (token.token, call.caller().clone());
         let record = TokenRecord::load(&*self.control.view(), &id)?;
         let Some(record) = record else { return Ok(None) };
