@@ -1,8 +1,9 @@
 //! An old copy of a voter's disk is put back: the node says so in one line and ends, and nothing is lost.
 //!
-//! `make chaos-negative` runs this test with nodes that lack the boot handshake, and it has to find keys lost there.
+//! `make chaos-negative` runs these tests with nodes that lack the boot handshake or the confirmation of their disks, and they
+//! have to find keys lost there, or disabled ones used.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -29,6 +30,8 @@ const KEYS: usize = 10;
 const REFUSAL_MAX: Duration = Duration::from_secs(15);
 /// Time in which heartbeats tell everybody who acknowledged what.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
+/// Time in which a node gets a freshness lease and writes that down, with room to spare: a grace counts from there.
+const STAMPED_AFTER: Duration = Duration::from_secs(3);
 
 /// Whose disk goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,14 @@ async fn check_kept(cluster: &Cluster, keys: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Gives a node that is down an old copy of its disk, and returns where the newest one is.
+fn put_back(cluster: &Cluster, node: &Node, old: &Path) -> anyhow::Result<PathBuf> {
+    let data = cluster.data(node);
+    let newest = data.with_extension("newest");
+    std::fs::rename(&data, &newest)?;
+    copy(old, &data).map(|()| newest)
+}
+
 /// Starts a node on an old copy of its disk, and fails unless it ends and says why. The newest one is put back then.
 async fn check_refused(
     cluster: &Cluster,
@@ -101,10 +112,7 @@ async fn check_refused(
     old: &Path,
     keys: &[String],
 ) -> anyhow::Result<()> {
-    let data = cluster.data(node);
-    let newest = data.with_extension("newest");
-    std::fs::rename(&data, &newest)?;
-    copy(old, &data)?;
+    let newest = put_back(cluster, node, old)?;
     let said_before = cluster.messages(node).len();
     let mut process = cluster.spawn(node)?;
     let Some(status) = process.ended(Instant::now() + REFUSAL_MAX).await? else {
@@ -114,6 +122,7 @@ async fn check_refused(
     };
     let said = cluster.messages(node).split_off(said_before);
     ensure!(!status.success() && said.contains("is an older copy"), "{} said: {said}", node.name);
+    let data = cluster.data(node);
     std::fs::remove_dir_all(&data)?;
     Ok(std::fs::rename(&newest, &data)?)
 }
@@ -214,5 +223,65 @@ async fn old_copy_of_a_voters_disk_is_refused_with_its_reason_and_loses_nothing(
         println!("{round}: refused");
     }
     println!("{rounds} old disks refused, {acknowledged} acknowledged keys, 0 lost");
+    Ok(())
+}
+
+/// Starts a cluster whose nodes all have the first key on their disks, and a grace for it.
+async fn cluster_with_grace() -> anyhow::Result<Cluster> {
+    let cluster = Cluster::start().await?;
+    cluster.until_caught_up().await?;
+    sleep(STAMPED_AFTER).await;
+    Ok(cluster)
+}
+
+/// Asks one node to use the first key.
+async fn encrypt_at(cluster: &Cluster, node: &Node) -> anyhow::Result<v1::EncryptResponse> {
+    let (key_id, plaintext) = (cluster.first_key()?, "hello".into());
+    let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
+    Ok(cluster.client_at("app", node)?.encrypt(request).await?)
+}
+
+/// Asks a node for the first key until it refuses for its disk and has said what to do; fails if it uses the key.
+async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    let began = Instant::now();
+    loop {
+        let Err(error) = encrypt_at(cluster, node).await else {
+            bail!("a key was used by a disk that nobody has confirmed");
+        };
+        let has_advised = cluster.messages(node).contains("twinkeep recover override");
+        if has_advised && format!("{error:#}").contains("no old copy") {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < REFUSAL_MAX, "{} does not say why: {error:#}", node.name);
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Only peers can tell that a disk is old. A node that heard none counted the key's grace from the old disk's last lease, and used
+/// a key whose disable it had itself reported as applied.
+#[tokio::test(flavor = "multi_thread")]
+async fn old_disk_that_hears_no_peer_uses_no_key_that_was_disabled_since() -> anyhow::Result<()> {
+    let cluster = cluster_with_grace().await?;
+    let b1 = cluster.node("b1")?;
+    let old = copy_of_disk(&cluster, b1)?;
+    let request = v1::DisableKeyRequest { key_id: cluster.first_key()?, ..Default::default() };
+    ensure!(cluster.client("app")?.disable_key(request).await?.effective_everywhere);
+    cluster.kill(cluster.nodes())?;
+    put_back(&cluster, b1, old.path())?;
+    let _running = cluster.spawn(b1)?;
+    until_unconfirmed(&cluster, b1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_starts_alone_uses_keys_for_their_grace_on_an_operators_word()
+-> anyhow::Result<()> {
+    let cluster = cluster_with_grace().await?;
+    let b1 = cluster.node("b1")?;
+    cluster.kill(cluster.nodes())?;
+    let _running = cluster.spawn(b1)?;
+    until_unconfirmed(&cluster, b1).await?;
+    let socket = cluster.data(b1).join("admin.sock").display().to_string();
+    cluster.twinkeep(&["recover", "override", "--socket", &socket, "--yes"])?;
+    ensure!(encrypt_at(&cluster, b1).await?.state_age_ms > 0, "it passes for fresh");
     Ok(())
 }

@@ -123,6 +123,12 @@ pub enum CallError {
         /// Time since the state was last known to be new; `None` on a node that never knew.
         age: Option<Duration>,
     },
+    /// The node's state may be an old copy, with keys and roles that were taken away since.
+    #[error(
+        "this node has started, and no other has confirmed yet that its disk is no old copy; call another node, or see its \
+         messages if there is none"
+    )]
+    DiskUnconfirmed,
     /// The replicated state refused the change.
     #[error(transparent)]
     Refused(#[from] Refusal),

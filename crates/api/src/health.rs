@@ -18,6 +18,8 @@ pub enum Condition {
     Serving,
     /// What needs no key: status, members, unsealing, reading the audit log.
     Sealed,
+    /// The same: its disk may be an old copy.
+    Unconfirmed,
     /// Nothing: it starts, drains or stops.
     Down,
 }
@@ -39,7 +41,7 @@ pub async fn report(reporter: &HealthReporter, condition: Condition) {
     for (service, needs_key) in SERVICES {
         let serves = match condition {
             Condition::Serving => true,
-            Condition::Sealed => !needs_key,
+            Condition::Sealed | Condition::Unconfirmed => !needs_key,
             Condition::Down => false,
         };
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };

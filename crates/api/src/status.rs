@@ -53,7 +53,9 @@ impl Coded for CallError {
             Self::NotFound { .. } => Code::NotFound,
             Self::KeyUnusable { .. } | Self::OwnAdmin => Code::FailedPrecondition,
             Self::GroundMoved => Code::Aborted,
-            Self::NotDurableYet { .. } | Self::StaleState { .. } => Code::Unavailable,
+            Self::NotDurableYet { .. } | Self::StaleState { .. } | Self::DiskUnconfirmed => {
+                Code::Unavailable
+            }
             Self::Refused(refusal) => refusal.code(),
             Self::Control(error) => error.code(),
             Self::Vault(error) => error.code(),

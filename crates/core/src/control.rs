@@ -19,6 +19,8 @@ pub enum Guarantee {
     BootHandshake,
     /// A voter that starts takes part only beside one that was there all the time.
     Company,
+    /// A node that starts serves nothing from its disk before somebody has confirmed that it is no old copy.
+    DiskConfirmation,
     /// The witness stands for election when nobody else can.
     Watchdog,
     /// A vote is on the disk before it counts.
@@ -47,6 +49,7 @@ impl Guarantee {
             Self::SyncLease => "sync-lease",
             Self::BootHandshake => "boot-handshake",
             Self::Company => "company",
+            Self::DiskConfirmation => "confirmation",
             Self::Watchdog => "watchdog",
             Self::VoteSync => "vote-sync",
             Self::EntrySync => "entry-sync",

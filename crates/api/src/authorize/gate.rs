@@ -341,6 +341,10 @@ impl Gate {
         if arrival::is_too_late::<O>(draft.waited) {
             return Err(CallError::Overloaded);
         }
+        // Before roles and keys are looked up: that an old copy lacks one would be a final answer.
+        if !self.control.is_disk_confirmed() && needs_confirmed_disk(O::METHOD) {
+            return Err(CallError::DiskUnconfirmed);
+        }
         // Before the wait below, which is for anybody with a certificate.
         let is_counted = !O::METHOD.server_streaming && O::AUDIT != AuditClass::Attempted;
         let place = is_counted.then(|| self.places.take(&name)).transpose()?;
@@ -426,6 +430,12 @@ struct Admitted {
     caller: Kept<Caller>,
     place: Option<Place>,
     state_index: u64,
+}
+
+/// Tells whether a call is refused while the node's disk may be an old copy. Operators may still look at the node and unseal it,
+/// and the calls of a stream are refused one by one.
+fn needs_confirmed_disk(method: Method) -> bool {
+    !matches!(method.service, "ClusterService" | "AuditService") && !method.client_streaming
 }
 
 /// Writes the audit record of a refusal, and returns why the call fails.

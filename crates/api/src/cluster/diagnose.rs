@@ -31,6 +31,7 @@ impl Handle<op::Diagnose> for Cluster {
             node_id: node.node.get(),
             software_version: node.software_version.to_owned(),
             sealed: node.sealed,
+            disk_unconfirmed: !control.is_disk_confirmed(),
             state_fresh: control.freshness() == Freshness::Fresh,
             unix_ms: machine.unix_ms,
             pauses_unknown: machine.virtual_machine,

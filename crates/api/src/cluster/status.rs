@@ -38,6 +38,7 @@ impl Handle<op::GetStatus> for Cluster {
             committed_index: node.committed_index,
             applied_index,
             sealed: node.sealed,
+            disk_unconfirmed: !control.is_disk_confirmed(),
             cluster_version: record.version.0,
             cluster_time_unix_ms: now_ms(&*view)?,
             software_version: node.software_version.to_owned(),

@@ -50,6 +50,9 @@ pub trait ControlPlane: Send + Sync {
     /// Returns the replication mode as this node has applied it; `None` in a cluster that has none.
     fn replication(&self) -> Option<ReplicationStatus>;
 
+    /// Tells whether the state is known to be no old copy that was put back. Called for each call.
+    fn is_disk_confirmed(&self) -> bool;
+
     /// Tells how old this node's state may be. Called for each use of a key, after the result is there.
     fn freshness(&self) -> Freshness;
 

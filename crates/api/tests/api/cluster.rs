@@ -267,6 +267,7 @@ async fn sealed_node_reports_its_key_services_as_not_serving() {
     for (condition, crypto, cluster) in [
         (Condition::Serving, serving, serving),
         (Condition::Sealed, not_serving, serving),
+        (Condition::Unconfirmed, not_serving, serving),
         (Condition::Down, not_serving, not_serving),
     ] {
         report(&reporter, condition).await;

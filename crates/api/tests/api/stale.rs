@@ -1,6 +1,7 @@
 //! Nodes whose state may be old: what they still do, and what a change says of them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tonic::Code;
@@ -71,6 +72,26 @@ async fn key_that_fails_closed_is_not_used_by_an_old_state_at_all() {
     encrypt(&node, &short).await.unwrap();
     node.control.set_freshness(stale(Duration::from_secs(60)));
     assert_eq!(encrypt(&node, &short).await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn unconfirmed_disk_tells_of_no_key_and_operators_still_see_the_node() {
+    let node = TestNode::start().await;
+    let known = node.key(v1::KeySpec::Aes256).await.key_id;
+    node.control.is_disk_confirmed.store(false, Ordering::Relaxed);
+    let refusals = [
+        encrypt(&node, &known).await.unwrap_err(),
+        encrypt(&node, &format!("key-{:032x}", 7)).await.unwrap_err(),
+        node.keys("key-admin").list_keys(v1::ListKeysRequest::default()).await.unwrap_err(),
+    ];
+    for refused in refusals {
+        assert_eq!(refused.code(), Code::Unavailable);
+        assert!(refused.message().contains("no old copy"), "{}", refused.message());
+    }
+    let status = node.clusters("admin").get_status(v1::GetStatusRequest::default()).await;
+    assert!(status.unwrap().into_inner().disk_unconfirmed);
+    node.control.is_disk_confirmed.store(true, Ordering::Relaxed);
+    encrypt(&node, &known).await.unwrap();
 }
 
 /// As where the process is stopped between reading the key's state and the result, and the key is disabled meanwhile.

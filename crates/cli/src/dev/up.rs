@@ -357,7 +357,7 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
             match status {
                 Err(error) => bail!("node {name} does not serve: {error}; see {messages}"),
                 Ok(_) => bail!(
-                    "node {name} runs and uses the keys that it knows, and hears no leader: start more nodes, until a majority \
+                    "node {name} runs and hears no leader: start more nodes, until a majority \
                      of those with a vote is there; see {messages}"
                 ),
             }

@@ -30,7 +30,7 @@ pub(crate) enum Recover {
     Apply(Apply),
     /// Gives a node that ended its life by an order, and was to join empty, that life back, where nobody begins the next one.
     Undo(Undo),
-    /// Lets a node that has started take part though it has met nobody who would know of a recovery.
+    /// Lets a node that has started use keys and take part though it has met nobody who would know of a recovery or a newer disk.
     Override(Override),
     /// Lists the changes in the log of a lost node that the recovered cluster does not have, a line of JSON for each.
     Export(Export),
@@ -80,7 +80,8 @@ pub(crate) struct Override {
     /// The node's socket: `admin.sock` in its data folder.
     #[arg(long, value_name = "FILE")]
     socket: PathBuf,
-    /// Says that nobody has recovered the cluster without this node: otherwise two clusters would go on.
+    /// Says that nobody has recovered the cluster without this node, nor put an old copy of its disk back: otherwise two clusters
+    /// would go on, or disabled keys be used.
     #[arg(long)]
     yes: bool,
 }
@@ -158,8 +159,8 @@ impl Override {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         if !self.yes {
             bail!(
-                "if the cluster was recovered without this node, two clusters would go on beside each other: ask, and then \
-                 `twinkeep recover override --socket {} --yes`",
+                "if the cluster was recovered without this node, two clusters would go on beside each other, and if its disk is an \
+                 old copy, it would use keys that were disabled since: ask, and then `twinkeep recover override --socket {} --yes`",
                 self.socket.display()
             );
         }
@@ -170,7 +171,9 @@ impl Override {
             context.format(),
             match answer.into_inner().took_part {
                 true => "the node takes part already; nothing was changed",
-                false => "the node takes part as soon as a quorum answers, until it starts again",
+                false => {
+                    "until it starts again, the node may use keys for their grace, and takes part as soon as a quorum answers"
+                }
             },
         )
     }

@@ -30,8 +30,8 @@ const ANSWER_MAX: Duration = Duration::from_millis(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// Pause before a node that has answered is asked again, while company is missing.
 const COMPANY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a node waits for company before it says so.
-const COMPANY_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a node waits for company, or for a confirmation of its disk, before it says so.
+const MEETING_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a node waits for a quorum before it says so: others may be starting with it.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(10);
 /// How long a node that hears from a quorum less itself alone waits for more: a zone may be lost.
@@ -85,6 +85,7 @@ impl Heard {
 enum Missing {
     Quorum,
     Company,
+    Confirmation,
 }
 
 /// How long this node has waited, and what it has said of it.
@@ -103,10 +104,16 @@ impl Wait {
                  while this node was away, remove it and join a new node with an empty data folder",
             ),
             Missing::Company => (
-                COMPANY_PATIENCE,
+                MEETING_PATIENCE,
                 "since it started it has met no data node of another zone, and none of its own that has been going on; \
                  start the other zone, or, if it is lost and nobody has recovered the cluster without this node, type \
                  `twinkeep recover override --socket <data folder>/admin.sock`",
+            ),
+            Missing::Confirmation => (
+                MEETING_PATIENCE,
+                "since it started nobody has confirmed that its disk is no old copy, so it uses no key either; start other \
+                 nodes, or, if they are lost, nobody has put a copy back and nobody has recovered the cluster without this \
+                 node, type `twinkeep recover override --socket <data folder>/admin.sock`",
             ),
         };
         if self.began.elapsed() > patience && self.said.insert(missing) {
@@ -169,6 +176,10 @@ impl Shared {
                 heard.answers.insert(answer.node, answer.shown);
                 if let Some(record) = self.roster.living(answer.node).filter(is_data) {
                     heard.company.meet(record.placement.zone, answer.vouches);
+                    // One that has only just started may have gone back in time together with this one.
+                    if answer.vouches {
+                        self.boot.confirm_disk();
+                    }
                 }
                 if !self.has_company(&heard, &own) {
                     let contact = heard.contact(&own, answer.node);
@@ -223,6 +234,9 @@ impl Shared {
         let verdict = judge(heard.sets(own), self.me.node.get(), &heard.answers);
         let floor = match verdict {
             Verdict::TooFew => {
+                if self.role == NodeRole::Data && !self.boot.is_disk_confirmed() {
+                    wait.say(Missing::Confirmation);
+                }
                 wait.say(Missing::Quorum);
                 return Ok(false);
             }
@@ -235,6 +249,7 @@ impl Shared {
                 floor
             }
         };
+        self.boot.confirm_disk();
         if !self.has_company(heard, own) {
             wait.say(Missing::Company);
             return Ok(false);

@@ -15,6 +15,8 @@
 //! - Heartbeats carry what each node has acknowledged, peers remember it on their disks, and a node that shows
 //!   less than anybody remembers is refused for good: it joins again as a fresh node. A leader that has counted
 //!   what such a node no longer has counts nothing more and hands over.
+//! - An old disk also holds keys as enabled that were disabled since. So callers get nothing from a disk until it is
+//!   *confirmed*: by those answers, by one data node that takes part and remembers no more, or by an operator (ADR 22).
 //! - A zone that was given up and whose cluster was recovered without it must not come back and go on as if nothing had
 //!   happened. So a node that starts takes part only in company that was there all the time ([`company`]).
 //! - The log that a node waits for may be gone again, with the node that has shown it. Where nobody leads for some seconds,

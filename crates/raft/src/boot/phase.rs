@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::sync::watch;
+use twinkeep_core::control::{Guarantee, is_off};
 
 use super::floor::Floor;
 use super::ledger::{Ledger, Unheard};
@@ -26,6 +27,16 @@ pub(super) enum Phase {
     Full,
     /// It never will.
     Refused(RolledBack),
+}
+
+impl Phase {
+    fn takes_part(&self) -> bool {
+        matches!(self, Self::Full | Self::Above(_))
+    }
+
+    fn is_refused(&self) -> bool {
+        matches!(self, Self::Refused(_))
+    }
 }
 
 /// Why a node must not take part any more: its disk is an older copy.
@@ -62,17 +73,31 @@ pub(crate) struct Boot {
     phase: watch::Sender<Phase>,
     /// Whether an operator has said that this node may do without company.
     goes_alone: AtomicBool,
+    /// Read for each call, and so not behind the phase's lock; written only under it.
+    is_disk_confirmed: AtomicBool,
 }
 
 impl Boot {
     pub(crate) fn new(ledger: Ledger, log: LogStore) -> Arc<Self> {
         let phase = watch::Sender::new(Phase::Waiting);
-        Arc::new(Self { ledger, log, phase, goes_alone: AtomicBool::default() })
+        let (goes_alone, is_disk_confirmed) = Default::default();
+        Arc::new(Self { ledger, log, phase, goes_alone, is_disk_confirmed })
     }
 
-    /// Lets this node take part without company ([`super::company`]), until it starts again.
+    /// Lets this node take part without company ([`super::company`]) and serve from its disk, until it starts again.
     pub(crate) fn go_alone(&self) {
         self.goes_alone.store(true, Ordering::SeqCst);
+        self.confirm_disk();
+    }
+
+    /// Notes that somebody who would know takes this node's disk for its newest, unless another knows better.
+    pub(super) fn confirm_disk(&self) {
+        let phase = self.phase.borrow();
+        self.is_disk_confirmed.store(!phase.is_refused(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_disk_confirmed(&self) -> bool {
+        self.is_disk_confirmed.load(Ordering::SeqCst) || is_off(Guarantee::DiskConfirmation)
     }
 
     pub(super) fn may_go_alone(&self) -> bool {
@@ -129,8 +154,9 @@ impl Boot {
     pub(super) fn enter(&self, phase: Phase) -> bool {
         self.phase.send_if_modified(|now| {
             // A refusal is for good.
-            let moves = *now != phase && !matches!(now, Phase::Refused(_));
+            let moves = *now != phase && !now.is_refused();
             if moves {
+                self.is_disk_confirmed.store(phase.takes_part(), Ordering::SeqCst);
                 *now = phase;
             }
             moves
@@ -159,7 +185,7 @@ impl Boot {
 
     /// Tells whether the handshake is finished, by Raft's own rules or above a floor.
     pub(crate) fn takes_part(&self) -> bool {
-        matches!(&*self.phase.borrow(), Phase::Full | Phase::Above(_))
+        self.phase.borrow().takes_part()
     }
 
     /// Tells whether this node takes part, and its disk has not reached its floor yet.

@@ -385,11 +385,20 @@ impl Node {
         self.shared.boot.takes_part()
     }
 
-    /// Lets this node take part, until it starts again, though it has met nobody who would know of a recovery: an
-    /// operator says that there was none without this node.
+    /// Tells whether, since this node started, somebody who would know has taken its disk for its newest. Until then its
+    /// state may lack a revocation that was acknowledged as effective everywhere (ADR 22).
+    #[must_use]
+    pub fn is_disk_confirmed(&self) -> bool {
+        self.shared.boot.is_disk_confirmed()
+    }
+
+    /// Lets this node serve and take part, until it starts again, though it has met nobody who would know of a recovery or of
+    /// a newer disk: an operator says that there is neither.
     pub fn go_alone(&self) {
         self.shared.boot.go_alone();
-        tracing::warn!("an operator lets this node take part without company");
+        tracing::warn!(
+            "an operator lets this node take part without company, and confirms its disk"
+        );
     }
 
     /// Returns where this node's disk ends: its last vote and its last entry.

@@ -91,6 +91,8 @@ async fn refuse_old_disk(cluster: &mut Cluster, number: u64, through: u64, dead:
     let why = refusal(cluster.node(number)).await;
     assert!(why.contains(&format!("the disk of node {number} is an older copy")), "{why}");
     assert!(!cluster.node(number).takes_part());
+    cluster.node(number).go_alone();
+    assert!(!cluster.node(number).is_disk_confirmed(), "an operator has overruled a refusal");
     cluster.kill(number);
     cluster.ended(number).await;
     replace_disk(cluster, number, newest.path());
@@ -168,6 +170,49 @@ async fn a_voter_with_an_old_disk_loses_nothing_that_was_acknowledged() {
     let index = cluster.tick(neighbour).await;
     assert!(index > last);
     cluster.all_applied(index).await;
+}
+
+/// Starts nodes again on the disks that they have, with some others down.
+async fn restart_without(cluster: &mut Cluster, restarted: &[u64], down: &[u64]) {
+    let last = cluster.tick(1).await;
+    cluster.all_applied(last).await;
+    for number in down.iter().chain(restarted) {
+        cluster.kill(*number);
+        cluster.ended(*number).await;
+    }
+    for number in restarted {
+        cluster.start(*number).await;
+    }
+}
+
+async fn until_confirmed(node: &Node) {
+    let end = soon();
+    while !node.is_disk_confirmed() {
+        assert!(Instant::now() < end, "the disk of node {} is not confirmed", node.id());
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Both may have gone back in time together, as by a snapshot of their zone's storage.
+#[tokio::test(flavor = "multi_thread")]
+async fn disks_of_a_zone_that_starts_alone_are_not_confirmed_before_a_quorum_answers() {
+    let mut cluster = Cluster::five(config()).await;
+    restart_without(&mut cluster, &[1, 2], &[3, 4, 5]).await;
+    // Longer than any wait of the handshake for further answers.
+    sleep(Duration::from_secs(2)).await;
+    for number in [1, 2] {
+        assert!(!cluster.node(number).is_disk_confirmed(), "node {number} trusts its own disk");
+    }
+    cluster.start(5).await;
+    until_confirmed(cluster.node(1)).await;
+    assert!(!cluster.node(1).takes_part(), "it has no company");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disk_is_confirmed_without_a_quorum_by_a_neighbour_that_went_on() {
+    let mut cluster = Cluster::five(config()).await;
+    restart_without(&mut cluster, &[1], &[3, 4, 5]).await;
+    until_confirmed(cluster.node(1)).await;
 }
 
 /// What was counted of the node that lost it is counted no more: the leader that counted it gives way.

@@ -360,6 +360,8 @@ async fn report_health(
             Condition::Down
         } else if assembly.unsealer.is_sealed() {
             Condition::Sealed
+        } else if !assembly.node().is_disk_confirmed() {
+            Condition::Unconfirmed
         } else {
             Condition::Serving
         };

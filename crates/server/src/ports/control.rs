@@ -77,6 +77,10 @@ impl ControlPlane for Control {
         })
     }
 
+    fn is_disk_confirmed(&self) -> bool {
+        self.node.is_disk_confirmed()
+    }
+
     fn freshness(&self) -> Freshness {
         match self.node.freshness() {
             twinkeep_raft::Freshness::Fresh => Freshness::Fresh,

@@ -68,6 +68,7 @@ pub(crate) struct MemoryControl {
     pub(crate) proposals: AtomicU64,
     /// While this is set nobody says where a change is in force: DisableKey has made it then, and waits.
     pub(crate) hides_effect: AtomicBool,
+    pub(crate) is_disk_confirmed: AtomicBool,
 }
 
 impl MemoryControl {
@@ -83,6 +84,7 @@ impl MemoryControl {
             before_lease: Mutex::default(),
             proposals: AtomicU64::new(0),
             hides_effect: AtomicBool::new(false),
+            is_disk_confirmed: AtomicBool::new(true),
         };
         let admin = Binding {
             caller: caller("admin"),
@@ -256,6 +258,10 @@ impl ControlPlane for MemoryControl {
     fn replication(&self) -> Option<ReplicationStatus> {
         let (mode, zone_complete_until_ms) = (Mode::Sync, Some(START_MS));
         Some(ReplicationStatus { mode, since_ms: 0, revision: 0, zone_complete_until_ms })
+    }
+
+    fn is_disk_confirmed(&self) -> bool {
+        self.is_disk_confirmed.load(Ordering::Relaxed)
     }
 
     fn freshness(&self) -> Freshness {
