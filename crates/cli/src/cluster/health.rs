@@ -56,6 +56,9 @@ impl Health {
         let mut wrong = Vec::new();
         wrong.extend(ids(&|node| node.is_up() == Some(false)).map(|ids| format!("silent: {ids}")));
         wrong.extend(ids(&sealed).map(|ids| format!("sealed: {ids}")));
+        let unconfirmed = ids(&|node| node.own.as_ref().is_some_and(|own| own.disk_unconfirmed));
+        let helps = if unconfirmed.is_some() { "doctor" } else { "unseal" };
+        wrong.extend(unconfirmed.map(|ids| format!("disk not confirmed: {ids}")));
         let deaf =
             |node: &Node| !node.is_witness() && node.own.is_none() && node.is_up() != Some(false);
         wrong.extend(ids(&deaf).map(|ids| format!("no answer to callers: {ids}")));
@@ -66,12 +69,13 @@ impl Health {
 
         // A leader that lost its majority goes on calling itself one.
         let minority = minority(zones);
-        let is_open = |node: &Node| node.own.as_ref().is_some_and(|own| !own.sealed);
+        let is_open = |node: &Node| node.own.as_ref().is_some_and(|own| own.uses_keys());
         let open = all().any(is_open);
+        let meanwhile = if open { "keys can be used, changes wait" } else { "changes wait" };
         if leader_node_id == 0 {
-            wrong.insert(0, "no leader: keys can be used, changes wait".to_owned());
+            wrong.insert(0, format!("no leader: {meanwhile}"));
         } else if let Some(minority) = &minority {
-            wrong.insert(0, minority.clone());
+            wrong.insert(0, format!("{minority}; {meanwhile}"));
         } else {
             let needed = zones.iter().filter(|zone| !survives(zones, &zone.zone));
             let needed: Vec<_> = needed.map(|zone| zone.zone.as_str()).collect();
@@ -87,7 +91,7 @@ impl Health {
         }
         wrong.extend(replication.and_then(Replication::trouble));
         if !open {
-            wrong.insert(0, "no node can use keys: see `twinkeep unseal`".to_owned());
+            wrong.insert(0, format!("no node can use keys: see `twinkeep {helps}`"));
         }
         let level = match () {
             () if leader_node_id == 0 || minority.is_some() || !open => Level::Down,
@@ -112,11 +116,8 @@ fn minority(zones: &[Zone]) -> Option<String> {
     let voters = || zones.iter().flat_map(|zone| &zone.nodes).filter(|n| n.standing == "VOTER");
     let (all, silent) = (voters().count(), voters().filter(|n| n.is_up() == Some(false)).count());
     let (heard, needed) = (all - silent, all / 2 + 1);
-    (heard < needed).then(|| {
-        format!(
-            "no majority: {heard} of {all} voters are up and {needed} are needed; keys can be used, changes wait"
-        )
-    })
+    (heard < needed)
+        .then(|| format!("no majority: {heard} of {all} voters are up and {needed} are needed"))
 }
 
 /// Whether the voters that are up are still a majority without a zone.
@@ -212,6 +213,16 @@ mod tests {
         let health = Health::of(&sealed, 1, "", None);
         assert_eq!(health.level, Level::Down);
         assert!(health.summary.contains("twinkeep unseal"), "{}", health.summary);
+    }
+
+    #[test]
+    fn node_whose_disk_is_not_confirmed_does_not_pass_for_one_that_uses_keys() {
+        let mut alone = node(1, "DATA", Some((false, 42)));
+        alone.own.as_mut().unwrap().disk_unconfirmed = true;
+        assert_eq!(
+            Health::of(&[zone("a", vec![alone])], 0, "", None).summary,
+            "no node can use keys: see `twinkeep doctor`; no leader: changes wait; disk not confirmed: 1"
+        );
     }
 
     /// The leader that is left calls itself one, and said that changes *would* stop.

@@ -61,10 +61,7 @@ impl Status {
 
     fn leadership(&self) -> String {
         if self.leader_node_id == 0 {
-            return format!(
-                "no leader in term {}: keys can be used, changes wait for an election",
-                self.term
-            );
+            return format!("no leader in term {}: changes wait for an election", self.term);
         }
         format!("node {} leads in term {}", self.leader_node_id, self.term)
     }
@@ -115,6 +112,7 @@ fn condition(node: &Node) -> (String, Paint) {
         None => (up_to_date.to_owned(), Paint::Plain),
     };
     match (&node.own, node.reachable) {
+        (Some(own), _) if own.disk_unconfirmed => ("disk not confirmed".to_owned(), Paint::Warning),
         (Some(own), _) if own.sealed => {
             ("sealed: see `twinkeep unseal`".to_owned(), Paint::Warning)
         }
@@ -139,6 +137,7 @@ pub(super) struct Sign {
 pub(super) fn sign(node: &Node) -> Sign {
     let (sign, paint) = match (&node.own, node.reachable) {
         (Some(own), _) if own.sealed => ('✕', Paint::Warning),
+        (Some(own), _) if own.disk_unconfirmed => ('●', Paint::Warning),
         (Some(_), _) if node.leads => ('★', Paint::Leads),
         (Some(_), _) => ('●', Paint::Good),
         (None, Some(true)) if node.is_witness() && node.leads => ('★', Paint::Leads),
@@ -215,6 +214,7 @@ pub(super) mod tests {
             entries_behind: own.map(|(_, applied)| 42 - applied),
             own: own.map(|(sealed, applied_index)| Own {
                 sealed,
+                disk_unconfirmed: false,
                 applied_index,
                 software_version: "0.1.0".to_owned(),
                 zone_complete_until: None,

@@ -77,6 +77,7 @@ pub(super) struct Node {
 #[derive(Debug, Serialize)]
 pub(super) struct Own {
     pub(super) sealed: bool,
+    pub(super) disk_unconfirmed: bool,
     pub(super) applied_index: u64,
     pub(super) software_version: String,
     /// Until when the node's zone is known to hold every acknowledged change; absent if it does not know.
@@ -228,6 +229,10 @@ impl Node {
 }
 
 impl Own {
+    pub(super) fn uses_keys(&self) -> bool {
+        !self.sealed && !self.disk_unconfirmed
+    }
+
     async fn of(client: &Client, member: &v1::Member) -> Option<Self> {
         let node = client.at(&member.placement.as_ref()?.client_address)?.with_deadline(NODE_LIMIT);
         // A node that does not answer is shown as silent: that is what the picture is for.
@@ -238,6 +243,7 @@ impl Own {
         }
         Some(Self {
             sealed: status.sealed,
+            disk_unconfirmed: status.disk_unconfirmed,
             applied_index: status.applied_index,
             software_version: status.software_version,
             zone_complete_until: status

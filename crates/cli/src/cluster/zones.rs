@@ -152,7 +152,7 @@ struct List {
 #[derive(Debug, Serialize)]
 struct Row {
     zone: String,
-    /// Nodes that are up, and unsealed where they hold keys.
+    /// Nodes that are up, and use keys if they hold any.
     healthy: usize,
     nodes: usize,
     /// The node that leads, if it stands here.
@@ -178,7 +178,7 @@ impl List {
 impl Row {
     fn of(zone: &Zone, status: &Status) -> Self {
         let healthy = zone.nodes.iter().filter(|node| {
-            node.is_up() == Some(true) && !node.own.as_ref().is_some_and(|own| own.sealed)
+            node.is_up() == Some(true) && node.own.as_ref().is_none_or(|own| own.uses_keys())
         });
         let leader = zone.nodes.iter().find(|node| node.leads).map(|node| node.node_id);
         let is_data = zone.nodes.iter().any(|node| !node.is_witness());

@@ -70,6 +70,7 @@ pub(super) struct Node {
 #[derive(Debug, Clone)]
 pub(super) struct Own {
     pub(super) is_sealed: bool,
+    pub(super) is_disk_confirmed: bool,
     pub(super) is_fresh: bool,
     /// Whether it votes and acknowledges: it has met whom it has to since it started.
     pub(super) takes_part: bool,
@@ -174,6 +175,6 @@ impl Node {
 
     /// Whether it can use keys now.
     pub(super) fn serves(&self) -> bool {
-        self.own.as_ref().is_some_and(|own| !own.is_sealed)
+        self.own.as_ref().is_some_and(|own| !own.is_sealed && own.is_disk_confirmed)
     }
 }

@@ -99,6 +99,7 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
     };
     Own {
         is_sealed: answer.sealed,
+        is_disk_confirmed: !answer.disk_unconfirmed,
         is_fresh: answer.state_fresh,
         takes_part: answer.takes_part,
         version: answer.software_version.clone(),

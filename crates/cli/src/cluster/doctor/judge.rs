@@ -76,25 +76,22 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 
 fn leader(facts: &Facts) -> Option<Finding> {
     let (all, counted, majority) = (facts.voters().count(), facts.counted(), facts.majority());
+    let serves = facts.nodes.iter().any(Node::serves);
+    let keys = if serves { "keys can be used for their grace" } else { "no key can be used" };
     if counted < majority {
         let text = format!(
-            "nothing can be changed: {counted} of {all} voters are there, and {majority} are needed; keys can be used for \
-             their grace"
+            "nothing can be changed: {counted} of {all} voters are there, and {majority} are needed; {keys}"
         );
         return Some(warning("no-majority", text, "start those that are silent"));
     }
-    if !facts.nodes.iter().any(Node::serves) {
+    if facts.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| own.is_sealed) {
         let text = "no data node that answers is unsealed: no key can be used and nothing changed";
         return Some(warning("all-sealed", text, "`twinkeep unseal`, see operations.md, the seal"));
     }
     let is_missing = facts.leader.is_none();
     is_missing.then(|| {
         let way_out = "see who does not answer, and runbook.md, no-leader";
-        warning(
-            "no-leader",
-            "nobody leads: keys can be used for their grace, changes wait",
-            way_out,
-        )
+        warning("no-leader", format!("nobody leads: {keys}, changes wait"), way_out)
     })
 }
 
@@ -180,6 +177,14 @@ fn of_state(id: u64, own: &Own) -> Vec<Finding> {
     if own.is_sealed {
         let text = format!("node {id} is sealed: it uses no key and cannot lead");
         found.push(warning("node-sealed", text, "`twinkeep unseal`"));
+    }
+    if !own.is_disk_confirmed {
+        let text = format!(
+            "node {id} uses no key: since it started nobody has confirmed that its disk is no old copy"
+        );
+        let way_out = "start other nodes; if they are lost and nobody has put a copy back, on its machine `twinkeep recover \
+                       override`, see operations.md, a zone and the witness";
+        found.push(warning("disk-unconfirmed", text, way_out));
     }
     if !own.takes_part {
         let text = format!(

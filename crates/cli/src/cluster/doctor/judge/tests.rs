@@ -29,6 +29,7 @@ fn well() -> Machine {
 fn own() -> Own {
     Own {
         is_sealed: false,
+        is_disk_confirmed: true,
         is_fresh: true,
         takes_part: true,
         version: "0.1.0".to_owned(),
@@ -230,6 +231,7 @@ fn node_that_nobody_knows_of_is_found() {
 #[test]
 fn sealed_node_is_found() {
     assert_eq!(found(|facts| own_of(facts, 2).is_sealed = true), ["node-sealed"]);
+    assert_eq!(found(|facts| own_of(facts, 2).is_disk_confirmed = false), ["disk-unconfirmed"]);
 }
 
 #[test]
