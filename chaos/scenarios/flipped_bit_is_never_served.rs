@@ -1,7 +1,7 @@
 //! Bits flip in a node's table files, write-ahead log, vote or snapshots, and it is started on them.
 //!
-//! Promise: it ends before it serves anybody, says `twinkeep heal`, and that command replaces it. A snapshot is a spare copy: with
-//! one that is damaged a node may go on, and hands on none of the damage.
+//! Promise: it ends before it serves anybody, says `twinkeep heal`, and that command replaces it. A snapshot whose manifest is
+//! damaged is left out, and a node whose log still has all that was in it goes on.
 
 use std::time::Duration;
 
@@ -16,16 +16,19 @@ use crate::testbed::{self, Injury};
 const START_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let (node, drawn) =
-        (scene.node(), scene.one_of(&[Part::Sst, Part::Wal, Part::Vote, Part::Snapshot]));
+    let (node, drawn) = (
+        scene.node(),
+        scene.one_of(&[Part::Sst, Part::Wal, Part::Vote, Part::Snapshot, Part::Manifest]),
+    );
     scene.may_end(node, &["`twinkeep heal`"]);
     scene.hold([Injury::Machine(node, Harm::Killed)])?;
     let (part, files) = flip(node, drawn, scene.random.random())?;
     scene.begin(format!("{node}'s {part:?} flips in {files} files"));
+    let damaged = scene.now();
     scene.release()?;
     scene.wait(Duration::MAX);
     scene.until_alone();
-    if part == Part::Snapshot {
+    if part == Part::Manifest {
         // It may have been started a moment ago, by the end of another fault.
         std::thread::sleep(START_MAX);
         if testbed::look(node)?.runs {
@@ -33,7 +36,7 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         }
     }
     // Whatever stops Raft names the command too, and a snapshot is read by Raft.
-    let words = if part == Part::Snapshot {
+    let words = if part == Part::Manifest {
         "`twinkeep heal`"
     } else {
         "damaged files: type `twinkeep heal`"
@@ -42,8 +45,11 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         "a node with flipped bits ends, and says what to do",
         scene.until_ended(node, words),
     );
-    if part != Part::Snapshot {
-        scene.promise("a node with flipped bits serves nobody", scene.has_served_nobody(node));
+    if part != Part::Manifest {
+        scene.promise(
+            "a node with flipped bits serves nobody",
+            scene.has_served_nobody(node, damaged),
+        );
     }
     scene.heal(node);
     Ok(())
@@ -54,7 +60,7 @@ fn flip(node: Node, part: Part, seed: u64) -> anyhow::Result<(Part, usize)> {
     let flipped: Vec<String> = testbed::ask(node, &Request::Flip(part, seed))?;
     match (part, flipped.len()) {
         // A young node has none of these yet.
-        (Part::Sst | Part::Snapshot, 0) => flip(node, Part::Wal, seed),
+        (Part::Sst | Part::Snapshot | Part::Manifest, 0) => flip(node, Part::Wal, seed),
         (_, 0) => anyhow::bail!("{node}'s {part:?} was not found"),
         found => Ok(found),
     }

@@ -20,8 +20,10 @@ pub(crate) enum Part {
     Sst,
     /// The write-ahead log of the Raft log.
     Wal,
-    /// The files of the snapshots.
+    /// The files of the snapshots that the state does not share.
     Snapshot,
+    /// The signed manifests of the snapshots.
+    Manifest,
     /// The vote, wherever the Raft log has it.
     Vote,
 }
@@ -31,11 +33,12 @@ pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<
     let folder = match part {
         Part::Sst => "state",
         Part::Wal | Part::Vote => "log",
-        Part::Snapshot => "snapshots",
+        Part::Snapshot | Part::Manifest => "snapshots",
     };
     let (mut random, mut flipped) = (StdRng::seed_from_u64(seed), Vec::new());
     for path in files_below(&disk.path().join(folder))? {
-        let kind = path.extension().and_then(|kind| kind.to_str()).unwrap_or_default();
+        let kind = path.extension().or(path.file_name()).and_then(|kind| kind.to_str());
+        let kind = kind.unwrap_or_default();
         if let Some(offset) = aim(part, kind, &fs::read(&path)?, &mut random) {
             let (file, bit) = (path.strip_prefix(disk.path())?, random.random_range(0..8));
             disk.flip(file, offset, bit)?;
@@ -51,7 +54,8 @@ fn aim(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usiz
     match (part, kind) {
         // The vote's key is among the lowest, so that it lies in the first block, which may be compressed.
         (Part::Sst | Part::Vote, "sst") => below(FIRST_BLOCK_BYTES.min(bytes.len())),
-        (Part::Snapshot, _) => below(bytes.len()),
+        (Part::Snapshot, "sst" | "manifest") => None,
+        (Part::Snapshot, _) | (Part::Manifest, "manifest") => below(bytes.len()),
         // The last record may not have been synced, and is dropped as a torn one.
         (Part::Wal, "log") => below((bytes.len() / 2).min(WAL_BLOCK_BYTES - 6)),
         // The row with the key 0x02 (docs/formats.md). In a write batch: a put, the key's length, the key, the value's length,
@@ -67,6 +71,8 @@ fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         match entry?.path() {
+            // A snapshot that was not finished goes at the next start.
+            path if path.to_string_lossy().contains("/work-") => {}
             path if path.is_dir() => files.extend(files_below(&path)?),
             path => files.push(path),
         }

@@ -204,10 +204,15 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// Fails if a node has answered a probe that was sent since the scene began.
-    pub(crate) fn has_served_nobody(&self, node: Node) -> anyhow::Result<()> {
+    /// Returns the time by the history's clock.
+    pub(crate) fn now(&self) -> Micros {
+        self.stage.trial.now()
+    }
+
+    /// Fails if a node has answered a probe that was sent since some time.
+    pub(crate) fn has_served_nobody(&self, node: Node, since: Micros) -> anyhow::Result<()> {
         ensure!(
-            !self.stage.trial.load.shared.has_served(node, self.began),
+            !self.stage.trial.load.shared.has_served(node, since),
             "{node} has answered a call"
         );
         Ok(())
