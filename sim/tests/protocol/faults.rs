@@ -103,7 +103,7 @@ fn victims(world: &mut World) -> Vec<u64> {
     }
 }
 
-fn all_but(nodes: &[u64]) -> Vec<u64> {
+pub(crate) fn all_but(nodes: &[u64]) -> Vec<u64> {
     NODES.iter().map(|(node, _)| *node).filter(|node| !nodes.contains(node)).collect()
 }
 

@@ -10,6 +10,7 @@ mod clock;
 mod faults;
 mod invariants;
 mod load;
+mod lost_side;
 mod net;
 mod world;
 mod zone_loss;
@@ -39,6 +40,8 @@ const HEALING_MAX: Duration = Duration::from_secs(30);
 const ALONE_AFTER: Duration = Duration::from_secs(8);
 /// One cluster in so many goes on to lose a zone for longer, once it is whole again.
 const ZONE_LOST_ONE_IN: u32 = 4;
+/// And one in so many a zone together with the witness.
+const SIDE_LOST_ONE_IN: u32 = 10;
 
 const SIMULATION: Simulation =
     Simulation { name: "sim", seeds: 300, together: 50, log: "info,openraft=warn" };
@@ -121,6 +124,10 @@ fn live(life: &mut Life<'_>, faults: &mut Faults) -> Result<(), Broken> {
     if life.world.lost.is_none() && life.world.random.random_ratio(1, ZONE_LOST_ONE_IN) {
         faults.count += 1;
         zone_loss::outlast(life)?;
+    }
+    if life.world.lost.is_none() && life.world.random.random_ratio(1, SIDE_LOST_ONE_IN) {
+        faults.count += 1;
+        lost_side::come_back(life)?;
     }
     let Life { world, load, invariants, .. } = life;
     invariants.look_at_end(world, load)?;

@@ -53,6 +53,7 @@ const FORGING_MAX: Duration = Duration::from_secs(1);
 pub(crate) const NODES: [(u64, &str); 5] = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "w")];
 /// Those that serve.
 pub(crate) const DATA: [u64; 4] = [1, 2, 3, 4];
+pub(crate) const WITNESS: u64 = 5;
 
 /// Returns the data nodes of a zone.
 pub(crate) fn data_of(zone: &str) -> impl Iterator<Item = u64> {
@@ -412,7 +413,7 @@ impl World {
             roster: Roster::new(NodeId::FIRST, self.pins()),
             trust: Trust { cluster: CLUSTER, genesis_key: COMMAND_KEY },
             verifier: Arc::new(Checksums),
-            signer: Arc::new(Pen { node: id(number), is_sealed: number == 5 }),
+            signer: Arc::new(Pen { node: id(number), is_sealed: number == WITNESS }),
         };
         let parts = Parts {
             role: machine.record.role,

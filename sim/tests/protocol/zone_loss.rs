@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_millis(250);
 const WHILE_APART: u8 = 253;
 const AFTER_LOSS: u8 = 254;
 /// What the network and the diary call this fault. Those before it count from 1.
-const FAULT: u64 = 0;
+pub(crate) const FAULT: u64 = 0;
 
 /// Lets a cluster that is whole lose a zone until a change is acknowledged without it. The zone then returns, and has to
 /// get that change.
@@ -66,7 +66,7 @@ fn leave_a_zone_behind(life: &mut Life<'_>) -> Result<(), Broken> {
 }
 
 /// Sends a change through a node until it is acknowledged, or the time for that is over.
-fn is_changed_in_time(life: &mut Life<'_>, through: u64) -> Result<bool, Broken> {
+pub(crate) fn is_changed_in_time(life: &mut Life<'_>, through: u64) -> Result<bool, Broken> {
     let lost = life.world.now;
     let send = |world: &World| world.propose(through, vec![create_key(AFTER_LOSS)], PATIENCE);
     let mut asked = send(life.world);
