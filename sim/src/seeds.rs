@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Write, stdout};
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{available_parallelism, scope};
 use std::time::{Duration, Instant};
 
@@ -110,47 +110,26 @@ impl Simulation {
         writeln!(stdout(), "{seed} {told}").is_ok()
     }
 
-    /// Runs seeds on all processors, and stops at the first that breaks a rule under `UNTIL=broken`. Writes a report
-    /// into the folder that `REPORTS` names, if it names one.
+    /// Runs seeds on all processors. Stops at the first that breaks a rule with the words of `UNTIL`, and writes a report into the
+    /// folder `REPORTS`, where these are set.
     #[must_use]
     pub fn run(&self, seeds: Range<u64>) -> ExitCode {
-        let until = std::env::var("UNTIL").unwrap_or_default();
-        assert!(["", "broken"].contains(&until.as_str()), "UNTIL={until} is not `broken`");
-        let is_over_when_broken = !until.is_empty();
-        let began = Instant::now();
-        let count = seeds.end - seeds.start;
-        let next = AtomicU64::new(seeds.start);
+        let until = std::env::var("UNTIL").ok().filter(|words| !words.is_empty());
+        let (began, count) = (Instant::now(), seeds.end - seeds.start);
         let (tally, told) = (Mutex::new(Tally::default()), Mutex::new(began));
-        let hear = |line: &str| {
-            let mut tally = tally.lock();
-            self.add(&mut tally, line);
-            let mut told = told.lock();
+        let is_found = AtomicBool::new(false);
+        self.spread(&seeds, &|line| {
+            let (mut tally, mut told) = (tally.lock(), told.lock());
+            let broken = self.add(&mut tally, line);
             if told.elapsed() >= TELL_INTERVAL {
                 *told = Instant::now();
-                println!(
-                    "{} of {count} seeds, {} a minute",
-                    tally.seeds,
-                    tally.rate(began.elapsed())
-                );
+                let rate = tally.rate(began.elapsed());
+                println!("{} of {count} seeds, {rate} a minute", tally.seeds);
             }
-            !is_over_when_broken || tally.violations == 0
-        };
-        scope(|threads| {
-            for _ in 0..available_parallelism().map_or(1, usize::from) {
-                threads.spawn(|| {
-                    loop {
-                        // The next ones that share a process.
-                        let part =
-                            next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |first| {
-                                (first < seeds.end).then(|| self.end_of_part(first).min(seeds.end))
-                            });
-                        let Ok(first) = part else { return };
-                        if !run_part(first..self.end_of_part(first).min(seeds.end), &hear) {
-                            return;
-                        }
-                    }
-                });
+            if broken.zip(until.as_deref()).is_some_and(|(why, words)| why.contains(words)) {
+                is_found.store(true, Ordering::Relaxed);
             }
+            !is_found.load(Ordering::Relaxed)
         });
         let (tally, took) = (tally.into_inner(), began.elapsed());
         let Tally { seeds: done, faults, calls, violations } = tally;
@@ -165,8 +144,27 @@ impl Simulation {
         if violations == 0 && done == count { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// Counts a line that [`Self::look`] has printed, and tells of a rule that was broken.
-    fn add(&self, tally: &mut Tally, line: &str) {
+    /// Keeps a process busy on each processor, until the seeds are used up or `hear` answers a line with `false`.
+    fn spread(&self, seeds: &Range<u64>, hear: &(dyn Fn(&str) -> bool + Sync)) {
+        let end_of_part = |first: u64| ((first / self.together + 1) * self.together).min(seeds.end);
+        let next = AtomicU64::new(seeds.start);
+        let take = |first| (first < seeds.end).then(|| end_of_part(first));
+        let work = || {
+            while let Ok(first) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+                if !run_part(first..end_of_part(first), hear) {
+                    return;
+                }
+            }
+        };
+        scope(|threads| {
+            for _ in 0..available_parallelism().map_or(1, usize::from) {
+                threads.spawn(work);
+            }
+        });
+    }
+
+    /// Counts a line that [`Self::look`] has printed. Prints and returns the rule that was broken, if one was.
+    fn add<'l>(&self, tally: &mut Tally, line: &'l str) -> Option<&'l str> {
         let mut words = line.splitn(4, ' ');
         let mut number = || {
             words.next().and_then(|word| word.parse::<u64>().ok()).expect("this program printed it")
@@ -175,14 +173,10 @@ impl Simulation {
         tally.seeds += 1;
         tally.faults += faults;
         tally.calls += calls;
-        if let Some(why) = words.next() {
-            println!("seed {seed}: {why}\n  again: make {} SEED={seed}", self.name);
-            tally.violations += 1;
-        }
-    }
-
-    fn end_of_part(&self, first: u64) -> u64 {
-        (first / self.together + 1) * self.together
+        let why = words.next()?;
+        println!("seed {seed}: {why}\n  again: make {} SEED={seed}", self.name);
+        tally.violations += 1;
+        Some(why)
     }
 }
 
