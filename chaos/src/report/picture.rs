@@ -1,6 +1,7 @@
 //! The picture of a run: the verdicts, and below them what went wrong when, over what nodes did and callers noticed. A long run has
 //! a stretch of it from close by too, where faults can be read.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::canvas::{AMBER, BAD, Canvas, FAINT, GOOD, LEFT, PAPER, RIGHT, RULE, Style, width_of};
@@ -13,6 +14,8 @@ use crate::scenarios::{ALL, Class};
 
 /// The longest stretch in which faults have room for their words.
 const CLOSE: Micros = 120 * SECOND;
+/// The time over which failures are counted together: a round of faults and the calm around it.
+const OUTAGE: Micros = 20 * SECOND;
 /// Heights of a lane and of a panel.
 const LANE: f64 = 13.0;
 const PANEL: f64 = 62.0;
@@ -40,16 +43,28 @@ pub(super) fn draw(history: &History, verdicts: &[Verdict]) -> String {
     Stretch { history, time: 0..length, violations: &violations }
         .draw(&mut canvas, "The whole run");
     if length > CLOSE {
-        let (title, start) = match violations.iter().min() {
-            Some(first) => {
-                ("Around the first violation", first.saturating_sub(CLOSE / 2).min(length - CLOSE))
-            }
-            None => ("The first two minutes from close by", 0),
+        let (title, middle) = match (violations.iter().min(), worst_moment(history)) {
+            (Some(first), _) => ("Around the first violation", *first),
+            (None, Some(worst)) => ("From close by, where applications failed most", worst),
+            (None, None) => ("The first two minutes from close by", 0),
         };
+        let start = middle.saturating_sub(CLOSE / 2).min(length - CLOSE);
         Stretch { history, time: start..start + CLOSE, violations: &violations }
             .draw(&mut canvas, title);
     }
     canvas.end()
+}
+
+/// Returns the middle of the [`OUTAGE`] in which most calls through the library have failed; `None` if none has.
+fn worst_moment(history: &History) -> Option<Micros> {
+    let mut failed = BTreeMap::<Micros, usize>::new();
+    for call in &history.calls {
+        if matches!(call.caller, Caller::Library(_)) && call.outcome.is_failure() {
+            *failed.entry(call.sent / OUTAGE).or_default() += 1;
+        }
+    }
+    let (worst, _) = failed.into_iter().max_by_key(|(_, count)| *count)?;
+    Some(worst * OUTAGE + OUTAGE / 2)
 }
 
 fn head(canvas: &mut Canvas, history: &History, verdicts: &[Verdict], violations: usize) {
