@@ -14,6 +14,9 @@ use crate::router::{Effect, Link};
 use crate::run::Scene;
 use crate::testbed::{self, Injury};
 
+/// How long it stays without peers after the round's other faults, which may have kept callers from it.
+const EXPOSED: Duration = Duration::from_secs(3);
+
 pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let (node, is_alone) = (scene.node(), scene.random.random());
     testbed::ask::<()>(node, &Request::CopyDisk)?;
@@ -31,8 +34,11 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     }
     testbed::ask::<()>(node, &Request::Start)?;
     scene.wait(Duration::MAX);
-    scene.release()?;
     scene.until_alone();
+    if is_alone {
+        std::thread::sleep(EXPOSED);
+    }
+    scene.release()?;
     scene.promise(
         "a node with an old disk ends, and says what to do",
         scene.until_ended(node, "put the newest disk back, or type `twinkeep heal`"),
