@@ -7,7 +7,7 @@ RUNS ?= 100
 MINUTES ?= 3
 BIN := $(CARGO_TARGET_DIR)/release
 .DEFAULT_GOAL := help
-.PHONY: help build run down demo bench bench-failover bench-learners flamegraphs test rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix screenshots
+.PHONY: help build run down demo bench bench-failover bench-hsm bench-learners flamegraphs test rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix screenshots
 
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -16,8 +16,9 @@ build: ## Installs what is missing and builds the binaries (about 35 minutes on 
 	@scripts/setup
 	@cargo build --release --locked --workspace
 
-run: build ## Starts a two-zone cluster of five processes on this machine, with a first key
-	@$(BIN)/twinkeep dev up
+run: build ## Starts a two-zone cluster of five processes on this machine, with a first key; BACKEND=hsm keeps that in SoftHSM
+	@$(if $(filter hsm,$(BACKEND)),scripts/setup hsm)
+	@$(BIN)/twinkeep dev up $(if $(BACKEND),--backend $(BACKEND))
 
 down: ## Stops that cluster; it keeps its keys
 	@$(BIN)/twinkeep dev down
@@ -32,6 +33,10 @@ bench: build ## Measures a cluster beside its yardsticks (7 minutes), writes rep
 bench-failover: build ## Loses zones 100 times each way, as root (an hour; it can be interrupted); RUNS=n for fewer
 	@scripts/setup bench
 	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
+
+bench-hsm: build ## Measures keys in SoftHSM beside the token's own rate (2 minutes), writes reports/bench-hsm.json
+	@scripts/setup hsm
+	@$(BIN)/twinkeep-bench hsm $(BENCH)
 
 bench-learners: build ## Measures what 0, 2 and 4 serving learners add, as root (40 minutes; it can be interrupted)
 	@scripts/setup bench

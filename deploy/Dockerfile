@@ -6,20 +6,20 @@ ARG BASE=debian:bookworm-slim
 # A node: `docker build --target node`. It wants its configuration in /etc/twinkeep and a volume on /var/lib/twinkeep.
 FROM ${BASE} AS node
 RUN useradd --system --home /var/lib/twinkeep twinkeep && install -d -m 0700 -o twinkeep /var/lib/twinkeep
-COPY twinkeepd twinkeep /usr/bin/
+COPY twinkeepd twinkeep twinkeep-hsm-agent /usr/bin/
 USER twinkeep
 CMD ["twinkeepd", "run"]
 
 # What breaks a node, for deploy/testbed alone. Apart from the programs, which change more often.
 FROM ${BASE} AS tools
 RUN apt-get update -qq \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends iproute2 iptables fuse3 libfaketime >/dev/null \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends iproute2 iptables fuse3 libfaketime softhsm2 >/dev/null \
     && rm -rf /var/lib/apt/lists/*
 
 FROM tools AS testbed
 LABEL twinkeep=testbed
 ENV TWINKEEP_CONFIG=/testbed/app.toml
 WORKDIR /testbed
-COPY --from=node /usr/bin/twinkeepd /usr/bin/twinkeep /usr/bin/
+COPY --from=node /usr/bin/twinkeepd /usr/bin/twinkeep /usr/bin/twinkeep-hsm-agent /usr/bin/
 COPY twinkeep-testbed /usr/bin/
 COPY other /opt/other

@@ -10,6 +10,7 @@ mod bench;
 mod cells;
 mod compare;
 mod failover;
+mod hsm;
 mod learners;
 mod ledger;
 mod load;
@@ -32,6 +33,7 @@ mod proto {
 }
 
 pub use failover::{FailoverOptions, NoNamespaces, run_failover};
+pub use hsm::{HsmOptions, run_hsm};
 pub use learners::{LearnersOptions, NoQuotas, run_learners};
 pub use run::{Options, run};
 pub use servers::echo_service::{Arguments as EchoArguments, run as run_echo};

@@ -69,6 +69,7 @@ async fn prepare(scene: &Scene<'_>, zone: Zone) -> anyhow::Result<(Client, Vec<C
         .build()?;
     let choice = Some(v1::when_stale::Choice::FailClosed(v1::FailClosed {}));
     let request = v1::CreateKeyRequest {
+        instance_id: crate::testbed::main_instance(),
         spec: v1::KeySpec::Rsa4096.into(),
         usage: v1::KeyUsage::SignVerify.into(),
         when_stale: Some(v1::WhenStale { choice }),

@@ -165,6 +165,9 @@ threads = 1
 
 [audit]
 reserve-mib = 4
+
+[hsm]
+endpoints-dir = "/testbed/hsm"
 "#
         )
     }

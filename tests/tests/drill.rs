@@ -54,8 +54,10 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
     let calls = figures.iter().find(|figure| figure["name"] == "crypto calls");
     let calls = calls.and_then(|figure| figure["value"].as_f64()).context("no number of calls")?;
     ensure!(calls > 2000.0, "only {calls} calls in over five seconds, at 400 a second");
-    ensure!(value("keys acknowledged")? > 50.0, "hardly any keys:\n{table}");
-    ensure!(value("keys disabled one by one")? > 50.0, "hardly any disables:\n{table}");
+    // SoftHSM reads all its files for each key that it looks for.
+    let keys_min = if cluster.path("hsm").exists() { 10.0 } else { 50.0 };
+    ensure!(value("keys acknowledged")? > keys_min, "hardly any keys:\n{table}");
+    ensure!(value("keys disabled one by one")? > keys_min, "hardly any disables:\n{table}");
     ensure!(value("the zone is counted on again")? > 0.0, "no time to Sync:\n{table}");
     let all_hold = figures.iter().all(|figure| figure["holds"] == true);
     ensure!(output.status.code() == Some(i32::from(!all_hold)), "{}: {said}", output.status);
@@ -115,6 +117,12 @@ async fn zones_are_lost_and_come_back_and_the_promises_are_measured() -> anyhow:
     let report = drill(&cluster, &["--zone", "other", "--how", "silent"], "the other zone").await?;
     ensure!(!report.to_string().contains("another node leads, after"), "{report}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hardware_keys_outlive_a_zone() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
+    drill(&cluster, &[], "the leader's zone").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

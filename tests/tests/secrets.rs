@@ -204,6 +204,39 @@ fn described(cluster: &Cluster, description: &str) -> anyhow::Result<v1::CreateK
     Ok(v1::CreateKeyRequest { description: description.to_owned(), ..cluster.new_key()? })
 }
 
+/// An imported key is the only one whose bytes a test can know. Agents are not searched: SoftHSM computes inside them.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
+    let material = b"32 bytes that only the HSM holds";
+    std::fs::write(cluster.path("material"), material)?;
+    let imported = cluster.twinkeep(&["key", "import", "material"])?;
+    let key_id = imported.split_whitespace().nth(1).context("no key")?;
+    cluster.until_caught_up().await?;
+    for node in cluster.data_nodes() {
+        use_in_clear(&cluster.client_at("app", node)?, key_id, &Bytes::from("text")).await?;
+    }
+    let search = |secret: &[u8]| Search::of(&[Canary::new("canary", secret)]);
+    let (key, password) =
+        (search(material)?, search(&std::fs::read(cluster.path("hsm/password"))?)?);
+    let (attempt, mut attempts) = (search(b"HsmUnwrapKey")?, 0);
+    for node in cluster.nodes() {
+        let (folder, pid) = (cluster.path(&node.name), process_id(&cluster, node)?);
+        let leaks = [
+            leaks_on_disk(&folder, &key)?,
+            leaks_in_memory(pid, &key)?,
+            leaks_on_disk(&folder, &password)?,
+        ]
+        .concat();
+        ensure!(leaks.is_empty(), "{}: {leaks:?}", node.name);
+        // The search finds what is there.
+        ensure!(leaks_in_memory(pid, &password)?.is_empty() == node.witness);
+        attempts += leaks_on_disk(&folder, &attempt)?.len();
+    }
+    ensure!(attempts > 0, "no audit log tells of the attempt");
+    Ok(())
+}
+
 fn process_id(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
     let pid = cluster.pid(node).with_context(|| format!("{} does not run", node.name))?;
     Ok(pid.as_raw_nonzero().get())

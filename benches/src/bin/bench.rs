@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use twinkeep_benches::{EchoArguments, Options, SofthsmArguments};
+use twinkeep_benches::{EchoArguments, HsmOptions, Options, SofthsmArguments};
 
 /// Measures a cluster beside its yardsticks; writes reports/bench.json and reports/bench.svg.
 #[derive(Debug, Parser)]
@@ -17,6 +17,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Measures keys in SoftHSM beside the token's own rate; writes reports/bench-hsm.json.
+    Hsm(HsmOptions),
     /// Runs the empty service that unary calls are compared with; ends with its standard input.
     #[command(hide = true)]
     Echo(EchoArguments),
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
     let done = match arguments.command {
         Some(Command::Echo(echo)) => twinkeep_benches::run_echo(&echo),
         Some(Command::Softhsm(softhsm)) => twinkeep_benches::run_softhsm(&softhsm),
+        Some(Command::Hsm(hsm)) => twinkeep_benches::run_hsm(&hsm),
         None => twinkeep_benches::run(&arguments.options),
     };
     match done {

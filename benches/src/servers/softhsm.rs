@@ -21,7 +21,7 @@ use super::bare::{MESSAGE, repeat};
 use crate::system::cores;
 
 /// Where Debian's packages put the library.
-const MODULES: [&str; 2] =
+pub(crate) const MODULES: [&str; 2] =
     ["/usr/lib/softhsm/libsofthsm2.so", "/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so"];
 /// Bytes of plaintext.
 const SIZE: usize = 1024;

@@ -64,6 +64,7 @@ async fn call(client: &Client, ask: &Ask) -> Result<Outcome, Error> {
         Ask::Create { token } => {
             let choice = Some(v1::when_stale::Choice::FailClosed(v1::FailClosed {}));
             let request = v1::CreateKeyRequest {
+                instance_id: crate::testbed::main_instance(),
                 spec: v1::KeySpec::Aes256.into(),
                 description: token,
                 when_stale: Some(v1::WhenStale { choice }),

@@ -60,8 +60,13 @@ async fn enable(client: &Client, key: &str) -> anyhow::Result<()> {
 async fn list(client: &Client) -> anyhow::Result<Vec<Seen>> {
     let (mut keys, mut page_token) = (Vec::new(), String::new());
     loop {
-        let page =
-            client.list_keys(v1::ListKeysRequest { page_token, ..Default::default() }).await?;
+        let page = client
+            .list_keys(v1::ListKeysRequest {
+                instance_id: crate::testbed::main_instance(),
+                page_token,
+                ..Default::default()
+            })
+            .await?;
         keys.extend(page.keys.into_iter().map(seen));
         if page.next_page_token.is_empty() {
             return Ok(keys);

@@ -73,8 +73,11 @@ impl Load {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let first = app.everywhere().build()?;
-        let request =
-            v1::CreateKeyRequest { spec: v1::KeySpec::Aes256.into(), ..Default::default() };
+        let request = v1::CreateKeyRequest {
+            instance_id: crate::testbed::main_instance(),
+            spec: v1::KeySpec::Aes256.into(),
+            ..Default::default()
+        };
         let key = first.create_key(request).await?.key.context("the answer has no key")?;
         let shared = Arc::new(Shared {
             history,

@@ -39,7 +39,7 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     until(STEP_MAX, || shell("twinkeep --config admin.toml cluster status"))?;
     shell(
         "export TWINKEEP_CONFIG=admin.toml
-         twinkeep instance create main
+         twinkeep instance create main | grep -o 'kst-[0-9a-f]*' >main.instance
          twinkeep access issue-certificate app --out app && mv app/app.* callers
          twinkeep access grant app --role KEY_ADMIN --role KEY_USER --role OPERATOR --role AUDITOR",
     )?;
@@ -47,6 +47,11 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
         join(*node).with_context(|| format!("{node} has not joined"))?;
     }
     until(STEP_MAX, || shell("twinkeep cluster promote 2 3 4 5")).map(drop)
+}
+
+/// Returns the id of the instance that the cluster began with. Without its file it is empty, which names a cluster's only one.
+pub(crate) fn main_instance() -> String {
+    fs::read_to_string(path("main.instance")).unwrap_or_default().trim().to_owned()
 }
 
 /// Types `twinkeep heal` on a node's machine, and has the operators approve what it asks for. Returns its last word.

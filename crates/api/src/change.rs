@@ -12,7 +12,9 @@ use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::LEASE_MAX;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{ClusterRecord, Digest, NodeRecord, Record as _, Token, TokenRecord};
+use twinkeep_core::record::{
+    ClusterRecord, ClusterVersion, Digest, NodeRecord, Record as _, Token, TokenRecord,
+};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_proto::v1::PendingZone;
 
@@ -129,6 +131,18 @@ impl Changes {
 
     pub(crate) fn vault(&self) -> &dyn Vault {
         &*self.vault
+    }
+
+    /// Returns the cluster's record, if all members understand a version. A command that older ones cannot read is not left to
+    /// `apply`: they would refuse the whole batch, and newer ones that command alone.
+    pub(crate) fn cluster_from(&self, needed: ClusterVersion) -> Result<ClusterRecord, CallError> {
+        let cluster = ClusterRecord::load(&*self.control.view(), &())?;
+        let cluster =
+            cluster.ok_or_else(|| CallError::Missing("the cluster's record".to_owned()))?;
+        if cluster.version < needed {
+            return Err(Refusal::VersionTooLow { present: cluster.version, needed }.into());
+        }
+        Ok(cluster)
     }
 
     /// Waits until this node knows what was decided lately, and checks that the caller's roles are still those that let the call

@@ -5,7 +5,7 @@ use twinkeep_core::access as core_access;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::key as core_key;
 use twinkeep_core::record::{
-    Binding, InstanceKind, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord,
+    Binding, InstanceKind, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, Origin,
 };
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::topology;
@@ -60,6 +60,11 @@ twins!(core_key::KeySpec, v1::KeySpec, {
     EcP521 = EcP521,
     EcP256k1 = EcP256k1,
     Ed25519 = Ed25519,
+    Aes128 = Aes128,
+    Aes192 = Aes192,
+    Aes128Raw = Aes128Raw,
+    Aes192Raw = Aes192Raw,
+    Aes256Raw = Aes256Raw,
 });
 
 twins!(core_key::KeyUsage, v1::KeyUsage, {
@@ -93,6 +98,10 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     HmacSha256 = HmacSha256,
     HmacSha384 = HmacSha384,
     HmacSha512 = HmacSha512,
+    AesCbcPkcs7 = AesCbcPkcs7,
+    AesCbc = AesCbc,
+    AesEcbPkcs7 = AesEcbPkcs7,
+    AesEcb = AesEcb,
 });
 
 twins!(core_access::Role, v1::Role, {
@@ -103,8 +112,14 @@ twins!(core_access::Role, v1::Role, {
     Auditor = Auditor,
 });
 
-twins!(InstanceKind, v1::InstanceType, { Software = Software, });
-twins!(InstanceStatus, v1::InstanceStatus, { Connected = Connected, });
+twins!(InstanceKind, v1::InstanceType, { Software = Software, Hardware = Hardware, });
+twins!(InstanceStatus, v1::InstanceStatus, {
+    Connected = Connected,
+    Uninitialized = Uninitialized,
+    Connecting = Connecting,
+    Disconnected = Disconnected,
+    Error = Error,
+});
 twins!(topology::NodeRole, v1::NodeRole, { Data = Data, Witness = Witness, });
 twins!(Durability, v1::Durability, {
     EveryZone = EveryZone,
@@ -166,6 +181,14 @@ pub(crate) const fn permission(declared: v1::Permission) -> core_access::Permiss
         D::RevokeRoles => P::RevokeRoles,
         D::ListRoleBindings => P::ListRoleBindings,
         D::TailAudit => P::TailAudit,
+        D::ConnectHsm => P::ConnectHsm,
+        D::DisconnectHsm => P::DisconnectHsm,
+        D::DescribeHsm => P::DescribeHsm,
+        D::ListHsmOrphans => P::ListHsmOrphans,
+        D::DestroyHsmOrphan => P::DestroyHsmOrphan,
+        D::BeginImport => P::BeginImport,
+        D::ImportKey => P::ImportKey,
+        D::SetHsmSeal => P::SetHsmSeal,
     }
 }
 
@@ -175,6 +198,11 @@ pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {
         version_id: version.id.to_string(),
         number: version.number.get(),
         created_unix_ms: version.created_ms,
+        origin: i32::from(match version.origin {
+            None => v1::Origin::Software,
+            Some(Origin::Hsm) => v1::Origin::Hsm,
+            Some(Origin::External) => v1::Origin::External,
+        }),
     }
 }
 

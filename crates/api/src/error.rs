@@ -144,6 +144,9 @@ pub enum CallError {
     /// The backend refuses material that the store holds.
     #[error("the key's backend refuses its stored material")]
     BadMaterial(#[source] twinkeep_crypto::Error),
+    /// An HSM was not connected. Never sent again by clients: each attempt may cost its user a try.
+    #[error("the HSM was not connected: {0}")]
+    NotConnected(String),
     /// The cluster was not changed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -257,6 +260,12 @@ pub struct OverLimit {
     pub max: usize,
     /// What to do instead.
     pub way_out: &'static str,
+}
+
+impl From<twinkeep_core::hsm::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::hsm::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
 }
 
 impl From<Outage> for CallError {

@@ -12,12 +12,12 @@ use twinkeep_core::record::{
     BackendKind, KeyRecord, KeyVersionRecord, Record, RecordKind, SealedRecord,
 };
 use twinkeep_core::state::RowMark;
-use twinkeep_crypto::{Call, Error as BackendError, KeyHandle, KeyTemplate, Material};
+use twinkeep_crypto::{Call, Error as BackendError, KeyBackend, KeyHandle, KeyTemplate, Material};
 
 use crate::cache::Bounded;
 use crate::error::CallError;
 use crate::limits::OPEN_KEYS_CACHED_MAX;
-use crate::ports::{Backends, ControlPlane, Ports, Vault, VaultError};
+use crate::ports::{ControlPlane, Ports, Vault, VaultError};
 use crate::records::Stamped;
 use crate::turns::Turns;
 
@@ -36,7 +36,6 @@ pub(crate) struct Opened {
 pub(crate) struct Handles {
     control: Arc<dyn ControlPlane>,
     vault: Arc<dyn Vault>,
-    backends: Backends,
     open: Bounded<(KeyId, KeyVersionNumber), Opened>,
     /// Whoever opens a key; the others wait for it.
     opening: Turns<(KeyId, KeyVersionNumber)>,
@@ -47,7 +46,6 @@ impl Handles {
         Self {
             control: Arc::clone(&ports.control),
             vault: Arc::clone(&ports.vault),
-            backends: ports.backends.clone(),
             open: Bounded::new("open_keys", OPEN_KEYS_CACHED_MAX),
             opening: Turns::default(),
         }
@@ -57,19 +55,21 @@ impl Handles {
     pub(crate) async fn open(
         &self,
         call: Call,
+        backend: &dyn KeyBackend,
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<Opened, CallError> {
         match self.find(key, (key.id, version.number))? {
             Some(good) => Ok(good),
             // Boxed: nearly every call finds its key open, and should not carry the room for opening it.
-            None => Box::pin(self.open_in_turn(call, key, version)).await,
+            None => Box::pin(self.open_in_turn(call, backend, key, version)).await,
         }
     }
 
     async fn open_in_turn(
         &self,
         call: Call,
+        backend: &dyn KeyBackend,
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<Opened, CallError> {
@@ -79,7 +79,7 @@ impl Handles {
         let _turn = turn.map_err(|_| BackendError::DeadlineExceeded)?;
         match self.find(key, id)? {
             Some(good) => Ok(good),
-            None => self.open_anew(call, key, version).await,
+            None => self.open_anew(call, backend, key, version).await,
         }
     }
 
@@ -127,6 +127,7 @@ impl Handles {
     async fn open_anew(
         &self,
         call: Call,
+        backend: &dyn KeyBackend,
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<Opened, CallError> {
@@ -138,8 +139,9 @@ impl Handles {
         let template = template(key, version);
         let material = match version.backend {
             BackendKind::Software => Material::Sealable(material),
+            BackendKind::Pkcs11 => Material::Kept(material.danger_expose().to_vec()),
         };
-        let opening = self.backends.of(version.backend).open(call, &template, material);
+        let opening = backend.open(call, &template, material);
         let handle = opening.await.map_err(refused)?;
         let id = (key.id, version.number);
         let opened = Opened { handle, id, sealed: sealed.revision, generation, row };
@@ -192,5 +194,9 @@ fn missing(key: KeyId, number: KeyVersionNumber) -> CallError {
 
 /// What the caller could mend in its own request it cannot mend in our store.
 fn refused(error: BackendError) -> CallError {
-    if error.is_retryable() { error.into() } else { CallError::BadMaterial(error) }
+    if error.is_retryable() || matches!(error, BackendError::Blocked(_)) {
+        error.into()
+    } else {
+        CallError::BadMaterial(error)
+    }
 }

@@ -8,6 +8,7 @@ use twinkeep_proto::v1::access_service_server::SERVICE_NAME as ACCESS;
 use twinkeep_proto::v1::audit_service_server::SERVICE_NAME as AUDIT;
 use twinkeep_proto::v1::cluster_service_server::SERVICE_NAME as CLUSTER;
 use twinkeep_proto::v1::crypto_service_server::SERVICE_NAME as CRYPTO;
+use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
 use twinkeep_proto::v1::key_service_server::SERVICE_NAME as KEY;
 
@@ -30,6 +31,7 @@ const SERVICES: &[(&str, bool)] = &[
     (AUDIT, false),
     (CLUSTER, false),
     (CRYPTO, true),
+    (HSM, true),
     (INSTANCE, true),
     (KEY, true),
     // The node as a whole: where callers are sent.

@@ -9,7 +9,7 @@ use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::Applied;
-use twinkeep_core::record::{InstanceKind, InstanceRecord, Record as _};
+use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _};
 use twinkeep_crypto::random;
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::instance_service_server::InstanceService;
@@ -64,6 +64,9 @@ impl Handle<op::CreateInstance> for Instances {
         let kind = InstanceKind::required("type", request.r#type)?;
         let when_stale = field::when_stale(request.when_stale.as_ref())?;
         call.on_cluster()?;
+        if kind == InstanceKind::Hardware {
+            self.changes.cluster_from(ClusterVersion::HARDWARE)?;
+        }
         let token = self.changes.token::<op::CreateInstance>(request)?;
         let (applied, reached) = match self.changes.earlier(call, token.as_ref()).await? {
             Some(earlier) => earlier.applied()?,

@@ -23,6 +23,7 @@ mod error;
 mod field;
 mod ground;
 mod handles;
+mod hardware;
 pub mod health;
 mod instances;
 mod keys;

@@ -108,6 +108,8 @@ pub(crate) enum Work {
 pub(crate) const fn cost(spec: KeySpec, work: Work) -> u32 {
     match (spec, work) {
         (KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512, _) => 1,
+        (KeySpec::Aes128 | KeySpec::Aes192, _) => 1,
+        (KeySpec::Aes128Raw | KeySpec::Aes192Raw | KeySpec::Aes256Raw, _) => 1,
         (KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096, Work::Light) => 5,
         (KeySpec::Rsa2048, Work::Private) => 90,
         (KeySpec::Rsa3072, Work::Private) => 230,

@@ -18,7 +18,7 @@ use crate::status;
 /// gRPC codes: `OK` is 0, `UNAUTHENTICATED` 16.
 const CODES: usize = 17;
 /// Variants of [`InstanceType`].
-const TYPES: usize = 2;
+const TYPES: usize = 3;
 
 /// What a call worked on, as far as it came.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(crate) enum InstanceType {
     None = 0,
     /// Keys in sealed records.
     Software = 1,
+    /// Keys in an HSM.
+    Hardware = 2,
 }
 
 impl InstanceType {
@@ -36,6 +38,7 @@ impl InstanceType {
         match self {
             Self::None => "none",
             Self::Software => "software",
+            Self::Hardware => "hardware",
         }
     }
 }
@@ -45,6 +48,7 @@ impl From<BackendKind> for InstanceType {
     fn from(kind: BackendKind) -> Self {
         match kind {
             BackendKind::Software => Self::Software,
+            BackendKind::Pkcs11 => Self::Hardware,
         }
     }
 }
@@ -53,6 +57,7 @@ impl From<InstanceKind> for InstanceType {
     fn from(kind: InstanceKind) -> Self {
         match kind {
             InstanceKind::Software => Self::Software,
+            InstanceKind::Hardware => Self::Hardware,
         }
     }
 }
@@ -152,7 +157,9 @@ mod tests {
         let meter = Meter::default();
         for method in method::ALL {
             for code in (0..CODES as i32).map(Code::from_i32) {
-                for instance_type in [InstanceType::None, InstanceType::Software] {
+                for instance_type in
+                    [InstanceType::None, InstanceType::Software, InstanceType::Hardware]
+                {
                     meter.began();
                     meter.ended(*method, code, instance_type, Duration::from_micros(5));
                 }

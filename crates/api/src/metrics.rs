@@ -31,6 +31,8 @@ pub const CACHE_ENTRIES: &str = "twinkeep_api_cache_entries";
 pub const OPEN_STREAMS: &str = "twinkeep_api_open_streams";
 /// Messages of crypto streams that were taken in and not answered yet.
 pub const IN_FLIGHT_MESSAGES: &str = "twinkeep_api_in_flight_messages";
+/// Objects in HSMs that belong to no key.
+pub const ORPHAN_OBJECTS: &str = "twinkeep_api_orphan_objects";
 
 /// Tells the process's recorder what the metrics of this crate mean.
 pub fn describe() {
@@ -53,6 +55,10 @@ pub fn describe() {
         "Entries that a cache gave up to stay within its bound, by `cache`"
     );
     describe_gauge!(CACHE_ENTRIES, "Entries of a cache, by `cache`");
+    describe_gauge!(
+        ORPHAN_OBJECTS,
+        "Objects in HSMs that belong to no key, at the leader's last sweep"
+    );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Messages of crypto streams under way");
 }

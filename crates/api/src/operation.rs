@@ -153,6 +153,15 @@ operations! {
         RaiseClusterVersionRequest => RaiseClusterVersionResponse, Synced;
     SaveSnapshot, SAVE_SNAPSHOT, SaveSnapshotRequest => SaveSnapshotResponse, Synced;
 
+    ConnectHsm, CONNECT_HSM, ConnectHsmRequest => ConnectHsmResponse, Synced;
+    DisconnectHsm, DISCONNECT_HSM, DisconnectHsmRequest => DisconnectHsmResponse, Synced;
+    DescribeHsm, DESCRIBE_HSM, DescribeHsmRequest => DescribeHsmResponse, Queued;
+    ListHsmOrphans, LIST_HSM_ORPHANS, ListHsmOrphansRequest => ListHsmOrphansResponse, Queued;
+    DestroyHsmOrphan, DESTROY_HSM_ORPHAN, DestroyHsmOrphanRequest => DestroyHsmOrphanResponse, Synced;
+    BeginImport, BEGIN_IMPORT, BeginImportRequest => BeginImportResponse, Synced;
+    ImportKey, IMPORT_KEY, ImportKeyRequest => ImportKeyResponse, Synced;
+    SetHsmSeal, SET_HSM_SEAL, SetHsmSealRequest => SetHsmSealResponse, Synced;
+
     TailAudit, TAIL_AUDIT, TailAuditRequest => TailAuditResponse, Queued;
 }
 

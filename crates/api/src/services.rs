@@ -6,11 +6,12 @@ use std::sync::Arc;
 use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic_reflection::server::Builder;
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_proto::v1::access_service_server::AccessServiceServer;
 use twinkeep_proto::v1::audit_service_server::AuditServiceServer;
 use twinkeep_proto::v1::cluster_service_server::ClusterServiceServer;
 use twinkeep_proto::v1::crypto_service_server::CryptoServiceServer;
+use twinkeep_proto::v1::hsm_service_server::HsmServiceServer;
 use twinkeep_proto::v1::instance_service_server::InstanceServiceServer;
 use twinkeep_proto::v1::key_service_server::KeyServiceServer;
 
@@ -20,6 +21,7 @@ use crate::authorize::Gate;
 use crate::cluster::Cluster;
 use crate::crypto::Crypto;
 use crate::handles::Handles;
+use crate::hardware::{self, Hardware, Tally};
 use crate::instances::Instances;
 use crate::keys::Keys;
 use crate::limits::REQUEST_BYTES_MAX;
@@ -31,6 +33,7 @@ pub struct Services {
     ports: Ports,
     gate: Arc<Gate>,
     handles: Arc<Handles>,
+    tally: Arc<Tally>,
 }
 
 impl Services {
@@ -40,7 +43,8 @@ impl Services {
         let records = Arc::new(Records::new(Arc::clone(&ports.control)));
         let gate = Arc::new(Gate::new(cluster, &ports, records));
         let handles = Arc::new(Handles::new(&ports));
-        Self { ports, gate, handles }
+        let tally = Arc::new(Tally::new(Arc::clone(&ports.control)));
+        Self { ports, gate, handles, tally }
     }
 
     /// Returns the services as routes for [`tonic::transport::Server`]. Health and reflection are added
@@ -55,12 +59,22 @@ impl Services {
                 $server::new($service).max_decoding_message_size(REQUEST_BYTES_MAX)
             };
         }
-        Routes::new(bounded!(CryptoServiceServer, Crypto::new(gate(), handles(), ports)))
-            .add_service(bounded!(KeyServiceServer, Keys::new(gate(), ports)))
-            .add_service(bounded!(InstanceServiceServer, Instances::new(gate(), ports)))
-            .add_service(bounded!(AccessServiceServer, Access::new(gate(), ports)))
-            .add_service(bounded!(ClusterServiceServer, Cluster::new(gate(), handles(), ports)))
-            .add_service(bounded!(AuditServiceServer, AuditLog::new(gate(), ports)))
+        Routes::new(bounded!(
+            CryptoServiceServer,
+            Crypto::new(gate(), handles(), Arc::clone(&self.tally), ports)
+        ))
+        .add_service(bounded!(HsmServiceServer, Hardware::new(gate(), ports)))
+        .add_service(bounded!(KeyServiceServer, Keys::new(gate(), ports)))
+        .add_service(bounded!(InstanceServiceServer, Instances::new(gate(), ports)))
+        .add_service(bounded!(AccessServiceServer, Access::new(gate(), ports)))
+        .add_service(bounded!(ClusterServiceServer, Cluster::new(gate(), handles(), ports)))
+        .add_service(bounded!(AuditServiceServer, AuditLog::new(gate(), ports)))
+    }
+
+    /// Returns the endless work that keys in HSMs need of the node `me`: counting their encryptions, rotating them, and looking for
+    /// orphans while it leads.
+    pub fn hardware_upkeep(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
+        hardware::upkeep(self.ports.clone(), Arc::clone(&self.tally), me)
     }
 
     /// Forgets all open keys. To be called after the vault was sealed by other means than the `Seal` call.

@@ -51,7 +51,9 @@ impl Coded for CallError {
             }
             Self::Checksum { .. } => Code::DataLoss,
             Self::NotFound { .. } => Code::NotFound,
-            Self::KeyUnusable { .. } | Self::OwnAdmin => Code::FailedPrecondition,
+            Self::KeyUnusable { .. } | Self::OwnAdmin | Self::NotConnected(_) => {
+                Code::FailedPrecondition
+            }
             Self::GroundMoved => Code::Aborted,
             Self::NotDurableYet { .. } | Self::StaleState { .. } | Self::DiskUnconfirmed => {
                 Code::Unavailable
@@ -111,6 +113,22 @@ impl Coded for Refusal {
             | Self::VersionNotRaised { .. }
             | Self::VersionTooLow { .. } => Code::FailedPrecondition,
             Self::LimitReached { .. } => Code::ResourceExhausted,
+            Self::Hsm(refusal) => refusal.code(),
+        }
+    }
+}
+
+impl Coded for twinkeep_core::hsm::Refusal {
+    fn code(&self) -> Code {
+        match self {
+            Self::Recounted => Code::Aborted,
+            Self::NotTwoZones | Self::NoVswitch { .. } => Code::InvalidArgument,
+            Self::NotHardware(_)
+            | Self::Status { .. }
+            | Self::AddressesLacking { .. }
+            | Self::NotReserved(_)
+            | Self::InUse(_)
+            | Self::AddressHeld { .. } => Code::FailedPrecondition,
         }
     }
 }
@@ -146,7 +164,10 @@ impl Coded for BackendError {
             Self::InvalidInput(InvalidInput::WrongLength { .. } | InvalidInput::Unfit { .. })
             | Self::InvalidCiphertext
             | Self::Unsupported { .. } => Code::InvalidArgument,
-            Self::Unavailable(Unavailable::Busy { .. }) => Code::ResourceExhausted,
+            Self::Blocked(_) => Code::FailedPrecondition,
+            Self::Unavailable(Unavailable::Busy { .. } | Unavailable::Throttled) => {
+                Code::ResourceExhausted
+            }
             Self::Unavailable(_) => Code::Unavailable,
             Self::DeadlineExceeded => Code::DeadlineExceeded,
             Self::Internal(_) => Code::Internal,
@@ -246,6 +267,8 @@ fn never_proposed(error: &CallError) -> bool {
         CallError::Control(error) => error,
         // The vault is asked for what goes into a change, before there is one.
         CallError::Vault(VaultError::Sealed) => return true,
+        // So is the backend. What it has made by then belongs to no key.
+        CallError::Backend(BackendError::Unavailable(_)) => return true,
         // Said before the first of those steps.
         CallError::Cluster(ClusterError::Control(ControlError::AskLeader(_))) => return true,
         _ => return false,
@@ -269,11 +292,15 @@ pub(crate) fn call_error(error: &CallError, request: RequestId, method: Method) 
     }
 }
 
-/// Returns when the same call may succeed, where that is known.
+/// Returns when the same call may succeed, where that is known. For an HSM that is away it is short: gRPC's own retries wait
+/// so long before they go to another node.
 fn retry_after(error: &CallError) -> Option<Duration> {
     let is_busy = matches!(
         error,
-        CallError::Busy | CallError::Backend(BackendError::Unavailable(Unavailable::Busy { .. }))
+        CallError::Busy
+            | CallError::Backend(BackendError::Unavailable(
+                Unavailable::Busy { .. } | Unavailable::Throttled | Unavailable::Unreachable(_)
+            ))
     );
     if matches!(error, CallError::Overloaded) {
         return Some(OVERLOADED_RETRY);
@@ -283,7 +310,8 @@ fn retry_after(error: &CallError) -> Option<Duration> {
 
 /// Returns the error of one item of a batch.
 pub(crate) fn item_error(error: &CallError, request: RequestId, method: Method) -> ItemError {
-    ItemError { code: error.code() as i32, message: text(error, request, method) }
+    let CallFailure { code, message, retry_after_ms } = call_error(error, request, method);
+    ItemError { code, message, retry_after_ms }
 }
 
 /// Puts the request's id on an answer.

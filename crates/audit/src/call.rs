@@ -22,6 +22,10 @@ pub const CONTEXT_BYTES_MAX: usize = 8 * 1024;
 /// No claim about what was asked for. A change may have been made, by this node or by another that was sent
 /// the same one: the record there has the same [`Call::client_trace`].
 pub const UNANSWERED: &str = "UNANSWERED";
+/// The outcome in the record that is synced before something is made or destroyed in an HSM, which no log can take back.
+///
+/// What came of it stands in the record of the call with the same [`Call::request`], if a caller asked for it.
+pub const ATTEMPTED: &str = "ATTEMPTED";
 
 /// One call that has ended: answered, refused, or given up by its caller.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]

@@ -19,7 +19,7 @@ pub(crate) enum Instance {
     Create {
         /// Its name: 1 to 64 of a-z, 0-9, `-`, `.` and `_`.
         name: String,
-        /// Where its keys live.
+        /// Where its keys live: SOFTWARE, or HARDWARE for an HSM that `instance hsm connect` names.
         #[arg(long = "type", value_parser = v1::InstanceType::parse, default_value = "SOFTWARE")]
         kind: v1::InstanceType,
         #[command(flatten)]
@@ -32,6 +32,9 @@ pub(crate) enum Instance {
     },
     /// Lists the instances.
     List,
+    /// Connects a hardware instance to its HSM cluster, and looks after that.
+    #[command(subcommand)]
+    Hsm(crate::hsm::Hsm),
 }
 
 impl Instance {
@@ -53,6 +56,7 @@ impl Instance {
                 vec![client.describe_instance(request).await?.instance.context(NO_INSTANCE)?]
             }
             Self::List => all(&client).await?,
+            Self::Hsm(hsm) => return hsm.run(context, &client).await,
         };
         let instances = instances.iter().map(View::of).collect();
         show(context.format(), &Instances { instances, durability })
@@ -61,7 +65,7 @@ impl Instance {
 
 const NO_INSTANCE: &str = "the answer holds no instance";
 
-async fn all(client: &twinkeep_client::Client) -> anyhow::Result<Vec<v1::Instance>> {
+pub(crate) async fn all(client: &twinkeep_client::Client) -> anyhow::Result<Vec<v1::Instance>> {
     let mut request = v1::ListInstancesRequest::default();
     let mut instances = Vec::new();
     loop {

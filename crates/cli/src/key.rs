@@ -17,6 +17,13 @@ use crate::stale::{self, WhenStale};
 pub(crate) enum Key {
     /// Makes a key with its first version.
     Create(Create),
+    /// Makes a key of material that you have, in a hardware instance. It is wrapped here and unwrapped inside the HSM.
+    Import {
+        /// A file with the material: raw bytes for AES and HMAC, PKCS#8 in DER for key pairs.
+        material: std::path::PathBuf,
+        #[command(flatten)]
+        key: Create,
+    },
     /// Says what a key is, with its versions.
     Describe {
         /// The key.
@@ -88,6 +95,10 @@ impl Key {
         let (changed, durability) = match self {
             Self::Create(create) => {
                 let answer = client.create_key(create.request()).await?;
+                (answer.key, answer.durability)
+            }
+            Self::Import { material, key } => {
+                let answer = crate::hsm::import(context, &client, &material, key.request()).await?;
                 (answer.key, answer.durability)
             }
             Self::Describe { key: key_id } => {
@@ -177,6 +188,7 @@ struct KeyView {
 struct VersionView {
     version_id: String,
     number: u32,
+    origin: &'static str,
     created: String,
 }
 
@@ -221,6 +233,7 @@ impl VersionView {
         Self {
             version_id: version.version_id.clone(),
             number: version.number,
+            origin: v1::Origin::name(version.origin),
             created: time(version.created_unix_ms),
         }
     }
@@ -251,8 +264,8 @@ impl Show for Described {
             writeln!(out, "primary      version {}, {}", version.number, version.version_id)?;
         }
         for version in &self.versions {
-            let VersionView { version_id, number, created } = version;
-            writeln!(out, "version {number:<4} {version_id}, {created}")?;
+            let VersionView { version_id, number, origin, created } = version;
+            writeln!(out, "version {number:<4} {version_id}, {created}, origin {origin}")?;
         }
         if let Some(effect) = &self.effect {
             effect.table(out)?;

@@ -28,6 +28,7 @@ mod effect;
 mod exit;
 mod file;
 mod heal;
+mod hsm;
 mod init;
 mod instance;
 mod interrupt;

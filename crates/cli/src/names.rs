@@ -63,6 +63,7 @@ named! {
     KeySpec "KEY_SPEC_" "key spec";
     KeyUsage "KEY_USAGE_" "key usage";
     KeyState "KEY_STATE_" "key state";
+    Origin "ORIGIN_" "origin";
     Algorithm "ALGORITHM_" "algorithm";
     Role "ROLE_" "role";
     NodeRole "NODE_ROLE_" "node role";

@@ -226,7 +226,8 @@ impl Show for NodeResults {
 /// How files begin that lie beside shares: an operator's key, with and without its comment, and PEM.
 const OTHERS: [&str; 3] = ["AGE-SECRET-KEY-", "# public key: age1", "-----BEGIN "];
 
-fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
+/// Reads a secret from the first line of a file or of the input, or asks for `what` on the terminal.
+pub(crate) fn read_line(path: Option<PathBuf>, what: &str) -> anyhow::Result<Zeroizing<String>> {
     let secret = match path {
         Some(path) => {
             let file = File::open(&path);
@@ -234,10 +235,14 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
                 file.with_context(|| format!("cannot read {}", path.display()))?,
             ))
         }
-        None if io::stdin().is_terminal() => ask(),
+        None if io::stdin().is_terminal() => ask(what),
         None => first_line(io::stdin().lock()),
     };
-    let secret = secret.context("cannot read the share or passphrase")?;
+    secret.with_context(|| format!("cannot read the {what}"))
+}
+
+fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
+    let secret = read_line(path, "share or passphrase")?;
     if secret.is_empty() {
         bail!("no share and no passphrase was given");
     }
@@ -251,8 +256,8 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
 }
 
 /// Asks on the terminal, without echo.
-fn ask() -> io::Result<Zeroizing<String>> {
-    eprint!("share or passphrase: ");
+fn ask(what: &str) -> io::Result<Zeroizing<String>> {
+    eprint!("{what}: ");
     let quiet = Quiet::begin()?;
     let line = first_line(io::stdin().lock());
     drop(quiet);

@@ -11,7 +11,8 @@
 //! | checksum mismatch, `DATA_LOSS`   | next node¹                 | next node       | next node² |
 //! | any other refusal                | fails                      | fails           | fails    |
 //!
-//! ¹ At most [`ATTEMPTS_MAX`] attempts, each but the first at the cost of a token of the budget.
+//! ¹ At most [`ATTEMPTS_MAX`] attempts, each but the first at the cost of a token of the budget. Uses of keys pay none after an
+//!   `UNAVAILABLE` with a time, by which a node says that its HSM is away; other nodes are called first then.
 //! ² `DATA_LOSS` is said before anything is done; an answer that was damaged on its way is not sent for again.
 //! ³ Unless the service vouches that nothing was changed: then next node.
 //! ⁴ Until that was so at all of them: then it fails, since no time mends a certificate. Where nodes refuse the

@@ -14,6 +14,7 @@ use twinkeep_proto::v1::access_service_client::AccessServiceClient;
 use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
 use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
+use twinkeep_proto::v1::hsm_service_client::HsmServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
 
@@ -381,6 +382,25 @@ calls! { InstanceServiceClient:
     describe_instance(DescribeInstanceRequest) -> DescribeInstanceResponse: |_| Safety::Read;
     /// Lists instances, one page.
     list_instances(ListInstancesRequest) -> ListInstancesResponse: |_| Safety::Read;
+}
+
+calls! { HsmServiceClient:
+    /// Connects a hardware instance. Takes seconds, and is never sent twice: HSMs count wrong passwords.
+    connect_hsm(ConnectHsmRequest) -> ConnectHsmResponse: |_| Safety::Once;
+    /// Takes a hardware instance's credential away.
+    disconnect_hsm(DisconnectHsmRequest) -> DisconnectHsmResponse: |_| Safety::Once;
+    /// Says what an instance's HSM cluster is, and how one node reaches it.
+    describe_hsm(DescribeHsmRequest) -> DescribeHsmResponse: |_| Safety::Read;
+    /// Lists objects in the HSM that belong to no key.
+    list_hsm_orphans(ListHsmOrphansRequest) -> ListHsmOrphansResponse: |_| Safety::Read;
+    /// Destroys one of those.
+    destroy_hsm_orphan(DestroyHsmOrphanRequest) -> DestroyHsmOrphanResponse: |_| Safety::Once;
+    /// Has the HSM make a key to wrap material to. Takes seconds.
+    begin_import(BeginImportRequest) -> BeginImportResponse: |_| Safety::Once;
+    /// Makes a key of wrapped material.
+    import_key(ImportKeyRequest) -> ImportKeyResponse: |_| Safety::Once;
+    /// Lets an HSM unseal nodes, or ends that.
+    set_hsm_seal(SetHsmSealRequest) -> SetHsmSealResponse: |_| Safety::Once;
 }
 
 calls! { AccessServiceClient:

@@ -31,6 +31,7 @@ impl Unserved {
         let mut errors = errors.filter(is_of_the_node);
         let first = errors.next()?;
         let status = Status::new(Code::from(first.code), first.message.clone());
+        let status = crate::error::with_retry_after(status, first.retry_after_ms);
         let items = 1 + errors.count();
         Some(Self { items, partly: items < all, status })
     }
@@ -149,5 +150,13 @@ common! {
     IssueCallerCertificateRequest => IssueCallerCertificateResponse;
     ListRoleBindingsRequest => ListRoleBindingsResponse;
 
+    ConnectHsmRequest => ConnectHsmResponse;
+    DisconnectHsmRequest => DisconnectHsmResponse;
+    DescribeHsmRequest => DescribeHsmResponse;
+    ListHsmOrphansRequest => ListHsmOrphansResponse;
+    DestroyHsmOrphanRequest => DestroyHsmOrphanResponse;
+    BeginImportRequest => BeginImportResponse;
+    ImportKeyRequest => ImportKeyResponse;
+    SetHsmSealRequest => SetHsmSealResponse;
     TailAuditRequest => TailAuditResponse;
 }

@@ -46,6 +46,8 @@ const DOUBTED_FOR: Duration = Duration::from_secs(1);
 /// How long other nodes are called first after one has answered from an old state. Then calls find out whether it is
 /// fresh again.
 const STALE_FOR: Duration = Duration::from_secs(1);
+/// The same after it has said that its HSM is away.
+const DEGRADED_FOR: Duration = Duration::from_secs(1);
 
 /// Counts news of nodes: that one was ejected, or that there is a new one.
 pub(crate) type News = Arc<watch::Sender<u64>>;
@@ -67,6 +69,8 @@ pub(crate) struct Node {
     made_at: Instant,
     /// Until when its state counts as old, in milliseconds since `made_at`; 0 while it is fresh.
     stale_until_ms: AtomicU64,
+    /// The same for its HSM counting as away.
+    degraded_until_ms: AtomicU64,
     channel: RwLock<Channel>,
     /// `None` if calls are to go one by one.
     lane: Option<Lane>,
@@ -161,6 +165,7 @@ impl Node {
             draining: AtomicBool::new(false),
             made_at: now,
             stale_until_ms: AtomicU64::new(0),
+            degraded_until_ms: AtomicU64::new(0),
             channel: RwLock::new(channel),
             lane,
             open_calls: AtomicU32::new(0),
@@ -238,7 +243,23 @@ impl Node {
 
     /// Tells whether the node has answered from an old state lately.
     pub(crate) fn is_stale(&self, now: Instant) -> bool {
-        let until_ms = self.stale_until_ms.load(Ordering::Relaxed);
+        self.is_before(&self.stale_until_ms, now)
+    }
+
+    /// Notes that the node's HSM is away.
+    pub(crate) fn degraded(&self) {
+        self.meter.failures.add();
+        let until = self.made_at.elapsed() + DEGRADED_FOR;
+        self.degraded_until_ms.store(until.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Tells whether the node has said so lately.
+    pub(crate) fn is_degraded(&self, now: Instant) -> bool {
+        self.is_before(&self.degraded_until_ms, now)
+    }
+
+    fn is_before(&self, until_ms: &AtomicU64, now: Instant) -> bool {
+        let until_ms = until_ms.load(Ordering::Relaxed);
         until_ms > 0 && now.duration_since(self.made_at) < Duration::from_millis(until_ms)
     }
 

@@ -75,6 +75,10 @@ impl Pick {
 }
 
 impl Avoid {
+    fn zone_is_degraded(&self, node: &Node, now: Instant) -> bool {
+        self.tried.iter().any(|tried| tried.is_degraded(now) && tried.zone() == node.zone())
+    }
+
     fn node(&self, node: &Arc<Node>) -> bool {
         self.tried.iter().any(|tried| Arc::ptr_eq(tried, node))
     }
@@ -124,7 +128,8 @@ impl Pool {
         self.pick(avoid, now).map(Pick::take)
     }
 
-    /// Picks the node to call: none that was tried; healthy before ejected; a fresh state before an old one; for a second
+    /// Picks the node to call: none that was tried; healthy before ejected; a fresh state before an old one; an HSM
+    /// that serves before one that is away; for a second
     /// attempt another zone; a zone that is not drained; for the first one the near zone, or what [`crate::spill`] says;
     /// then the one with the fewest open calls, in turn among equals.
     pub(crate) fn pick(&self, avoid: &Avoid, now: Instant) -> Option<Pick> {
@@ -139,12 +144,24 @@ impl Pool {
             // One call tries a node whose ejection is over; `enter` makes it ejected for the next ones.
             let bad =
                 node.standing(now) == Standing::Ejected || (avoid.doubted && node.is_doubted(now));
-            let stale = fresh_first && node.is_stale(now);
+            // A last attempt is better spent on a node that was slow than in the zone whose HSM has just refused this call.
+            let bad = bad || (!fresh_first && avoid.zone_is_degraded(node, now));
+            let impaired =
+                (fresh_first && node.is_stale(now), fresh_first && node.is_degraded(now));
             let unlisted = node.is_unlisted();
             // What the near zone cannot bear it takes all the same.
             let draining = node.is_draining() && course != Course::Spill;
             let last = node.chosen_at.load(Ordering::Relaxed);
-            (bad, unlisted, stale, avoid.zone(node), draining, misplaced, node.open_calls(), last)
+            (
+                bad,
+                unlisted,
+                impaired,
+                avoid.zone(node),
+                draining,
+                misplaced,
+                node.open_calls(),
+                last,
+            )
         };
         let node = known.nodes.iter().filter(|node| !avoid.node(node)).min_by_key(rank)?;
         node.chosen_at.store(turn + 1, Ordering::Relaxed);

@@ -92,6 +92,22 @@ closed_set! {
         ListRoleBindings = 67, "LIST_ROLE_BINDINGS";
         /// `AuditService.TailAudit`.
         TailAudit = 80, "TAIL_AUDIT";
+        /// `HsmService.ConnectHsm`.
+        ConnectHsm = 96, "CONNECT_HSM";
+        /// `HsmService.DisconnectHsm`.
+        DisconnectHsm = 97, "DISCONNECT_HSM";
+        /// `HsmService.DescribeHsm`.
+        DescribeHsm = 98, "DESCRIBE_HSM";
+        /// `HsmService.ListHsmOrphans`.
+        ListHsmOrphans = 99, "LIST_HSM_ORPHANS";
+        /// `HsmService.DestroyHsmOrphan`.
+        DestroyHsmOrphan = 100, "DESTROY_HSM_ORPHAN";
+        /// `HsmService.BeginImport`.
+        BeginImport = 101, "BEGIN_IMPORT";
+        /// `HsmService.ImportKey`.
+        ImportKey = 102, "IMPORT_KEY";
+        /// `HsmService.SetHsmSeal`.
+        SetHsmSeal = 103, "SET_HSM_SEAL";
     }
 }
 
@@ -120,6 +136,10 @@ impl Role {
             Self::Admin => matches!(
                 permission,
                 P::CreateInstance
+                    | P::ConnectHsm
+                    | P::DisconnectHsm
+                    | P::DescribeHsm
+                    | P::ListHsmOrphans
                     | P::DescribeInstance
                     | P::ListInstances
                     | P::IssueCallerCertificate
@@ -149,10 +169,17 @@ impl Role {
                     | P::PreferZone
                     | P::SaveSnapshot
                     | P::RaiseClusterVersion
+                    | P::DescribeHsm
+                    | P::ListHsmOrphans
+                    | P::DestroyHsmOrphan
+                    | P::SetHsmSeal
             ),
             Self::KeyAdmin => matches!(
                 permission,
                 P::CreateKey
+                    | P::BeginImport
+                    | P::ImportKey
+                    | P::DescribeHsm
                     | P::DescribeKey
                     | P::ListKeys
                     | P::EnableKey
@@ -184,6 +211,8 @@ impl Role {
             Self::Auditor => matches!(
                 permission,
                 P::TailAudit
+                    | P::DescribeHsm
+                    | P::ListHsmOrphans
                     | P::DescribeKey
                     | P::ListKeys
                     | P::GetClusterStatus

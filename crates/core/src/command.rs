@@ -346,6 +346,9 @@ pub enum Command {
         #[n(1)]
         expected: Option<Revision>,
     },
+    /// A change that has to do with an HSM.
+    #[n(15)]
+    Hsm(#[n(0)] Box<crate::hsm::Change>),
 }
 
 impl Command {
@@ -370,6 +373,7 @@ impl Command {
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),
             Self::SetReplicationMode { to, .. } => ("set the mode", Some(to.to_string())),
             Self::SetLeadership { .. } => ("say where the lead belongs", None),
+            Self::Hsm(change) => change.summary(),
         }
     }
 }

@@ -70,7 +70,7 @@ impl UnknownName {
 closed_set! {
     /// The kind and size of a key's material.
     KeySpec, "key spec", {
-        /// 32 bytes for envelope format 1, suite 1.
+        /// 32 bytes for envelope format 1.
         Aes256 = 1, "AES_256";
         /// 32 bytes for HMAC-SHA-256.
         Hmac256 = 2, "HMAC_256";
@@ -94,6 +94,16 @@ closed_set! {
         EcP256k1 = 11, "EC_P256K1";
         /// Edwards25519 (RFC 8032).
         Ed25519 = 12, "ED25519";
+        /// 16 bytes for envelope format 1, in an HSM.
+        Aes128 = 13, "AES_128";
+        /// 24 bytes for envelope format 1, in an HSM.
+        Aes192 = 14, "AES_192";
+        /// 16 bytes for CBC and ECB, in an HSM.
+        Aes128Raw = 15, "AES_128_RAW";
+        /// 24 bytes for CBC and ECB, in an HSM.
+        Aes192Raw = 16, "AES_192_RAW";
+        /// 32 bytes for CBC and ECB, in an HSM.
+        Aes256Raw = 17, "AES_256_RAW";
     }
 }
 
@@ -112,7 +122,7 @@ closed_set! {
 closed_set! {
     /// An algorithm that a caller can name in a request.
     Algorithm, "algorithm", {
-        /// Envelope format 1, suite 1: KBKDF-HMAC-SHA-256 and AES-256-GCM.
+        /// Envelope format 1: AES-GCM, in the suite of the key's backend.
         SymmetricDefault = 1, "SYMMETRIC_DEFAULT";
         /// RSAES-OAEP with SHA-256 (RFC 8017, 7.1).
         RsaOaepSha256 = 2, "RSAES_OAEP_SHA_256";
@@ -146,6 +156,14 @@ closed_set! {
         HmacSha384 = 16, "HMAC_SHA_384";
         /// HMAC with SHA-512.
         HmacSha512 = 17, "HMAC_SHA_512";
+        /// AES-CBC (NIST SP 800-38A, 6.2) with padding (RFC 5652, 6.3). Not authenticated.
+        AesCbcPkcs7 = 18, "AES_CBC_PKCS7";
+        /// AES-CBC of whole blocks. Not authenticated.
+        AesCbc = 19, "AES_CBC";
+        /// AES-ECB (NIST SP 800-38A, 6.1) with padding. Not authenticated, and equal blocks show.
+        AesEcbPkcs7 = 20, "AES_ECB_PKCS7";
+        /// AES-ECB of whole blocks. Not authenticated, and equal blocks show.
+        AesEcb = 21, "AES_ECB";
     }
 }
 
@@ -154,7 +172,8 @@ impl KeySpec {
     #[must_use]
     pub const fn usages(self) -> &'static [KeyUsage] {
         match self {
-            Self::Aes256 => &[KeyUsage::EncryptDecrypt],
+            Self::Aes128 | Self::Aes192 | Self::Aes256 => &[KeyUsage::EncryptDecrypt],
+            Self::Aes128Raw | Self::Aes192Raw | Self::Aes256Raw => &[KeyUsage::EncryptDecrypt],
             Self::Hmac256 | Self::Hmac384 | Self::Hmac512 => &[KeyUsage::GenerateVerifyMac],
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => {
                 &[KeyUsage::SignVerify, KeyUsage::EncryptDecrypt]
@@ -171,7 +190,13 @@ impl KeySpec {
     pub const fn algorithms(self, usage: KeyUsage) -> &'static [Algorithm] {
         use Algorithm as A;
         match (self, usage) {
-            (Self::Aes256, KeyUsage::EncryptDecrypt) => &[A::SymmetricDefault],
+            (Self::Aes128 | Self::Aes192 | Self::Aes256, KeyUsage::EncryptDecrypt) => {
+                &[A::SymmetricDefault]
+            }
+            // Never beside GCM: who may encrypt single blocks computes its key stream and its hash key.
+            (Self::Aes128Raw | Self::Aes192Raw | Self::Aes256Raw, KeyUsage::EncryptDecrypt) => {
+                &[A::AesCbcPkcs7, A::AesCbc, A::AesEcbPkcs7, A::AesEcb]
+            }
             (Self::Hmac256, KeyUsage::GenerateVerifyMac) => &[A::HmacSha256],
             (Self::Hmac384, KeyUsage::GenerateVerifyMac) => &[A::HmacSha384],
             (Self::Hmac512, KeyUsage::GenerateVerifyMac) => &[A::HmacSha512],
@@ -197,7 +222,38 @@ impl KeySpec {
     /// Tells whether the key has a public half that `GetPublicKey` can hand out.
     #[must_use]
     pub const fn is_asymmetric(self) -> bool {
-        !matches!(self, Self::Aes256 | Self::Hmac256 | Self::Hmac384 | Self::Hmac512)
+        self.secret_bytes().is_none()
+    }
+
+    /// Tells whether its ciphertexts are envelopes, which name their key and are authenticated.
+    #[must_use]
+    pub const fn makes_envelopes(self) -> bool {
+        matches!(self, Self::Aes128 | Self::Aes192 | Self::Aes256)
+    }
+
+    /// Returns the length of a symmetric key in bytes; `None` for key pairs.
+    #[must_use]
+    pub const fn secret_bytes(self) -> Option<usize> {
+        match self {
+            Self::Aes128 | Self::Aes128Raw => Some(16),
+            Self::Aes192 | Self::Aes192Raw => Some(24),
+            Self::Aes256 | Self::Aes256Raw | Self::Hmac256 => Some(32),
+            Self::Hmac384 => Some(48),
+            Self::Hmac512 => Some(64),
+            Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => None,
+            Self::EcP256 | Self::EcP384 | Self::EcP521 | Self::EcP256k1 | Self::Ed25519 => None,
+        }
+    }
+
+    /// Returns the length of an RSA key's modulus in bytes; `None` for other keys.
+    #[must_use]
+    pub const fn modulus_bytes(self) -> Option<usize> {
+        match self {
+            Self::Rsa2048 => Some(256),
+            Self::Rsa3072 => Some(384),
+            Self::Rsa4096 => Some(512),
+            _ => None,
+        }
     }
 }
 

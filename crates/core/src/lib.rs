@@ -16,6 +16,7 @@ pub mod clock;
 pub mod command;
 pub mod control;
 pub mod freshness;
+pub mod hsm;
 pub mod id;
 pub mod key;
 pub mod leadership;

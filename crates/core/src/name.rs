@@ -118,6 +118,10 @@ name! {
     /// Names an instance for people; the id is what counts.
     InstanceName, 64, "an instance's name"
 }
+name! {
+    /// Names a way to an HSM that the nodes' owner has set up: a library, its configuration and a token.
+    EndpointName, 64, "an HSM endpoint's name"
+}
 
 /// What people write beside a key: any text without control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode)]

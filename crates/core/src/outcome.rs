@@ -7,6 +7,7 @@ use crate::key::{IllegalTransition, KeySpec, KeyUsage};
 use crate::name::{CallerName, InstanceName, ZoneName};
 use crate::record::{
     Admission, Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, NodeRecord,
+    Reservation,
 };
 use crate::replication::Mode;
 use crate::topology::Misplaced;
@@ -31,7 +32,7 @@ pub enum Applied {
     /// A key was created or changed.
     #[n(2)]
     Key(#[n(0)] Box<KeyRecord>),
-    /// An instance was created.
+    /// An instance was created or changed.
     #[n(3)]
     Instance(#[n(0)] Box<InstanceRecord>),
     /// A caller's grants were set.
@@ -43,6 +44,9 @@ pub enum Applied {
     /// Nodes were recorded or changed.
     #[n(6)]
     Nodes(#[n(0)] Vec<NodeRecord>),
+    /// An object may be made in an HSM.
+    #[n(7)]
+    Reserved(#[n(0)] Box<Reservation>),
 }
 
 /// Why a command changed nothing.
@@ -332,6 +336,14 @@ pub enum Refusal {
         #[n(1)]
         mode: Box<Mode>,
     },
+    /// It has to do with an HSM.
+    #[error(transparent)]
+    #[n(38)]
+    Hsm(
+        #[n(0)]
+        #[from]
+        crate::hsm::Refusal,
+    ),
 }
 
 /// Returns how much later the one is, in seconds rounded up.

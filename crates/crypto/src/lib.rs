@@ -37,14 +37,16 @@ pub mod backend;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 pub mod data_key;
+pub mod hsm;
+pub mod import;
 pub mod limits;
 pub mod random;
 pub mod software;
 
 pub use backend::{
-    Call, Capabilities, Custody, Error, Failure, Generated, Health, InvalidInput, KeyBackend,
-    KeyCapability, KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, Unavailable,
-    Verdict,
+    Blocked, Call, Capabilities, Custody, Error, Failure, Generated, Health, InvalidInput,
+    KeyBackend, KeyCapability, KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply,
+    Unavailable, Verdict,
 };
 pub use data_key::{DataKey, generate_data_key};
 

@@ -21,12 +21,7 @@ pub const IMPORT_BYTES_MAX: usize = 8 * 1024;
 /// `None` where spec and algorithm are not RSA and OAEP.
 #[must_use]
 pub const fn oaep_plaintext_bytes_max(spec: KeySpec, algorithm: Algorithm) -> Option<usize> {
-    let modulus = match spec {
-        KeySpec::Rsa2048 => 256,
-        KeySpec::Rsa3072 => 384,
-        KeySpec::Rsa4096 => 512,
-        _ => return None,
-    };
+    let Some(modulus) = spec.modulus_bytes() else { return None };
     let digest = match algorithm {
         Algorithm::RsaOaepSha256 => 32,
         Algorithm::RsaOaepSha384 => 48,
@@ -36,13 +31,25 @@ pub const fn oaep_plaintext_bytes_max(spec: KeySpec, algorithm: Algorithm) -> Op
     Some(modulus - 2 * digest - 2)
 }
 
-pub(crate) fn check_plaintext(len: usize, max: usize) -> Result<(), Error> {
+/// Checks the length of a plaintext.
+///
+/// # Errors
+/// [`InvalidInput::TooLong`] over `max`.
+pub fn check_plaintext(len: usize, max: usize) -> Result<(), Error> {
     let way_out =
         "encrypt the data with a data key (GenerateDataKey) and keep the wrapped key beside it";
     check("plaintext", len, max, way_out)
 }
 
 pub(crate) fn check_message(algorithm: Algorithm, len: usize) -> Result<(), Error> {
+    check_message_within(algorithm, len, MESSAGE_BYTES_MAX)
+}
+
+/// Checks the length of a message to sign or to authenticate.
+///
+/// # Errors
+/// [`InvalidInput::TooLong`] over `max`.
+pub fn check_message_within(algorithm: Algorithm, len: usize, max: usize) -> Result<(), Error> {
     let way_out = match algorithm {
         Algorithm::Ed25519 => "sign a hash of the data as the message",
         Algorithm::HmacSha256 | Algorithm::HmacSha384 | Algorithm::HmacSha512 => {
@@ -50,7 +57,7 @@ pub(crate) fn check_message(algorithm: Algorithm, len: usize) -> Result<(), Erro
         }
         _ => "hash it yourself and send the digest with message type DIGEST",
     };
-    check("message", len, MESSAGE_BYTES_MAX, way_out)
+    check("message", len, max, way_out)
 }
 
 pub(crate) fn check(

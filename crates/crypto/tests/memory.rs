@@ -39,6 +39,7 @@ fn secret_part(spec: KeySpec) -> Range<usize> {
         KeySpec::Rsa2048 => 600,
         KeySpec::Rsa3072 => 880,
         KeySpec::Rsa4096 => 1150,
+        other => panic!("{other} is never in a node's memory"),
     };
     at..at + PATTERN_LEN
 }
@@ -130,7 +131,11 @@ async fn use_once(backend: &SoftwareBackend, key: &KeyHandle) {
 #[tokio::test]
 async fn dropped_handles_leave_no_key_in_memory() {
     let backend = SoftwareBackend::new().unwrap();
-    for spec in KeySpec::ALL.iter().copied() {
+    for spec in KeySpec::ALL
+        .iter()
+        .copied()
+        .filter(|spec| backend.capabilities().offers(*spec, spec.usages()[0]))
+    {
         for usage in spec.usages().iter().copied() {
             let template = KeyTemplate {
                 key_id: KeyId::from_bytes([1; 16]),

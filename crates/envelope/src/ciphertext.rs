@@ -19,11 +19,12 @@ use zeroize::Zeroizing;
 
 use crate::context::Context;
 use crate::frame::{self, Cause, Draw, Malformed, PREFIX_LEN, SealError};
+use crate::hsm::Suite;
 use crate::secret::ExposeKey;
 
-const MAGIC: u8 = 0xcb;
+pub(crate) const MAGIC: u8 = 0xcb;
 const FLAGS: u8 = 0;
-const LABEL: &str = "kms-ciphertext-v1";
+pub(crate) const LABEL: &str = "kms-ciphertext-v1";
 
 /// The ciphertext does not open, for whatever cause: a difference would tell tales.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -44,9 +45,13 @@ impl Header {
         Self { key, version: version.get() }
     }
 
-    /// Reads the header of a blob, strictly; needs no key.
+    /// Reads the header of a blob of any suite, strictly; needs no key.
     pub fn parse(blob: &[u8]) -> Result<Self, Malformed> {
-        let prefix = frame::parse_prefix(blob, MAGIC)?;
+        let prefix = match Suite::of(blob) {
+            Some(suite) if blob.len() < suite.overhead_bytes() => return Err(Malformed::TooShort),
+            Some(_) => frame::part(blob, 0),
+            None => frame::parse_prefix(blob, MAGIC)?,
+        };
         if prefix[3] != FLAGS {
             return Err(Malformed::Fourth);
         }
@@ -71,7 +76,7 @@ impl Header {
         Self { key, version }
     }
 
-    fn prefix(&self) -> [u8; PREFIX_LEN] {
+    pub(crate) fn prefix(&self) -> [u8; PREFIX_LEN] {
         frame::prefix(MAGIC, FLAGS, self.key.as_bytes(), self.version)
     }
 }
@@ -110,6 +115,8 @@ pub(crate) fn open_or_cause(
     context: &Context<'_>,
     blob: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, Cause> {
-    Header::parse(blob).map_err(|_| Cause::Format)?;
+    if Header::parse(blob).is_err() || Suite::of(blob).is_some() {
+        return Err(Cause::Format);
+    }
     frame::open(key, LABEL, &context.hash(), blob)
 }

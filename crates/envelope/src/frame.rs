@@ -59,7 +59,7 @@ pub enum SealError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// Shorter than the frame around an empty plaintext.
-    #[error("shorter than {OVERHEAD_BYTES} bytes")]
+    #[error("shorter than the frame around an empty plaintext")]
     TooShort,
     /// The first byte is that of something else, such as base64 text or JSON.
     #[error("does not begin with the format's first byte")]
@@ -185,7 +185,7 @@ pub(crate) fn prefix(magic: u8, fourth: u8, id: &[u8; 16], number: u32) -> [u8; 
     prefix
 }
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 const SUITE: u8 = 1;
 
 /// Copies `N` bytes out of a blob whose length has been checked.

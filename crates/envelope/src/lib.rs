@@ -14,6 +14,7 @@ pub mod ciphertext;
 pub mod context;
 pub mod file;
 mod frame;
+pub mod hsm;
 pub mod kdf;
 pub mod message;
 pub mod record;

@@ -108,11 +108,51 @@ impl Keyring {
         state: &(impl Read + ?Sized),
         record: &SealedRecord,
     ) -> Result<SecretBytes, RecordError> {
+        self.open_for_instance(state, RecordKind::KeyMaterial, record)
+    }
+
+    /// Seals the password of an instance's HSM under the instance's current key, at the instance's revision.
+    pub fn seal_credential(
+        &self,
+        state: &(impl Read + ?Sized),
+        instance: &InstanceRecord,
+        password: &SecretBytes,
+    ) -> Result<SealedRecord, RecordError> {
+        let wrapping = self.instance_key(state, instance.id, instance.key_version)?;
+        let wrap = instance_wrap(instance.id, instance.key_version);
+        let place = credential_place(instance.id);
+        seal_record(
+            &*wrapping,
+            &wrap,
+            self.cluster,
+            place,
+            instance.revision,
+            password.danger_expose(),
+        )
+    }
+
+    /// Reads and opens the password of an instance's HSM; `None` where none is stored.
+    pub fn open_credential(
+        &self,
+        state: &(impl Read + ?Sized),
+        instance: InstanceId,
+    ) -> Result<Option<SecretBytes>, RecordError> {
+        let record = SealedRecord::load(state, &credential_place(instance))?;
+        let open = |record| self.open_for_instance(state, RecordKind::BackendCredential, &record);
+        record.map(open).transpose()
+    }
+
+    fn open_for_instance(
+        &self,
+        state: &(impl Read + ?Sized),
+        kind: RecordKind,
+        record: &SealedRecord,
+    ) -> Result<SecretBytes, RecordError> {
         let damaged = |_| RecordError::Damaged(record.kind);
         let found = Wrap::parse(&record.blob).map_err(|_| RecordError::Damaged(record.kind))?;
         let version = InstanceKeyVersion::new(found.version).map_err(damaged)?;
         let wrap = instance_wrap(record.instance, version);
-        if record.kind != RecordKind::KeyMaterial || found != wrap {
+        if record.kind != kind || found != wrap {
             return Err(RecordError::Damaged(record.kind));
         }
         let key = self.instance_key(state, record.instance, version)?;
@@ -204,6 +244,10 @@ impl Keyring {
         // The map is whole after every step of its methods, so poison means nothing.
         self.instances.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn credential_place(instance: InstanceId) -> Place {
+    (RecordKind::BackendCredential, instance, InstanceRecord::CREDENTIAL_KEY.to_vec())
 }
 
 fn instance_wrap(instance: InstanceId, version: InstanceKeyVersion) -> Wrap {

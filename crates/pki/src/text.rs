@@ -40,7 +40,8 @@ fn without_value(message: &str) -> &str {
 }
 
 /// Makes text safe for a terminal: whoever wrote it must not move the operator's cursor.
-pub(crate) fn plain(text: &str) -> String {
+#[must_use]
+pub fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 

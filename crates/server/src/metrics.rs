@@ -41,6 +41,7 @@ pub(crate) const SCRAPES_TOTAL: &str = "twinkeep_server_scrapes_total";
 pub(crate) fn describe_all() {
     twinkeep_api::metrics::describe();
     twinkeep_audit::metrics::describe();
+    twinkeep_pkcs11::metrics::describe();
     twinkeep_raft::metrics::describe();
     twinkeep_storage::metrics::describe();
     describe();
@@ -156,9 +157,11 @@ mod tests {
     use super::*;
 
     const DOCS: &str = include_str!("../../../docs/observability.md");
-    const CRATES: [&str; 5] = ["api", "audit", "raft", "server", "storage"];
+    const CRATES: [&str; 6] = ["api", "audit", "pkcs11", "raft", "server", "storage"];
     /// What a name may end with: what it counts, or what one of it is.
-    const UNITS: [&str; 22] = [
+    const UNITS: [&str; 24] = [
+        "endpoints",
+        "objects",
         "total",
         "seconds",
         "bytes",
@@ -197,7 +200,7 @@ mod tests {
             assert!(CRATES.contains(&words[1]) && words.len() >= 3, "{name}");
             let unit = words[words.len() - 1];
             assert!(UNITS.contains(&unit), "{name} ends with no unit");
-            let lower = |c: char| c.is_ascii_lowercase() || c == '_';
+            let lower = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
             assert!(name.chars().all(lower) && !name.contains("__"), "{name}");
             let counts = description.kind.name() == "counter";
             assert_eq!(unit == "total", counts, "{name}: counters, and only they, are totals");
@@ -209,9 +212,10 @@ mod tests {
     #[test]
     fn no_two_crates_share_a_name() {
         let mut names = BTreeSet::new();
-        let describes: [fn(); 5] = [
+        let describes: [fn(); 6] = [
             twinkeep_api::metrics::describe,
             twinkeep_audit::metrics::describe,
+            twinkeep_pkcs11::metrics::describe,
             twinkeep_raft::metrics::describe,
             twinkeep_storage::metrics::describe,
             describe,

@@ -75,6 +75,16 @@ pub(crate) const CASES: &[Case] = &[
     one("instance create", "test-{n} --as admin").refuses("main --as admin", 4, "exists"),
     one("instance describe", "{instance}").refuses("{no-instance}", 4, "twinkeep instance list"),
     one("instance list", "").refuses("--root {no-root}", 3, "check `root`"),
+    // These need an HSM: tests/hsm.rs and tests/secrets.rs.
+    other("instance hsm connect").refuses("main", 2, "--via"),
+    other("instance hsm reconnect").refuses("main --password-file {folder}/none", 1, "No such file"),
+    other("instance hsm disconnect").refuses("main", 2, "--yes"),
+    other("instance hsm status").refuses("main", 4, "--type HARDWARE"),
+    other("instance hsm orphans").refuses("none", 1, "twinkeep instance list"),
+    other("instance hsm destroy-orphan").refuses("main x", 2, "--yes"),
+    other("key import").refuses("{folder}/none", 1, "No such file"),
+    other("cluster hsm-seal add").refuses("", 4, "hsm.seal-endpoint"),
+    other("cluster hsm-seal remove").refuses("extra", 2, "--help"),
     one("access issue-certificate", "caller-{n} --out {folder}/caller-{n} --as admin")
         .refuses("caller-x --out {folder}/caller-x", 3, "--as admin"),
     one("access grant", "caller-{n} --role KEY_USER --as admin").refuses("x --role KING --as admin", 2, "KEY_ADMIN"),

@@ -16,6 +16,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{InstanceId, RequestId};
 use twinkeep_proto::v1::method::Method;
 
+use super::attempt::Asker;
 use super::identity::Peer;
 use crate::error::CallError;
 use crate::limits::TRACE_BYTES_MAX;
@@ -163,6 +164,17 @@ impl Draft {
 
     pub(crate) fn set_principal(&self, principal: Principal) {
         self.inner.lock().principal = principal;
+    }
+
+    /// Returns who asks, for the records of what is attempted in their name.
+    pub(crate) fn asker(&self) -> Asker {
+        Asker {
+            request: self.request,
+            client_trace: self.client_trace.clone(),
+            principal: self.inner.lock().principal.clone(),
+            source: self.peer.remote,
+            surface: self.surface,
+        }
     }
 
     /// Adds to what the record says.

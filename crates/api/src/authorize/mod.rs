@@ -9,11 +9,13 @@
 //! | `places.rs`   | [`places::Places`]: how many calls a caller has open                           |
 //! | `together.rs` | the calls of a batch, one after the other or side by side                      |
 //! | `draft.rs`    | [`draft::Draft`]: the call's audit record until it is written                  |
+//! | `attempt.rs`  | [`Asker`]: the record that goes before an effect in an HSM                     |
 //!
 //! The order is: audit permit, identity, a place among the caller's open calls, the state that the caller
 //! has seen, the permission anywhere, then the handler, which has to authorise each resource that it touches. A caller without the
 //! permission learns nothing about its request, be it well formed or not.
 
+mod attempt;
 mod draft;
 mod entered;
 mod gate;
@@ -24,6 +26,7 @@ mod together;
 
 pub use identity::Peer;
 
+pub(crate) use attempt::{Asker, Attempt};
 pub(crate) use entered::{Authorized, Entered};
 pub(crate) use gate::{Answers, Gate, Handle, HandleStream, Outgoing};
 pub(crate) use session::{Session, Terms};

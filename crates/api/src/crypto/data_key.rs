@@ -84,7 +84,7 @@ impl Crypto {
         };
         let ready = self.ready(&key, want).await?;
         let data_key =
-            generate_data_key(ready.backend, ready.call, ready.handle(), len, context).await?;
+            generate_data_key(&**ready.backend, ready.call, ready.handle(), len, context).await?;
         self.settle(call, &ready)?;
         Ok((data_key, ready))
     }

@@ -1,7 +1,7 @@
 //! Encrypt, Decrypt, ReEncrypt.
 
 use bytes::Bytes;
-use twinkeep_core::key::{KeySpec, KeyUsage};
+use twinkeep_core::key::KeyUsage;
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
 use twinkeep_proto::v1;
@@ -175,7 +175,7 @@ impl Crypto {
         };
         let version = match key.resource().spec {
             // Compared before anything is derived: a ciphertext of another key does not open.
-            KeySpec::Aes256 => {
+            spec if spec.makes_envelopes() => {
                 let header = header(sealed.ciphertext)?;
                 if header.key() != key.resource().id {
                     return Err(CallError::InvalidCiphertext);

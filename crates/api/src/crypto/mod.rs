@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeyState, KeyUsage};
-use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _};
-use twinkeep_crypto::{Call, KeyBackend, KeyHandle};
+use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin, Record as _};
+use twinkeep_crypto::{Call, KeyHandle};
 use twinkeep_proto::v1::CryptoStreamRequest;
 use twinkeep_proto::v1::crypto_service_server::CryptoService;
 
@@ -29,9 +29,10 @@ use crate::error::CallError;
 use crate::field;
 use crate::ground::Ground;
 use crate::handles::{Handles, Opened};
+use crate::hardware::Tally;
 use crate::limits::{DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, Work, cost};
 use crate::operation::{self as op, Operation};
-use crate::ports::{Backends, Ports};
+use crate::ports::{Backend, Backends, Freshness, Ports, check_connected};
 use crate::records::Kept;
 use crate::stream::{self, Driver};
 
@@ -41,6 +42,7 @@ pub(crate) struct Crypto {
     gate: Arc<Gate>,
     handles: Arc<Handles>,
     backends: Backends,
+    tally: Arc<Tally>,
     stop: CancellationToken,
     /// Places for calls that wait until their key may be used.
     durable_waits: Arc<Semaphore>,
@@ -70,10 +72,12 @@ struct Ready<'a> {
     key: Kept<KeyRecord>,
     version: Kept<KeyVersionRecord>,
     algorithm: Algorithm,
-    backend: &'a dyn KeyBackend,
+    backend: Backend<'a>,
     call: Call,
     opened: Opened,
     ground: Ground,
+    /// Whether its result counts among the encryptions that the version bears.
+    wears: bool,
 }
 
 impl Ready<'_> {
@@ -91,10 +95,15 @@ impl Ready<'_> {
 }
 
 impl Crypto {
-    pub(crate) fn new(gate: Arc<Gate>, handles: Arc<Handles>, ports: &Ports) -> Self {
+    pub(crate) fn new(
+        gate: Arc<Gate>,
+        handles: Arc<Handles>,
+        tally: Arc<Tally>,
+        ports: &Ports,
+    ) -> Self {
         let (backends, stop) = (ports.backends.clone(), ports.stop.clone());
         let durable_waits = Arc::new(Semaphore::new(DURABLE_WAITS_MAX));
-        Self { gate, handles, backends, stop, durable_waits }
+        Self { gate, handles, backends, tally, stop, durable_waits }
     }
 
     /// Refuses a version that the wrong loss could still take away: what was made with it would stay. Waits first: another
@@ -139,21 +148,21 @@ impl Crypto {
             call.draft().uses_private_key();
         }
         let backend_call = Call::until(call.deadline()).of(call.share());
-        let opened = self.handles.open(backend_call, &key, &version).await?;
-        let ground = ground(call, &key, &version, Some(opened.clone()))?;
-        Ok(Ready {
-            backend: self.backends.of(version.backend),
-            key,
-            version,
-            algorithm,
-            call: backend_call,
-            opened,
-            ground,
-        })
+        let mut ground = ground(call, &key, &version)?;
+        let backend = self.backends.of(&ground.instance)?;
+        let opened = self.handles.open(backend_call, &**backend, &key, &version).await?;
+        ground.opened = Some(opened.clone());
+        let wears = version.backend == BackendKind::Pkcs11
+            && key.spec.makes_envelopes()
+            && want.work == Work::Light;
+        Ok(Ready { wears, backend, key, version, algorithm, call: backend_call, opened, ground })
     }
 
     /// Lets a result go if what it rests on has not moved.
     fn settle<O: Operation>(&self, call: &Entered<O>, ready: &Ready<'_>) -> Result<(), CallError> {
+        if ready.wears {
+            self.tally.count(&ready.version)?;
+        }
         ready.ground.check(call, &self.handles)
     }
 }
@@ -172,11 +181,11 @@ fn ground<O: Operation>(
     call: &Entered<O>,
     key: &Kept<KeyRecord>,
     version: &Kept<KeyVersionRecord>,
-    opened: Option<Opened>,
 ) -> Result<Ground, CallError> {
     let instance = call.records().instance(key.instance)?;
     let instance = instance.ok_or_else(|| CallError::Missing(key.instance.to_string()))?;
-    Ok(Ground { key: key.clone(), version: version.clone(), instance, opened })
+    check_connected(&instance)?;
+    Ok(Ground { key: key.clone(), version: version.clone(), instance, opened: None })
 }
 
 fn version<O: Operation>(
@@ -185,11 +194,42 @@ fn version<O: Operation>(
     wanted: Version<'_>,
 ) -> Result<Kept<KeyVersionRecord>, CallError> {
     match wanted {
-        Version::Primary | Version::Id("") => primary(call, key),
+        Version::Primary | Version::Id("") => newest_usable(call, key),
         Version::Id(text) => version_by_id(call, key, field::parse("key_version_id", text)?),
-        Version::OfCiphertext(number) => {
-            call.records().version(key.id, number)?.ok_or(CallError::InvalidCiphertext)
+        Version::OfCiphertext(number) => call
+            .records()
+            .version(key.id, number)?
+            .map_or_else(|| Err(unknown_version(call, key, number)), Ok),
+    }
+}
+
+/// Returns the primary version, or the one before it while a rotation is not durable yet: keys are rotated when they are busiest.
+fn newest_usable<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+) -> Result<Kept<KeyVersionRecord>, CallError> {
+    let primary = primary(call, key)?;
+    match KeyVersionNumber::new(key.primary.get() - 1) {
+        Ok(before) if primary.created_index > call.records().control().usable_up_to() => {
+            Ok(call.records().version(key.id, before)?.unwrap_or(primary))
         }
+        _ => Ok(primary),
+    }
+}
+
+/// A key that rotates may have a version that other nodes know of already, and a good ciphertext must not be called invalid.
+fn unknown_version<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+) -> CallError {
+    let rotates = primary(call, key).is_ok_and(|primary| primary.origin == Some(Origin::Hsm));
+    let may_exist = key.primary.next() == Some(version)
+        || call.records().control().freshness() != Freshness::Fresh;
+    if rotates && may_exist {
+        CallError::NotDurableYet { key: key.id, version }
+    } else {
+        CallError::InvalidCiphertext
     }
 }
 

@@ -31,7 +31,7 @@ impl Handle<op::GetPublicKey> for Crypto {
             let problem = format!("{} is of spec {}, which has no public half", key.id, key.spec);
             return Err(Invalid::Text { field: "key_id", problem }.into());
         };
-        ground(call, &key, &version, None)?.check(call, &self.handles)?;
+        ground(call, &key, &version)?.check(call, &self.handles)?;
         Ok(v1::GetPublicKeyResponse {
             public_key_der: public_key.clone().into(),
             public_key_der_crc32c: checksum::of(public_key),

@@ -11,6 +11,7 @@ use twinkeep_core::record::{KeyRecord, KeyVersionRecord};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::key_service_server::KeyService;
 
+pub(crate) use self::create::{Wanted, drawn, seal_generated};
 use crate::authorize::{Entered, Gate, Handle};
 use crate::change::Changes;
 use crate::convert;
@@ -18,19 +19,19 @@ use crate::crypto::versions;
 use crate::error::CallError;
 use crate::field;
 use crate::operation::{self as op, Operation};
-use crate::ports::{Backends, Ports};
+use crate::ports::Ports;
 use crate::records::Kept;
 
 /// `twinkeep.v1.KeyService`.
 pub(crate) struct Keys {
     gate: Arc<Gate>,
     changes: Changes,
-    backends: Backends,
+    ports: Ports,
 }
 
 impl Keys {
     pub(crate) fn new(gate: Arc<Gate>, ports: &Ports) -> Self {
-        Self { gate, changes: Changes::new(ports), backends: ports.backends.clone() }
+        Self { gate, changes: Changes::new(ports), ports: ports.clone() }
     }
 }
 

@@ -68,3 +68,20 @@ answer!(SaveSnapshotResponse);
 
 request!(TailAuditRequest, |_m, _a| ());
 answer!(TailAuditResponse);
+
+request!(ConnectHsmRequest, |m, a| a.instance(&m.instance_id), wiping password);
+answer!(ConnectHsmResponse);
+request!(DisconnectHsmRequest, |m, a| a.instance(&m.instance_id));
+answer!(DisconnectHsmResponse);
+request!(DescribeHsmRequest, |m, a| a.instance(&m.instance_id));
+answer!(DescribeHsmResponse);
+request!(ListHsmOrphansRequest, |m, a| a.instance(&m.instance_id));
+answer!(ListHsmOrphansResponse);
+request!(DestroyHsmOrphanRequest, |m, a| a.instance(&m.instance_id));
+answer!(DestroyHsmOrphanResponse);
+request!(BeginImportRequest, |m, a| a.instance(&m.instance_id));
+answer!(BeginImportResponse);
+request!(ImportKeyRequest, |m, a| a.instance(&m.instance_id));
+answer!(ImportKeyResponse);
+request!(SetHsmSealRequest, |_m, _a| ());
+answer!(SetHsmSealResponse);

@@ -5,23 +5,30 @@
 //! | `control.rs`  | [`ControlPlane`]  | the replicated state, and changes to it                   |
 //! | `vault.rs`    | [`Vault`]         | sealing and opening records under the instances' keys     |
 //! | `cluster.rs`  | [`ClusterControl`]| this node, the other nodes, membership, sealing           |
+//! | `hsms.rs`     | [`Hsms`]          | the HSM clusters of hardware instances                    |
 //! | `issuer.rs`   | [`CallerIssuer`]  | certificates for callers                                  |
 //!
 //! The audit log is [`twinkeep_audit::Log`] itself. The server implements the traits; the tests of this crate do so in memory.
 
 mod cluster;
 mod control;
+mod hsms;
 mod issuer;
 mod vault;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use twinkeep_audit::Log;
 use twinkeep_core::clock::Clock;
-use twinkeep_core::record::BackendKind;
+use twinkeep_core::hsm::Refusal;
+use twinkeep_core::record::{InstanceKind, InstanceRecord, InstanceStatus};
 use twinkeep_crypto::KeyBackend;
+use twinkeep_crypto::hsm::Hsm;
+
+use crate::error::CallError;
 
 pub use cluster::{
     Admit, Admitted, Certificate, ClusterControl, ClusterError, Diagnosis, Lead, LeadershipChange,
@@ -31,6 +38,7 @@ pub use cluster::{
 pub use control::{
     Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
 };
+pub use hsms::Hsms;
 pub use issuer::{CallerIssuer, IssueError, Issued};
 pub use vault::{Vault, VaultError};
 
@@ -66,15 +74,41 @@ impl fmt::Debug for Ports {
 pub struct Backends {
     /// Keys in sealed records, used in this process.
     pub software: Arc<dyn KeyBackend>,
+    /// Keys in the HSMs of their instances.
+    pub hardware: Arc<dyn Hsms>,
 }
 
 impl Backends {
-    /// Returns the backend of a kind. There is no other to fall back to.
-    #[must_use]
-    pub fn of(&self, kind: BackendKind) -> &dyn KeyBackend {
-        match kind {
-            BackendKind::Software => &*self.software,
+    /// Returns the backend of an instance. There is no other to fall back to.
+    pub(crate) fn of(&self, instance: &InstanceRecord) -> Result<Backend<'_>, CallError> {
+        match instance.kind {
+            InstanceKind::Software => Ok(Cow::Borrowed(&self.software)),
+            InstanceKind::Hardware => Ok(Cow::Owned(self.hsm(instance)? as _)),
         }
+    }
+
+    /// Returns the HSM cluster of a hardware instance that is connected.
+    pub(crate) fn hsm(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
+        check_hardware(instance)?;
+        check_connected(instance)?;
+        self.hardware.of(instance)
+    }
+}
+
+/// A backend for the length of a call. Borrowed where it can be: all threads would meet at its count of references.
+pub(crate) type Backend<'a> = Cow<'a, Arc<dyn KeyBackend>>;
+
+pub(crate) fn check_hardware(instance: &InstanceRecord) -> Result<(), Refusal> {
+    match instance.kind {
+        InstanceKind::Hardware => Ok(()),
+        InstanceKind::Software => Err(Refusal::NotHardware(instance.id)),
+    }
+}
+
+pub(crate) fn check_connected(instance: &InstanceRecord) -> Result<(), Refusal> {
+    match instance.status {
+        InstanceStatus::Connected => Ok(()),
+        status => Err(Refusal::Status { instance: instance.id, status }),
     }
 }
 

@@ -59,6 +59,9 @@ pub(crate) enum Online {
     },
     /// Lets the cluster behave as newer software does, once every node runs it. There is no way back.
     RaiseVersion(version::RaiseVersion),
+    /// Lets an HSM unseal nodes when they start, or ends that.
+    #[command(subcommand)]
+    HsmSeal(crate::hsm::Seal),
     /// Takes a node out for ever.
     Remove {
         /// The node's number, as `twinkeep cluster members` lists it.
@@ -100,6 +103,7 @@ impl Online {
                 warn_of_halves(&members);
                 show(format, &Members::after(&members, &client, pinned).await)
             }
+            Self::HsmSeal(seal) => seal.run(context, &client).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node: node_id, .. } => {
                 // Afterwards nobody lists it any more.

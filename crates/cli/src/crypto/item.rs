@@ -77,7 +77,7 @@ fn as_many<A>(answers: Vec<A>, count: usize) -> Result<Vec<A>, Error> {
 
 /// What the same call would have failed with alone.
 fn failed(error: v1::ItemError) -> Error {
-    let v1::ItemError { code, message } = error;
+    let v1::ItemError { code, message, .. } = error;
     // Using a key changes nothing.
     let outcome = Outcome::NotDone;
     match Code::from_i32(code) {

@@ -44,6 +44,10 @@ pub(crate) struct Settings {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Topology>,
+    /// Where the first instance keeps its keys. `hsm` prepares SoftHSM, and adds a hardware instance to a cluster that has none.
+    #[arg(long, value_enum, default_value_t)]
+    #[serde(skip)]
+    pub(super) backend: Backend,
     /// Log entries between two snapshots, for a cluster that is made now.
     #[arg(long, default_value_t = Settings::default().snapshot_every)]
     snapshot_every: u64,
@@ -75,6 +79,13 @@ pub(crate) struct Settings {
     namespaces: Option<String>,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Backend {
+    #[default]
+    Software,
+    Hsm,
+}
+
 fn fail_back_after_ms() -> u32 {
     Settings::default().fail_back_after_ms
 }
@@ -83,6 +94,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             topology: None,
+            backend: Backend::default(),
             snapshot_every: 20_000,
             log_filter: None,
             otlp_endpoint: None,
@@ -313,6 +325,11 @@ impl Layout {
         std::fs::write(folder.join("twinkeepd.toml"), text).context("cannot write a configuration")
     }
 
+    /// Tells whether the first instance and the first key are in SoftHSM.
+    pub(super) fn has_hsm(&self) -> bool {
+        self.path("hsm/ready").exists()
+    }
+
     fn config(&self, node: &DevNode) -> String {
         let folder = std::path::absolute(self.folder(node)).unwrap_or_else(|_| self.folder(node));
         let quoted = |path: PathBuf| toml::Value::String(path.display().to_string()).to_string();
@@ -372,6 +389,13 @@ impl Layout {
             text += &format!("\n[tracing]\notlp-endpoint = {endpoint}\nsample-ratio = 1.0\n");
         }
         if !node.witness {
+            let hsm = std::path::absolute(self.path("hsm")).unwrap_or_default();
+            let (password, hsm) = (quoted(hsm.join("password")), quoted(hsm));
+            text += &format!("\n[hsm]\nendpoints-dir = {hsm}\n");
+            if self.settings.backend == Backend::Hsm || self.has_hsm() {
+                text +=
+                    &format!("seal-endpoint = \"hsm-{zone}\"\nseal-password-file = {password}\n");
+            }
             let file = std::path::absolute(self.path("passphrase")).unwrap_or_default();
             text += &format!("\n[unseal]\npassphrase-file = {}\n", quoted(file));
         }

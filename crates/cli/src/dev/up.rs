@@ -12,8 +12,8 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::{OrderFile, PrivateKey, pem};
 use twinkeep_proto::local::v1::{InitRequest, Operator};
 
-use super::layout::{DevNode, Held, Layout, Settings};
-use super::{process, removed};
+use super::layout::{Backend, DevNode, Held, Layout, Settings};
+use super::{hsm, process, removed};
 use crate::{admission, init};
 
 /// Longest wait for a cluster to form or to find a leader again.
@@ -28,6 +28,7 @@ pub(crate) const ADMIN: &str = "admin";
 /// Starts the cluster of a folder, making it first if there is none.
 pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Result<Layout> {
     let _lock = process::lock(home)?;
+    let backend = settings.backend;
     if let Some(mut layout) = Layout::load(home)?.filter(|layout| layout.path("ready").exists()) {
         layout.check_topology(&settings)?;
         let nodes = layout.nodes().to_vec();
@@ -37,6 +38,11 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
         }
         let unlisted = removed::wait(&layout, &nodes).await?;
         removed::retire(&mut layout, unlisted).await?;
+        let admin = client(&layout, ADMIN)?;
+        if backend == Backend::Hsm && !layout.has_hsm() {
+            wait_until_all_know(&layout, &furnish(&layout, &admin, backend).await?).await?;
+        }
+        hsm::wait_until_served(&layout, &admin).await?;
         return Ok(layout);
     }
     // Held until the last node listens.
@@ -52,11 +58,15 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     }
     progress("the members become voters together");
     promote(&admin, node_ids).await?;
-    let furnished = furnish(&layout, &admin).await?;
+    progress("the first instance, caller and key are made");
+    let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
+    new_caller(&layout, &admin, CALLER, roles.map(grant).to_vec()).await?;
+    let furnished = furnish(&layout, &admin, backend).await?;
     // From here on there are keys, and the next call must not take the folder for a half-made one.
     std::fs::write(layout.path("ready"), "").context("cannot finish the cluster's folder")?;
     wait_until_all_serve(&layout).await?;
     wait_until_all_know(&layout, &furnished).await?;
+    hsm::wait_until_served(&layout, &admin).await?;
     Ok(layout)
 }
 
@@ -68,6 +78,7 @@ fn fresh_layout(home: &std::path::Path, settings: Settings) -> anyhow::Result<(L
             remove(&half_made.folder(node))?;
         }
         remove(&half_made.path("callers"))?;
+        remove(&half_made.path("hsm"))?;
         for name in ["passphrase", "cluster-id", "layout.toml"] {
             remove_file(&half_made.path(name))?;
         }
@@ -134,7 +145,7 @@ fn operator(layout: &Layout, name: &str) -> anyhow::Result<Operator> {
     Ok(Operator { name: name.to_owned(), public_key: public_key.trim().to_owned() })
 }
 
-fn random_hex() -> anyhow::Result<String> {
+pub(super) fn random_hex() -> anyhow::Result<String> {
     let mut bytes = [0; 16];
     let mut source = std::fs::File::open("/dev/urandom").context("cannot open /dev/urandom")?;
     std::io::Read::read_exact(&mut source, &mut bytes)?;
@@ -198,9 +209,7 @@ struct Furnished {
     state_index: u64,
 }
 
-/// Makes the first instance, the first caller and the first key.
-async fn furnish(layout: &Layout, admin: &Client) -> anyhow::Result<Furnished> {
-    progress("the first instance, caller and key are made");
+async fn software_instance(admin: &Client) -> anyhow::Result<String> {
     let instance = admin
         .create_instance(v1::CreateInstanceRequest {
             name: "main".to_owned(),
@@ -209,9 +218,15 @@ async fn furnish(layout: &Layout, admin: &Client) -> anyhow::Result<Furnished> {
         })
         .await
         .context("the first instance was not made")?;
-    let instance_id = instance.instance.context("the answer names no instance")?.instance_id;
-    let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
-    new_caller(layout, admin, CALLER, roles.map(grant).to_vec()).await?;
+    Ok(instance.instance.context("the answer names no instance")?.instance_id)
+}
+
+/// Makes the first instance and the first key.
+async fn furnish(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::Result<Furnished> {
+    let instance_id = match backend {
+        Backend::Software => software_instance(admin).await?,
+        Backend::Hsm => hsm::instance(layout, admin).await?,
+    };
     let app = client(layout, CALLER)?;
     // On a busy machine a node may be asked that has not learned of the roles yet.
     app.require_state_index(admin.state_index());
@@ -228,6 +243,9 @@ async fn furnish(layout: &Layout, admin: &Client) -> anyhow::Result<Furnished> {
     let key_id = key.key.context("the answer names no key")?.key_id;
     std::fs::write(layout.path("first-key"), &key_id)?;
     std::fs::write(layout.path("first-instance"), instance_id)?;
+    if backend == Backend::Hsm {
+        std::fs::write(layout.path("hsm/ready"), "")?;
+    }
     Ok(Furnished { key_id, state_index: app.state_index() })
 }
 

@@ -32,6 +32,8 @@ struct Process {
 pub(super) struct Ready {
     home: PathBuf,
     first_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hardware_instance: Option<String>,
     seconds: f64,
     #[serde(flatten)]
     processes: Processes,
@@ -53,7 +55,16 @@ impl Ready {
     pub(super) fn of(layout: &Layout, took: Duration) -> Self {
         let first_key = std::fs::read_to_string(layout.path("first-key")).unwrap_or_default();
         let home = layout.path("");
-        Self { home, first_key, seconds: took.as_secs_f64(), processes: Processes::of(layout) }
+        let hardware_instance = std::fs::read_to_string(layout.path("first-instance"))
+            .ok()
+            .filter(|_| layout.has_hsm());
+        Self {
+            home,
+            first_key,
+            hardware_instance,
+            seconds: took.as_secs_f64(),
+            processes: Processes::of(layout),
+        }
     }
 }
 
@@ -71,7 +82,7 @@ impl Show for Processes {
 impl Show for Ready {
     /// Prints commands that work as they are printed, from the folder that this one was called in.
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Self { home, first_key, seconds, processes } = self;
+        let Self { home, first_key, hardware_instance, seconds, processes } = self;
         let has_witness = processes.nodes.iter().any(|node| node.client_address.is_none());
         let third = if has_witness { "and a witness" } else { "without a third place" };
         let own = env::current_exe().unwrap_or_else(|_| PathBuf::from("twinkeep"));
@@ -92,12 +103,17 @@ impl Show for Ready {
             writeln!(out, "  export TWINKEEP_HOME='{}'", home.display())?;
         }
         writeln!(out, "  {own} cluster status")?;
+        let mut within = String::new();
+        if let Some(instance) = hardware_instance {
+            writeln!(out, "  {own} instance hsm status {}", super::hsm::INSTANCE)?;
+            within = format!(" --instance {instance}");
+        }
         writeln!(
             out,
             "  echo 'attack at dawn' | {own} encrypt --key {first_key} -o message.enc --force"
         )?;
         writeln!(out, "  {own} decrypt message.enc")?;
-        writeln!(out, "  {own} key create --spec EC_P256 --usage SIGN_VERIFY")?;
+        writeln!(out, "  {own} key create --spec EC_P256 --usage SIGN_VERIFY{within}")?;
         writeln!(
             out,
             "  {own} dev kill-zone a && {own} decrypt message.enc && {own} dev start-zone a"

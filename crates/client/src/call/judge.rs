@@ -97,6 +97,12 @@ impl<A: Answer> Race<'_, A> {
             return self.again_if(safety.repeats());
         }
         match status.code() {
+            // The node is well and its HSM is not. That may last for days, while the node answers for other keys, so this is
+            // neither forgotten at its next success nor paid for from the budget: it has cost the service nothing.
+            Code::Unavailable if safety.crypto() && retry_after(status).is_some() => {
+                node.degraded();
+                if self.attempts < ATTEMPTS_MAX { self.unless_bound() } else { After::Wait }
+            }
             Code::Unavailable => {
                 let unknown = safety.writes() && !not_done(status);
                 self.maybe_done |= unknown;

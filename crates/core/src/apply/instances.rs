@@ -1,11 +1,13 @@
 //! Instances.
 
-use super::{Apply, Done, check_when_stale, now_ms, refuse};
+use super::{Apply, Done, check_when_stale, needs_version, now_ms, refuse};
 use crate::command::CreateInstance;
 use crate::id::{InstanceId, InstanceKeyVersion, Revision};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
-use crate::record::{ClusterRecord, InstanceRecord, InstanceStatus, Record, RecordKind};
+use crate::record::{
+    ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, Record, RecordKind,
+};
 use crate::state::Write;
 
 /// Most instances of a cluster. Names are compared one by one, so this also bounds the work.
@@ -22,6 +24,13 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
             return refuse(refusal);
         }
+        let status = match new.kind {
+            InstanceKind::Software => InstanceStatus::Connected,
+            InstanceKind::Hardware => match needs_version(cluster, ClusterVersion::HARDWARE) {
+                Ok(()) => InstanceStatus::Uninitialized,
+                Err(refusal) => return refuse(refusal),
+            },
+        };
         let existing = InstanceRecord::all(self.state)?;
         if new.id == InstanceId::CLUSTER
             || existing.iter().any(|old| old.id == new.id || old.name == new.name)
@@ -41,12 +50,14 @@ impl<S: Write> Apply<'_, S> {
             id: new.id,
             name: new.name,
             kind: new.kind,
-            status: InstanceStatus::Connected,
+            status,
             key_version: InstanceKeyVersion::FIRST,
             created_by,
             created_ms: now_ms(self.state)?,
             revision: Revision::FIRST,
             when_stale: new.when_stale,
+            hsm: None,
+            reason: None,
         };
         new.sealed.store(self.state);
         instance.store(self.state);

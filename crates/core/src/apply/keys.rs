@@ -7,14 +7,17 @@ use crate::key::{KeyEvent, KeyState};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
-    ClusterRecord, InstanceRecord, KeyRecord, KeyVersionRecord, Record, RecordKind,
+    ClusterRecord, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record,
+    RecordKind,
 };
 use crate::state::{Fault, Write};
 
 impl<S: Write> Apply<'_, S> {
+    /// Records a key. Those in an HSM, and they alone, come with an `origin`.
     pub(super) fn create_key(
         &mut self,
         new: CreateKey,
+        origin: Option<Origin>,
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Done {
@@ -22,7 +25,8 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
             return refuse(refusal);
         }
-        if InstanceRecord::load(self.state, &new.instance)?.is_none() {
+        let kind = if origin.is_some() { InstanceKind::Hardware } else { InstanceKind::Software };
+        if InstanceRecord::load(self.state, &new.instance)?.is_none_or(|found| found.kind != kind) {
             return refuse(Refusal::NoInstance(new.instance));
         }
         if KeyRecord::load(self.state, &new.id)?.is_some() {
@@ -44,6 +48,7 @@ impl<S: Write> Apply<'_, S> {
             public_key: new.public_key,
             created_ms: now,
             created_index: self.index,
+            origin,
         };
         let key = KeyRecord {
             id: new.id,
@@ -106,7 +111,7 @@ impl<S: Write> Apply<'_, S> {
         Ok(Ok(Applied::Key(Box::new(key))))
     }
 
-    fn touch(&self, key: &mut KeyRecord) -> Result<(), Fault> {
+    pub(super) fn touch(&self, key: &mut KeyRecord) -> Result<(), Fault> {
         key.revision = following(key.revision)?;
         key.updated_ms = now_ms(self.state)?;
         Ok(())

@@ -86,6 +86,9 @@ impl<S: Write> Apply<'_, S> {
             return refuse(Refusal::NotAdmitted);
         }
         let recorded = NodeRecord::all(self.state)?;
+        if let Some(held) = self.address_held(&node)? {
+            return refuse(held);
+        }
         if let Err(misplaced) = check_join(&recorded, node.role, &node.placement) {
             return refuse(Refusal::Misplaced(misplaced));
         }

@@ -6,6 +6,7 @@
 
 mod access;
 mod cluster;
+mod hsm;
 mod instances;
 mod keys;
 mod leadership;
@@ -152,7 +153,9 @@ impl<S: Write> Apply<'_, S> {
             (Command::CreateInstance(new), Some(cluster)) => {
                 self.create_instance(*new, actor, &cluster)
             }
-            (Command::CreateKey(new), Some(cluster)) => self.create_key(*new, actor, &cluster),
+            (Command::CreateKey(new), Some(cluster)) => {
+                self.create_key(*new, None, actor, &cluster)
+            }
             (Command::MoveKey { key, event, expected }, Some(_)) => {
                 self.move_key(&key, event, expected)
             }
@@ -185,6 +188,7 @@ impl<S: Write> Apply<'_, S> {
             (Command::SetLeadership { to, expected }, Some(cluster)) => {
                 self.set_leadership(to, expected, &cluster)
             }
+            (Command::Hsm(change), Some(cluster)) => self.hsm(*change, actor, cluster),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::clock::UnixMs;
 use crate::freshness::WhenStale;
+use crate::hsm::Connection;
 use crate::id::{InstanceId, InstanceKeyVersion, Revision};
 use crate::key::closed_set;
 use crate::name::{CallerName, InstanceName};
@@ -13,6 +14,8 @@ closed_set! {
     InstanceKind, "instance type", {
         /// In sealed records, used in the nodes' memory.
         Software = 1, "SOFTWARE";
+        /// In one HSM cluster, made and used there.
+        Hardware = 2, "HARDWARE";
     }
 }
 
@@ -21,6 +24,46 @@ closed_set! {
     InstanceStatus, "instance status", {
         /// Answers.
         Connected = 1, "CONNECTED";
+        /// Has no HSM yet.
+        Uninitialized = 2, "UNINITIALIZED";
+        /// A node tries the credential and finds out what the HSM offers.
+        Connecting = 3, "CONNECTING";
+        /// Has no credential and uses no key. The keys stay in the HSM.
+        Disconnected = 4, "DISCONNECTED";
+        /// The last attempt to connect failed.
+        Error = 5, "ERROR";
+    }
+}
+
+closed_set! {
+    /// What can happen to a hardware instance.
+    InstanceEvent, "instance event", {
+        /// An administrator gives a credential.
+        Connect = 1, "CONNECT";
+        /// The HSM took it.
+        Succeed = 2, "SUCCEED";
+        /// The HSM did not, or was not reached.
+        Fail = 3, "FAIL";
+        /// An administrator takes the credential away, or the HSM takes it no more.
+        Disconnect = 4, "DISCONNECT";
+    }
+}
+
+impl InstanceStatus {
+    /// Returns the status after an event: the one table of all legal moves.
+    #[must_use]
+    pub const fn on(self, event: InstanceEvent) -> Option<Self> {
+        use InstanceEvent::{Connect, Disconnect, Fail, Succeed};
+        use InstanceStatus::{Connected, Connecting, Disconnected, Error, Uninitialized};
+        Some(match (self, event) {
+            // From `Connecting` too: the node that was at it may be gone.
+            (Uninitialized | Connecting | Disconnected | Error, Connect) => Connecting,
+            // From `Connected` too: a new password replaces the old one while keys are used.
+            (Connecting | Connected, Succeed) => Connected,
+            (Connecting, Fail) => Error,
+            (Connecting | Connected | Disconnected | Error, Disconnect) => Disconnected,
+            _ => return None,
+        })
     }
 }
 
@@ -55,9 +98,18 @@ pub struct InstanceRecord {
     /// [`WhenStale::DEFAULT`].
     #[n(8)]
     pub when_stale: Option<WhenStale>,
+    /// The HSM cluster of a hardware instance, from its first connection on.
+    #[n(9)]
+    pub hsm: Option<Box<Connection>>,
+    /// Why it is not connected, for people.
+    #[n(10)]
+    pub reason: Option<String>,
 }
 
 impl InstanceRecord {
+    /// The logical record key of the sealed password of the HSM's user.
+    pub const CREDENTIAL_KEY: &[u8] = b"hsm";
+
     /// Returns the logical record key of a sealed instance key: instance id and key version.
     #[must_use]
     pub fn instance_key(id: &InstanceId, version: InstanceKeyVersion) -> Vec<u8> {

@@ -14,6 +14,18 @@ closed_set! {
     BackendKind, "backend", {
         /// Sealed in a record, used in the node's memory.
         Software = 1, "SOFTWARE";
+        /// In the instance's HSM. The sealed record holds what the key is recognised by, and no secret.
+        Pkcs11 = 2, "PKCS11";
+    }
+}
+
+closed_set! {
+    /// Where the material of a key version in an HSM came from.
+    Origin, "origin", {
+        /// The HSM made it, and says that it has never been outside.
+        Hsm = 1, "HSM";
+        /// It was imported: somebody else has known it.
+        External = 2, "EXTERNAL";
     }
 }
 
@@ -98,6 +110,9 @@ pub struct KeyVersionRecord {
     /// The log index of the command that created it.
     #[n(6)]
     pub created_index: u64,
+    /// Where the material came from; `None` for what a node made.
+    #[n(7)]
+    pub origin: Option<Origin>,
 }
 
 impl KeyVersionRecord {

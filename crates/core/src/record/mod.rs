@@ -13,21 +13,25 @@ mod leadership;
 mod node;
 mod recovery;
 mod replication;
+mod reservation;
 mod seal;
 mod sealed;
 mod token;
+mod wear;
 
 pub use binding::Binding;
 pub use cluster::{ClusterRecord, ClusterVersion, CommandKey, Operator, Roots};
-pub use instance::{InstanceKind, InstanceRecord, InstanceStatus};
-pub use key::{BackendKind, KeyRecord, KeyVersionRecord};
+pub use instance::{InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus};
+pub use key::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 pub use leadership::LeadershipRecord;
 pub use node::{Admission, NodeRecord};
 pub use recovery::RecoveryRecord;
 pub use replication::ReplicationRecord;
+pub use reservation::Reservation;
 pub use seal::{SealId, SealKind, SealRecord};
 pub use sealed::{RecordKind, SealedBlob, SealedRecord};
 pub use token::{Digest, Token, TokenRecord};
+pub use wear::Wear;
 
 use crate::state::{Fault, Read, Table, Write};
 

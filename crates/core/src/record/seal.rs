@@ -1,5 +1,6 @@
 //! Seals: the ways to the root key. The root key itself stands in a sealed record per seal.
 
+use crate::hsm::Locked;
 use crate::record::Record;
 use crate::state::Table;
 
@@ -39,6 +40,9 @@ pub enum SealKind {
         #[n(1)]
         shares: u8,
     },
+    /// An AES-256 key in an HSM, which decrypts it with GCM.
+    #[n(3)]
+    Hsm(#[n(0)] Locked),
 }
 
 /// A seal. Row: its id.

@@ -6,10 +6,9 @@
 //! | [`Error::InvalidCiphertext`] | looks for the right ciphertext, key or context                |
 //! | [`Error::Unsupported`]       | picks another algorithm or another kind of key                |
 //! | [`Error::Unavailable`]       | tries again, here or through another node                     |
+//! | [`Error::Blocked`]           | asks an administrator                                         |
 //! | [`Error::DeadlineExceeded`]  | tries again with more time; the work may have been done       |
 //! | [`Error::Internal`]          | cannot do anything; a person has to look                      |
-
-use std::time::Duration;
 
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 
@@ -37,8 +36,11 @@ pub enum Error {
         offered: String,
     },
     /// Nobody is there to do it, or too much is waiting already.
-    #[error("the key backend is not available")]
-    Unavailable(#[source] Unavailable),
+    #[error("the key backend is not available: {0}")]
+    Unavailable(Unavailable),
+    /// The holder of the key will not until a person has done something.
+    #[error(transparent)]
+    Blocked(#[from] Blocked),
     /// The deadline of the call is over. What was asked may have happened all the same.
     #[error("the deadline of the call is over")]
     DeadlineExceeded,
@@ -93,18 +95,36 @@ pub enum Unavailable {
         /// How many wait.
         waiting: usize,
     },
-    /// The holder of the key cannot be reached or does not answer.
-    #[error("the holder of the key does not answer")]
-    Unreachable {
-        /// When it makes sense to try again, if that is known.
-        retry_after: Option<Duration>,
-        /// What the connection said.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    /// The holder of the key has no room for the call.
+    #[error("the HSM is out of sessions or memory; send the call again later")]
+    Throttled,
+    /// The holder of the key cannot be reached from this node, or does not work; with what is known of it.
+    #[error("this node's HSM does not serve ({0}); call a node of the other zone")]
+    Unreachable(String),
     /// The holder of the key does not find it. Right after creation that passes by itself.
-    #[error("the holder of the key does not find it")]
+    #[error(
+        "the HSM does not find the key; unless that is seconds old, restore it from the HSM's backup"
+    )]
     KeyNotFound,
+}
+
+/// What a person has to put right.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Blocked {
+    /// The HSM does not take the password; with its answer.
+    #[error(
+        "the HSM refused the credential ({0}), which is not tried again, so that its user is not locked; an admin gives the \
+         right one with `twinkeep instance hsm connect` or `reconnect`"
+    )]
+    Credential(String),
+    /// The key version has had its share of random IVs.
+    #[error("the key version has encrypted 2^31 times and only decrypts; encrypt with another key")]
+    WornOut,
+    /// The HSM does not keep a new key as it was told to; with the attribute.
+    #[error(
+        "the HSM does not protect new keys as asked ({0} reads back otherwise); check its policies"
+    )]
+    Unprotected(String),
 }
 
 /// A failure that no caller can mend.
@@ -154,11 +174,14 @@ impl Error {
             Self::InvalidInput(_)
             | Self::InvalidCiphertext
             | Self::Unsupported { .. }
+            | Self::Blocked(_)
             | Self::Internal(_) => false,
         }
     }
 
-    pub(crate) fn unsupported(spec: KeySpec, usage: KeyUsage, wanted: &'static str) -> Self {
+    /// Says that keys of a kind do not do what is wanted, and what they do.
+    #[must_use]
+    pub fn unsupported(spec: KeySpec, usage: KeyUsage, wanted: &'static str) -> Self {
         let names: Vec<_> = spec.algorithms(usage).iter().map(|a: &Algorithm| a.as_str()).collect();
         let offered = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
         Self::Unsupported { spec, usage, wanted, offered }

@@ -57,7 +57,7 @@ pub enum Material {
     /// The private or secret key itself: raw bytes for AES and HMAC, PKCS#8 DER for the rest. Whoever
     /// stores it seals it first.
     Sealable(SecretBytes),
-    /// The backend keeps the key; these bytes help it to find it, and are no secret. At most 64 bytes.
+    /// The backend keeps the key; these bytes help it to recognise it, and are no secret.
     Kept(Vec<u8>),
     /// The public half alone, for verifying and for encrypting with RSA.
     Public(PublicKey),

@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 
 pub use self::call::Call;
 pub use self::capabilities::{Capabilities, Custody, KeyCapability};
-pub use self::error::{Error, Failure, InvalidInput, Unavailable};
+pub use self::error::{Blocked, Error, Failure, InvalidInput, Unavailable};
 pub use self::key::{Generated, KeyHandle, KeyTemplate, Material, PublicKey};
 pub use self::reply::Reply;
 
@@ -56,7 +56,8 @@ impl Verdict {
         matches!(self, Self::Valid)
     }
 
-    pub(crate) const fn of(valid: bool) -> Self {
+    /// Returns the verdict of a comparison.
+    pub const fn of(valid: bool) -> Self {
         if valid { Self::Valid } else { Self::Invalid }
     }
 }

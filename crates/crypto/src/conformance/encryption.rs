@@ -74,7 +74,9 @@ pub async fn ciphertext_that_does_not_fit_gives_one_error(subject: &Subject) {
             for wrong in key.algorithms().iter().copied().filter(|wrong| *wrong != algorithm) {
                 attempts.push(("another algorithm", key, wrong, blob.clone(), context.clone()));
             }
-            for at in [0, 1, 2, 3, 4, 20, 24, 40, 72, 84, blob.len() - 1] {
+            for at in
+                [0, 1, 2, 3, 4, 20, 24, 40, 72, 84, usize::MAX].map(|at| at.min(blob.len() - 1))
+            {
                 let mut damaged = blob.clone();
                 damaged[at] ^= 1;
                 attempts.push(("a flipped bit", key, algorithm, damaged, context.clone()));
@@ -137,7 +139,7 @@ pub async fn asymmetric_keys_take_no_context(subject: &Subject) {
 /// A data key comes with a ciphertext that opens to it, and only asked-for lengths are given.
 pub async fn data_key_opens_to_itself(subject: &Subject) {
     for (key, _) in subject.pairs(KeyUsage::EncryptDecrypt) {
-        if key.template().spec != KeySpec::Aes256 {
+        if !key.template().spec.makes_envelopes() {
             continue;
         }
         let context = tenant(b"acme");

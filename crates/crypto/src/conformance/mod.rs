@@ -76,10 +76,13 @@ impl Subject {
         TestKey { handle: handle.expect("its own material"), public: generated.public_key }
     }
 
-    /// Two different keys of each kind for which there is a usage like this.
+    /// Two different keys of each kind for which there is a usage like this. CBC and ECB are left out: they promise neither
+    /// to notice damage nor to take a context.
     fn pairs(&self, usage: KeyUsage) -> impl Iterator<Item = (&TestKey, &TestKey)> {
         let pairs = self.keys.chunks_exact(2).map(|pair| (&pair[0], &pair[1]));
-        pairs.filter(move |(key, _)| key.template().usage == usage)
+        pairs.filter(move |(key, _)| {
+            key.template().usage == usage && !key.algorithms().contains(&Algorithm::AesEcb)
+        })
     }
 }
 

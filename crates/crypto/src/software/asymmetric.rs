@@ -50,9 +50,7 @@ fn kind(template: &KeyTemplate) -> Result<Kind, Error> {
             Ok(Kind::Ec)
         }
         (KeySpec::Ed25519, _) => Ok(Kind::Ed25519),
-        (KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512, _) => {
-            Err(unsupported(template, "a key pair"))
-        }
+        _ => Err(unsupported(template, "a key pair")),
     }
 }
 
@@ -73,7 +71,7 @@ pub(super) fn generate(template: &KeyTemplate) -> Result<(SecretBytes, PublicKey
 }
 
 /// Checks PKCS#8 made elsewhere, tests it by use, and returns it in the form in which ours is stored.
-pub(super) fn import(
+pub(crate) fn import(
     template: &KeyTemplate,
     pkcs8: &[u8],
 ) -> Result<(SecretBytes, PublicKey), Error> {

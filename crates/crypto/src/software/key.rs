@@ -15,24 +15,25 @@ pub(super) enum Key {
     Pair(Pair),
 }
 
-/// Length of raw material in bytes; `None` for specs of key pairs.
-const fn raw_len(spec: KeySpec) -> Option<usize> {
-    match spec {
-        KeySpec::Aes256 | KeySpec::Hmac256 => Some(32),
-        KeySpec::Hmac384 => Some(48),
-        KeySpec::Hmac512 => Some(64),
-        KeySpec::Rsa2048
-        | KeySpec::Rsa3072
-        | KeySpec::Rsa4096
-        | KeySpec::EcP256
-        | KeySpec::EcP384
-        | KeySpec::EcP521
-        | KeySpec::EcP256k1
-        | KeySpec::Ed25519 => None,
-    }
+/// Tells whether keys of a spec are made here. Short AES keys and modes without authentication are for who has to have an HSM's.
+pub(super) const fn is_offered(spec: KeySpec) -> bool {
+    use KeySpec::{Aes128, Aes128Raw, Aes192, Aes192Raw, Aes256Raw};
+    !matches!(spec, Aes128 | Aes192 | Aes128Raw | Aes192Raw | Aes256Raw)
 }
 
-fn check_raw(spec: KeySpec, expected: usize, material: &SecretBytes) -> Result<(), Error> {
+fn check_offered(template: &KeyTemplate) -> Result<(), Error> {
+    template.check_usage()?;
+    if is_offered(template.spec) {
+        return Ok(());
+    }
+    Err(unfit("spec", "is for hardware instances only; take AES_256"))
+}
+
+pub(crate) fn check_raw(
+    spec: KeySpec,
+    expected: usize,
+    material: &SecretBytes,
+) -> Result<(), Error> {
     let (len, algorithm) = (material.len(), spec.as_str());
     if len == expected {
         return Ok(());
@@ -50,8 +51,8 @@ fn asymmetric((pkcs8, public): (SecretBytes, PublicKey)) -> Generated {
 
 /// Makes material.
 pub(super) fn generate(template: &KeyTemplate) -> Result<Generated, Error> {
-    template.check_usage()?;
-    match raw_len(template.spec) {
+    check_offered(template)?;
+    match template.spec.secret_bytes() {
         Some(len) => random::secret(len).map(symmetric),
         None => asymmetric::generate(template).map(asymmetric),
     }
@@ -59,8 +60,8 @@ pub(super) fn generate(template: &KeyTemplate) -> Result<Generated, Error> {
 
 /// Checks material from elsewhere.
 pub(super) fn import(template: &KeyTemplate, material: SecretBytes) -> Result<Generated, Error> {
-    template.check_usage()?;
-    if let Some(len) = raw_len(template.spec) {
+    check_offered(template)?;
+    if let Some(len) = template.spec.secret_bytes() {
         check_raw(template.spec, len, &material)?;
         return Ok(symmetric(material));
     }
@@ -71,8 +72,8 @@ pub(super) fn import(template: &KeyTemplate, material: SecretBytes) -> Result<Ge
 
 /// Makes a handle.
 pub(super) fn open(template: &KeyTemplate, material: Material) -> Result<KeyHandle, Error> {
-    template.check_usage()?;
-    let key = match (material, raw_len(template.spec)) {
+    check_offered(template)?;
+    let key = match (material, template.spec.secret_bytes()) {
         (Material::Sealable(raw), Some(len)) => {
             check_raw(template.spec, len, &raw)?;
             match (template.spec, OpenKey::from_slice(raw.danger_expose())) {

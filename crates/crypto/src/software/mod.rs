@@ -38,8 +38,10 @@ use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_envelope::{Context, OpenKey, SecretBytes};
 use zeroize::Zeroizing;
 
+pub(crate) use self::asymmetric::import as import_pair;
 use self::asymmetric::{Pair, unfit};
 use self::key::Key;
+pub(crate) use self::key::check_raw;
 use self::pool::Pool;
 use crate::backend::{
     Call, Capabilities, Custody, Error, Failure, Generated, Health, KeyBackend, KeyCapability,
@@ -65,8 +67,8 @@ impl SoftwareBackend {
 }
 
 fn capabilities() -> Capabilities {
-    let kinds =
-        KeySpec::ALL.iter().flat_map(|spec| spec.usages().iter().map(|usage| (*spec, *usage)));
+    let specs = KeySpec::ALL.iter().filter(|spec| key::is_offered(**spec));
+    let kinds = specs.flat_map(|spec| spec.usages().iter().map(|usage| (*spec, *usage)));
     let keys = kinds.map(|(spec, usage)| {
         let algorithms = spec.algorithms(usage).to_vec();
         KeyCapability { spec, usage, algorithms }
@@ -97,12 +99,7 @@ fn probe_key() -> Result<KeyHandle, Error> {
 /// Tells whether the private half takes longer than a polling thread may be kept: RSA, and the curves
 /// that aws-lc has in no such assembly as P-256. The ignored test in `costs.rs` prints the figures.
 const fn is_slow_in_private(spec: KeySpec) -> bool {
-    match spec {
-        KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096 => true,
-        KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1 => true,
-        KeySpec::EcP256 | KeySpec::Ed25519 => false,
-        KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512 => false,
-    }
+    spec.is_asymmetric() && !matches!(spec, KeySpec::EcP256 | KeySpec::Ed25519)
 }
 
 /// The same for the public half, where RSA is fast.

@@ -1,11 +1,13 @@
 //! Seals: the ways to the root key. Each yields a 32-byte seal key under which the root key is stored.
 //!
 //! - [`passphrase`]: Argon2id, for trying things out;
-//! - [`share`] and [`progress`]: k of n people with a share each.
+//! - [`share`] and [`progress`]: k of n people with a share each;
+//! - [`hsm`]: a key in an HSM, so that nodes unseal without people.
 //!
 //! A key check value in the seal's record tells a wrong passphrase or wrong shares from a damaged
 //! keyring.
 
+pub mod hsm;
 pub mod passphrase;
 pub mod progress;
 pub mod share;

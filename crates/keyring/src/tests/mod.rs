@@ -150,5 +150,7 @@ fn instance(id: InstanceId) -> InstanceRecord {
         created_ms: 0,
         revision: Revision::FIRST,
         when_stale: None,
+        hsm: None,
+        reason: None,
     }
 }

@@ -6,8 +6,8 @@ use schemars::schema_for;
 use serde_json::Value;
 
 use super::{
-    ApiConfig, AuditConfig, CertificatesConfig, Config, JoinConfig, LeadershipConfig, LogConfig,
-    MetricsConfig, NodeConfig, Role, SnapshotConfig, TracingConfig, UnsealConfig,
+    ApiConfig, AuditConfig, CertificatesConfig, Config, HsmConfig, JoinConfig, LeadershipConfig,
+    LogConfig, MetricsConfig, NodeConfig, Role, SnapshotConfig, TracingConfig, UnsealConfig,
 };
 
 /// The values that the example shows.
@@ -27,6 +27,7 @@ fn shown() -> Config {
         },
         join: JoinConfig::default(),
         unseal: UnsealConfig::default(),
+        hsm: HsmConfig::default(),
         api: ApiConfig::default(),
         certificates: CertificatesConfig::default(),
         audit: AuditConfig::default(),

@@ -14,7 +14,7 @@ use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use twinkeep_core::id::ClusterId;
-use twinkeep_core::name::{VpcName, VswitchName, ZoneName};
+use twinkeep_core::name::{EndpointName, VpcName, VswitchName, ZoneName};
 use twinkeep_core::topology::{NodeRole, Placement};
 use twinkeep_pki::text::from_toml;
 
@@ -32,6 +32,9 @@ pub(crate) struct Config {
     /// How the node unseals itself.
     #[serde(default)]
     pub(crate) unseal: UnsealConfig,
+    /// HSMs, for hardware instances and for unsealing; see docs/hsm.md.
+    #[serde(default)]
+    pub(crate) hsm: HsmConfig,
     /// What callers reach.
     #[serde(default)]
     pub(crate) api: ApiConfig,
@@ -117,6 +120,47 @@ pub(crate) struct JoinConfig {
 pub(crate) struct UnsealConfig {
     /// A file with the passphrase of a dev cluster, mode 0600.
     pub(crate) passphrase_file: Option<PathBuf>,
+}
+
+/// HSMs, for hardware instances and for unsealing; see docs/hsm.md.
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub(crate) struct HsmConfig {
+    /// Folder with a file `NAME.toml` for each HSM endpoint. Who can write there runs code as this node's user.
+    /// Default `/etc/twinkeep/hsm`.
+    pub(crate) endpoints_dir: PathBuf,
+    /// The endpoint that unseals this node, after `twinkeep cluster hsm-seal add`. Default: none.
+    pub(crate) seal_endpoint: Option<String>,
+    /// The HSM's user for that. Default `kmsuser`.
+    pub(crate) seal_user: String,
+    /// A file with that user's password, mode 0600.
+    pub(crate) seal_password_file: Option<PathBuf>,
+}
+
+impl Default for HsmConfig {
+    fn default() -> Self {
+        Self {
+            endpoints_dir: "/etc/twinkeep/hsm".into(),
+            seal_endpoint: None,
+            seal_user: "kmsuser".to_owned(),
+            seal_password_file: None,
+        }
+    }
+}
+
+impl HsmConfig {
+    fn problem(&self, role: Role) -> Option<String> {
+        match (&self.seal_endpoint, &self.seal_password_file) {
+            (None, None) => None,
+            _ if role == Role::Witness => {
+                Some("hsm.seal-*: a witness is never unsealed; remove them".to_owned())
+            }
+            (Some(name), Some(_)) => {
+                EndpointName::parse(name).err().map(|error| format!("hsm.seal-endpoint: {error}"))
+            }
+            _ => Some("hsm.seal-endpoint and hsm.seal-password-file go together".to_owned()),
+        }
+    }
 }
 
 /// What callers reach.
@@ -354,6 +398,7 @@ impl Config {
             );
         }
         problems.extend(self.metrics.problem(&self.node));
+        problems.extend(self.hsm.problem(self.node.role));
         problems.extend(self.tracing.problems());
         if problems.is_empty() { Ok(()) } else { bail!(problems.join("; ")) }
     }

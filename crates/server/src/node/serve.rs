@@ -32,6 +32,8 @@ use crate::lives;
 use crate::metrics;
 use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, tell_of_machine};
+use crate::ports::hsm_seal::HsmSeal;
+use crate::ports::hsms::{NodeHsms, installation};
 use crate::ports::saving::Saving;
 use crate::telemetry::{Begin, Disk, Scrape, TraceCalls};
 
@@ -180,6 +182,16 @@ async fn serve_callers(
         return Ok(());
     }
     unseal(config, assembly, root).await?;
+    let hsm_seal = HsmSeal {
+        installation: installation(&config.hsm)?,
+        config: config.hsm.clone(),
+        node: assembly.me.node,
+        cluster: cluster.id,
+    };
+    tokio::spawn(
+        stop.clone()
+            .run_until_cancelled_owned(hsm_seal.clone().unseal(Arc::clone(&assembly.unsealer))),
+    );
     if endpoint::needs_key(config, data, assembly) {
         tracing::warn!(
             "the endpoint has no valid certificate, and a sealed node cannot issue one; waiting for `twinkeep unseal \
@@ -218,12 +230,22 @@ async fn serve_callers(
             clock: Arc::clone(&assembly.clock),
         },
     });
+    let software = Arc::new(SoftwareBackend::new()?);
+    let (control, vault) = (Arc::clone(&assembly.control), Arc::clone(&assembly.vault));
+    let hsms = Arc::new(NodeHsms::new(
+        assembly.me.node,
+        config.placement()?.zone,
+        control,
+        vault,
+        Arc::clone(&software),
+        hsm_seal,
+    ));
     let services = Services::new(
         assembly.me.cluster,
         Ports {
             control: Arc::clone(&assembly.control) as _,
             vault: Arc::clone(&assembly.vault) as _,
-            backends: Backends { software: Arc::new(SoftwareBackend::new()?) },
+            backends: Backends { software, hardware: Arc::clone(&hsms) as _ },
             cluster: cluster_port,
             audit: Arc::clone(&audit),
             issuer: Arc::clone(&assembly.issuer) as _,
@@ -232,6 +254,8 @@ async fn serve_callers(
         },
     );
     let (reporter, health) = tonic_health::server::health_reporter();
+    tokio::spawn(hsms.follow(reporter.clone(), leaving.clone()));
+    tokio::spawn(services.hardware_upkeep(assembly.me.node));
     let watched = (Arc::clone(assembly), Arc::clone(&audit));
     tokio::spawn(report_health(watched, leaving.clone(), reporter));
     tokio::spawn(renewal(config, data, assembly).of_endpoint(Arc::clone(&credential)));
@@ -314,7 +338,11 @@ async fn unseal(
         return Ok(());
     }
     let Some(path) = &config.unseal.passphrase_file else {
-        tracing::warn!("the node is sealed and uses no key: give it shares with `twinkeep unseal`");
+        if config.hsm.seal_endpoint.is_none() {
+            tracing::warn!(
+                "the node is sealed and uses no key: give it shares with `twinkeep unseal`"
+            );
+        }
         return Ok(());
     };
     check_private(path).context("unseal.passphrase-file")?;

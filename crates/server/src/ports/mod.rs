@@ -3,6 +3,8 @@
 pub(crate) mod cluster;
 pub(crate) mod control;
 pub(crate) mod diagnosis;
+pub(crate) mod hsm_seal;
+pub(crate) mod hsms;
 pub(crate) mod issuer;
 mod leadership;
 mod removal;

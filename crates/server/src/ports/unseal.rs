@@ -1,6 +1,7 @@
 //! Opening the node's keyring: by shares, by a passphrase, or with the root key that a peer sent.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use twinkeep_api::ports::{ClusterError, UnsealProgress, UnsealSecret};
@@ -17,12 +18,13 @@ pub(crate) struct Unsealer {
     vault: Arc<NodeVault>,
     state: Arc<StateDb>,
     shares: Mutex<Option<Shares>>,
+    was_told_to_seal: AtomicBool,
 }
 
 impl Unsealer {
     /// Takes where the keyring goes and where its records are.
     pub(crate) fn new(vault: Arc<NodeVault>, state: Arc<StateDb>) -> Self {
-        Self { vault, state, shares: Mutex::new(None) }
+        Self { vault, state, shares: Mutex::new(None), was_told_to_seal: AtomicBool::new(false) }
     }
 
     /// Takes a share or a passphrase. Deriving a key from a passphrase takes a tenth of a second: not
@@ -78,7 +80,7 @@ impl Unsealer {
         Ok(())
     }
 
-    fn seal_of(
+    pub(super) fn seal_of(
         &self,
         is_wanted: impl Fn(&SealKind) -> bool,
         what: &'static str,
@@ -90,7 +92,7 @@ impl Unsealer {
             .ok_or(ClusterError::NoSuchSeal { what })
     }
 
-    fn open(&self, key: &SealKey) -> Result<(), ClusterError> {
+    pub(super) fn open(&self, key: &SealKey) -> Result<(), ClusterError> {
         let arena = Arena::new(Keyring::SLOTS).map_err(failed)?;
         let keyring = Keyring::open(&self.state.latest(), key, arena).map_err(failed)?;
         self.vault.unseal(keyring);
@@ -111,6 +113,11 @@ impl Unsealer {
         self.vault.is_sealed()
     }
 
+    /// Tells whether the node is sealed only because it has started.
+    pub(super) fn is_untouched(&self) -> bool {
+        self.is_sealed() && !self.was_told_to_seal.load(Ordering::SeqCst)
+    }
+
     /// Forgets the shares that were given so far.
     pub(crate) fn forget_shares(&self) -> UnsealProgress {
         *self.shares.lock() = None;
@@ -119,6 +126,7 @@ impl Unsealer {
 
     /// Drops the keyring.
     pub(crate) fn seal(&self) {
+        self.was_told_to_seal.store(true, Ordering::SeqCst);
         *self.shares.lock() = None;
         let in_use = self.vault.seal();
         tracing::info!(in_use, "the node is sealed");
@@ -131,7 +139,7 @@ impl Unsealer {
             let seals = SealRecord::all(&self.state.latest()).unwrap_or_default();
             seals.iter().find_map(|seal| match seal.kind {
                 SealKind::Shamir { threshold, .. } => Some(u32::from(threshold)),
-                SealKind::Passphrase { .. } => None,
+                SealKind::Passphrase { .. } | SealKind::Hsm(_) => None,
             })
         };
         UnsealProgress {

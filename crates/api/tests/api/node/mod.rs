@@ -7,6 +7,7 @@
 
 mod cluster;
 mod control;
+mod hsms;
 mod vault;
 
 use std::sync::Arc;
@@ -97,7 +98,10 @@ impl TestNode {
         let ports = Ports {
             control: control.clone(),
             vault: vault.clone(),
-            backends: Backends { software: Arc::new(SoftwareBackend::new().unwrap()) },
+            backends: Backends {
+                software: Arc::new(SoftwareBackend::new().unwrap()),
+                hardware: Arc::new(hsms::NoHsms),
+            },
             cluster: cluster.clone(),
             audit: audit.clone(),
             issuer: Arc::new(FakeIssuer),

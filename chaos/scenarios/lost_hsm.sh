@@ -1,0 +1,25 @@
+# One SoftHSM token with a way there for each zone, and a hardware instance on it: see lost_hsm_fails_no_call.rs.
+if [ ! -s hsm/instance ]; then
+    mkdir -p hsm/store
+    for zone in a b; do
+        ln -sfn store hsm/tokens-$zone
+        echo "directories.tokendir = $PWD/hsm/tokens-$zone" >hsm/$zone.conf
+        cat >hsm/hsm-$zone.toml <<END
+library = "/usr/lib/softhsm/libsofthsm2.so"
+vendor = "softhsm"
+token-label = "testbed"
+sessions = 4
+environment.SOFTHSM2_CONF = "$PWD/hsm/$zone.conf"
+END
+    done
+    SOFTHSM2_CONF=hsm/a.conf softhsm2-util --init-token --free --label testbed --so-pin testbed --pin testbed >&2
+    export TWINKEEP_CONFIG=admin.toml
+    instance=$(twinkeep instance create hardware --type HARDWARE | grep -o 'kst-[0-9a-f]*')
+    # The next command is another process, and may ask a node that has not heard of the instance.
+    sleep 1
+    # Any root will do: SoftHSM has no connection to secure.
+    echo testbed | twinkeep instance hsm connect "$instance" --via a=hsm-a --via b=hsm-b \
+        --security-domain callers/endpoint-root.pem >&2
+    echo "$instance" >hsm/instance
+fi
+cat hsm/instance

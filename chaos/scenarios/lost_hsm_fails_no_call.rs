@@ -1,0 +1,108 @@
+//! A zone loses its HSM, and then its power, while an application in that zone makes and uses keys of a hardware instance.
+//!
+//! Promise: no use of a key fails, and afterwards every node decrypts what was encrypted with each key that was acknowledged.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use twinkeep_client::{Client, v1};
+
+use crate::load::{pinned, with_all_nodes};
+use crate::machine::Harm;
+use crate::plan::{Node, Place};
+use crate::router::{Effect, Link};
+use crate::run::Scene;
+use crate::testbed::{Injury, caller, until};
+use crate::wire::shell;
+
+/// Makes the token and the instance at the first time, and prints the instance's id. All containers see the one volume.
+const PREPARE: &str = include_str!("lost_hsm.sh");
+const PLAINTEXT: &str = "kept in hardware";
+/// Rounds of uses for each new key, and the time between two.
+const USES: usize = 20;
+const PAUSE: Duration = Duration::from_millis(10);
+/// Longer than a node takes to come back, and an endpoint's longest pause.
+const BACK_MAX: Duration = Duration::from_secs(45);
+
+struct Application {
+    client: Client,
+    instance_id: String,
+    /// One for each key.
+    ciphertexts: Vec<v1::DecryptRequest>,
+}
+
+pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
+    let zone = scene.zone();
+    let builder = with_all_nodes(caller("app"), scene.plan()).zone(zone.to_string());
+    let client = scene.block_on(async { builder.build() })?;
+    let mut app = Application {
+        client,
+        instance_id: shell(PREPARE)?.trim().to_owned(),
+        ciphertexts: Vec::new(),
+    };
+    scene.block_on(app.work())?;
+    until(BACK_MAX, || scene.block_on(app.check_everywhere(scene)))?;
+
+    scene.begin(format!("{zone} without HSM, then without power"));
+    shell(&format!("rm hsm/tokens-{zone}"))?;
+    let mut served = scene.block_on(app.work());
+    let is_lost = scene.block_on(app.check_everywhere(scene)).is_err();
+    scene.hold([Injury::Link(Link::between(Place::Zone(zone), zone.world(), Effect::Drop))])?;
+    scene.hold(zone.nodes().map(|node| Injury::Machine(node, Harm::PowerCut)))?;
+    loop {
+        served = served.and(scene.block_on(app.work()));
+        if scene.is_over() {
+            break;
+        }
+    }
+    shell(&format!("ln -s store hsm/tokens-{zone}"))?;
+    scene.release()?;
+    ensure!(is_lost, "the zone's nodes went on without their HSM");
+    scene.promise("no call with a hardware key fails", served);
+    let kept = until(BACK_MAX, || scene.block_on(app.check_everywhere(scene)));
+    scene.promise("every hardware key works on every node again", kept);
+    Ok(())
+}
+
+impl Application {
+    /// Uses the newest key for a while, and makes another.
+    async fn work(&mut self) -> anyhow::Result<()> {
+        for request in self.ciphertexts.last().into_iter().cycle().take(USES) {
+            opens(&self.client, request).await?;
+            tokio::time::sleep(PAUSE).await;
+        }
+        let (instance_id, spec) = (self.instance_id.clone(), v1::KeySpec::Aes256.into());
+        let made = self
+            .client
+            .create_key(v1::CreateKeyRequest { instance_id, spec, ..Default::default() })
+            .await?;
+        let key_id = made.key.context("the answer has no key")?.key_id;
+        let request =
+            v1::EncryptRequest { key_id, plaintext: PLAINTEXT.into(), ..Default::default() };
+        let ciphertext = self.client.encrypt(request).await?.ciphertext;
+        self.ciphertexts.push(v1::DecryptRequest {
+            ciphertext,
+            min_state_index: made.state_index,
+            ..Default::default()
+        });
+        Ok(())
+    }
+
+    async fn check_everywhere(&self, scene: &Scene<'_>) -> anyhow::Result<()> {
+        for node in Node::DATA {
+            let client = pinned(caller("app"), scene.plan(), node)?;
+            for request in &self.ciphertexts {
+                opens(&client, request).await.with_context(|| format!("at {node}"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn opens(client: &Client, request: &v1::DecryptRequest) -> anyhow::Result<()> {
+    ensure!(
+        client.decrypt(request.clone()).await?.plaintext == PLAINTEXT,
+        "another plaintext came back"
+    );
+    Ok(())
+}

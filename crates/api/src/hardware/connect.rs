@@ -1,0 +1,118 @@
+//! ConnectHsm, DisconnectHsm.
+//!
+//! One node tries a password, once, before it is stored: the others never see one that was wrong from the start.
+
+use std::time::Duration;
+
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::hsm::{Change, Connection};
+use twinkeep_core::outcome::Applied;
+use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus};
+use twinkeep_crypto::Call;
+use twinkeep_proto::v1;
+
+use super::{Hardware, access, on_hardware};
+use crate::authorize::{Attempt, Entered, Handle};
+use crate::change::{Effect, strange};
+use crate::convert;
+use crate::error::CallError;
+use crate::operation::{self as op, Operation};
+use crate::ports::Reached;
+
+impl Handle<op::ConnectHsm> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::ConnectHsm>,
+        request: &v1::ConnectHsmRequest,
+    ) -> Result<v1::ConnectHsmResponse, CallError> {
+        let password = access::password(request)?;
+        let mut instance =
+            InstanceRecord::clone(on_hardware(call, &request.instance_id)?.resource());
+        let access = access::access(&self.ports, &instance, request)?;
+        self.changes.still_allowed(call).await?;
+        // One that is connected goes on with its old password, whatever becomes of the new one.
+        if instance.status != InstanceStatus::Connected {
+            (instance, _) =
+                self.change(call, moving(&instance, InstanceEvent::Connect, None)).await?;
+        }
+        call.draft().asker().announce(&self.ports, instance.id, Attempt::Connect).await?;
+        let hsms = &self.ports.backends.hardware;
+        let (findings, credential) =
+            match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
+                Ok(surveyed) => surveyed,
+                Err(error) => return Err(self.failed(call, &instance, error).await),
+            };
+        let connection = Connection { access, findings };
+        let connected = Change::Connected {
+            instance: instance.id,
+            expected: instance.revision,
+            connection,
+            credential,
+        };
+        let (instance, reached) = self.change(call, connected).await?;
+        let (instance, durability) =
+            (Some(convert::instance(&instance)), convert::durability(reached));
+        Ok(v1::ConnectHsmResponse { instance, durability, state_index: reached.index })
+    }
+}
+
+impl Handle<op::DisconnectHsm> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::DisconnectHsm>,
+        request: &v1::DisconnectHsmRequest,
+    ) -> Result<v1::DisconnectHsmResponse, CallError> {
+        let found = on_hardware(call, &request.instance_id)?;
+        let reason = Some(format!("disconnected by {}", call.caller()));
+        let (instance, reached) =
+            self.change(call, moving(found.resource(), InstanceEvent::Disconnect, reason)).await?;
+        // Keys differ in how long they are used on a stale node; none is for longer than this.
+        let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere(call, reached, grace).await?;
+        let (instance, durability) =
+            (Some(convert::instance(&instance)), convert::durability(reached));
+        Ok(v1::DisconnectHsmResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability,
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Hardware {
+    async fn change<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        change: Change,
+    ) -> Result<(InstanceRecord, Reached), CallError> {
+        match self.changes.propose(call, None, change.into()).await?.applied()? {
+            (Applied::Instance(instance), reached) => Ok((*instance, reached)),
+            (other, _) => Err(strange(other)),
+        }
+    }
+
+    /// Notes why an instance was not connected, and returns that. No other error may take its place: a client that is told of a
+    /// lost leader would send the wrong password again.
+    async fn failed(
+        &self,
+        call: &Entered<op::ConnectHsm>,
+        instance: &InstanceRecord,
+        why: CallError,
+    ) -> CallError {
+        if instance.status == InstanceStatus::Connecting
+            && let Err(error) = self
+                .change(call, moving(instance, InstanceEvent::Fail, Some(why.to_string())))
+                .await
+        {
+            tracing::warn!(instance = %instance.id, %error, "a failed connection stays shown as under way");
+        }
+        why
+    }
+}
+
+fn moving(instance: &InstanceRecord, event: InstanceEvent, reason: Option<String>) -> Change {
+    Change::Move { instance: instance.id, expected: instance.revision, event, reason }
+}

@@ -1,0 +1,109 @@
+//! Objects in an HSM that belong to no key. The leader reports them, and only an operator has them destroyed: after a restore or
+//! a forced recovery they may be keys that the state has lost.
+
+use std::time::Duration;
+
+use metrics::gauge;
+use twinkeep_core::id::{KeyVersionId, NodeId};
+use twinkeep_core::record::{
+    InstanceRecord, InstanceStatus, KeyVersionRecord, Record as _, Reservation,
+};
+use twinkeep_crypto::Call;
+use twinkeep_crypto::hsm::Object;
+use twinkeep_proto::v1;
+
+use super::maker::WORK_MAX;
+use super::{Hardware, Maker, on_hardware};
+use crate::authorize::{Entered, Handle};
+use crate::error::CallError;
+use crate::field;
+use crate::metrics::ORPHAN_OBJECTS;
+use crate::operation as op;
+use crate::ports::Ports;
+
+const LISTED_MAX: usize = 1000;
+const SWEEP_EVERY: Duration = Duration::from_secs(600);
+
+impl Handle<op::ListHsmOrphans> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListHsmOrphans>,
+        request: &v1::ListHsmOrphansRequest,
+    ) -> Result<v1::ListHsmOrphansResponse, CallError> {
+        let instance = on_hardware(call, &request.instance_id)?;
+        let all = orphans(&self.ports, instance.resource(), Call::until(call.deadline())).await?;
+        let shown = |object: &Object| v1::HsmOrphan {
+            object_id: object.id.to_string(),
+            key_id: object.key.to_string(),
+        };
+        let orphans = all.iter().take(LISTED_MAX).map(shown).collect();
+        Ok(v1::ListHsmOrphansResponse { orphans, total: all.len() as u64, state_index: 0 })
+    }
+}
+
+impl Handle<op::DestroyHsmOrphan> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::DestroyHsmOrphan>,
+        request: &v1::DestroyHsmOrphanRequest,
+    ) -> Result<v1::DestroyHsmOrphanResponse, CallError> {
+        let id: KeyVersionId = field::parse("object_id", &request.object_id)?;
+        let instance = on_hardware(call, &request.instance_id)?;
+        let maker = Maker::for_caller(&self.ports, &instance).await?;
+        let objects =
+            orphans(&self.ports, instance.resource(), Call::until(call.deadline())).await?;
+        let missing = || CallError::NotFound { what: "orphan", id: id.to_string() };
+        maker
+            .discard(objects.into_iter().find(|object| object.id == id).ok_or_else(missing)?)
+            .await?;
+        Ok(v1::DestroyHsmOrphanResponse { state_index: 0 })
+    }
+}
+
+pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
+    let found = gauge!(ORPHAN_OBJECTS);
+    loop {
+        tokio::time::sleep(SWEEP_EVERY).await;
+        let leads = ports.control.leader().is_some_and(|leader| leader.node == me);
+        found.set(if leads { sweep(ports).await as f64 } else { 0.0 });
+    }
+}
+
+async fn sweep(ports: &Ports) -> usize {
+    // A store that fails ends the node.
+    let instances = InstanceRecord::all(&*ports.control.view()).unwrap_or_default();
+    let mut total = 0;
+    for instance in
+        instances.iter().filter(|one| one.hsm.is_some() && one.status == InstanceStatus::Connected)
+    {
+        match orphans(ports, instance, Call::within(WORK_MAX)).await.map(|all| all.len()) {
+            Ok(0) => {}
+            Ok(count) => {
+                total += count;
+                tracing::warn!(instance = %instance.id, count, "objects in the HSM belong to no key; see `twinkeep instance hsm orphans`");
+            }
+            Err(error) => tracing::warn!(instance = %instance.id, %error, "the HSM was not swept"),
+        }
+    }
+    total
+}
+
+async fn orphans(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    call: Call,
+) -> Result<Vec<Object>, CallError> {
+    // In this order: an object is reserved before it is made.
+    let objects = ports.backends.hsm(instance)?.objects(call).await?;
+    let (view, now_ms) = (ports.control.view(), ports.clock.unix_ms());
+    let mut orphans = Vec::new();
+    for object in objects {
+        let is_reserved = Reservation::load(&*view, &object.id)?
+            .is_some_and(|reserved| reserved.expires_ms > now_ms);
+        let versions = KeyVersionRecord::list(&*view, object.key.as_bytes(), &[], usize::MAX)?;
+        if !is_reserved && versions.iter().all(|version| version.id != object.id) {
+            orphans.push(object);
+        }
+    }
+    Ok(orphans)
+}

@@ -1,0 +1,142 @@
+//! Counting the encryptions of AES keys in HSMs, and giving a key a new version in time.
+//!
+//! Each node counts alone and reports in steps, so the count is rough: a node that ends takes less than a step and a second's
+//! calls along. [`Wear`] leaves a margin of 2^31 for that.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use twinkeep_core::hsm::Change;
+use twinkeep_core::id::{KeyId, KeyVersionId, RequestId};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Wear};
+use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
+
+use super::maker::WORK_MAX;
+use super::{Maker, propose};
+use crate::authorize::Asker;
+use crate::error::CallError;
+use crate::handles::template;
+use crate::keys::{drawn, seal_generated};
+use crate::ports::{ControlPlane, Ports};
+
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// Reports in the life of a version: one for 65,536 encryptions, unless the instance rotates sooner.
+const STEPS: u64 = 1 << 14;
+
+/// The encryptions of this node: some 60 bytes for each key version that it has encrypted with.
+pub(crate) struct Tally {
+    control: Arc<dyn ControlPlane>,
+    counts: Mutex<HashMap<KeyVersionId, Count>>,
+}
+
+#[derive(Clone, Copy)]
+struct Count {
+    key: KeyId,
+    /// What the replicated state said at the first encryption since the last look; `None` while there was none.
+    recorded: Option<u64>,
+    unreported: u64,
+}
+
+impl Tally {
+    pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
+        Self { control, counts: Mutex::default() }
+    }
+
+    /// Counts an encryption that was made, or refuses one too many: its ciphertext must not leave then.
+    pub(crate) fn count(&self, version: &KeyVersionRecord) -> Result<(), CallError> {
+        let mut counts = self.counts.lock();
+        let count = counts.entry(version.id).or_insert(Count {
+            key: version.key,
+            recorded: None,
+            unreported: 0,
+        });
+        let recorded = match count.recorded {
+            Some(recorded) => recorded,
+            None => *count.recorded.insert(self.recorded(version.id)?),
+        };
+        if recorded.saturating_add(count.unreported) >= Wear::ENCRYPTIONS_MAX {
+            return Err(BackendError::from(Blocked::WornOut).into());
+        }
+        count.unreported += 1;
+        Ok(())
+    }
+
+    pub(super) async fn report_for_ever(&self, ports: &Ports) {
+        loop {
+            tokio::time::sleep(REPORT_EVERY).await;
+            for (version, count) in self.used_lately() {
+                if let Err(error) = self.look_after(ports, version, count).await {
+                    tracing::warn!(key = %count.key, %error, "a key's encryptions were not reported, or it was not rotated");
+                }
+            }
+        }
+    }
+
+    fn used_lately(&self) -> Vec<(KeyVersionId, Count)> {
+        let mut counts = self.counts.lock();
+        counts
+            .iter_mut()
+            .filter_map(|(version, count)| count.recorded.take().map(|_| (*version, *count)))
+            .collect()
+    }
+
+    async fn look_after(
+        &self,
+        ports: &Ports,
+        version: KeyVersionId,
+        count: Count,
+    ) -> Result<(), CallError> {
+        let instance: InstanceRecord = self.load(&self.load::<KeyRecord>(&count.key)?.instance)?;
+        let rotate_after =
+            instance.hsm.as_ref().map_or(Wear::ROTATE_AFTER_MAX, |hsm| hsm.access.rotate_after);
+        if count.unreported > rotate_after / STEPS {
+            let more = Wear { version, encryptions: count.unreported };
+            propose(ports, Change::Worn { more, expected: self.recorded(version)? }).await?;
+            self.counts.lock().entry(version).and_modify(|now| now.unreported -= count.unreported);
+        }
+        let key: KeyRecord = self.load(&count.key)?;
+        let primary: KeyVersionRecord = self.load(&(key.id, key.primary))?;
+        // Who imports a key wants this material, and no other.
+        if primary.origin == Some(Origin::Hsm) && self.recorded(primary.id)? >= rotate_after {
+            rotate(ports, &instance, &key, &primary).await?;
+        }
+        Ok(())
+    }
+
+    fn recorded(&self, version: KeyVersionId) -> Result<u64, CallError> {
+        Ok(Wear::load(&*self.control.view(), &version)?.map_or(0, |wear| wear.encryptions))
+    }
+
+    fn load<R: Record<Id: std::fmt::Debug>>(&self, id: &R::Id) -> Result<R, CallError> {
+        R::load(&*self.control.view(), id)?.ok_or_else(|| CallError::Missing(format!("{id:?}")))
+    }
+}
+
+/// Of nodes that do this together one wins, by the key's revision.
+async fn rotate(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    key: &KeyRecord,
+    primary: &KeyVersionRecord,
+) -> Result<(), CallError> {
+    let version = key.primary.next().ok_or(BackendError::from(Blocked::WornOut))?;
+    let next = KeyTemplate {
+        version,
+        version_id: KeyVersionId::from_random(drawn()?),
+        ..template(key, primary)
+    };
+    let asker = Asker::cluster(RequestId::from_bytes(drawn()?));
+    let maker = Maker::new(ports, instance, asker, Instant::now() + WORK_MAX).await?;
+    let (generated, pending) = maker.generate(next).await?;
+    let sealed = seal_generated(ports, instance, &next, generated.material)?;
+    propose(
+        ports,
+        Change::AddVersion { reserved: pending.reserved, expected: key.revision, sealed },
+    )
+    .await?;
+    pending.keep();
+    tracing::info!(key = %key.id, %version, "a key was rotated for the number of its encryptions");
+    Ok(())
+}

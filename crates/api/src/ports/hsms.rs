@@ -1,0 +1,43 @@
+//! The HSM clusters that this node reaches.
+
+use std::sync::Arc;
+
+use twinkeep_core::hsm::{Access, Findings};
+use twinkeep_core::record::{InstanceRecord, SealRecord, SealedRecord};
+use twinkeep_crypto::Call;
+use twinkeep_crypto::hsm::Hsm;
+use twinkeep_envelope::SecretBytes;
+
+use crate::error::CallError;
+
+/// The HSM clusters that this node reaches.
+///
+/// # What an implementation must do
+/// - Send a password that it is given to an HSM once at most.
+/// - End the connection of an instance that is disconnected, and all of them when the node is sealed.
+#[async_trait::async_trait]
+pub trait Hsms: Send + Sync {
+    /// Returns the HSM cluster of a connected instance, whether it serves or not. Called for each use of a key.
+    ///
+    /// # Errors
+    /// [`CallError::Vault`] on a sealed node, [`CallError::GroundMoved`] where the instance has changed since it was read.
+    fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError>;
+
+    /// Tries a password and finds out what the HSM offers; returns that and the password, sealed.
+    ///
+    /// # Errors
+    /// [`CallError::NotConnected`] for whatever is the HSM's doing.
+    async fn survey(
+        &self,
+        call: Call,
+        instance: &InstanceRecord,
+        access: &Access,
+        password: SecretBytes,
+    ) -> Result<(Findings, SealedRecord), CallError>;
+
+    /// Makes a seal with the HSM that this node is configured for; returns it and the root key under it.
+    ///
+    /// # Errors
+    /// [`CallError::NotConnected`] for whatever is the HSM's or the configuration's doing.
+    async fn new_seal(&self) -> Result<(SealRecord, SealedRecord), CallError>;
+}

@@ -1,0 +1,206 @@
+//! `twinkeep instance hsm …`, `twinkeep cluster hsm-seal …` and `twinkeep key import`.
+
+mod connect;
+mod import;
+mod status;
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use serde::Serialize;
+use twinkeep_client::{Client, v1};
+use twinkeep_core::id::InstanceId;
+
+use self::connect::Connect;
+pub(crate) use self::import::import;
+pub(crate) use self::status::Status;
+use crate::context::Context;
+use crate::effect::{Effect, durable};
+use crate::exit::Usage;
+use crate::names::Named as _;
+use crate::output::{Show, columns, said, show};
+
+/// Time for a call that has an HSM make RSA keys: all that a node gives.
+pub(crate) const SLOW_CALL: Duration = Duration::from_secs(60);
+
+/// Connects a hardware instance to its HSM cluster, and looks after that.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Hsm {
+    /// Connects an instance for the first time. Asks for the password of the HSM's user, and tries it once.
+    #[command(mut_arg("via", |via| via.required(true)), mut_arg("security_domain", |file| file.required(true)))]
+    Connect(Connect),
+    /// Gives an instance its password again, or a connected one a new one. What is left out stays as it was.
+    Reconnect(Connect),
+    /// Takes the credential away and stops all use of the instance's keys, which stay in the HSM.
+    Disconnect {
+        #[command(flatten)]
+        instance: Which,
+        /// Says that it is meant: nothing is decrypted until somebody gives the password again.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Shows the HSM cluster, what it offers, and how each node reaches it.
+    Status(Which),
+    /// Lists objects in the HSM that were made for the instance and belong to no key.
+    Orphans(Which),
+    /// Destroys such an object.
+    DestroyOrphan {
+        #[command(flatten)]
+        instance: Which,
+        /// The object, as `orphans` lists it.
+        object: String,
+        /// Says that it is meant: after a restore or a recovery, an orphan may be a key that data is encrypted with.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Which {
+    /// The instance: its id or its name.
+    instance: String,
+}
+
+/// Lets an HSM unseal nodes when they start, or ends that.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Seal {
+    /// Wraps the root key by a new key in the HSM that the nodes' `hsm.seal-endpoint` names. Shares go on working.
+    Add,
+    /// Removes that seal: nodes need shares again when they start.
+    Remove,
+}
+
+impl Hsm {
+    /// Does what was asked.
+    pub(crate) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
+        let format = context.format();
+        match self {
+            Self::Connect(connect) | Self::Reconnect(connect) => connect.run(context, client).await,
+            Self::Status(instance) => {
+                show(format, &Status::of(client, &instance.id(client).await?).await?)
+            }
+            Self::Disconnect { yes: false, .. } => {
+                unconfirmed("no key of the instance works until it is reconnected")
+            }
+            Self::Disconnect { instance, .. } => {
+                show(format, &disconnect(client, instance.id(client).await?).await?)
+            }
+            Self::Orphans(instance) => {
+                show(format, &orphans(&patient(context, client), instance.id(client).await?).await?)
+            }
+            Self::DestroyOrphan { yes: false, .. } => {
+                unconfirmed("what was encrypted with the object is lost with it")
+            }
+            Self::DestroyOrphan { instance, object, .. } => {
+                let request = v1::DestroyHsmOrphanRequest {
+                    instance_id: instance.id(client).await?,
+                    object_id: object.clone(),
+                    ..Default::default()
+                };
+                patient(context, client).destroy_hsm_orphan(request).await?;
+                said(format, format!("object {object} is destroyed"))
+            }
+        }
+    }
+}
+
+impl Seal {
+    /// Does what was asked.
+    pub(crate) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
+        let request =
+            v1::SetHsmSealRequest { remove: matches!(self, Self::Remove), ..Default::default() };
+        let object = patient(context, client).set_hsm_seal(request).await?.object_id;
+        let done = match self {
+            Self::Add => format!(
+                "the HSM's key {object} unseals nodes from their next start on; keep the shares all the same"
+            ),
+            Self::Remove => {
+                "no HSM unseals nodes; its key opens older copies of the state until you destroy it"
+                    .to_owned()
+            }
+        };
+        said(context.format(), done)
+    }
+}
+
+impl Which {
+    async fn id(&self, client: &Client) -> anyhow::Result<String> {
+        let Self { instance } = self;
+        if instance.parse::<InstanceId>().is_ok() {
+            return Ok(instance.clone());
+        }
+        let named =
+            crate::instance::all(client).await?.into_iter().find(|one| one.name == *instance);
+        let missing =
+            || format!("no instance is called `{instance}`; `twinkeep instance list` shows them");
+        Ok(named.with_context(missing)?.instance_id)
+    }
+}
+
+fn patient(context: &Context, client: &Client) -> Client {
+    if context.has_timeout() { client.clone() } else { client.with_deadline(SLOW_CALL) }
+}
+
+fn unconfirmed(why: &str) -> anyhow::Result<()> {
+    Err(Usage(format!("{why}: add `--yes` if that is meant")).into())
+}
+
+#[derive(Debug, Serialize)]
+struct Disconnected {
+    instance_id: String,
+    #[serde(flatten)]
+    effect: Effect,
+    durability: &'static str,
+}
+
+async fn disconnect(client: &Client, instance_id: String) -> anyhow::Result<Disconnected> {
+    let request =
+        v1::DisconnectHsmRequest { instance_id: instance_id.clone(), ..Default::default() };
+    let answer = client.disconnect_hsm(request).await?;
+    let effect = Effect::of(answer.effective_everywhere, answer.pending_in);
+    Ok(Disconnected { instance_id, effect, durability: v1::Durability::name(answer.durability) })
+}
+
+impl Show for Disconnected {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "instance     {}\nstatus       Disabled (DISCONNECTED)", self.instance_id)?;
+        self.effect.table(out)?;
+        durable(out, Some(self.durability))
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Orphans {
+    orphans: Vec<Orphan>,
+    total: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Orphan {
+    object_id: String,
+    key_id: String,
+}
+
+async fn orphans(client: &Client, instance_id: String) -> anyhow::Result<Orphans> {
+    let answer = client
+        .list_hsm_orphans(v1::ListHsmOrphansRequest { instance_id, ..Default::default() })
+        .await?;
+    let orphans = answer
+        .orphans
+        .into_iter()
+        .map(|v1::HsmOrphan { object_id, key_id }| Orphan { object_id, key_id });
+    Ok(Orphans { orphans: orphans.collect(), total: answer.total })
+}
+
+impl Show for Orphans {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.orphans.is_empty() {
+            return writeln!(out, "no orphans");
+        }
+        let rows: Vec<_> =
+            self.orphans.iter().map(|one| [one.object_id.clone(), one.key_id.clone()]).collect();
+        columns(out, ["OBJECT", "MADE FOR"], &rows)?;
+        writeln!(out, "{} of {}", rows.len(), self.total)
+    }
+}

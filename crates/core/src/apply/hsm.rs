@@ -1,0 +1,285 @@
+//! Hardware instances, the two steps of their keys, and the seal by an HSM.
+
+use super::{Apply, Done, following, is_fresh, needs_version, now_ms};
+use crate::command::CreateKey;
+use crate::hsm::{self, Change, Connection, reserve_addresses};
+use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
+use crate::name::CallerName;
+use crate::outcome::{Applied, Refusal};
+use crate::record::{
+    BackendKind, ClusterRecord, ClusterVersion, InstanceEvent, InstanceKind, InstanceRecord,
+    InstanceStatus, KeyRecord, KeyVersionRecord, NodeRecord, Origin, Record, RecordKind,
+    Reservation, SealKind, SealRecord, SealedRecord, Wear,
+};
+use crate::state::{Fault, Write};
+
+/// Either way in which a change ends early, so that `?` serves for both.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum Stop {
+    Refused(#[from] Refusal),
+    Fault(#[from] Fault),
+}
+
+impl From<hsm::Refusal> for Stop {
+    fn from(refusal: hsm::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn hsm(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: ClusterRecord,
+    ) -> Done {
+        match self.hsm_change(change, actor, cluster) {
+            Ok(applied) => Ok(Ok(applied)),
+            Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
+            Err(Stop::Fault(fault)) => Err(fault),
+        }
+    }
+
+    fn hsm_change(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(&cluster, ClusterVersion::HARDWARE)?;
+        match change {
+            Change::Move { event: InstanceEvent::Succeed, .. } => Err(Refusal::Malformed.into()),
+            Change::Move { instance, expected, event, reason } => {
+                let moved = self.moved(instance, expected, event)?;
+                Ok(self.unplug(InstanceRecord { reason, ..moved }))
+            }
+            Change::Connected { instance, expected, connection, credential } => {
+                let moved = self.moved(instance, expected, InstanceEvent::Succeed)?;
+                self.plug(moved, connection, &credential)
+            }
+            Change::Reserve { instance, key, version, life_ms } => {
+                let expires_ms = now_ms(self.state)?.max(self.signed_ms).saturating_add(life_ms);
+                self.reserve(Reservation { instance, key, version, expires_ms, index: self.index })
+            }
+            Change::AddKey { reserved, new, origin } => {
+                self.add_key(&reserved, new, origin, actor, &cluster)
+            }
+            Change::AddVersion { reserved, expected, sealed } => {
+                self.add_version(&reserved, expected, &sealed)
+            }
+            Change::Abandon { key, version } => self.abandon(key, version),
+            Change::Worn { more, expected } => self.add_wear(more, expected),
+            Change::SetSeal { seal, expected } => self.set_seal(seal, expected, cluster),
+        }
+    }
+
+    fn hardware(&self, id: InstanceId) -> Result<InstanceRecord, Stop> {
+        let instance = InstanceRecord::load(self.state, &id)?.ok_or(Refusal::NoInstance(id))?;
+        match instance.kind {
+            InstanceKind::Hardware => Ok(instance),
+            InstanceKind::Software => Err(hsm::Refusal::NotHardware(id).into()),
+        }
+    }
+
+    fn check_connected(&self, instance: InstanceId) -> Result<(), Stop> {
+        match self.hardware(instance)?.status {
+            InstanceStatus::Connected => Ok(()),
+            status => Err(hsm::Refusal::Status { instance, status }.into()),
+        }
+    }
+
+    /// Returns an instance as it is after an event; stores nothing.
+    fn moved(
+        &self,
+        instance: InstanceId,
+        expected: Revision,
+        event: InstanceEvent,
+    ) -> Result<InstanceRecord, Stop> {
+        let found = self.hardware(instance)?;
+        check_revision(found.revision, expected)?;
+        let illegal = hsm::Refusal::Status { instance, status: found.status };
+        let status = found.status.on(event).ok_or(illegal)?;
+        Ok(InstanceRecord { status, revision: following(expected)?, reason: None, ..found })
+    }
+
+    fn plug(
+        &mut self,
+        mut instance: InstanceRecord,
+        mut connection: Connection,
+        credential: &SealedRecord,
+    ) -> Result<Applied, Stop> {
+        if credential.own_row() != credential_row(instance.id) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        let (nodes, instances) = (NodeRecord::all(self.state)?, InstanceRecord::all(self.state)?);
+        reserve_addresses(&mut connection.access.sites, instance.id, &nodes, &instances)?;
+        instance.hsm = Some(Box::new(connection));
+        credential.store(self.state);
+        instance.store(self.state);
+        Ok(Applied::Instance(Box::new(instance)))
+    }
+
+    fn unplug(&mut self, mut instance: InstanceRecord) -> Applied {
+        for site in instance.hsm.iter_mut().flat_map(|hsm| &mut hsm.access.sites) {
+            site.addresses.clear();
+        }
+        self.state.delete(SealedRecord::TABLE, &credential_row(instance.id));
+        instance.store(self.state);
+        Applied::Instance(Box::new(instance))
+    }
+
+    fn reserve(&mut self, new: Reservation) -> Result<Applied, Stop> {
+        self.check_connected(new.instance)?;
+        if let Some(standing) = Reservation::load(self.state, &new.version)? {
+            return Ok(Applied::Reserved(Box::new(standing)));
+        }
+        let now = now_ms(self.state)?;
+        let all = Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)?;
+        let (open, lapsed): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|old| old.expires_ms > now);
+        if open.iter().filter(|old| old.instance == new.instance).count() >= Reservation::OPEN_MAX {
+            let what = "keys of an instance that are being made or imported".to_owned();
+            return Err(Refusal::LimitReached { what, max: Reservation::OPEN_MAX as u64 }.into());
+        }
+        for old in lapsed {
+            self.state.delete(Reservation::TABLE, &old.own_row());
+        }
+        new.store(self.state);
+        Ok(Applied::Reserved(Box::new(new)))
+    }
+
+    fn check_reserved(&self, reserved: &Reservation) -> Result<(), Stop> {
+        if Reservation::load(self.state, &reserved.version)? != Some(*reserved) {
+            return Err(hsm::Refusal::NotReserved(reserved.version).into());
+        }
+        self.check_connected(reserved.instance)
+    }
+
+    fn add_key(
+        &mut self,
+        reserved: &Reservation,
+        new: CreateKey,
+        origin: Origin,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        self.check_reserved(&Reservation {
+            instance: new.instance,
+            key: new.id,
+            version: new.version,
+            ..*reserved
+        })?;
+        let row = Reservation::row(&new.version);
+        let applied = self.create_key(new, Some(origin), actor, cluster)??;
+        self.state.delete(Reservation::TABLE, &row);
+        Ok(applied)
+    }
+
+    fn add_version(
+        &mut self,
+        reserved: &Reservation,
+        expected: Revision,
+        sealed: &SealedRecord,
+    ) -> Result<Applied, Stop> {
+        self.check_reserved(reserved)?;
+        let key = KeyRecord::load(self.state, &reserved.key)?
+            .filter(|key| key.instance == reserved.instance);
+        let mut key = key.ok_or(Refusal::NoKey(reserved.key))?;
+        check_revision(key.revision, expected)?;
+        key.primary = key.primary.next().ok_or(Refusal::SealedElsewhere)?;
+        let material = KeyVersionRecord::material_key(&key.id, key.primary);
+        if !is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        self.touch(&mut key)?;
+        let version = KeyVersionRecord {
+            key: key.id,
+            number: key.primary,
+            id: reserved.version,
+            backend: BackendKind::Pkcs11,
+            public_key: None,
+            created_ms: key.updated_ms,
+            created_index: self.index,
+            origin: Some(Origin::Hsm),
+        };
+        self.state.delete(Reservation::TABLE, &reserved.own_row());
+        sealed.store(self.state);
+        version.store(self.state);
+        key.store(self.state);
+        Ok(Applied::Key(Box::new(key)))
+    }
+
+    fn abandon(&mut self, key: KeyId, version: KeyVersionId) -> Result<Applied, Stop> {
+        let versions = KeyVersionRecord::list(self.state, key.as_bytes(), &[], usize::MAX)?;
+        if versions.iter().any(|recorded| recorded.id == version) {
+            return Err(hsm::Refusal::InUse(key).into());
+        }
+        self.state.delete(Reservation::TABLE, &Reservation::row(&version));
+        Ok(Applied::Cluster)
+    }
+
+    fn add_wear(&mut self, more: Wear, expected: u64) -> Result<Applied, Stop> {
+        let before = Wear::load(self.state, &more.version)?.map_or(0, |wear| wear.encryptions);
+        if before != expected {
+            return Err(hsm::Refusal::Recounted.into());
+        }
+        Wear { encryptions: before.saturating_add(more.encryptions), ..more }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    fn set_seal(
+        &mut self,
+        new: Option<(SealRecord, SealedRecord)>,
+        expected: Revision,
+        mut cluster: ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        check_revision(cluster.revision, expected)?;
+        let seals = SealRecord::all(self.state)?;
+        let is_by_hsm = |seal: &SealRecord| matches!(seal.kind, SealKind::Hsm(_));
+        let fits = |(seal, root): &(SealRecord, SealedRecord)| {
+            is_by_hsm(seal)
+                && seals.iter().all(|old| old.id != seal.id)
+                && is_fresh(root, RecordKind::RootKey, &InstanceId::CLUSTER, &seal.id.0)
+        };
+        if !new.as_ref().is_none_or(fits) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        for old in seals.iter().filter(|seal| is_by_hsm(seal)) {
+            let root = (RecordKind::RootKey, InstanceId::CLUSTER, old.id.0.to_vec());
+            self.state.delete(SealedRecord::TABLE, &SealedRecord::row(&root));
+            self.state.delete(SealRecord::TABLE, &old.own_row());
+        }
+        if let Some((seal, root)) = new {
+            seal.store(self.state);
+            root.store(self.state);
+        }
+        cluster.revision = following(expected)?;
+        cluster.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    /// Returns why a node may not have its addresses, if an instance holds one.
+    pub(super) fn address_held(&self, node: &NodeRecord) -> Result<Option<Refusal>, Fault> {
+        let wanted = [node.placement.client_address.ip(), node.placement.peer_address.ip()];
+        Ok(InstanceRecord::all(self.state)?.iter().find_map(|holder| {
+            let address = holder.addresses().find(|held| wanted.contains(held))?;
+            Some(hsm::Refusal::AddressHeld { address, instance: holder.id }.into())
+        }))
+    }
+}
+
+fn credential_row(instance: InstanceId) -> Vec<u8> {
+    SealedRecord::row(&(
+        RecordKind::BackendCredential,
+        instance,
+        InstanceRecord::CREDENTIAL_KEY.to_vec(),
+    ))
+}
+
+fn check_revision(found: Revision, expected: Revision) -> Result<(), Refusal> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(Refusal::RevisionMismatch { expected: Some(expected), found: Some(found) })
+}

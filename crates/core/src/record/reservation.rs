@@ -1,0 +1,49 @@
+//! Reservations: the first of the two steps by which a key version comes into an HSM.
+//!
+//! No object is made before its id is reserved, and no version is recorded without its reservation. So an object that has
+//! neither will never belong to a key, and may be destroyed.
+
+use crate::clock::UnixMs;
+use crate::id::{InstanceId, KeyId, KeyVersionId};
+use crate::record::Record;
+use crate::state::Table;
+
+/// An object that is being made in an HSM. Row: [`Reservation::PREFIX`], version id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Reservation {
+    /// The instance whose HSM it is.
+    #[n(0)]
+    pub instance: InstanceId,
+    /// The key that it is for.
+    #[n(1)]
+    pub key: KeyId,
+    /// Its `CKA_ID`.
+    #[n(2)]
+    pub version: KeyVersionId,
+    /// When it lapses, by the replicated clock.
+    #[n(3)]
+    pub expires_ms: UnixMs,
+    /// The log index that made it. Tells it from one that a replayed command makes after this one was given up.
+    #[n(4)]
+    pub index: u64,
+}
+
+impl Reservation {
+    /// What all rows open with.
+    pub const PREFIX: &[u8] = b"reserved/";
+    /// Most that one instance has at a time.
+    pub const OPEN_MAX: usize = 1024;
+}
+
+impl Record for Reservation {
+    const TABLE: Table = Table::Cluster;
+    type Id = KeyVersionId;
+
+    fn row(id: &KeyVersionId) -> Vec<u8> {
+        [Self::PREFIX, id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.version)
+    }
+}

@@ -1,0 +1,115 @@
+//! Hardware instances: reservations, counts and addresses.
+
+use twinkeep_core::hsm::{
+    self, Access, Change, Connection, Findings, Locked, Site, reserve_addresses,
+};
+use twinkeep_core::id::{InstanceId, KeyVersionId};
+use twinkeep_core::record::{
+    InstanceEvent, InstanceKind, InstanceRecord, Origin, Reservation, Wear,
+};
+use twinkeep_testkit::records::sealed;
+
+use super::*;
+
+const HARDWARE: InstanceId = InstanceId::from_bytes([0x77; 16]);
+const KEY: KeyId = KeyId::from_bytes([1; 16]);
+const VERSION: KeyVersionId = KeyVersionId::from_random([1; 16]);
+const ABANDON: Change = Change::Abandon { key: KEY, version: VERSION };
+
+fn sites() -> Vec<Site> {
+    let site = |Placement { zone, vswitch, .. }| Site {
+        zone,
+        vswitch,
+        endpoints: Vec::new(),
+        addresses: Vec::new(),
+    };
+    vec![site(placement("a", 1, 1)), site(placement("b", 2, 1))]
+}
+
+fn connected() -> Node {
+    let mut node = two_zones();
+    applied(
+        &mut node,
+        Command::RaiseVersion { to: ClusterVersion::HARDWARE, expected: Revision::FIRST },
+    );
+    let Command::CreateInstance(mut new) = create_instance("hardware", HARDWARE) else { panic!() };
+    new.kind = InstanceKind::Hardware;
+    let access = Access {
+        sites: sites(),
+        user: "kmsuser".into(),
+        security_domain: Vec::new(),
+        rotate_after: 1000,
+    };
+    let probe = Locked { key: VERSION, bytes: Vec::new() };
+    let findings = Findings {
+        token: String::new(),
+        probe,
+        bad_tag_code: String::new(),
+        offers: Vec::new(),
+        derives: false,
+        data_bytes_max: 0,
+    };
+    let (instance, connection) = (HARDWARE, Connection { access, findings });
+    let credential =
+        sealed(RecordKind::BackendCredential, instance, InstanceRecord::CREDENTIAL_KEY.to_vec());
+    let outcomes = node.apply(vec![
+        Command::CreateInstance(new),
+        Change::Move {
+            instance,
+            expected: Revision::FIRST,
+            event: InstanceEvent::Connect,
+            reason: None,
+        }
+        .into(),
+        Change::Connected { instance, expected: Revision::new(2).unwrap(), connection, credential }
+            .into(),
+    ]);
+    assert!(matches!(outcomes[2], Outcome::Applied(_)), "{outcomes:?}");
+    node
+}
+
+/// Reserves the key, and returns the command that records it.
+fn reserve(node: &mut Node) -> Command {
+    node.apply_one(
+        Change::Reserve { instance: HARDWARE, key: KEY, version: VERSION, life_ms: 1000 }.into(),
+    );
+    let reserved = Reservation::load(&node.state, &VERSION).unwrap().unwrap();
+    let Command::CreateKey(mut new) = create_key(1) else { panic!() };
+    (new.instance, new.sealed.instance) = (HARDWARE, HARDWARE);
+    Change::AddKey { reserved, new: *new, origin: Origin::Hsm }.into()
+}
+
+#[test]
+fn object_of_a_key_is_not_given_up() {
+    let mut node = connected();
+    let add = reserve(&mut node);
+    node.apply_one(add);
+    assert_eq!(refusal(&mut node, ABANDON.into()), hsm::Refusal::InUse(KEY).into());
+}
+
+#[test]
+fn object_that_was_given_up_becomes_no_key_though_its_reservation_is_replayed() {
+    let mut node = connected();
+    let held_back = reserve(&mut node);
+    applied(&mut node, ABANDON.into());
+    reserve(&mut node);
+    assert_eq!(refusal(&mut node, held_back), hsm::Refusal::NotReserved(VERSION).into());
+}
+
+#[test]
+fn replayed_report_wears_nothing() {
+    let (mut node, more) = (connected(), Wear { version: VERSION, encryptions: 7 });
+    applied(&mut node, Change::Worn { more, expected: 0 }.into());
+    assert_eq!(
+        refusal(&mut node, Change::Worn { more, expected: 0 }.into()),
+        hsm::Refusal::Recounted.into()
+    );
+}
+
+#[test]
+fn full_vswitch_is_named_with_what_it_lacks() {
+    let mut nodes = NodeRecord::all(&two_zones().state).unwrap();
+    nodes[1].placement.cidr = "127.0.2.0/30".parse().unwrap();
+    let refused = reserve_addresses(&mut sites(), HARDWARE, &nodes, &[]).unwrap_err();
+    assert!(refused.to_string().starts_with("vSwitch vsw-b lacks 3 of the 4"), "{refused}");
+}

@@ -1,0 +1,70 @@
+//! A PKCS#11 module for tests: it forwards to another one, and fails as a file tells it to. Never shipped.
+//!
+//! A test holds a [`Shim`] and gives it rules, one on a line: `FUNCTION CALLS ACTION [NUMBER]`.
+//!
+//! - `FUNCTION` is a name such as `C_Encrypt`, or `*`.
+//! - `CALLS` is `3` for the third call since the rules were given, `3+` for that and all later ones; each process counts its own.
+//!
+//! | action           | does                                                                                     |
+//! |------------------|------------------------------------------------------------------------------------------|
+//! | `fail CODE`      | returns the code, in decimal; the call is not made, unless it ends an operation          |
+//! | `lose CODE`      | makes the call, and returns the code all the same                                        |
+//! | `delay MS`       | sleeps first                                                                             |
+//! | `exit`           | makes the call and ends the process                                                      |
+//! | `logout`         | drops the login first                                                                    |
+//! | `close`          | closes the call's session first                                                          |
+//! | `flip`           | flips the last bit of what `C_Encrypt` or `C_Sign` gives                                 |
+//! | `flags BITS`     | adds flags to what `C_GetTokenInfo` gives                                                |
+//! | `deny ATTRIBUTE` | has `C_GetAttributeValue` give false for it                                              |
+
+mod module;
+mod rules;
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+pub use cryptoki_sys as sys;
+
+/// Where Debian has SoftHSM.
+pub const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
+
+/// The variable that names the module to forward to.
+const TARGET: &str = "TWINKEEP_SHIM_TARGET";
+/// The variable that names the file with the rules. Logins are counted in one beside it.
+const RULES: &str = "TWINKEEP_SHIM_RULES";
+
+/// A test's hold on the shim of one endpoint.
+#[derive(Debug)]
+pub struct Shim {
+    rules: PathBuf,
+}
+
+impl Shim {
+    /// Rewrites an endpoint's file, whose last table is `[environment]`, so that its next agent goes through the shim.
+    pub fn insert(endpoint_file: &Path) -> io::Result<Self> {
+        // Cargo leaves the library of a dependency beside the tests.
+        let own = env::current_exe()?.with_file_name("libtwinkeep_hsm_shim.so");
+        let rules = endpoint_file.with_extension("rules");
+        let text = fs::read_to_string(endpoint_file)?;
+        let target = text
+            .lines()
+            .find_map(|line| line.strip_prefix("library = "))
+            .ok_or(io::ErrorKind::InvalidData)?;
+        let shimmed = text.replace(target, &format!("{own:?}"));
+        fs::write(endpoint_file, format!("{shimmed}{TARGET} = {target}\n{RULES} = {rules:?}\n"))?;
+        Ok(Self { rules })
+    }
+
+    /// Replaces the rules; calls are counted anew if they differ.
+    pub fn set(&self, rules: &str) -> io::Result<()> {
+        let draft = self.rules.with_extension("draft");
+        fs::write(&draft, rules)?;
+        fs::rename(draft, &self.rules)
+    }
+
+    /// Returns how often `C_Login` was called, by all processes together.
+    #[must_use]
+    pub fn logins(&self) -> u64 {
+        fs::metadata(self.rules.with_extension("logins")).map_or(0, |file| file.len())
+    }
+}

@@ -1,0 +1,85 @@
+//! The process with the vendor's library in it.
+//!
+//! | file            | holds                                                               |
+//! |-----------------|---------------------------------------------------------------------|
+//! | `token.rs`      | the library, its sessions, the login, the handles of keys           |
+//! | `worker.rs`     | a thread with one session: what is tried again, and who is to blame |
+//! | `codes.rs`      | what return codes mean                                              |
+//! | `operations.rs` | using keys, and the probe                                           |
+//! | `objects.rs`    | making, listing and destroying keys                                 |
+//! | `templates.rs`  | the attributes of keys                                              |
+//!
+//! The main thread reads jobs and logs in when it is told to. The agent ends with its socket, so with its node.
+
+mod codes;
+mod objects;
+mod operations;
+mod templates;
+mod token;
+mod worker;
+
+use std::io;
+use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use self::token::{Login, Token};
+use self::worker::{Pool, Task};
+use crate::fault::Fault;
+use crate::frames::{Inbox, Outbox};
+use crate::wire::{Answer, Job, Request};
+
+/// The way to the node.
+static OUTBOX: Outbox = Outbox::new();
+
+/// Does the jobs that come through the socket which is this process's standard input, until that closes.
+///
+/// # Errors
+/// Where the input is no socket, or no thread can be started.
+pub fn serve() -> io::Result<()> {
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    socket.peer_addr()?;
+    let mut inbox = Inbox::new(socket.try_clone()?);
+    thread::Builder::new().spawn(|| OUTBOX.pump(socket))?;
+    while let Ok((id, _, Job::Open(setup))) = inbox.receive::<Request>() {
+        match Token::open(*setup) {
+            Ok(token) => {
+                answer(id, Ok(Answer::Bytes(token.name.clone().into_bytes())));
+                return dispatch(inbox, &Pool::new(token));
+            }
+            Err(fault) => answer(id, Err(fault)),
+        }
+    }
+    Ok(())
+}
+
+fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
+    let mut login = Login::new(&pool.token);
+    let mut has_workers = false;
+    while let Ok((id, within_ms, job)) = inbox.receive::<Request>() {
+        match job {
+            Job::PrepareLogin => answer(id, login.prepare().map(|()| Answer::Done)),
+            Job::LogIn(pin) => answer(id, login.log_in(pin).map(|()| Answer::Done)),
+            job => {
+                // Not before: where sessions are scarce, the login's comes first.
+                if !std::mem::replace(&mut has_workers, true) {
+                    pool.start()?;
+                }
+                pool.push(Task {
+                    id,
+                    begin_by: Instant::now() + Duration::from_millis(within_ms),
+                    job,
+                });
+            }
+        }
+    }
+    // Closing its session could hang, and nobody is left to end this process then.
+    std::mem::forget(login);
+    Ok(())
+}
+
+fn answer(id: u64, result: Result<Answer, Fault>) {
+    OUTBOX.send(&(id, result));
+}

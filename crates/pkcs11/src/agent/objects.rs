@@ -1,0 +1,140 @@
+//! Making, listing and destroying keys.
+//!
+//! Each begins or ends with a check of the token: a key must not be made in another HSM cluster, and a token that is gone would
+//! pass for one that has nothing to list or to destroy.
+
+use cryptoki::mechanism::Mechanism;
+use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId};
+use twinkeep_core::record::Origin;
+
+use super::operations::oaep;
+use super::templates;
+use super::token::Session;
+use crate::der::{self, Curve, Hash};
+use crate::fault::{Fault, Kind};
+use crate::wire::{self, NewKey, Parcel, Purpose};
+
+impl Session<'_> {
+    /// Makes a key, and returns its public half if it has one.
+    pub(super) fn generate(&self, new: &NewKey) -> Result<Vec<u8>, Fault> {
+        self.make_once(new, Origin::Hsm, |mut template| {
+            let mechanism = match templates::key_type(new.spec) {
+                KeyType::AES => Mechanism::AesKeyGen,
+                KeyType::RSA => Mechanism::RsaPkcsKeyPairGen,
+                KeyType::EC => Mechanism::EccKeyPairGen,
+                KeyType::EC_EDWARDS => Mechanism::EccEdwardsKeyPairGen,
+                _ => Mechanism::GenericSecretKeyGen,
+            };
+            let Some(len) = new.spec.secret_bytes() else {
+                let pair = self.generate_key_pair(&mechanism, &templates::public(new), &template);
+                return self.token.mapped(pair).map(|(_, private)| private);
+            };
+            template.push(Attribute::ValueLen((len as u64).into()));
+            self.token.mapped(self.generate_key(&mechanism, &template))
+        })?;
+        if new.spec.is_asymmetric() { self.public_key(new) } else { Ok(Vec::new()) }
+    }
+
+    pub(super) fn import(&self, new: &NewKey, parcel: &Parcel) -> Result<(), Fault> {
+        let token = self.token;
+        let mechanism = match new.spec.is_asymmetric() {
+            false => Mechanism::AesKeyWrap,
+            true if token.quirks.wrap_pad_is_rfc5649 => Mechanism::AesKeyWrapPad,
+            true => {
+                return Err(Kind::Unsupported.fault("the token is not known to unwrap by RFC 5649"));
+            }
+        };
+        let oaep = oaep((!parcel.sha1).then_some(Hash::Sha256));
+        self.make_once(new, Origin::External, |template| {
+            let transport =
+                self.with_key(parcel.wrapping_key, ObjectClass::PRIVATE_KEY, |key| {
+                    token.mapped(self.unwrap_key(
+                        &oaep,
+                        key,
+                        &parcel.transport_key,
+                        &templates::passing(Purpose::Unwrap),
+                    ))
+                })?;
+            self.once(transport, |key| {
+                token.mapped(self.unwrap_key(&mechanism, key, &parcel.material, &template))
+            })
+        })
+    }
+
+    pub(super) fn list(&self, instance: InstanceId) -> Result<Vec<(KeyId, KeyVersionId)>, Fault> {
+        let prefix = wire::label(instance, "");
+        let mut listed = Vec::new();
+        for object in self.token.mapped(self.find_objects(&[Attribute::Token(true)]))? {
+            match self
+                .token
+                .mapped(self.get_attributes(object, &[AttributeType::Label, AttributeType::Id]))
+            {
+                Ok(attributes) => listed.extend(ours(&prefix, &attributes)),
+                // Destroyed meanwhile.
+                Err(fault) if fault.kind == Kind::StaleHandle => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        self.check_token()?;
+        listed.sort_unstable();
+        listed.dedup();
+        Ok(listed)
+    }
+
+    pub(super) fn destroy(&self, id: KeyVersionId, label: &str) -> Result<(), Fault> {
+        let template = [Attribute::Id(id.as_bytes().to_vec()), Attribute::Label(label.into())];
+        self.token.forget_handle(id);
+        for object in self.token.mapped(self.find_objects(&template))? {
+            self.token.mapped(self.destroy_object(object))?;
+        }
+        self.check_token()
+    }
+
+    /// Makes a key unless an earlier attempt has, and reads back that it is kept as it was asked to be.
+    fn make_once(
+        &self,
+        new: &NewKey,
+        origin: Origin,
+        make: impl FnOnce(Vec<Attribute>) -> Result<ObjectHandle, Fault>,
+    ) -> Result<(), Fault> {
+        self.check_token()?;
+        let key = match self.find(new.id, templates::class(new.spec))? {
+            Some(key) => key,
+            None => make(templates::secret(new, &self.token.quirks))?,
+        };
+        let expected = templates::expected(new, origin);
+        let types: Vec<_> = expected.iter().map(Attribute::attribute_type).collect();
+        let found = self.token.mapped(self.get_attributes(key, &types))?;
+        if let Some(differs) = expected.iter().find(|attribute| !found.contains(attribute)) {
+            return Err(Kind::Unprotected.fault(differs.attribute_type()));
+        }
+        self.remember(new.id, key);
+        Ok(())
+    }
+
+    fn public_key(&self, new: &NewKey) -> Result<Vec<u8>, Fault> {
+        let missing = || Kind::Device.fault("the token shows no public half of a new key");
+        let public = self.find(new.id, ObjectClass::PUBLIC_KEY)?.ok_or_else(missing)?;
+        let curve = Curve::of(new.spec);
+        let types: &[_] = match curve {
+            Some(_) => &[AttributeType::EcPoint],
+            None => &[AttributeType::Modulus, AttributeType::PublicExponent],
+        };
+        match (curve, &self.token.mapped(self.get_attributes(public, types))?[..]) {
+            (Some(curve), [Attribute::EcPoint(point)]) => Ok(curve.public_key(point)),
+            (None, [Attribute::Modulus(n), Attribute::PublicExponent(e)]) => {
+                Ok(der::rsa_public_key(n, e))
+            }
+            _ => Err(missing()),
+        }
+    }
+}
+
+/// Reads label and id of an object that was made for a key of the instance. The probe key's label names no key.
+fn ours(prefix: &str, attributes: &[Attribute]) -> Option<(KeyId, KeyVersionId)> {
+    let [Attribute::Label(label), Attribute::Id(id)] = attributes else { return None };
+    let key = str::from_utf8(label).ok()?.strip_prefix(prefix)?.parse().ok()?;
+    let version = KeyVersionId::from_random(id.as_slice().try_into().ok()?);
+    (version.as_bytes() == id.as_slice()).then_some((key, version))
+}

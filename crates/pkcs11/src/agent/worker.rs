@@ -1,0 +1,191 @@
+//! Workers: one thread and one session each, for as long as the token has room for it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::token::{Session, Token};
+use crate::fault::{Fault, Kind};
+use crate::wire::{Answer, Job, Operation, out_of_turn};
+
+/// How long a worker goes without a session once the token has had no room for it.
+const REST: Duration = Duration::from_secs(1);
+
+pub(super) struct Task {
+    pub(super) id: u64,
+    pub(super) begin_by: Instant,
+    pub(super) job: Job,
+}
+
+pub(super) struct Pool {
+    pub(super) token: Token,
+    /// Bounded by the jobs that a link lets be open.
+    tasks: Mutex<VecDeque<Task>>,
+    news: Condvar,
+    /// Workers that take tasks: never none, so that each task gets an answer.
+    active: AtomicU32,
+}
+
+impl Pool {
+    pub(super) fn new(token: Token) -> Arc<Self> {
+        let active = AtomicU32::new(token.workers);
+        Arc::new(Self { token, tasks: Mutex::default(), news: Condvar::new(), active })
+    }
+
+    pub(super) fn start(self: &Arc<Self>) -> io::Result<()> {
+        for _ in 0..self.token.workers {
+            let pool = Arc::clone(self);
+            thread::Builder::new().spawn(move || Worker { pool: &pool, session: None }.run())?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn push(&self, task: Task) {
+        self.tasks.lock().push_back(task);
+        self.news.notify_one();
+    }
+
+    fn pop(&self) -> Task {
+        let mut tasks = self.tasks.lock();
+        self.news.wait_while(&mut tasks, |tasks| tasks.is_empty());
+        tasks.pop_front().expect("a task was waited for")
+    }
+
+    /// Lets a worker stop taking tasks, unless it is the last one.
+    fn shrink(&self) -> bool {
+        let fewer = |active| (active > 1).then(|| active - 1);
+        self.active.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok()
+    }
+}
+
+struct Worker<'a> {
+    pool: &'a Pool,
+    session: Option<Session<'a>>,
+}
+
+impl<'a> Worker<'a> {
+    fn run(mut self) {
+        loop {
+            if self.session().is_err() {
+                self.rest();
+            }
+            let Task { id, begin_by, job } = self.pool.pop();
+            if Instant::now() > begin_by {
+                super::answer(id, Err(Kind::Throttled.fault("no session was free in time")));
+                continue;
+            }
+            let result = self.serve(&job);
+            let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
+            super::answer(id, result);
+            // No room for another key says nothing of sessions.
+            if is_throttled && !job.is_heavy() {
+                self.rest();
+            }
+        }
+    }
+
+    /// Gives the token this worker's session back, until it has room again.
+    fn rest(&mut self) {
+        if !self.pool.shrink() {
+            return;
+        }
+        self.session = None;
+        while self.session.is_none() {
+            thread::sleep(REST);
+            self.session = self.pool.token.session().ok();
+        }
+        self.pool.active.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn session(&mut self) -> Result<&Session<'a>, Fault> {
+        let session = match self.session.take() {
+            Some(session) => session,
+            // To callers a token without sessions is one that is gone: they are better off in the other zone.
+            None => self.pool.token.session().map_err(|fault| Kind::Device.fault(fault))?,
+        };
+        Ok(self.session.insert(session))
+    }
+
+    /// Does a job, in another session if its own has died. Every job may be repeated: those that make a key look for it first.
+    fn serve(&mut self, job: &Job) -> Result<Answer, Fault> {
+        let _same_login = self.pool.token.same_login.read();
+        match self.attempt(job) {
+            Err(fault) if fault.kind == Kind::SessionLost => self.attempt(job),
+            result => result,
+        }
+    }
+
+    fn attempt(&mut self, job: &Job) -> Result<Answer, Fault> {
+        let pool = self.pool;
+        let session = self.session()?;
+        let work = || work(pool, session, job);
+        let result = work().or_else(|fault| second_opinion(session, job, fault, work));
+        if let Err(Fault { kind: Kind::SessionLost | Kind::SessionBusy | Kind::Bug, .. }) = result {
+            self.session = None;
+            pool.token.forget_handles();
+        }
+        result
+    }
+}
+
+fn work(pool: &Pool, session: &Session<'_>, job: &Job) -> Result<Answer, Fault> {
+    match job {
+        Job::Use { key, operation, data } => {
+            session.operate(*key, operation, data).map(Answer::Bytes)
+        }
+        Job::Probe => {
+            session.deep_probe().map(|()| Answer::Number(pool.active.load(Ordering::Relaxed)))
+        }
+        Job::Generate(new) => session.generate(new).map(Answer::Bytes),
+        Job::Unwrap(new, parcel) => session.import(new, parcel).map(|()| Answer::Done),
+        Job::List(instance) => session.list(*instance).map(Answer::Objects),
+        Job::Destroy { id, label } => session.destroy(*id, label).map(|()| Answer::Done),
+        Job::RsaBitsMax => pool.token.rsa_bits_max().map(Answer::Number),
+        Job::Open(_) | Job::PrepareLogin | Job::LogIn(_) => Err(out_of_turn()),
+    }
+}
+
+/// Finds out who is to blame where a code does not say: SoftHSM answers a wrong tag as it does a broken disk, and a token that
+/// is gone or logged out has no keys.
+///
+/// The token is, if it fails the probe. The data is, if the job fails alike before and after a probe that passed, and as bad
+/// data does. Anything else is told as a failure of the HSM, but is not held against it.
+fn second_opinion(
+    session: &Session<'_>,
+    job: &Job,
+    first: Fault,
+    again: impl Fn() -> Result<Answer, Fault>,
+) -> Result<Answer, Fault> {
+    let Some(known) = &session.token.known else { return Err(first) };
+    let is_like_bad_data = match job {
+        Job::Use { operation: Operation::Open(_), .. } => {
+            first.text.strip_prefix("C_Decrypt ") == Some(&known.bad_tag_code)
+        }
+        // Whatever the code: telling two causes apart would be Manger's oracle (CRYPTO 2001).
+        Job::Use { operation: Operation::DecryptOaep(_), .. } => {
+            first.text.starts_with("C_Decrypt ")
+        }
+        Job::Unwrap(..) => first.text.starts_with("C_UnwrapKey "),
+        _ => false,
+    };
+    match first.kind {
+        Kind::Device | Kind::NotFound | Kind::StaleHandle => session.check_token()?,
+        Kind::Unsupported if is_like_bad_data => session.check_token()?,
+        // The same way, so that time does not tell the causes apart either.
+        Kind::Data if !matches!(job, Job::Use { operation: Operation::Open(_), .. }) => {
+            session.check_token()?
+        }
+        _ => return Err(first),
+    }
+    again().map_err(|second| match second.kind {
+        Kind::Device | Kind::Unsupported if is_like_bad_data && second == first => {
+            Kind::Data.fault(second)
+        }
+        Kind::Device => Kind::Isolated.fault(second),
+        _ => second,
+    })
+}

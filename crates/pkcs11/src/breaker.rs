@@ -1,0 +1,85 @@
+//! When an endpoint is given up, and when it is tried again.
+
+use std::time::{Duration, Instant};
+
+const FAILURES_IN_A_ROW_MAX: u32 = 5;
+/// More than half of the calls in such a time may not fail, once there are enough to tell.
+const WINDOW: Duration = Duration::from_secs(10);
+const WINDOW_CALLS_MIN: u64 = 20;
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Service after which earlier failures are forgotten.
+const STEADY: Duration = Duration::from_secs(10);
+
+/// Counts the calls of one agent.
+pub(crate) struct Breaker {
+    in_a_row: u32,
+    window_began: Instant,
+    calls: u64,
+    failures: u64,
+}
+
+impl Breaker {
+    pub(crate) const fn closed(now: Instant) -> Self {
+        Self { in_a_row: 0, window_began: now, calls: 0, failures: 0 }
+    }
+
+    /// Counts a call; tells whether it opens the breaker.
+    pub(crate) fn opens(&mut self, failed: bool, now: Instant) -> bool {
+        if now.duration_since(self.window_began) > WINDOW {
+            *self = Self { in_a_row: self.in_a_row, ..Self::closed(now) };
+        }
+        self.in_a_row = if failed { self.in_a_row + 1 } else { 0 };
+        self.calls += 1;
+        self.failures += u64::from(failed);
+        let mostly = self.calls >= WINDOW_CALLS_MIN && 2 * self.failures > self.calls;
+        failed && (self.in_a_row >= FAILURES_IN_A_ROW_MAX || mostly)
+    }
+}
+
+/// The pauses between an endpoint's agents.
+#[derive(Default)]
+pub(crate) struct Backoff(Duration);
+
+impl Backoff {
+    /// Returns the pause after an agent that has served so long: doubling, less up to a quarter by `chance`.
+    pub(crate) fn after(&mut self, served: Duration, chance: u8) -> Duration {
+        self.0 =
+            if served >= STEADY { PAUSE_MIN } else { (2 * self.0).clamp(PAUSE_MIN, PAUSE_MAX) };
+        self.0 - self.0 * u32::from(chance) / 1024
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the call, from 1, at which a pattern of failures (`x`) opens the breaker.
+    fn opens_at(pattern: &str, apart: Duration) -> Option<u32> {
+        let began = Instant::now();
+        let mut breaker = Breaker::closed(began);
+        let mut calls = (1..200).zip(pattern.chars().cycle());
+        calls.find(|(n, call)| breaker.opens(*call == 'x', began + apart * *n)).map(|(n, _)| n)
+    }
+
+    #[test]
+    fn five_failures_in_a_row_open_it_however_far_apart() {
+        assert_eq!(opens_at("x", 2 * WINDOW), Some(5));
+        assert_eq!(opens_at("xxxx.", 2 * WINDOW), None);
+    }
+
+    #[test]
+    fn more_than_half_of_twenty_calls_open_it_and_half_do_not() {
+        assert_eq!(opens_at("xx.", Duration::ZERO), Some(20));
+        assert_eq!(opens_at(".x", Duration::ZERO), None);
+    }
+
+    #[test]
+    fn pauses_double_until_an_agent_has_served_for_a_while() {
+        let mut backoff = Backoff::default();
+        let pauses =
+            [0, 0, 9, 0, 0, 0, 0, 10].map(|s| backoff.after(Duration::from_secs(s), 0).as_secs());
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30, 1]);
+    }
+}

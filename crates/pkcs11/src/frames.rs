@@ -1,0 +1,108 @@
+//! Messages on the socketpair: a length, u32 big-endian, and so many bytes of CBOR.
+//!
+//! Whatever gathers while one write is under way goes out in the next, so that a busy link pays for few system calls.
+
+use std::io::{self, Read as _, Write as _};
+use std::ops::Range;
+use std::os::unix::net::UnixStream;
+
+use parking_lot::{Condvar, Mutex};
+
+/// Longest message: a list of 400,000 objects.
+const FRAME_BYTES_MAX: usize = 16 << 20;
+const READ_BYTES: usize = 128 << 10;
+
+/// What has been read. Unlike a `BufReader` it wipes that, so that no plaintext and no PIN stays behind on a quiet link.
+pub(crate) struct Inbox {
+    socket: UnixStream,
+    buffer: Vec<u8>,
+    unread: Range<usize>,
+}
+
+impl Inbox {
+    pub(crate) fn new(socket: UnixStream) -> Self {
+        Self { socket, buffer: vec![0; READ_BYTES], unread: 0..0 }
+    }
+
+    /// Waits for the next message.
+    pub(crate) fn receive<T: for<'b> minicbor::Decode<'b, ()>>(&mut self) -> io::Result<T> {
+        let len =
+            u32::from_be_bytes(*self.take(4)?.first_chunk().expect("4 bytes were taken")) as usize;
+        if len > FRAME_BYTES_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let frame = self.take(len)?;
+        let message = minicbor::decode(frame);
+        wipe(frame);
+        message.map_err(|_| io::ErrorKind::InvalidData.into())
+    }
+
+    fn take(&mut self, len: usize) -> io::Result<&mut [u8]> {
+        if self.unread.len() < len {
+            self.buffer.copy_within(self.unread.clone(), 0);
+            wipe(&mut self.buffer[self.unread.len().max(self.unread.start)..self.unread.end]);
+            self.unread = 0..self.unread.len();
+            self.buffer.resize(len.max(READ_BYTES), 0);
+        }
+        while self.unread.len() < len {
+            match self.socket.read(&mut self.buffer[self.unread.end..]) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(read) => self.unread.end += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.unread.start += len;
+        Ok(&mut self.buffer[self.unread.start - len..self.unread.start])
+    }
+}
+
+/// Overwrites part of a buffer that lives on, at the speed of `memset`.
+fn wipe(bytes: &mut [u8]) {
+    bytes.fill(0);
+    std::hint::black_box(bytes);
+}
+
+/// What waits to be written; `None` once it is closed. Bounded by the jobs that a link lets be open.
+pub(crate) struct Outbox {
+    gathered: Mutex<Option<Vec<u8>>>,
+    news: Condvar,
+}
+
+impl Outbox {
+    pub(crate) const fn new() -> Self {
+        Self { gathered: Mutex::new(Some(Vec::new())), news: Condvar::new() }
+    }
+
+    /// Queues a message; never waits for the other side.
+    pub(crate) fn send(&self, message: &impl minicbor::Encode<()>) {
+        if let Some(bytes) = &mut *self.gathered.lock() {
+            let body_at = bytes.len() + 4;
+            bytes.resize(body_at, 0);
+            minicbor::encode(message, &mut *bytes).expect("a Vec takes every byte");
+            let len = u32::try_from(bytes.len() - body_at).unwrap_or(u32::MAX);
+            bytes[body_at - 4..body_at].copy_from_slice(&len.to_be_bytes());
+        }
+        self.news.notify_one();
+    }
+
+    pub(crate) fn close(&self) {
+        *self.gathered.lock() = None;
+        self.news.notify_one();
+    }
+
+    /// Writes until it is closed or the other side is gone, which whoever reads finds out too.
+    pub(crate) fn pump(&self, mut socket: UnixStream) {
+        let mut batch = Vec::new();
+        while self.take(&mut batch) && socket.write_all(&batch).is_ok() {
+            wipe(&mut batch);
+            batch.clear();
+        }
+    }
+
+    fn take(&self, empty: &mut Vec<u8>) -> bool {
+        let mut gathered = self.gathered.lock();
+        self.news.wait_while(&mut gathered, |bytes| bytes.as_ref().is_some_and(Vec::is_empty));
+        gathered.as_mut().map(|bytes| std::mem::swap(bytes, empty)).is_some()
+    }
+}

@@ -1,0 +1,257 @@
+//! One agent as its node sees it: jobs out, answers in, and its end.
+//!
+//! PKCS#11 cannot cancel a call, so an agent that owes an answer for too long is killed. Time is counted in ticks of this
+//! process: one that was stopped itself does not blame its agent. Nothing that an agent says is trusted to be well-formed.
+
+use std::collections::HashMap;
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use parking_lot::Mutex;
+use tokio::process::{Child, Command};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use twinkeep_pki::text::plain;
+
+use crate::config::EndpointConfig;
+use crate::fault::{Fault, Kind};
+use crate::frames::{Inbox, Outbox};
+use crate::metrics;
+use crate::quirks::Quirks;
+use crate::wire::{Answer, Job, Known, Response, Setup};
+
+/// Ticks in the hang limit.
+const HANG_TICKS: u32 = 20;
+/// Ticks within which a job has to be begun, and of silence after which no more are sent.
+const STALL_TICKS: u32 = HANG_TICKS / 5;
+/// How many hang limits a heavy job has: two minutes by default, for RSA-4096 on a slow device.
+const HEAVY_FACTOR: u32 = 24;
+/// Jobs that one caller may have with the agent for each session: enough to keep all busy, and little for others to wait behind.
+const JOBS_PER_SESSION: usize = 8;
+/// Callers are told apart by so many places; some share one.
+const LANES: usize = 61;
+/// Most characters of a text from the agent.
+const TEXT_MAX: usize = 300;
+
+/// A running agent that has found its token. It is killed when this is dropped.
+pub(crate) struct Link {
+    shared: Arc<Shared>,
+    lanes: [Arc<Semaphore>; LANES],
+    /// Heavy jobs get a quarter of the sessions.
+    heavy: Arc<Semaphore>,
+    pub(crate) pid: u32,
+    pub(crate) token: String,
+    pub(crate) quirks: Quirks,
+}
+
+struct Shared {
+    outbox: Outbox,
+    socket: UnixStream,
+    tick: Duration,
+    books: Mutex<Books>,
+    ended: CancellationToken,
+}
+
+#[derive(Default)]
+struct Books {
+    next_id: u64,
+    open: HashMap<u64, Open>,
+    /// Ticks without any answer, while a light job waited for one.
+    silent_ticks: u32,
+    end: Option<Fault>,
+}
+
+/// A job that is with the agent, whether its caller still waits or not.
+struct Open {
+    answer: oneshot::Sender<Result<Answer, Fault>>,
+    is_heavy: bool,
+    ticks_left: u32,
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl Link {
+    pub(crate) async fn start(
+        program: &Path,
+        config: EndpointConfig,
+        known: Option<Known>,
+    ) -> Result<Self, Fault> {
+        let failed =
+            |error| Kind::Device.fault(format!("{} cannot be started: {error}", program.display()));
+        let mut link = Self::spawn(program, &config).map_err(failed)?;
+        metrics::agent_started();
+        let EndpointConfig { library, token_label, sessions, quirks, .. } = config;
+        let setup = Setup { library, token_label, sessions, quirks, known };
+        let name = link.ask(&Job::Open(Box::new(setup))).await?.bytes()?;
+        link.token = harmless(&String::from_utf8_lossy(&name));
+        Ok(link)
+    }
+
+    fn spawn(program: &Path, config: &EndpointConfig) -> io::Result<Self> {
+        let (socket, theirs) = UnixStream::pair()?;
+        let (reading, writing) = (socket.try_clone()?, socket.try_clone()?);
+        let child = Command::new(program)
+            .env_clear()
+            .envs(&config.environment)
+            .stdin(OwnedFd::from(theirs))
+            // What a library prints may hold anything, and stays out of the node's log.
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            // A signal to the node's group is for the node, which needs its agents while it drains.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        let (books, ended) = Default::default();
+        let shared = Shared {
+            outbox: Outbox::new(),
+            socket,
+            tick: config.hang_limit / HANG_TICKS,
+            books,
+            ended,
+        };
+        let sessions = config.sessions as usize;
+        let link = Self {
+            shared: Arc::new(shared),
+            lanes: std::array::from_fn(|_| Arc::new(Semaphore::new(sessions * JOBS_PER_SESSION))),
+            heavy: Arc::new(Semaphore::new(sessions.div_ceil(4))),
+            pid: child.id().unwrap_or_default(),
+            token: String::new(),
+            quirks: config.quirks.clone(),
+        };
+        let [reader, writer, watcher] = std::array::from_fn(|_| Arc::clone(&link.shared));
+        thread::Builder::new().name("hsm-read".into()).spawn(move || reader.read(reading))?;
+        thread::Builder::new()
+            .name("hsm-write".into())
+            .spawn(move || writer.outbox.pump(writing))?;
+        tokio::spawn(watcher.watch(child));
+        Ok(link)
+    }
+
+    /// Has a job of the node's own done.
+    pub(crate) async fn ask(&self, job: &Job) -> Result<Answer, Fault> {
+        self.send(job, Duration::MAX, None).await
+    }
+
+    /// Has a caller's job done, in that caller's turn.
+    pub(crate) async fn ask_for(
+        &self,
+        call: twinkeep_crypto::Call,
+        job: &Job,
+    ) -> Result<Answer, Fault> {
+        let lane =
+            if job.is_heavy() { &self.heavy } else { &self.lanes[call.caller() as usize % LANES] };
+        let place = Arc::clone(lane).acquire_owned().await.expect("no lane is ever closed");
+        let left = call.remaining().map_err(|late| Kind::Late.fault(late))?;
+        self.send(job, left, Some(place)).await
+    }
+
+    async fn send(
+        &self,
+        job: &Job,
+        left: Duration,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Result<Answer, Fault> {
+        let (answer, answered) = oneshot::channel();
+        let is_heavy = job.is_heavy();
+        let ticks_left = STALL_TICKS + HANG_TICKS * if is_heavy { HEAVY_FACTOR } else { 1 };
+        let id =
+            self.shared.books.lock().enter(Open { answer, is_heavy, ticks_left, _place: place })?;
+        let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
+        self.shared.outbox.send(&(id, within_ms, job));
+        match answered.await {
+            Ok(result) => result,
+            Err(_) => Err(self.ended().await),
+        }
+    }
+
+    /// Tells whether the agent owes answers and has given none for a fifth of the hang limit.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.shared.books.lock().silent_ticks > STALL_TICKS
+    }
+
+    /// Kills the agent; all its jobs fail for this reason.
+    pub(crate) fn end(&self, why: Fault) {
+        self.shared.end(why);
+    }
+
+    /// Waits for the agent's end, and returns the reason.
+    pub(crate) async fn ended(&self) -> Fault {
+        self.shared.ended.cancelled().await;
+        self.shared.books.lock().end.clone().expect("the reason is noted before the end is told")
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.end(Kind::Device.fault("the connection was closed"));
+    }
+}
+
+impl Shared {
+    fn read(&self, socket: UnixStream) {
+        let mut inbox = Inbox::new(socket);
+        while let Ok((id, result)) = inbox.receive::<Response>() {
+            let Some(open) = self.books.lock().settle(id) else { break };
+            // Its caller may have left.
+            let _ =
+                open.answer.send(result.map_err(|fault| fault.kind.fault(harmless(&fault.text))));
+        }
+        self.end(Kind::Device.fault("the agent has ended"));
+    }
+
+    async fn watch(self: Arc<Self>, mut child: Child) {
+        while self.ended.run_until_cancelled(sleep(self.tick)).await.is_some() {
+            let hangs = self.books.lock().tick();
+            if hangs {
+                self.end(Kind::Device.fault("the agent hung, and was killed"));
+            }
+        }
+        if let Err(error) = child.kill().await {
+            tracing::warn!(%error, "an agent could not be killed");
+        }
+    }
+
+    fn end(&self, why: Fault) {
+        let mut books = self.books.lock();
+        books.end.get_or_insert(why);
+        books.open.clear();
+        drop(books);
+        self.ended.cancel();
+        self.outbox.close();
+        // Fails where the other side has closed it first.
+        let _ = self.socket.shutdown(Shutdown::Both);
+    }
+}
+
+impl Books {
+    fn enter(&mut self, open: Open) -> Result<u64, Fault> {
+        if let Some(end) = &self.end {
+            return Err(end.clone());
+        }
+        self.next_id += 1;
+        self.open.insert(self.next_id, open);
+        Ok(self.next_id)
+    }
+
+    fn settle(&mut self, id: u64) -> Option<Open> {
+        self.silent_ticks = 0;
+        self.open.remove(&id)
+    }
+
+    /// Lets a tick pass; tells whether a job is overdue.
+    fn tick(&mut self) -> bool {
+        self.silent_ticks += u32::from(self.open.values().any(|open| !open.is_heavy));
+        self.open.values_mut().for_each(|open| open.ticks_left = open.ticks_left.saturating_sub(1));
+        self.open.values().any(|open| open.ticks_left == 0)
+    }
+}
+
+fn harmless(text: &str) -> String {
+    plain(&text.chars().take(TEXT_MAX).collect::<String>())
+}

@@ -1,0 +1,50 @@
+//! The metrics of HSM connections, over all instances of a node.
+
+use std::time::Duration;
+
+use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+
+use crate::fault::Kind;
+
+/// Endpoints of connected instances that do not serve.
+pub const DOWN_ENDPOINTS: &str = "twinkeep_pkcs11_down_endpoints";
+/// Agents that were started.
+pub const AGENT_STARTS_TOTAL: &str = "twinkeep_pkcs11_agent_starts_total";
+/// Jobs that an agent did not do, by `outcome`.
+pub const FAULTS_TOTAL: &str = "twinkeep_pkcs11_faults_total";
+/// Time of a deep probe that passed.
+pub const PROBE_SECONDS: &str = "twinkeep_pkcs11_probe_seconds";
+
+/// Tells the process's recorder what the metrics of this crate mean.
+pub fn describe() {
+    describe_gauge!(DOWN_ENDPOINTS, "HSM endpoints of connected instances that do not serve");
+    describe_counter!(AGENT_STARTS_TOTAL, "HSM agents that were started");
+    describe_counter!(FAULTS_TOTAL, "Jobs that an HSM agent did not do, by `outcome`");
+    describe_histogram!(PROBE_SECONDS, "Time of a deep probe of an HSM that passed");
+}
+
+/// Shows the series from zero on, so that an alert sees the first event as an increase.
+pub fn begin() {
+    counter!(AGENT_STARTS_TOTAL).increment(0);
+    for kind in [Kind::NotFound, Kind::SessionBusy, Kind::Credential] {
+        counter!(FAULTS_TOTAL, "outcome" => kind.label()).increment(0);
+    }
+    drop(histogram!(PROBE_SECONDS));
+}
+
+/// Notes how many endpoints do not serve.
+pub fn down_endpoints(count: usize) {
+    gauge!(DOWN_ENDPOINTS).set(count as f64);
+}
+
+pub(crate) fn agent_started() {
+    counter!(AGENT_STARTS_TOTAL).increment(1);
+}
+
+pub(crate) fn fault(kind: Kind) {
+    counter!(FAULTS_TOTAL, "outcome" => kind.label()).increment(1);
+}
+
+pub(crate) fn probed(latency: Duration) {
+    histogram!(PROBE_SECONDS).record(latency);
+}

@@ -1,0 +1,77 @@
+//! What is known of a vendor's tokens and cannot be found out safely. `quirks/generic.toml` explains every key.
+
+use std::collections::BTreeMap;
+
+use twinkeep_crypto::limits::PLAINTEXT_BYTES_MAX;
+
+use crate::fault::Kind;
+
+/// The files that are built in, by the name that an endpoint's `vendor` gives.
+pub(crate) const VENDORS: [(&str, &str); 6] = [
+    ("generic", include_str!("../quirks/generic.toml")),
+    ("softhsm", include_str!("../quirks/softhsm.toml")),
+    ("kryoptic", include_str!("../quirks/kryoptic.toml")),
+    ("cloudhsm", include_str!("../quirks/cloudhsm.toml")),
+    ("luna", include_str!("../quirks/luna.toml")),
+    ("nshield", include_str!("../quirks/nshield.toml")),
+];
+
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize, minicbor::Encode, minicbor::Decode)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub(crate) struct Quirks {
+    #[n(0)]
+    pub(crate) user_in_pin: bool,
+    #[n(1)]
+    pub(crate) draws_iv: bool,
+    #[n(2)]
+    pub(crate) data_bytes_max: u32,
+    #[n(3)]
+    pub(crate) derives: bool,
+    #[n(4)]
+    pub(crate) wrap_pad_is_rfc5649: bool,
+    #[n(5)]
+    pub(crate) freezes_keys: bool,
+    #[n(6)]
+    lacks: Vec<String>,
+    #[n(7)]
+    pub(crate) codes: BTreeMap<String, Kind>,
+}
+
+impl Default for Quirks {
+    fn default() -> Self {
+        Self {
+            user_in_pin: false,
+            draws_iv: false,
+            data_bytes_max: PLAINTEXT_BYTES_MAX as u32,
+            derives: false,
+            wrap_pad_is_rfc5649: false,
+            freezes_keys: true,
+            lacks: Vec::new(),
+            codes: BTreeMap::new(),
+        }
+    }
+}
+
+impl Quirks {
+    /// Tells whether a key spec or an algorithm is known to be missing.
+    pub(crate) fn lacks(&self, name: &str) -> bool {
+        self.lacks.iter().any(|lacking| lacking == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_core::key::{Algorithm, KeySpec};
+    use twinkeep_pki::text::from_toml;
+
+    use super::*;
+
+    #[test]
+    fn built_in_files_are_read_and_the_generic_one_shows_the_defaults() {
+        let all = VENDORS.map(|(_, text)| from_toml::<Quirks>(text).unwrap());
+        assert_eq!(all[0], Quirks::default());
+        for name in all.iter().flat_map(|quirks| &quirks.lacks) {
+            assert!(name.parse::<KeySpec>().is_ok() || name.parse::<Algorithm>().is_ok(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Which agent gets a job.
+
+use tokio::time::timeout_at;
+use twinkeep_crypto::Call;
+
+use crate::endpoint::Endpoint;
+use crate::fault::{Fault, Kind};
+use crate::link::Link;
+use crate::wire::{Answer, Job};
+
+/// Most endpoints that one job is sent to.
+const TRIES_MAX: usize = 2;
+
+pub(crate) enum Route {
+    /// The agent of a survey, which nobody restarts and whose keys go with it.
+    Visit(Box<Link>),
+    /// The first endpoint that serves.
+    Supervised(Vec<Endpoint>),
+}
+
+impl Route {
+    pub(crate) async fn ask(&self, call: Call, job: &Job) -> Result<Answer, Fault> {
+        let asking = async {
+            match self {
+                Self::Visit(link) => link.ask_for(call, job).await,
+                Self::Supervised(endpoints) => in_order(endpoints, call, job).await,
+            }
+        };
+        call.remaining().map_err(|late| Kind::Late.fault(late))?;
+        timeout_at(call.deadline().into(), asking).await.map_err(|late| Kind::Late.fault(late))?
+    }
+}
+
+async fn in_order(endpoints: &[Endpoint], call: Call, job: &Job) -> Result<Answer, Fault> {
+    // Another HSM may not show yet what the first one has made, and would make a second key of the same id.
+    let mut tries = if job.is_heavy() { 1 } else { TRIES_MAX };
+    let mut first = None;
+    for endpoint in endpoints {
+        let fault = match endpoint.agent().await {
+            Err(down) => down,
+            Ok(agent) => match agent.ask(call, job).await {
+                Err(fault)
+                    if tries > 1
+                        && matches!(
+                            fault.kind,
+                            Kind::Device | Kind::Isolated | Kind::NotFound | Kind::Throttled
+                        ) =>
+                {
+                    tries -= 1;
+                    fault
+                }
+                result => return result,
+            },
+        };
+        first.get_or_insert(fault);
+    }
+    Err(first.unwrap_or_else(no_endpoint))
+}
+
+pub(crate) fn no_endpoint() -> Fault {
+    Kind::Device.fault("the instance names no endpoint for this node's zone")
+}

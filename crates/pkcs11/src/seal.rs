@@ -1,0 +1,107 @@
+//! A seal's key under a key in an HSM. AES-256-GCM and nothing else: an unauthenticated mode would let whoever can change the
+//! stored bytes read them (CVE-2023-2197).
+
+use twinkeep_core::hsm::Locked;
+use twinkeep_core::id::{ClusterId, KeyVersionId};
+use twinkeep_core::key::KeySpec;
+use twinkeep_core::name::EndpointName;
+use twinkeep_crypto::random;
+use twinkeep_envelope::OpenKey;
+use zeroize::Zeroizing;
+
+use crate::config::Installation;
+use crate::fault::{Fault, Kind};
+use crate::link::Link;
+use crate::login::Credential;
+use crate::wire::{self, Gcm, Job, NewKey, Operation, Purpose};
+
+/// An agent that has logged in for one seal, and ends when this is dropped.
+pub struct Guard {
+    link: Link,
+    /// The label of the cluster's seal keys, and the associated data of what they encrypt.
+    label: String,
+}
+
+impl Guard {
+    /// Starts an agent and logs in.
+    ///
+    /// # Errors
+    /// Why the endpoint does not serve, or the password is not sent.
+    pub async fn reach(
+        installation: &Installation,
+        endpoint: &EndpointName,
+        credential: &Credential,
+        cluster: ClusterId,
+    ) -> Result<Self, Fault> {
+        credential.check_usable().await?;
+        let mut config = installation.endpoint(endpoint)?;
+        config.sessions = 1;
+        let link = Link::start(&installation.agent, config, None).await?;
+        credential.log_in(&link).await?;
+        Ok(Self { link, label: wire::label(cluster, "seal") })
+    }
+
+    /// Has the HSM make a key and encrypt a seal's key with it.
+    ///
+    /// # Errors
+    /// What the HSM says; also where it does not decrypt it again, or does so without checking the tag.
+    pub async fn wrap(&self, key: &OpenKey) -> Result<Locked, Fault> {
+        lock(&self.link, self.label.clone(), self.label.as_bytes(), key.danger_expose()).await
+    }
+
+    /// Has the HSM decrypt a seal's key.
+    ///
+    /// # Errors
+    /// What the HSM says.
+    pub async fn unwrap(&self, locked: &Locked) -> Result<Zeroizing<Vec<u8>>, Fault> {
+        unlock(&self.link, locked, self.label.as_bytes()).await
+    }
+}
+
+/// Makes a lasting key, encrypts a text with it, and sees that it opens with this associated data alone.
+pub(crate) async fn lock(
+    link: &Link,
+    label: String,
+    associated_data: &[u8],
+    text: &[u8],
+) -> Result<Locked, Fault> {
+    let key = fresh_id()?;
+    link.ask(&Job::Generate(NewKey {
+        id: key,
+        label,
+        spec: KeySpec::Aes256,
+        purpose: Purpose::Encrypt,
+        lasting: true,
+    }))
+    .await?;
+    let job = Job::Use {
+        key,
+        operation: Operation::Seal(Gcm::direct(associated_data)),
+        data: text.to_vec(),
+    };
+    let locked = Locked { key, bytes: link.ask(&job).await?.bytes()? };
+    if unlock(link, &locked, b"forged").await.is_ok()
+        || *unlock(link, &locked, associated_data).await? != text
+    {
+        return Err(Kind::Device.fault("the token's GCM gives wrong answers"));
+    }
+    Ok(locked)
+}
+
+pub(crate) async fn unlock(
+    link: &Link,
+    locked: &Locked,
+    associated_data: &[u8],
+) -> Result<Zeroizing<Vec<u8>>, Fault> {
+    let operation = Operation::Open(Gcm::direct(associated_data));
+    link.ask(&Job::Use { key: locked.key, operation, data: locked.bytes.clone() })
+        .await?
+        .bytes()
+        .map(Zeroizing::new)
+}
+
+pub(crate) fn fresh_id() -> Result<KeyVersionId, Fault> {
+    let mut bytes = [0; 16];
+    random::fill(&mut bytes).map_err(|error| Kind::Bug.fault(error))?;
+    Ok(KeyVersionId::from_random(bytes))
+}

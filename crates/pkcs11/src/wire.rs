@@ -1,0 +1,211 @@
+//! What a node and its agent say to each other. Nothing here has `Debug`: jobs hold plaintexts and the PIN.
+//!
+//! An upgrade replaces the agent's program under a running node, so numbers are not reused.
+
+use minicbor::{Decode, Encode};
+use twinkeep_core::hsm::Locked;
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId};
+use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
+
+use crate::fault::{Fault, Kind};
+use crate::quirks::Quirks;
+
+/// What a probe key decrypts to, and the associated data of that.
+pub(crate) const PROBE_TEXT: &[u8] = b"twinkeep-hsm-probe-v1";
+
+/// A number that the answer repeats, the milliseconds within which the job has to be begun, and the job.
+pub(crate) type Request = (u64, u64, Job);
+pub(crate) type Response = (u64, Result<Answer, Fault>);
+
+#[derive(Encode, Decode)]
+pub(crate) enum Job {
+    /// The first job: loads the library and finds the token. Answered with the token's name.
+    #[n(1)]
+    Open(#[n(0)] Box<Setup>),
+    /// All of a login that cannot cost a try. Fails where the next wrong PIN would lock the user.
+    #[n(2)]
+    PrepareLogin,
+    /// The agent uses the PIN once and does not keep it.
+    #[n(3)]
+    LogIn(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
+    /// The deep probe. Answered with the number of sessions.
+    #[n(4)]
+    Probe,
+    #[n(5)]
+    Use {
+        #[n(0)]
+        key: KeyVersionId,
+        #[n(1)]
+        operation: Operation,
+        #[cbor(n(2), with = "minicbor::bytes")]
+        data: Vec<u8>,
+    },
+    /// Answered with the public key as SPKI DER, or no bytes.
+    #[n(6)]
+    Generate(#[n(0)] NewKey),
+    #[n(7)]
+    Unwrap(#[n(0)] NewKey, #[n(1)] Parcel),
+    #[n(8)]
+    List(#[n(0)] InstanceId),
+    #[n(9)]
+    Destroy {
+        #[n(0)]
+        id: KeyVersionId,
+        #[n(1)]
+        label: String,
+    },
+    /// Answered with the bits of the longest RSA key that the token makes.
+    #[n(10)]
+    RsaBitsMax,
+}
+
+impl Job {
+    /// Tells whether it may take many seconds, or changes the token.
+    pub(crate) const fn is_heavy(&self) -> bool {
+        matches!(self, Self::Generate(_) | Self::Unwrap(..) | Self::List(_) | Self::Destroy { .. })
+    }
+}
+
+#[derive(Encode, Decode)]
+pub(crate) struct Setup {
+    #[n(0)]
+    pub(crate) library: String,
+    #[n(1)]
+    pub(crate) token_label: String,
+    #[n(2)]
+    pub(crate) sessions: u32,
+    #[n(3)]
+    pub(crate) quirks: Quirks,
+    /// Without it failures are told as the token tells them.
+    #[n(4)]
+    pub(crate) known: Option<Known>,
+}
+
+/// What tells a broken or foreign token from bad data.
+#[derive(Clone, Encode, Decode)]
+pub(crate) struct Known {
+    #[n(0)]
+    pub(crate) probe: Locked,
+    #[n(1)]
+    pub(crate) bad_tag_code: String,
+}
+
+#[derive(Encode, Decode)]
+pub(crate) enum Operation {
+    /// To IV, ciphertext and tag.
+    #[n(1)]
+    Seal(#[n(0)] Gcm),
+    #[n(2)]
+    Open(#[n(0)] Gcm),
+    /// Whole blocks: CBC with an IV, ECB without.
+    #[n(3)]
+    EncryptBlocks(#[n(0)] Option<[u8; 16]>),
+    #[n(4)]
+    DecryptBlocks(#[n(0)] Option<[u8; 16]>),
+    #[n(5)]
+    DecryptOaep(#[n(0)] Algorithm),
+    /// Of a digest, but for Ed25519 and HMAC. Answered in the encoding of the API.
+    #[n(6)]
+    Sign(#[n(0)] Algorithm),
+}
+
+#[derive(Encode, Decode)]
+pub(crate) struct Gcm {
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub(crate) associated_data: Vec<u8>,
+    /// Derives the message's key; without it the key itself encrypts.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub(crate) fixed_input: Option<Vec<u8>>,
+}
+
+impl Gcm {
+    pub(crate) fn direct(associated_data: &[u8]) -> Self {
+        Self { associated_data: associated_data.to_vec(), fixed_input: None }
+    }
+}
+
+#[derive(Encode, Decode)]
+pub(crate) struct NewKey {
+    #[n(0)]
+    pub(crate) id: KeyVersionId,
+    #[n(1)]
+    pub(crate) label: String,
+    #[n(2)]
+    pub(crate) spec: KeySpec,
+    #[n(3)]
+    pub(crate) purpose: Purpose,
+    /// Whether it outlives the agent.
+    #[n(4)]
+    pub(crate) lasting: bool,
+}
+
+/// The one thing that a key may do. None wraps, and none both unwraps and decrypts (Clulow, CHES 2003).
+#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub(crate) enum Purpose {
+    #[n(1)]
+    Encrypt,
+    #[n(2)]
+    Sign,
+    #[n(3)]
+    Derive,
+    #[n(4)]
+    Unwrap,
+}
+
+impl From<KeyUsage> for Purpose {
+    fn from(usage: KeyUsage) -> Self {
+        match usage {
+            KeyUsage::EncryptDecrypt => Self::Encrypt,
+            KeyUsage::SignVerify | KeyUsage::GenerateVerifyMac => Self::Sign,
+        }
+    }
+}
+
+/// See [`twinkeep_crypto::import`].
+#[derive(Encode, Decode)]
+pub(crate) struct Parcel {
+    #[n(0)]
+    pub(crate) wrapping_key: KeyVersionId,
+    #[n(1)]
+    pub(crate) sha1: bool,
+    #[cbor(n(2), with = "minicbor::bytes")]
+    pub(crate) transport_key: Vec<u8>,
+    #[cbor(n(3), with = "minicbor::bytes")]
+    pub(crate) material: Vec<u8>,
+}
+
+#[derive(Encode, Decode)]
+pub(crate) enum Answer {
+    #[n(1)]
+    Done,
+    #[n(2)]
+    Bytes(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
+    #[n(3)]
+    Number(#[n(0)] u32),
+    #[n(4)]
+    Objects(#[n(0)] Vec<(KeyId, KeyVersionId)>),
+}
+
+impl Answer {
+    pub(crate) fn bytes(self) -> Result<Vec<u8>, Fault> {
+        if let Self::Bytes(bytes) = self { Ok(bytes) } else { Err(out_of_turn()) }
+    }
+
+    pub(crate) fn number(self) -> Result<u32, Fault> {
+        if let Self::Number(number) = self { Ok(number) } else { Err(out_of_turn()) }
+    }
+
+    pub(crate) fn objects(self) -> Result<Vec<(KeyId, KeyVersionId)>, Fault> {
+        if let Self::Objects(objects) = self { Ok(objects) } else { Err(out_of_turn()) }
+    }
+}
+
+pub(crate) fn out_of_turn() -> Fault {
+    Kind::Bug.fault("a message between node and agent is out of turn")
+}
+
+/// Returns the label of an object: whose it is, and what for.
+pub(crate) fn label(owner: impl std::fmt::Display, what: impl std::fmt::Display) -> String {
+    format!("twinkeep/{owner}/{what}")
+}

@@ -1,0 +1,231 @@
+//! Return codes, crashes and wrong answers, through the shim.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use twinkeep_core::key::Algorithm::SymmetricDefault;
+use twinkeep_core::key::KeySpec;
+use twinkeep_crypto::hsm::Hsm as _;
+use twinkeep_crypto::{Blocked, Call, Error, KeyBackend as _, KeyHandle, Unavailable};
+use twinkeep_envelope::Context;
+use twinkeep_hsm_shim::Shim;
+use twinkeep_hsm_shim::sys::*;
+use twinkeep_pkcs11::Pkcs11Backend;
+
+use crate::rig::{PIN, Rig, soon, template, until};
+
+/// A connection through the shim that has logged in once, with a key and a ciphertext of it.
+struct Bench {
+    backend: Pkcs11Backend,
+    shim: Shim,
+    key: KeyHandle,
+    blob: Vec<u8>,
+    _rig: Rig,
+}
+
+impl Bench {
+    async fn new() -> Self {
+        let rig = Rig::softhsm();
+        let findings = rig.survey(PIN, None).await.unwrap();
+        let shim = Shim::insert(&rig.endpoint_file()).unwrap();
+        let (backend, template) = (rig.connect_as(&findings), template(KeySpec::Aes256));
+        let material = backend.generate(soon(), &template).await.unwrap().material;
+        let key = backend.open(soon(), &template, material).await.unwrap();
+        let blob =
+            backend.encrypt(soon(), &key, SymmetricDefault, b"m", &Context::NONE).await.unwrap();
+        Self { backend, shim, key, blob, _rig: rig }
+    }
+
+    async fn decrypt(&self, blob: &[u8]) -> Result<(), Error> {
+        self.backend
+            .decrypt(soon(), &self.key, SymmetricDefault, blob, &Context::NONE)
+            .await
+            .map(drop)
+    }
+
+    async fn under(&self, rules: &str) -> Result<(), Error> {
+        self.shim.set(rules).unwrap();
+        self.decrypt(&self.blob).await
+    }
+
+    /// Returns the process that serves, or why none does.
+    fn agent(&self) -> Result<u32, String> {
+        self.backend.endpoints().remove(0).serving.map(|serving| serving.agent_pid)
+    }
+}
+
+#[tokio::test]
+async fn each_code_reaches_the_caller_as_what_it_means_and_opens_no_breaker() {
+    let table: [(&[u64], &str); 7] = [
+        (
+            &[
+                CKR_SESSION_HANDLE_INVALID,
+                CKR_SESSION_CLOSED,
+                CKR_OBJECT_HANDLE_INVALID,
+                CKR_KEY_HANDLE_INVALID,
+            ],
+            "Ok",
+        ),
+        // Answered by a login that finds CKR_USER_ALREADY_LOGGED_IN.
+        (&[CKR_USER_NOT_LOGGED_IN], "Ok"),
+        // Once only, and be it SoftHSM's code for a wrong tag.
+        (&[CKR_GENERAL_ERROR, CKR_DEVICE_ERROR], "Ok"),
+        (&[CKR_DEVICE_MEMORY, CKR_HOST_MEMORY, CKR_SESSION_COUNT], "Throttled"),
+        (&[CKR_OPERATION_ACTIVE, CKR_BUFFER_TOO_SMALL], "Internal"),
+        (
+            &[
+                CKR_ENCRYPTED_DATA_INVALID,
+                CKR_ENCRYPTED_DATA_LEN_RANGE,
+                CKR_SIGNATURE_INVALID,
+                CKR_SIGNATURE_LEN_RANGE,
+                CKR_AEAD_DECRYPT_FAILED,
+            ],
+            "InvalidCiphertext",
+        ),
+        (
+            &[
+                CKR_MECHANISM_INVALID,
+                CKR_MECHANISM_PARAM_INVALID,
+                CKR_KEY_TYPE_INCONSISTENT,
+                CKR_KEY_FUNCTION_NOT_PERMITTED,
+                CKR_TEMPLATE_INCOMPLETE,
+                CKR_TEMPLATE_INCONSISTENT,
+            ],
+            "refused by the HSM",
+        ),
+    ];
+    for (codes, expected) in table {
+        // One for each row: the probe that follows a login would use up the next row's failure.
+        let bench = Bench::new().await;
+        let agent = bench.agent();
+        for code in codes {
+            let seen = format!("{:?}", bench.under(&format!("C_Decrypt 1 fail {code}")).await);
+            assert!(seen.contains(expected), "{code:#x}: {seen}");
+        }
+        bench.under("").await.unwrap();
+        assert_eq!(bench.agent(), agent);
+    }
+}
+
+#[tokio::test]
+async fn broken_device_opens_the_breaker_and_never_makes_a_ciphertext_invalid() {
+    let codes = [
+        CKR_DEVICE_REMOVED,
+        CKR_TOKEN_NOT_PRESENT,
+        CKR_DEVICE_ERROR,
+        CKR_GENERAL_ERROR,
+        CKR_FUNCTION_FAILED,
+        CKR_VENDOR_DEFINED + 1,
+    ];
+    join_all(codes.map(async |code| {
+        let bench = Bench::new().await;
+        let agent = bench.agent();
+        for _ in 0..5 {
+            let seen = bench.under(&format!("C_Decrypt 1+ fail {code}")).await;
+            assert!(
+                matches!(seen, Err(Error::Unavailable(Unavailable::Unreachable(_)))),
+                "{code:#x}: {seen:?}"
+            );
+        }
+        bench.shim.set("").unwrap();
+        until("another agent serves", || bench.agent().is_ok() && bench.agent() != agent).await;
+        bench.under("").await.unwrap();
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn garbage_opens_no_breaker() {
+    let bench = Bench::new().await;
+    let (agent, mut garbage) = (bench.agent(), bench.blob.clone());
+    *garbage.last_mut().unwrap() ^= 1;
+    for seen in join_all((0..500).map(|_| bench.decrypt(&garbage))).await {
+        assert!(matches!(seen, Err(Error::InvalidCiphertext)), "{seen:?}");
+    }
+    assert_eq!(bench.agent(), agent);
+}
+
+#[tokio::test]
+async fn lost_login_and_closed_session_are_mended_unseen() {
+    let bench = Bench::new().await;
+    bench.under("C_DecryptInit 1 close").await.unwrap();
+    bench.under("C_DecryptInit 1 logout").await.unwrap();
+    assert_eq!(bench.shim.logins(), 2);
+}
+
+#[tokio::test]
+async fn refused_password_is_not_sent_again() {
+    join_all([CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_PIN_EXPIRED].map(async |code| {
+        let bench = Bench::new().await;
+        let seen = bench.under(&format!("C_DecryptInit 1 logout\nC_Login 1+ fail {code}")).await;
+        assert!(matches!(seen, Err(Error::Blocked(Blocked::Credential(_)))), "{seen:?}");
+        // Longer than the pause before another agent.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(bench.shim.logins(), 2);
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn logins_of_unknown_outcome_end_after_two() {
+    let bench = Bench::new().await;
+    bench.under("C_DecryptInit 1 exit\nC_Login 1+ exit").await.unwrap_err();
+    until("it gives up", || bench.agent().is_err_and(|why| why.contains("might lock"))).await;
+    assert_eq!(bench.shim.logins(), 3);
+}
+
+#[tokio::test]
+async fn final_try_is_never_used() {
+    let rig = Rig::softhsm();
+    let shim = Shim::insert(&rig.endpoint_file()).unwrap();
+    shim.set(&format!("C_GetTokenInfo 1+ flags {CKF_USER_PIN_FINAL_TRY}")).unwrap();
+    assert!(rig.survey("wrong one", None).await.unwrap_err().to_string().contains("would lock"));
+    assert_eq!(shim.logins(), 0);
+}
+
+#[tokio::test]
+async fn flipped_tags_fail_the_probe_and_a_slow_token_the_deadline() {
+    let bench = Bench::new().await;
+    bench.shim.set("C_Encrypt 1+ flip").unwrap();
+    bench.backend.probe(soon()).await.unwrap_err();
+    bench.shim.set("C_Encrypt 1+ delay 60000").unwrap();
+    let seen = bench.backend.probe(Call::within(Duration::from_millis(300))).await;
+    assert!(matches!(seen, Err(Error::DeadlineExceeded)), "{seen:?}");
+}
+
+#[tokio::test]
+async fn key_whose_answer_was_lost_is_made_once_and_an_unprotected_one_is_refused() {
+    let bench = Bench::new().await;
+    bench.shim.set(&format!("C_GenerateKey 1 lose {CKR_SESSION_CLOSED}")).unwrap();
+    let made = template(KeySpec::Aes256);
+    // The second call looks for the id, and would refuse two keys.
+    for _ in 0..2 {
+        bench.backend.generate(soon(), &made).await.unwrap();
+    }
+    for attribute in [CKA_SENSITIVE, CKA_ALWAYS_SENSITIVE, CKA_NEVER_EXTRACTABLE, CKA_LOCAL] {
+        bench.shim.set(&format!("C_GetAttributeValue 1+ deny {attribute}")).unwrap();
+        let seen = bench.backend.generate(soon(), &template(KeySpec::Aes256)).await;
+        assert!(matches!(seen, Err(Error::Blocked(Blocked::Unprotected(_)))), "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn destroyed_key_is_not_found() {
+    let bench = Bench::new().await;
+    bench.backend.destroy(soon(), bench.key.template()).await.unwrap();
+    assert!(matches!(bench.under("").await, Err(Error::Unavailable(Unavailable::KeyNotFound))));
+}
+
+#[tokio::test]
+async fn token_of_another_cluster_with_the_same_label_is_refused() {
+    let (findings, other) = (Rig::softhsm().survey(PIN, None).await.unwrap(), Rig::softhsm());
+    assert_eq!(findings.bad_tag_code, "CKR_GENERAL_ERROR");
+    let refusals = [
+        other.survey(PIN, Some(&findings.probe)).await.unwrap_err(),
+        other.connect_as(&findings).probe(soon()).await.unwrap_err(),
+    ];
+    assert!(
+        refusals.iter().all(|error| error.to_string().contains("another HSM cluster")),
+        "{refusals:?}"
+    );
+}

@@ -1,0 +1,160 @@
+//! A token of a test's own, with an endpoint and a connection.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use twinkeep_core::hsm::{Findings, Locked};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
+use twinkeep_core::key::KeySpec;
+use twinkeep_crypto::conformance::Subject;
+use twinkeep_crypto::{Call, Error, KeyTemplate, SoftwareBackend, random};
+use twinkeep_envelope::SecretBytes;
+use twinkeep_hsm_shim::SOFTHSM;
+use twinkeep_pkcs11::{Credential, Installation, Pkcs11Backend, Target, survey};
+
+pub(crate) const PIN: &str = "12345678";
+/// Supervisors outlive the test that made a shared subject.
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+
+pub(crate) type Shared = tokio::sync::OnceCell<(Subject, Rig)>;
+
+pub(crate) struct Rig {
+    folder: TempDir,
+    target: Target,
+}
+
+impl Rig {
+    pub(crate) fn softhsm() -> Self {
+        Self::new("softhsm", SOFTHSM, "SOFTHSM2_CONF", |store| {
+            format!("directories.tokendir = {}\n", store.display())
+        })
+    }
+
+    /// SoftHSM once more, where kryoptic has not built.
+    pub(crate) fn kryoptic() -> Self {
+        let cache =
+            env::var("XDG_CACHE_HOME").unwrap_or_else(|_| env::var("HOME").unwrap() + "/.cache");
+        let library = cache + "/twinkeep/libkryoptic-1.5.4.so";
+        if !Path::new(&library).exists() {
+            println!("skipped: kryoptic, which scripts/kryoptic has not built");
+            return Self::softhsm();
+        }
+        Self::new("kryoptic", &library, "KRYOPTIC_CONF", |store| {
+            format!(
+                "[[slots]]\nslot = 1\ndbtype = \"sqlite\"\ndbargs = {:?}\n",
+                store.join("token.sql")
+            )
+        })
+    }
+
+    fn new(vendor: &str, library: &str, variable: &str, config: fn(&Path) -> String) -> Self {
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (store, config_file) = (folder.path().join("store"), folder.path().join("token.conf"));
+        fs::create_dir(&store).unwrap();
+        fs::write(&config_file, config(&store)).unwrap();
+        for step in [
+            "--init-token --label test",
+            &format!("--token-label test --login --init-pin --new-pin {PIN}"),
+        ] {
+            let mut tool = Command::new("pkcs11-tool");
+            let ended = tool
+                .args(["--module", library, "--so-pin", PIN])
+                .args(step.split(' '))
+                .env(variable, &config_file)
+                .output()
+                .unwrap();
+            assert!(ended.status.success(), "{ended:?}");
+        }
+        let installation = Installation {
+            agent: env!("CARGO_BIN_EXE_twinkeep-hsm-agent").into(),
+            endpoints_dir: folder.path().into(),
+        };
+        let endpoints = vec!["test".parse().unwrap()];
+        let target = Target {
+            installation,
+            instance: InstanceId::from_bytes([7; 16]),
+            endpoints,
+            security_domain: Vec::new(),
+        };
+        let rig = Self { folder, target };
+        // Tokens in software make RSA keys under a lock that all sessions share.
+        let endpoint = format!(
+            "library = {library:?}\nvendor = {vendor:?}\ntoken-label = \"test\"\nsessions = 4\nhang-limit = \"2m\"\n[environment]\n{variable} = {config_file:?}\n"
+        );
+        fs::write(rig.endpoint_file(), endpoint).unwrap();
+        rig
+    }
+
+    pub(crate) fn endpoint_file(&self) -> PathBuf {
+        self.folder.path().join("test.toml")
+    }
+
+    pub(crate) async fn survey(
+        &self,
+        password: &str,
+        probe: Option<&Locked>,
+    ) -> Result<Findings, Error> {
+        survey(
+            soon(),
+            &self.target,
+            &credential(password),
+            probe,
+            Arc::new(SoftwareBackend::new()?),
+        )
+        .await
+    }
+
+    pub(crate) fn connect_as(&self, findings: &Findings) -> Pkcs11Backend {
+        Pkcs11Backend::connect(
+            &self.target,
+            findings,
+            &credential(PIN),
+            Arc::new(SoftwareBackend::new().unwrap()),
+            RUNTIME.handle(),
+        )
+    }
+
+    pub(crate) async fn connect(&self) -> Pkcs11Backend {
+        self.connect_as(&self.survey(PIN, None).await.unwrap())
+    }
+}
+
+pub(crate) async fn subject(shared: &'static Shared, rig: fn() -> Rig) -> &'static Subject {
+    let make = async || {
+        let rig = rig();
+        (Subject::new(rig.connect().await).await, rig)
+    };
+    &shared.get_or_init(make).await.0
+}
+
+pub(crate) fn soon() -> Call {
+    Call::within(Duration::from_secs(120))
+}
+
+pub(crate) fn template(spec: KeySpec) -> KeyTemplate {
+    let id = random::bytes(16).unwrap()[..].try_into().unwrap();
+    KeyTemplate {
+        key_id: KeyId::from_bytes(id),
+        version: KeyVersionNumber::FIRST,
+        version_id: KeyVersionId::from_random(id),
+        spec,
+        usage: spec.usages()[0],
+    }
+}
+
+pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(40), "never: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn credential(password: &str) -> Arc<Credential> {
+    Arc::new(Credential::new("kmsuser", SecretBytes::copy_of(password.as_bytes())))
+}

@@ -1,0 +1,103 @@
+//! The seal by an HSM. Its password is a file of the node's: a sealed node can open no record.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use ring::rand::SystemRandom;
+use twinkeep_core::id::{ClusterId, NodeId, Revision};
+use twinkeep_core::record::{SealKind, SealRecord, SealedRecord};
+use twinkeep_envelope::{OpenKey, SecretBytes};
+use twinkeep_keyring::seal;
+use twinkeep_pkcs11::seal::Guard;
+use twinkeep_pkcs11::{Credential, Installation};
+use zeroize::Zeroizing;
+
+use super::unseal::Unsealer;
+use super::vault::NodeVault;
+use crate::config::HsmConfig;
+use crate::identity::check_private;
+
+/// Time between two attempts to unseal: after a power cut the HSM may be slower to come back than the node.
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+const TURNS: u64 = 16;
+const UNCONFIGURED: &str = "this node has no hsm.seal-endpoint and hsm.seal-password-file; set both on every data node and restart it";
+
+#[derive(Clone)]
+pub(crate) struct HsmSeal {
+    pub(crate) installation: Installation,
+    pub(crate) config: HsmConfig,
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: NodeId,
+}
+
+/// What the password's file held last, and what has come of it. Only other content is tried after a refusal.
+type Tried = Option<(SecretBytes, Credential)>;
+
+impl HsmSeal {
+    /// Makes a seal; returns it and the root key under it.
+    pub(super) async fn create(
+        &self,
+        vault: &NodeVault,
+    ) -> anyhow::Result<(SealRecord, SealedRecord)> {
+        ensure!(!vault.is_sealed(), "this node is sealed; unseal it or call another node");
+        let key = OpenKey::generate(&SystemRandom::new())?;
+        let locked = self.reach(&mut None).await?.wrap(&key).await?;
+        let (record, key) = seal::hsm::create(key, locked);
+        Ok((record, vault.keyring()?.seal_root(&key, Revision::FIRST)?))
+    }
+
+    /// Tries until the node is unsealed, by whatever means. One that an operator seals later stays sealed until it starts again.
+    pub(crate) async fn unseal(self, unsealer: Arc<Unsealer>) {
+        let (mut tried, mut said) = (None, String::new());
+        while self.config.seal_endpoint.is_some() && unsealer.is_untouched() {
+            let Err(error) = self.attempt(&unsealer, &mut tried).await else { return };
+            let error = format!("{error:#}");
+            if error != said {
+                tracing::error!(
+                    error,
+                    "the HSM does not unseal this node: put that right, or give it shares with `twinkeep unseal`"
+                );
+            }
+            said = error;
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn attempt(&self, unsealer: &Unsealer, tried: &mut Tried) -> anyhow::Result<()> {
+        let found = unsealer.seal_of(|kind| matches!(kind, SealKind::Hsm(_)), "an HSM");
+        let Ok(record @ SealRecord { kind: SealKind::Hsm(locked), .. }) = &found else {
+            bail!("the cluster has no seal by an HSM; `twinkeep cluster hsm-seal add` makes one");
+        };
+        let decrypted = self.reach(tried).await?.unwrap(locked).await?;
+        let key = seal::hsm::open(record, &decrypted)
+            .context("the HSM gave another key than the seal's")?;
+        if unsealer.is_untouched() {
+            unsealer.open(&key)?;
+        }
+        Ok(())
+    }
+
+    async fn reach(&self, tried: &mut Tried) -> anyhow::Result<Guard> {
+        let endpoint = self.config.seal_endpoint.as_ref().context(UNCONFIGURED)?.parse()?;
+        let password = self.password().context("hsm.seal-password-file")?;
+        // Nodes that start together see in turn whether a try is the final one.
+        let delay = super::hsms::LOGIN_STAGGER * (self.node.get() % TURNS) as u32;
+        tried.take_if(|(before, _)| !before.same_as(&password));
+        let (_, credential) = tried.get_or_insert_with(|| {
+            (
+                SecretBytes::copy_of(password.danger_expose()),
+                Credential::new(&self.config.seal_user, password).after(delay),
+            )
+        });
+        Ok(Guard::reach(&self.installation, &endpoint, credential, self.cluster).await?)
+    }
+
+    fn password(&self) -> anyhow::Result<SecretBytes> {
+        let path = self.config.seal_password_file.as_ref().context(UNCONFIGURED)?;
+        check_private(path)?;
+        let text = Zeroizing::new(std::fs::read_to_string(path)?);
+        let line = text.lines().next().filter(|line| !line.is_empty()).context("it is empty")?;
+        Ok(SecretBytes::copy_of(line.as_bytes()))
+    }
+}

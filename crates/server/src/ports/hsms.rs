@@ -1,0 +1,249 @@
+//! This node's connections to HSM clusters: one for each connected instance, made anew with each of its revisions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use parking_lot::RwLock;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+use twinkeep_api::CallError;
+use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms};
+use twinkeep_core::command::Proposal;
+use twinkeep_core::hsm::{Access, Change, Findings};
+use twinkeep_core::id::{InstanceId, NodeId, Revision};
+use twinkeep_core::name::ZoneName;
+use twinkeep_core::record::{
+    InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus, NodeRecord, Record as _,
+    SealRecord, SealedRecord,
+};
+use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_crypto::hsm::Hsm;
+use twinkeep_crypto::{Call, Error as BackendError, SoftwareBackend, Unavailable};
+use twinkeep_envelope::SecretBytes;
+use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
+
+use super::control::Control;
+use super::hsm_seal::HsmSeal;
+use super::vault::{NodeVault, vault_error};
+use crate::config::HsmConfig;
+
+/// How often connections and health follow the state.
+const FOLLOW_EVERY: Duration = Duration::from_millis(100);
+/// By how much a node logs in later than the one before it.
+pub(super) const LOGIN_STAGGER: Duration = Duration::from_millis(150);
+/// How long one attempt to tell the cluster of a refused password may take.
+const TELL_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct NodeHsms {
+    me: NodeId,
+    zone: ZoneName,
+    control: Arc<Control>,
+    vault: Arc<NodeVault>,
+    public: Arc<SoftwareBackend>,
+    seal: HsmSeal,
+    /// The node's own: a supervisor is not to end with a thread of callers.
+    runtime: Handle,
+    open: RwLock<HashMap<InstanceId, Open>>,
+}
+
+struct Open {
+    revision: Revision,
+    backend: Arc<Pkcs11Backend>,
+    credential: Arc<Credential>,
+}
+
+/// Returns what is set up on this machine. The agent's program lies beside the node's.
+pub(crate) fn installation(config: &HsmConfig) -> anyhow::Result<Installation> {
+    let own = std::env::current_exe().context("the node does not find its own program")?;
+    Ok(Installation {
+        agent: own.with_file_name(AGENT),
+        endpoints_dir: config.endpoints_dir.clone(),
+    })
+}
+
+impl NodeHsms {
+    pub(crate) fn new(
+        me: NodeId,
+        zone: ZoneName,
+        control: Arc<Control>,
+        vault: Arc<NodeVault>,
+        public: Arc<SoftwareBackend>,
+        seal: HsmSeal,
+    ) -> Self {
+        metrics::begin();
+        Self {
+            me,
+            zone,
+            control,
+            vault,
+            public,
+            seal,
+            runtime: Handle::current(),
+            open: RwLock::default(),
+        }
+    }
+
+    /// Keeps a connection for each connected instance and no other, and tells of each under the instance's id, until the node leaves.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        health: HealthReporter,
+        leaving: CancellationToken,
+    ) {
+        let (mut instances, mut read_at, mut told) = (Vec::new(), None, HashMap::new());
+        while !leaving.is_cancelled() {
+            let applied = self.control.applied_index();
+            if read_at.replace(applied) != Some(applied) {
+                // A store that fails ends the node.
+                instances = InstanceRecord::all(&*self.control.view()).unwrap_or_default();
+                instances.retain(|instance| instance.kind == InstanceKind::Hardware);
+            }
+            let mut down = 0;
+            for instance in &instances {
+                let endpoints =
+                    self.tend(instance).await.map(|hsm| hsm.endpoints()).unwrap_or_default();
+                let serving = endpoints.iter().filter(|endpoint| endpoint.serving.is_ok()).count();
+                down += endpoints.len() - serving;
+                let status =
+                    if serving > 0 { ServingStatus::Serving } else { ServingStatus::NotServing };
+                if told.insert(instance.id, status) != Some(status) {
+                    health.set_service_status(instance.id.to_string(), status).await;
+                }
+            }
+            metrics::down_endpoints(down);
+            leaving.run_until_cancelled(tokio::time::sleep(FOLLOW_EVERY)).await;
+        }
+        for instance in told.keys() {
+            health.set_service_status(instance.to_string(), ServingStatus::NotServing).await;
+        }
+    }
+
+    /// Opens or closes an instance's connection, and returns it.
+    async fn tend(&self, instance: &InstanceRecord) -> Option<Arc<dyn Hsm>> {
+        if instance.status != InstanceStatus::Connected || self.vault.is_sealed() {
+            self.close(instance);
+            return None;
+        }
+        self.tell_of_refusal(instance).await;
+        // A node that has been away may hold a password that has been changed since. It waits for a caller, or for the news.
+        match self.control.freshness() {
+            Freshness::Fresh => self.of(instance).ok(),
+            Freshness::Stale { .. } => found(&self.open.read(), instance),
+        }
+    }
+
+    fn close(&self, instance: &InstanceRecord) {
+        let mut all = self.open.write();
+        if let Some(open) = all.get(&instance.id).filter(|open| open.revision <= instance.revision)
+        {
+            open.backend.close();
+            all.remove(&instance.id);
+        }
+    }
+
+    /// Disconnects an instance whose password the HSM has refused, so that no other node tries it.
+    async fn tell_of_refusal(&self, instance: &InstanceRecord) {
+        let refused = |open: &Open| {
+            open.credential.refusal().filter(|_| open.revision == instance.revision).cloned()
+        };
+        let Some(answer) = self.open.read().get(&instance.id).and_then(refused) else { return };
+        let reason = Some(format!("the HSM refused the credential at node {} ({answer})", self.me));
+        let change = Change::Move {
+            instance: instance.id,
+            expected: instance.revision,
+            event: InstanceEvent::Disconnect,
+            reason,
+        };
+        let proposal = Proposal { actor: None, token: None, command: change.into() };
+        if self.control.propose(proposal, Instant::now() + TELL_MAX).await.is_ok() {
+            tracing::error!(instance = %instance.id, %answer, "the HSM refused the credential; see `twinkeep instance hsm status`");
+        }
+    }
+
+    fn connect(&self, instance: &InstanceRecord) -> Result<Open, CallError> {
+        let view = self.control.view();
+        let password =
+            self.vault.keyring()?.open_credential(&*view, instance.id).map_err(vault_error)?;
+        let is_current = InstanceRecord::load(&*view, &instance.id)?
+            .is_some_and(|now| now.revision == instance.revision);
+        let (true, Some(password), Some(hsm)) = (is_current, password, &instance.hsm) else {
+            return Err(CallError::GroundMoved);
+        };
+        let goes_first = |node: &&NodeRecord| {
+            node.id < self.me && node.role == NodeRole::Data && node.standing != Standing::Removed
+        };
+        let delay =
+            LOGIN_STAGGER * NodeRecord::all(&*view)?.iter().filter(goes_first).count() as u32;
+        let credential = Arc::new(Credential::new(&hsm.access.user, password).after(delay));
+        let target = self.target(instance.id, &hsm.access);
+        let backend = Pkcs11Backend::connect(
+            &target,
+            &hsm.findings,
+            &credential,
+            Arc::clone(&self.public),
+            &self.runtime,
+        );
+        Ok(Open { revision: instance.revision, backend: Arc::new(backend), credential })
+    }
+
+    fn target(&self, instance: InstanceId, access: &Access) -> Target {
+        let site = access.sites.iter().find(|site| site.zone == self.zone);
+        Target {
+            installation: self.seal.installation.clone(),
+            instance,
+            endpoints: site.map(|site| site.endpoints.clone()).unwrap_or_default(),
+            security_domain: access.security_domain.clone(),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Hsms for NodeHsms {
+    fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
+        if let Some(hsm) = found(&self.open.read(), instance) {
+            return Ok(hsm);
+        }
+        let mut all = self.open.write();
+        if found(&all, instance).is_none() {
+            // The connection before it ends with the last call that it serves.
+            all.insert(instance.id, self.connect(instance)?);
+        }
+        found(&all, instance).ok_or(CallError::GroundMoved)
+    }
+
+    async fn survey(
+        &self,
+        call: Call,
+        instance: &InstanceRecord,
+        access: &Access,
+        password: SecretBytes,
+    ) -> Result<(Findings, SealedRecord), CallError> {
+        let sealed = self
+            .vault
+            .keyring()?
+            .seal_credential(&*self.control.view(), instance, &password)
+            .map_err(vault_error)?;
+        let (target, credential) =
+            (self.target(instance.id, access), Credential::new(&access.user, password));
+        let probe = instance.hsm.as_ref().map(|hsm| &hsm.findings.probe);
+        let why = match survey(call, &target, &credential, probe, Arc::clone(&self.public)).await {
+            Ok(findings) => return Ok((findings, sealed)),
+            Err(BackendError::Unavailable(Unavailable::Unreachable(why))) => why,
+            Err(error) => format!("{:#}", anyhow::Error::from(error)),
+        };
+        Err(CallError::NotConnected(format!("at node {} in zone {}, {why}", self.me, self.zone)))
+    }
+
+    async fn new_seal(&self) -> Result<(SealRecord, SealedRecord), CallError> {
+        let created = self.seal.create(&self.vault).await;
+        created.map_err(|error| CallError::NotConnected(format!("at node {}, {error:#}", self.me)))
+    }
+}
+
+fn found(all: &HashMap<InstanceId, Open>, instance: &InstanceRecord) -> Option<Arc<dyn Hsm>> {
+    let open = all.get(&instance.id).filter(|open| open.revision >= instance.revision)?;
+    Some(Arc::clone(&open.backend) as _)
+}
