@@ -1,20 +1,28 @@
 //! The one place that sends a password, and so the one that keeps the HSM's user from being locked.
 //!
 //! Logins of a node go one after the other. After a refusal there is none. A login that ends in any other way than success may
-//! have cost a try too, so it is counted *before* it is sent: an agent that dies of the answer cannot hide it.
+//! have cost a try too, so it is counted *before* it is sent: an agent that dies of the answer cannot hide it. After two of those
+//! logins become rare, and stop while the token says that it has counted a wrong password.
 
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
+use tokio::time::sleep;
 use twinkeep_envelope::SecretBytes;
 
 use crate::fault::{Fault, Kind};
 use crate::link::Link;
-use crate::wire::Job;
+use crate::metrics;
+use crate::wire::{Answer, Job};
 
-/// Logins in a row whose outcome may be unknown.
+/// Logins in a row whose outcome may be unknown before there is a rest.
 const DOUBTS_MAX: u32 = 2;
+/// The first rest. Each further one is four times as long.
+const REST_MIN: Duration = Duration::from_secs(10);
+const REST_MAX: Duration = Duration::from_secs(3600);
+/// Time for another node to tell the cluster of a refusal, and for this one to hear of it.
+const NEWS_TIME: Duration = Duration::from_secs(1);
 /// Codes with which a login has not got as far as the password.
 const UNHEARD: [&str; 4] = [
     "CKR_TOKEN_NOT_PRESENT",
@@ -29,8 +37,15 @@ pub struct Credential {
     user: String,
     password: SecretBytes,
     delay: Duration,
-    doubts: Mutex<u32>,
+    doubts: Mutex<Doubts>,
     refusal: OnceLock<Fault>,
+}
+
+/// Logins of unknown outcome since the last success.
+#[derive(Debug, Clone, Copy, Default)]
+struct Doubts {
+    count: u32,
+    last_sent: Option<Instant>,
 }
 
 impl Credential {
@@ -41,7 +56,7 @@ impl Credential {
             user: user.to_owned(),
             password,
             delay: Duration::ZERO,
-            doubts: Mutex::new(0),
+            doubts: Mutex::default(),
             refusal: OnceLock::new(),
         }
     }
@@ -63,15 +78,25 @@ impl Credential {
     }
 
     pub(crate) async fn log_in(&self, link: &Link) -> Result<(), Fault> {
-        tokio::time::sleep(self.delay).await;
+        sleep(self.delay).await;
         let mut doubts = self.doubts.lock().await;
-        self.check(*doubts)?;
-        link.ask(&Job::PrepareLogin).await.inspect_err(|fault| self.note(fault))?;
-        *doubts += 1;
+        let before = *doubts;
+        self.check(before)?;
+        if self.prepare(link).await? {
+            if before.count >= DOUBTS_MAX {
+                return Err(before.fault(
+                    "the token has counted a wrong password, so give it again with `reconnect`",
+                ));
+            }
+            // If that was another node with this password, the instance is disconnected meanwhile, which ends this task.
+            sleep(NEWS_TIME).await;
+            self.prepare(link).await?;
+        }
+        *doubts = Doubts { count: before.count + 1, last_sent: Some(Instant::now()) };
         let result = link.ask(&Job::LogIn(self.pin(link))).await;
         match &result {
-            Ok(_) => *doubts = 0,
-            Err(fault) if UNHEARD.iter().any(|code| fault.text.ends_with(code)) => *doubts -= 1,
+            Ok(_) => *doubts = Doubts::default(),
+            Err(fault) if UNHEARD.iter().any(|code| fault.text.ends_with(code)) => *doubts = before,
             Err(fault) => self.note(fault),
         }
         result.map(drop)
@@ -79,18 +104,24 @@ impl Credential {
 
     /// Notes a fault that may be a refusal. `CKR_PIN_EXPIRED` comes from any call but the login.
     pub(crate) fn note(&self, fault: &Fault) {
-        if fault.kind == Kind::Credential {
-            self.refusal.get_or_init(|| fault.clone());
+        if fault.kind == Kind::Credential && self.refusal.set(fault.clone()).is_ok() {
+            metrics::fault(fault.kind);
         }
     }
 
-    fn check(&self, doubts: u32) -> Result<(), Fault> {
+    /// Does what costs no try; tells whether the token has counted a wrong password since anybody's last login.
+    async fn prepare(&self, link: &Link) -> Result<bool, Fault> {
+        let answer = link.ask(&Job::PrepareLogin).await.inspect_err(|fault| self.note(fault))?;
+        Ok(matches!(answer, Answer::Number(1)))
+    }
+
+    fn check(&self, doubts: Doubts) -> Result<(), Fault> {
+        let rest = doubts.rest();
         match self.refusal() {
             Some(refusal) => Err(refusal.clone()),
-            None if doubts < DOUBTS_MAX => Ok(()),
-            None => Err(Kind::Device.fault(format!(
-                "{DOUBTS_MAX} logins failed without saying why, and more might lock the HSM's user; give the password again"
-            ))),
+            None if doubts.last_sent.is_none_or(|sent| sent.elapsed() >= rest) => Ok(()),
+            None => Err(doubts
+                .fault(&format!("the next comes {rest:?} after the last, or with a `reconnect`"))),
         }
     }
 
@@ -101,5 +132,28 @@ impl Credential {
         } else {
             password.to_vec()
         }
+    }
+}
+
+impl Doubts {
+    fn rest(self) -> Duration {
+        let longer = |times| REST_MIN.saturating_mul(4_u32.saturating_pow(times)).min(REST_MAX);
+        self.count.checked_sub(DOUBTS_MAX).map_or(Duration::ZERO, longer)
+    }
+
+    fn fault(self, way_out: &str) -> Fault {
+        let Self { count, .. } = self;
+        Kind::Device.fault(format!("{count} logins failed without saying why, and more might lock the HSM's user; {way_out}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rests_begin_after_two_doubts_and_grow_to_an_hour() {
+        let rest = |count| Doubts { count, last_sent: None }.rest().as_secs();
+        assert_eq!([1, 2, 3, 4, 7, u32::MAX].map(rest), [0, 10, 40, 160, 3600, 3600]);
     }
 }

@@ -22,7 +22,8 @@ pub(crate) enum Job {
     /// The first job: loads the library and finds the token. Answered with the token's name.
     #[n(1)]
     Open(#[n(0)] Box<Setup>),
-    /// All of a login that cannot cost a try. Fails where the next wrong PIN would lock the user.
+    /// All of a login that cannot cost a try. Fails where the next wrong PIN would lock the user. Answered with 1 for
+    /// `CKF_USER_PIN_COUNT_LOW`, else 0.
     #[n(2)]
     PrepareLogin,
     /// The agent uses the PIN once and does not keep it.

@@ -60,7 +60,7 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     let mut has_workers = false;
     while let Ok((id, within_ms, job)) = inbox.receive::<Request>() {
         match job {
-            Job::PrepareLogin => answer(id, login.prepare().map(|()| Answer::Done)),
+            Job::PrepareLogin => answer(id, login.prepare().map(|low| Answer::Number(low.into()))),
             Job::LogIn(pin) => answer(id, login.log_in(pin).map(|()| Answer::Done)),
             job => {
                 // Not before: where sessions are scarce, the login's comes first.

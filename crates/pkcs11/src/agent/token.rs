@@ -180,7 +180,8 @@ impl<'a> Login<'a> {
         Self { token, session: None }
     }
 
-    pub(super) fn prepare(&mut self) -> Result<(), Fault> {
+    /// Opens its session; tells whether a wrong PIN was given since the last login.
+    pub(super) fn prepare(&mut self) -> Result<bool, Fault> {
         let token = self.token;
         let info = token.mapped(token.library.get_token_info(token.slot))?;
         if info.user_pin_locked() {
@@ -196,7 +197,7 @@ impl<'a> Login<'a> {
         if self.session.is_none() {
             self.session = Some(token.session()?);
         }
-        Ok(())
+        Ok(info.user_pin_count_low())
     }
 
     pub(super) fn log_in(&self, pin: Vec<u8>) -> Result<(), Fault> {
