@@ -37,6 +37,8 @@ const HEAVY_FACTOR: u32 = 24;
 const JOBS_PER_SESSION: usize = 8;
 /// Callers are told apart by so many places; some share one.
 const LANES: usize = 61;
+/// Permits that heavy jobs share: the square of the most that may run, so that rounding lets in none too many.
+const HEAVY_PERMITS: u32 = 64 * 64;
 /// Most characters of a text from the agent.
 const TEXT_MAX: usize = 300;
 
@@ -44,7 +46,7 @@ const TEXT_MAX: usize = 300;
 pub(crate) struct Link {
     shared: Arc<Shared>,
     lanes: [Arc<Semaphore>; LANES],
-    /// Heavy jobs get a quarter of the sessions.
+    /// Heavy jobs get a quarter of the sessions that the token gives: the fewer those are, the more permits each takes.
     heavy: Arc<Semaphore>,
     pub(crate) pid: u32,
     pub(crate) token: String,
@@ -62,6 +64,8 @@ struct Shared {
 #[derive(Default)]
 struct Books {
     next_id: u64,
+    /// Sessions that take jobs, as the last probe said; 0 before the first.
+    workers: u32,
     open: HashMap<u64, Open>,
     /// Ticks without any answer, while a light job waited for one.
     silent_ticks: u32,
@@ -119,7 +123,7 @@ impl Link {
         let link = Self {
             shared: Arc::new(shared),
             lanes: std::array::from_fn(|_| Arc::new(Semaphore::new(sessions * JOBS_PER_SESSION))),
-            heavy: Arc::new(Semaphore::new(sessions.div_ceil(4))),
+            heavy: Arc::new(Semaphore::new(HEAVY_PERMITS as usize)),
             pid: child.id().unwrap_or_default(),
             token: String::new(),
             quirks: config.quirks.clone(),
@@ -144,9 +148,15 @@ impl Link {
         call: twinkeep_crypto::Call,
         job: &Job,
     ) -> Result<Answer, Fault> {
-        let lane =
-            if job.is_heavy() { &self.heavy } else { &self.lanes[call.caller() as usize % LANES] };
-        let place = Arc::clone(lane).acquire_owned().await.expect("no lane is ever closed");
+        let (lane, permits) = match job.is_heavy() {
+            true => (
+                &self.heavy,
+                HEAVY_PERMITS / self.shared.books.lock().workers.clamp(1, 256).div_ceil(4),
+            ),
+            false => (&self.lanes[call.caller() as usize % LANES], 1),
+        };
+        let place =
+            Arc::clone(lane).acquire_many_owned(permits).await.expect("no lane is ever closed");
         let left = call.remaining().map_err(|late| Kind::Late.fault(late))?;
         self.send(job, left, Some(place)).await
     }
@@ -164,10 +174,11 @@ impl Link {
             self.shared.books.lock().enter(Open { answer, is_heavy, ticks_left, _place: place })?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
         self.shared.outbox.send(&(id, within_ms, job));
-        match answered.await {
-            Ok(result) => result,
-            Err(_) => Err(self.ended().await),
+        let Ok(result) = answered.await else { return Err(self.ended().await) };
+        if let (Job::Probe, Ok(Answer::Number(workers))) = (job, &result) {
+            self.shared.books.lock().workers = *workers;
         }
+        result
     }
 
     /// Tells whether the agent owes answers and has given none for a fifth of the hang limit.
@@ -247,7 +258,12 @@ impl Books {
     /// Lets a tick pass; tells whether a job is overdue.
     fn tick(&mut self) -> bool {
         self.silent_ticks += u32::from(self.open.values().any(|open| !open.is_heavy));
-        self.open.values_mut().for_each(|open| open.ticks_left = open.ticks_left.saturating_sub(1));
+        let heavy = self.open.values().filter(|open| open.is_heavy).count();
+        // Where keys are being made in all sessions, a light job waits and does not hang.
+        let is_taken = heavy >= self.workers.max(1) as usize;
+        for open in self.open.values_mut().filter(|open| open.is_heavy || !is_taken) {
+            open.ticks_left = open.ticks_left.saturating_sub(1);
+        }
         self.open.values().any(|open| open.ticks_left == 0)
     }
 }

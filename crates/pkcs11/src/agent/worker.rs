@@ -115,6 +115,15 @@ impl<'a> Worker<'a> {
         let _same_login = self.pool.token.same_login.read();
         match self.attempt(job) {
             Err(fault) if fault.kind == Kind::SessionLost => self.attempt(job),
+            // Fewer sessions have not helped, and the token has no room even for the probe: callers are better off elsewhere.
+            Err(fault)
+                if fault.kind == Kind::Throttled
+                    && self.pool.active.load(Ordering::Relaxed) == 1 =>
+            {
+                let kind =
+                    if self.session()?.deep_probe().is_ok() { fault.kind } else { Kind::Device };
+                Err(kind.fault(fault))
+            }
             result => result,
         }
     }

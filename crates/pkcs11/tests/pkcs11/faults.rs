@@ -25,9 +25,14 @@ struct Bench {
 
 impl Bench {
     async fn new() -> Self {
-        let rig = Rig::softhsm();
+        Self::on(Rig::softhsm(), "").await
+    }
+
+    /// The rules hold from the agent's start on.
+    async fn on(rig: Rig, rules: &str) -> Self {
         let findings = rig.survey(PIN, None).await.unwrap();
         let shim = Shim::insert(&rig.endpoint_file()).unwrap();
+        shim.set(rules).unwrap();
         let (backend, template) = (rig.connect_as(&findings), template(KeySpec::Aes256));
         let material = backend.generate(soon(), &template).await.unwrap().material;
         let key = backend.open(soon(), &template, material).await.unwrap();
@@ -238,4 +243,51 @@ async fn token_of_another_cluster_with_the_same_label_is_refused() {
         refusals.iter().all(|error| error.to_string().contains("another HSM cluster")),
         "{refusals:?}"
     );
+}
+
+#[tokio::test]
+async fn slow_key_in_the_only_session_does_not_get_the_agent_killed() {
+    let scarce = format!("C_OpenSession 3+ fail {CKR_SESSION_COUNT}");
+    let bench = Bench::on(Rig::softhsm().with("\"2m\"", "\"2s\""), &scarce).await;
+    bench.backend.probe(soon()).await.unwrap();
+    let (agent, slow) = (bench.agent(), template(KeySpec::Aes256));
+    bench.shim.set(&format!("{}\nC_GenerateKey 1 delay 3500", scarce.replace("3+", "1+"))).unwrap();
+    let (made, waited) =
+        futures::join!(bench.backend.generate(soon(), &slow), bench.decrypt(&bench.blob));
+    made.unwrap();
+    assert!(matches!(waited, Err(Error::Unavailable(Unavailable::Throttled))), "{waited:?}");
+    assert_eq!(bench.agent(), agent);
+}
+
+#[tokio::test]
+async fn token_that_never_has_room_does_not_count_as_serving() {
+    let bench = Bench::new().await;
+    for _ in 0..100 {
+        bench.under(&format!("C_DecryptInit 1+ fail {CKR_DEVICE_MEMORY}")).await.unwrap_err();
+    }
+    until("it is down", || bench.agent().is_err_and(|why| why.contains("CKR_DEVICE_MEMORY"))).await;
+}
+
+#[tokio::test]
+async fn second_choice_serves_while_the_first_fails_and_when_it_is_down() {
+    let bench = Bench::on(Rig::softhsm().with_second_choice(), "").await;
+    for _ in 0..20 {
+        bench.under(&format!("* 1+ fail {CKR_DEVICE_REMOVED}")).await.unwrap();
+    }
+    until("the first is down", || bench.agent().is_err()).await;
+    bench.backend.generate(soon(), &template(KeySpec::Aes256)).await.unwrap();
+}
+
+#[tokio::test]
+async fn vendors_file_says_what_its_codes_mean() {
+    let quirks = tempfile::NamedTempFile::new().unwrap();
+    let codes = "[codes]\n0x80000001 = \"data\"\n\"C_DecryptInit 0x80000001\" = \"throttled\"";
+    std::fs::write(&quirks, [include_str!("../../quirks/softhsm.toml"), codes].concat()).unwrap();
+    let bench =
+        Bench::on(Rig::softhsm().with("\"softhsm\"", &format!("{:?}", quirks.path())), "").await;
+    for (function, expected) in [("C_Decrypt", "InvalidCiphertext"), ("C_DecryptInit", "Throttled")]
+    {
+        let seen = bench.under(&format!("{function} 1 fail {}", CKR_VENDOR_DEFINED + 1)).await;
+        assert!(format!("{seen:?}").contains(expected), "{seen:?}");
+    }
 }

@@ -94,6 +94,21 @@ impl Rig {
         self.folder.path().join("test.toml")
     }
 
+    /// Changes a piece of the endpoint's file.
+    pub(crate) fn with(self, old: &str, new: &str) -> Self {
+        let text = fs::read_to_string(self.endpoint_file()).unwrap();
+        assert!(text.contains(old));
+        fs::write(self.endpoint_file(), text.replace(old, new)).unwrap();
+        self
+    }
+
+    /// Adds a second way to the same token.
+    pub(crate) fn with_second_choice(mut self) -> Self {
+        fs::copy(self.endpoint_file(), self.folder.path().join("second.toml")).unwrap();
+        self.target.endpoints.push("second".parse().unwrap());
+        self
+    }
+
     pub(crate) async fn survey(
         &self,
         password: &str,
