@@ -1,5 +1,7 @@
 //! Which agent gets a job.
 
+use std::sync::Arc;
+
 use tokio::time::timeout_at;
 use twinkeep_crypto::Call;
 
@@ -13,7 +15,7 @@ const TRIES_MAX: usize = 2;
 
 pub(crate) enum Route {
     /// The agent of a survey, which nobody restarts and whose keys go with it.
-    Visit(Box<Link>),
+    Visit(Arc<Link>),
     /// The first endpoint that serves.
     Supervised(Vec<Endpoint>),
 }

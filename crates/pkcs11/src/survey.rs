@@ -19,7 +19,7 @@ use crate::link::Link;
 use crate::login::Credential;
 use crate::quirks::Quirks;
 use crate::route::{Route, no_endpoint};
-use crate::seal::{fresh_id, lock, unlock};
+use crate::seal::{fresh_id, lock, take_back, unlock};
 use crate::wire::{self, Job, PROBE_TEXT};
 
 /// Logs in at the first endpoint that shows its token, and returns what that offers. Takes a second or a few.
@@ -36,12 +36,28 @@ pub async fn survey(
     probe: Option<&Locked>,
     public: Arc<SoftwareBackend>,
 ) -> Result<Findings, Error> {
-    let link = visit(target).await?;
+    let link = Arc::new(visit(target).await?);
     credential.log_in(&link).await?;
-    let probe = match probe {
-        Some(probe) => recognised(&link, probe).await?,
-        None => lock(&link, wire::label(target.instance, "probe"), PROBE_TEXT, PROBE_TEXT).await?,
-    };
+    let explore = |probe| explore(call, target, Arc::clone(&link), probe, public);
+    if let Some(probe) = probe {
+        return explore(recognised(&link, probe).await?).await;
+    }
+    let label = wire::label(target.instance, "probe");
+    let probe = lock(&link, label.clone(), PROBE_TEXT, PROBE_TEXT).await?;
+    let findings = explore(probe.clone()).await;
+    if findings.is_err() {
+        take_back(&link, probe.key, label).await;
+    }
+    findings
+}
+
+async fn explore(
+    call: Call,
+    target: &Target,
+    link: Arc<Link>,
+    probe: Locked,
+    public: Arc<SoftwareBackend>,
+) -> Result<Findings, Error> {
     let rsa_bits = link.ask(&Job::RsaBitsMax).await.and_then(wire::Answer::number);
     let mut findings = Findings {
         token: link.token.clone(),
@@ -51,8 +67,7 @@ pub async fn survey(
         derives: link.quirks.derives,
         data_bytes_max: link.quirks.data_bytes_max.min(PLAINTEXT_BYTES_MAX as u32),
     };
-    let mut backend =
-        Pkcs11Backend::new(target.instance, Route::Visit(Box::new(link)), &findings, public);
+    let mut backend = Pkcs11Backend::new(target.instance, Route::Visit(link), &findings, public);
     let aes = Offer {
         spec: KeySpec::Aes256,
         usage: KeyUsage::EncryptDecrypt,

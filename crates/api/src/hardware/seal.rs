@@ -2,7 +2,7 @@
 
 use twinkeep_core::hsm::Change;
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::record::{ClusterVersion, SealKind};
+use twinkeep_core::record::{ClusterVersion, Record as _, SealKind, SealRecord};
 use twinkeep_proto::v1;
 
 use super::Hardware;
@@ -25,16 +25,22 @@ impl Handle<op::SetHsmSeal> for Hardware {
             call.draft().asker().announce(&self.ports, InstanceId::CLUSTER, Attempt::Seal).await?;
             seal = Some(self.ports.backends.hardware.new_seal().await?);
         }
-        let object_id = match seal.as_ref().map(|(seal, _)| &seal.kind) {
-            Some(SealKind::Hsm(locked)) => locked.key.to_string(),
-            _ => String::new(),
-        };
+        let object_id = seal.as_ref().and_then(|(seal, _)| object(seal)).unwrap_or_default();
+        let former = SealRecord::all(&*self.ports.control.view())?;
         let change = Change::SetSeal { seal, expected: cluster.revision };
         let (_, reached) = self.changes.propose(call, None, change.into()).await?.applied()?;
         Ok(v1::SetHsmSealResponse {
             object_id,
+            former_object_id: former.iter().find_map(object).unwrap_or_default(),
             durability: convert::durability(reached),
             state_index: reached.index,
         })
+    }
+}
+
+fn object(seal: &SealRecord) -> Option<String> {
+    match &seal.kind {
+        SealKind::Hsm(locked) => Some(locked.key.to_string()),
+        SealKind::Passphrase { .. } | SealKind::Shamir { .. } => None,
     }
 }

@@ -110,16 +110,19 @@ impl Seal {
     pub(crate) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
         let request =
             v1::SetHsmSealRequest { remove: matches!(self, Self::Remove), ..Default::default() };
-        let object = patient(context, client).set_hsm_seal(request).await?.object_id;
-        let done = match self {
+        let answer = patient(context, client).set_hsm_seal(request).await?;
+        let (object, former) = (answer.object_id, answer.former_object_id);
+        let mut done = match self {
             Self::Add => format!(
                 "the HSM's key {object} unseals nodes from their next start on; keep the shares all the same"
             ),
-            Self::Remove => {
-                "no HSM unseals nodes; its key opens older copies of the state until you destroy it"
-                    .to_owned()
-            }
+            Self::Remove => "no HSM unseals nodes".to_owned(),
         };
+        if !former.is_empty() {
+            done += &format!(
+                "; the former key {former} opens older copies of the state until you destroy it with the vendor's tool"
+            );
+        }
         said(context.format(), done)
     }
 }

@@ -94,6 +94,13 @@ impl Rig {
         self.folder.path().join("test.toml")
     }
 
+    /// Counts the objects of a SoftHSM token, each of which is a file beside the token's own.
+    pub(crate) fn objects(&self) -> usize {
+        let within = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let files = within(self.folder.path().join("store")).flat_map(within);
+        files.filter(|file| file.extension().is_some_and(|ending| ending == "object")).count() - 1
+    }
+
     /// Changes a piece of the endpoint's file.
     pub(crate) fn with(self, old: &str, new: &str) -> Self {
         let text = fs::read_to_string(self.endpoint_file()).unwrap();
