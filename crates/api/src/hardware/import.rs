@@ -70,12 +70,11 @@ impl Handle<op::ImportKey> for Hardware {
                     && begun.expires_ms > self.ports.clock.unix_ms()
             })
             .ok_or(Refusal::NotReserved(import))?;
-        let own = maker.clone();
+        // One try, whatever comes of it: a series of failures could tell of what was wrapped (Manger, CRYPTO 2001).
+        let (wrapping_key, hsm) = (maker.claim(begun).await?, Arc::clone(&maker.hsm));
         let work = async move {
-            // The wrapping key goes whatever comes of this, to cut a series of failures short. Calls that are under way by
-            // then still get their try.
-            let _wrapping_key = own.pending(begun);
-            own.hsm.unwrap(Call::within(WORK_MAX), &template, import, &wrapped).await
+            let _destroyed_afterwards = wrapping_key;
+            hsm.unwrap(Call::within(WORK_MAX), &template, import, &wrapped).await
         };
         let (generated, pending) =
             maker.make(Attempt::Unwrap, (&template).into(), WORK_MAX, work).await?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout_at;
-use twinkeep_core::hsm::Change;
+use twinkeep_core::hsm::{Change, Refusal};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{InstanceRecord, Reservation};
@@ -98,7 +98,16 @@ impl Maker {
         made.map_err(|_| BackendError::from(Failure::WorkerLost))?
     }
 
-    pub(super) fn pending(&self, reserved: Reservation) -> Pending {
+    /// Takes a reserved object for one last use. Of callers who try together, on whatever nodes, one gets it.
+    pub(super) async fn claim(&self, reserved: Reservation) -> Result<Pending, CallError> {
+        let Reservation { key, version, .. } = reserved;
+        match propose(&self.ports, Change::Abandon { key, version }).await? {
+            Applied::Reserved(_) => Ok(self.pending(reserved)),
+            _ => Err(Refusal::NotReserved(version).into()),
+        }
+    }
+
+    fn pending(&self, reserved: Reservation) -> Pending {
         Pending { reserved, maker: Some(self.clone()) }
     }
 

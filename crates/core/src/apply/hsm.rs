@@ -215,8 +215,9 @@ impl<S: Write> Apply<'_, S> {
         if versions.iter().any(|recorded| recorded.id == version) {
             return Err(hsm::Refusal::InUse(key).into());
         }
+        let taken = Reservation::load(self.state, &version)?;
         self.state.delete(Reservation::TABLE, &Reservation::row(&version));
-        Ok(Applied::Cluster)
+        Ok(taken.map_or(Applied::Cluster, |taken| Applied::Reserved(Box::new(taken))))
     }
 
     fn add_wear(&mut self, more: Wear, expected: u64) -> Result<Applied, Stop> {

@@ -91,7 +91,7 @@ fn object_of_a_key_is_not_given_up() {
 fn object_that_was_given_up_becomes_no_key_though_its_reservation_is_replayed() {
     let mut node = connected();
     let held_back = reserve(&mut node);
-    applied(&mut node, ABANDON.into());
+    node.apply_one(ABANDON.into());
     reserve(&mut node);
     assert_eq!(refusal(&mut node, held_back), hsm::Refusal::NotReserved(VERSION).into());
 }
@@ -112,4 +112,18 @@ fn full_vswitch_is_named_with_what_it_lacks() {
     nodes[1].placement.cidr = "127.0.2.0/30".parse().unwrap();
     let refused = reserve_addresses(&mut sites(), HARDWARE, &nodes, &[]).unwrap_err();
     assert!(refused.to_string().starts_with("vSwitch vsw-b lacks 3 of the 4"), "{refused}");
+}
+
+#[test]
+fn one_of_those_who_give_an_object_up_gets_its_reservation() {
+    let mut node = connected();
+    reserve(&mut node);
+    let outcomes = node.apply(vec![ABANDON.into(), ABANDON.into()]);
+    assert!(
+        matches!(
+            outcomes[..],
+            [Outcome::Applied(Applied::Reserved(_)), Outcome::Applied(Applied::Cluster)]
+        ),
+        "{outcomes:?}"
+    );
 }
