@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::{Change, Connection};
-use twinkeep_core::outcome::Applied;
+use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus};
 use twinkeep_crypto::Call;
 use twinkeep_proto::v1;
 
 use super::{Hardware, access, on_hardware};
 use crate::authorize::{Attempt, Entered, Handle};
-use crate::change::{Effect, strange};
+use crate::change::{Done, Effect, strange};
 use crate::convert;
 use crate::error::CallError;
+use crate::limits::CHANGE_ATTEMPTS_MAX;
 use crate::operation::{self as op, Operation};
 use crate::ports::Reached;
 
@@ -33,7 +34,7 @@ impl Handle<op::ConnectHsm> for Hardware {
         // One that is connected goes on with its old password, whatever becomes of the new one.
         if instance.status != InstanceStatus::Connected {
             (instance, _) =
-                self.change(call, moving(&instance, InstanceEvent::Connect, None)).await?;
+                self.moved(call, &request.instance_id, InstanceEvent::Connect, None).await?;
         }
         call.draft().asker().announce(&self.ports, instance.id, Attempt::Connect).await?;
         let hsms = &self.ports.backends.hardware;
@@ -62,10 +63,9 @@ impl Handle<op::DisconnectHsm> for Hardware {
         call: &Entered<op::DisconnectHsm>,
         request: &v1::DisconnectHsmRequest,
     ) -> Result<v1::DisconnectHsmResponse, CallError> {
-        let found = on_hardware(call, &request.instance_id)?;
         let reason = Some(format!("disconnected by {}", call.caller()));
         let (instance, reached) =
-            self.change(call, moving(found.resource(), InstanceEvent::Disconnect, reason)).await?;
+            self.moved(call, &request.instance_id, InstanceEvent::Disconnect, reason).await?;
         // Keys differ in how long they are used on a stale node; none is for longer than this.
         let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
         let Effect { effective_everywhere, pending_in } =
@@ -83,15 +83,35 @@ impl Handle<op::DisconnectHsm> for Hardware {
 }
 
 impl Hardware {
+    /// Moves an instance from whatever revision it has: the one that this node knows may be a moment old.
+    async fn moved<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        instance_id: &str,
+        event: InstanceEvent,
+        reason: Option<String>,
+    ) -> Result<(InstanceRecord, Reached), CallError> {
+        let mut attempt = 1;
+        loop {
+            let change = moving(on_hardware(call, instance_id)?.resource(), event, reason.clone());
+            match self.changes.propose(call, None, change.into()).await? {
+                Done::Refused(Refusal::RevisionMismatch { .. }, reached)
+                    if attempt < CHANGE_ATTEMPTS_MAX =>
+                {
+                    attempt += 1;
+                    self.changes.caught_up(call, reached).await?;
+                }
+                done => return changed(done),
+            }
+        }
+    }
+
     async fn change<O: Operation>(
         &self,
         call: &Entered<O>,
         change: Change,
     ) -> Result<(InstanceRecord, Reached), CallError> {
-        match self.changes.propose(call, None, change.into()).await?.applied()? {
-            (Applied::Instance(instance), reached) => Ok((*instance, reached)),
-            (other, _) => Err(strange(other)),
-        }
+        changed(self.changes.propose(call, None, change.into()).await?)
     }
 
     /// Notes why an instance was not connected, and returns that. No other error may take its place: a client that is told of a
@@ -115,4 +135,11 @@ impl Hardware {
 
 fn moving(instance: &InstanceRecord, event: InstanceEvent, reason: Option<String>) -> Change {
     Change::Move { instance: instance.id, expected: instance.revision, event, reason }
+}
+
+fn changed(done: Done) -> Result<(InstanceRecord, Reached), CallError> {
+    match done.applied()? {
+        (Applied::Instance(instance), reached) => Ok((*instance, reached)),
+        (other, _) => Err(strange(other)),
+    }
 }

@@ -60,9 +60,12 @@ impl Hardware {
 
 /// Does what nobody asks for, until the node stops.
 pub(crate) async fn upkeep(ports: Ports, tally: Arc<Tally>, me: NodeId) {
-    let both =
-        async { tokio::join!(tally.report_for_ever(&ports), orphans::sweep_for_ever(&ports, me)) };
-    ports.stop.run_until_cancelled(both).await;
+    let all = futures::future::join3(
+        tally.report_for_ever(&ports),
+        tally.rotate_for_ever(&ports),
+        orphans::sweep_for_ever(&ports, me),
+    );
+    ports.stop.run_until_cancelled(all).await;
 }
 
 /// Authorises a call on the hardware instance that it names.

@@ -22,7 +22,10 @@ use crate::operation as op;
 use crate::ports::Ports;
 
 const LISTED_MAX: usize = 1000;
-const SWEEP_EVERY: Duration = Duration::from_secs(600);
+/// How often a node looks whether it leads.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// A new leader sweeps at once, and then every ten minutes.
+const LOOKS_PER_SWEEP: u64 = 120;
 
 impl Handle<op::ListHsmOrphans> for Hardware {
     async fn handle(
@@ -62,10 +65,16 @@ impl Handle<op::DestroyHsmOrphan> for Hardware {
 
 pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
     let found = gauge!(ORPHAN_OBJECTS);
+    let mut looks_led = 0;
     loop {
-        tokio::time::sleep(SWEEP_EVERY).await;
+        tokio::time::sleep(LOOK_EVERY).await;
         let leads = ports.control.leader().is_some_and(|leader| leader.node == me);
-        found.set(if leads { sweep(ports).await as f64 } else { 0.0 });
+        looks_led = if leads { looks_led + 1 } else { 0 };
+        if !leads {
+            found.set(0.0);
+        } else if looks_led % LOOKS_PER_SWEEP == 1 {
+            found.set(sweep(ports).await as f64);
+        }
     }
 }
 

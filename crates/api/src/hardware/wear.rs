@@ -3,13 +3,14 @@
 //! Each node counts alone and reports in steps, so the count is rough: a node that ends takes less than a step and a second's
 //! calls along. [`Wear`] leaves a margin of 2^31 for that.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use twinkeep_core::hsm::Change;
+use twinkeep_core::hsm::{self, Change};
 use twinkeep_core::id::{KeyId, KeyVersionId, RequestId};
+use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Wear};
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
 
@@ -29,6 +30,8 @@ const STEPS: u64 = 1 << 14;
 pub(crate) struct Tally {
     control: Arc<dyn ControlPlane>,
     counts: Mutex<HashMap<KeyVersionId, Count>>,
+    /// Keys that were used since they were last looked at for rotation.
+    used: Mutex<BTreeSet<KeyId>>,
 }
 
 #[derive(Clone, Copy)]
@@ -39,9 +42,19 @@ struct Count {
     unreported: u64,
 }
 
+impl Count {
+    fn add_to(&mut self, recorded: u64) -> Result<(), BackendError> {
+        if recorded.saturating_add(self.unreported) >= Wear::ENCRYPTIONS_MAX {
+            return Err(Blocked::WornOut.into());
+        }
+        self.unreported += 1;
+        Ok(())
+    }
+}
+
 impl Tally {
     pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
-        Self { control, counts: Mutex::default() }
+        Self { control, counts: Mutex::default(), used: Mutex::default() }
     }
 
     /// Counts an encryption that was made, or refuses one too many: its ciphertext must not leave then.
@@ -56,19 +69,34 @@ impl Tally {
             Some(recorded) => recorded,
             None => *count.recorded.insert(self.recorded(version.id)?),
         };
-        if recorded.saturating_add(count.unreported) >= Wear::ENCRYPTIONS_MAX {
-            return Err(BackendError::from(Blocked::WornOut).into());
-        }
-        count.unreported += 1;
-        Ok(())
+        Ok(count.add_to(recorded)?)
     }
 
     pub(super) async fn report_for_ever(&self, ports: &Ports) {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             for (version, count) in self.used_lately() {
-                if let Err(error) = self.look_after(ports, version, count).await {
-                    tracing::warn!(key = %count.key, %error, "a key's encryptions were not reported, or it was not rotated");
+                match self.report(ports, version, count).await {
+                    // Another node was first; these go with the next report.
+                    Ok(()) | Err(CallError::Refused(Refusal::Hsm(hsm::Refusal::Recounted))) => {}
+                    Err(error) => {
+                        tracing::warn!(key = %count.key, %error, "a key's encryptions were not reported")
+                    }
+                }
+                self.used.lock().insert(count.key);
+            }
+        }
+    }
+
+    /// Apart from the reports, on which the limit rests: an HSM may take minutes to make a key.
+    pub(super) async fn rotate_for_ever(&self, ports: &Ports) {
+        loop {
+            tokio::time::sleep(REPORT_EVERY).await;
+            let used = std::mem::take(&mut *self.used.lock());
+            for key in used {
+                match self.rotate_if_due(ports, key).await {
+                    Ok(()) | Err(CallError::Refused(Refusal::RevisionMismatch { .. })) => {}
+                    Err(error) => tracing::warn!(%key, %error, "a key was not rotated"),
                 }
             }
         }
@@ -82,24 +110,29 @@ impl Tally {
             .collect()
     }
 
-    async fn look_after(
+    async fn report(
         &self,
         ports: &Ports,
         version: KeyVersionId,
         count: Count,
     ) -> Result<(), CallError> {
         let instance: InstanceRecord = self.load(&self.load::<KeyRecord>(&count.key)?.instance)?;
-        let rotate_after =
-            instance.hsm.as_ref().map_or(Wear::ROTATE_AFTER_MAX, |hsm| hsm.access.rotate_after);
-        if count.unreported > rotate_after / STEPS {
+        if count.unreported > rotate_after(&instance) / STEPS {
             let more = Wear { version, encryptions: count.unreported };
             propose(ports, Change::Worn { more, expected: self.recorded(version)? }).await?;
             self.counts.lock().entry(version).and_modify(|now| now.unreported -= count.unreported);
         }
-        let key: KeyRecord = self.load(&count.key)?;
+        Ok(())
+    }
+
+    async fn rotate_if_due(&self, ports: &Ports, key: KeyId) -> Result<(), CallError> {
+        let key: KeyRecord = self.load(&key)?;
+        let instance: InstanceRecord = self.load(&key.instance)?;
         let primary: KeyVersionRecord = self.load(&(key.id, key.primary))?;
         // Who imports a key wants this material, and no other.
-        if primary.origin == Some(Origin::Hsm) && self.recorded(primary.id)? >= rotate_after {
+        if primary.origin == Some(Origin::Hsm)
+            && self.recorded(primary.id)? >= rotate_after(&instance)
+        {
             rotate(ports, &instance, &key, &primary).await?;
         }
         Ok(())
@@ -112,6 +145,10 @@ impl Tally {
     fn load<R: Record<Id: std::fmt::Debug>>(&self, id: &R::Id) -> Result<R, CallError> {
         R::load(&*self.control.view(), id)?.ok_or_else(|| CallError::Missing(format!("{id:?}")))
     }
+}
+
+fn rotate_after(instance: &InstanceRecord) -> u64 {
+    instance.hsm.as_ref().map_or(Wear::ROTATE_AFTER_MAX, |hsm| hsm.access.rotate_after)
 }
 
 /// Of nodes that do this together one wins, by the key's revision.
@@ -139,4 +176,18 @@ async fn rotate(
     pending.keep();
     tracing::info!(key = %key.id, %version, "a key was rotated for the number of its encryptions");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encryptions_stop_at_the_limit_though_the_last_are_not_reported() {
+        let mut count = Count { key: KeyId::from_bytes([1; 16]), recorded: None, unreported: 0 };
+        assert_eq!(
+            [(); 4].map(|()| count.add_to((1 << 31) - 2).is_ok()),
+            [true, true, false, false]
+        );
+    }
 }
