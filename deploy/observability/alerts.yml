@@ -149,3 +149,33 @@ groups:
         annotations:
           summary: '{{ $labels.node }} has {{ $value }} files open'
           runbook_url: docs/runbook.md#files-run-out
+      - alert: TwinkeepHsmDown
+        expr: twinkeep_pkcs11_down_endpoints{job="twinkeep"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.node }} does not reach an HSM'
+          runbook_url: docs/runbook.md#hsm-down
+      - alert: TwinkeepHsmPasswordRefused
+        expr: sum by (zone, node) (increase(twinkeep_pkcs11_faults_total{job="twinkeep", outcome="credential"}[1h])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'An HSM has refused a password at {{ $labels.node }}'
+          runbook_url: docs/runbook.md#hsm-password-refused
+      - alert: TwinkeepHsmKeyMissing
+        expr: sum by (zone, node) (increase(twinkeep_pkcs11_faults_total{job="twinkeep", outcome="key_not_found"}[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The HSM of {{ $labels.node }} did not find a key'
+          runbook_url: docs/runbook.md#hsm-key-missing
+      - alert: TwinkeepHsmOrphans
+        expr: twinkeep_api_orphan_objects{job="twinkeep"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.node }} has found objects in an HSM that belong to no key'
+          runbook_url: docs/runbook.md#hsm-orphans

@@ -188,3 +188,33 @@ tests:
         exp_alerts:
           - exp_labels: { job: twinkeep, zone: a, node: a1, certificate: endpoint, severity: warning }
             exp_annotations: { summary: The endpoint certificate of a1 ends in 10d 0h 0m 0s, runbook_url: docs/runbook.md#certificate-ends }
+
+  - name: an HSM is away, refuses a password, lacks a key and has orphans
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_pkcs11_down_endpoints{job="twinkeep", zone="a", node="a1"}', values: '1x20' }
+      - { series: 'twinkeep_pkcs11_faults_total{job="twinkeep", zone="a", node="a1", outcome="credential"}', values: '0x9 1x10' }
+      - { series: 'twinkeep_pkcs11_faults_total{job="twinkeep", zone="a", node="a1", outcome="key_not_found"}', values: '0x9 1x10' }
+      - { series: 'twinkeep_pkcs11_faults_total{job="twinkeep", zone="b", node="b1", outcome="data"}', values: '0+900x20' }
+      - { series: 'twinkeep_api_orphan_objects{job="twinkeep", zone="a", node="a1"}', values: '2x20' }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: TwinkeepHsmDown
+        exp_alerts:
+          - exp_labels: { job: twinkeep, zone: a, node: a1, severity: critical }
+            exp_annotations: { summary: a1 does not reach an HSM, runbook_url: docs/runbook.md#hsm-down }
+      - eval_time: 20m
+        alertname: TwinkeepHsmPasswordRefused
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, severity: critical }
+            exp_annotations: { summary: An HSM has refused a password at a1, runbook_url: docs/runbook.md#hsm-password-refused }
+      - eval_time: 20m
+        alertname: TwinkeepHsmKeyMissing
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, severity: warning }
+            exp_annotations: { summary: The HSM of a1 did not find a key, runbook_url: docs/runbook.md#hsm-key-missing }
+      - eval_time: 20m
+        alertname: TwinkeepHsmOrphans
+        exp_alerts:
+          - exp_labels: { job: twinkeep, zone: a, node: a1, severity: warning }
+            exp_annotations: { summary: a1 has found objects in an HSM that belong to no key, runbook_url: docs/runbook.md#hsm-orphans }

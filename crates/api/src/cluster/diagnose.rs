@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twinkeep_core::machine::Machine;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_pki::certificate::end_unix;
 use twinkeep_proto::v1;
@@ -11,6 +11,7 @@ use twinkeep_proto::v1;
 use super::Cluster;
 use crate::authorize::{Entered, Handle};
 use crate::error::CallError;
+use crate::hardware::describe_all;
 use crate::operation as op;
 use crate::ports::{Certificate, Diagnosis, Freshness, PeerDiagnosis};
 
@@ -53,6 +54,7 @@ impl Handle<op::Diagnose> for Cluster {
             log_end: machine.log_end.map(log_end),
             takes_part: machine.takes_part,
             node_public_key: machine.public_key.into(),
+            hsms: describe_all(&self.backends, &InstanceRecord::all(&*control.view())?),
             state_index: 0,
         })
     }

@@ -19,7 +19,7 @@ use crate::authorize::{Gate, Outgoing};
 use crate::change::Changes;
 use crate::handles::Handles;
 use crate::operation as op;
-use crate::ports::{ClusterControl, Ports};
+use crate::ports::{Backends, ClusterControl, Ports};
 
 /// `twinkeep.v1.ClusterService`.
 pub(crate) struct Cluster {
@@ -27,12 +27,19 @@ pub(crate) struct Cluster {
     changes: Changes,
     handles: Arc<Handles>,
     cluster: Arc<dyn ClusterControl>,
+    backends: Backends,
 }
 
 impl Cluster {
     pub(crate) fn new(gate: Arc<Gate>, handles: Arc<Handles>, ports: &Ports) -> Self {
         let cluster = Arc::clone(&ports.cluster);
-        Self { gate, changes: Changes::new(ports), handles, cluster }
+        Self {
+            gate,
+            changes: Changes::new(ports),
+            handles,
+            cluster,
+            backends: ports.backends.clone(),
+        }
     }
 }
 

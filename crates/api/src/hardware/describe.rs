@@ -1,7 +1,7 @@
 //! DescribeHsm.
 
 use twinkeep_core::hsm::{Connection, Offer, Site};
-use twinkeep_core::record::InstanceStatus;
+use twinkeep_core::record::{InstanceRecord, InstanceStatus};
 use twinkeep_crypto::hsm::EndpointStatus;
 use twinkeep_envelope::hsm::Suite;
 use twinkeep_pki::SecurityDomain;
@@ -12,6 +12,7 @@ use crate::authorize::{Entered, Handle};
 use crate::convert::{self, Wire as _};
 use crate::error::CallError;
 use crate::operation as op;
+use crate::ports::Backends;
 
 impl Handle<op::DescribeHsm> for Hardware {
     async fn handle(
@@ -25,13 +26,31 @@ impl Handle<op::DescribeHsm> for Hardware {
             InstanceStatus::Connected => self.ports.backends.hsm(instance)?.endpoints(),
             _ => Vec::new(),
         };
-        Ok(v1::DescribeHsmResponse {
-            instance: Some(convert::instance(instance)),
-            reason: instance.reason.clone().unwrap_or_default(),
-            cluster: instance.hsm.as_deref().map(cluster),
-            endpoints: endpoints.into_iter().map(endpoint).collect(),
-            state_index: 0,
-        })
+        Ok(described(instance, endpoints))
+    }
+}
+
+/// Describes every instance that has an HSM. A node that has no connection, as a sealed one, shows no endpoints.
+pub(crate) fn describe_all(
+    backends: &Backends,
+    instances: &[InstanceRecord],
+) -> Vec<v1::DescribeHsmResponse> {
+    let endpoints =
+        |instance| backends.hsm(instance).map(|hsm| hsm.endpoints()).unwrap_or_default();
+    instances
+        .iter()
+        .filter(|one| one.hsm.is_some())
+        .map(|one| described(one, endpoints(one)))
+        .collect()
+}
+
+fn described(instance: &InstanceRecord, endpoints: Vec<EndpointStatus>) -> v1::DescribeHsmResponse {
+    v1::DescribeHsmResponse {
+        instance: Some(convert::instance(instance)),
+        reason: instance.reason.clone().unwrap_or_default(),
+        cluster: instance.hsm.as_deref().map(cluster),
+        endpoints: endpoints.into_iter().map(endpoint).collect(),
+        state_index: 0,
     }
 }
 

@@ -31,6 +31,7 @@ use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_proto::v1::hsm_service_server::HsmService;
 
+pub(crate) use self::describe::describe_all;
 pub(crate) use self::maker::{Maker, Pending};
 pub(crate) use self::wear::Tally;
 use crate::authorize::{Authorized, Entered, Gate};

@@ -200,26 +200,16 @@ impl Endpoint {
                 ..Default::default()
             }]
         };
-        let of_node = |v1::HsmEndpoint {
-                           name,
-                           serving,
-                           problem,
-                           agent_pid,
-                           sessions,
-                           probe_us,
-                           domain_checked,
-                       }| {
-            Self {
-                node: node.node_id,
-                zone: node.zone.clone(),
-                name,
-                serving,
-                problem,
-                agent_pid,
-                sessions,
-                probe_us,
-                domain_checked,
-            }
+        let of_node = |said: v1::HsmEndpoint| Self {
+            node: node.node_id,
+            zone: node.zone.clone(),
+            name: said.name,
+            serving: said.serving,
+            problem: said.problem,
+            agent_pid: said.agent_pid,
+            sessions: said.sessions,
+            probe_us: said.probe_us,
+            domain_checked: said.domain_checked,
         };
         asked.await.unwrap_or_else(unknown).into_iter().map(of_node).collect()
     }

@@ -22,7 +22,7 @@ pub(super) struct Facts {
     pub(super) approvals_min: u32,
     /// Whether it is a cluster for trying things out.
     pub(super) dev: bool,
-    /// The authorities' certificates and the caller's own.
+    /// The certificates of authorities and security domains, and the caller's own.
     pub(super) certificates: Vec<Certificate>,
     /// The time, unix seconds.
     pub(super) now_unix: u64,
@@ -83,6 +83,20 @@ pub(super) struct Own {
     pub(super) election_min_ms: u64,
     pub(super) machine: Machine,
     pub(super) peers: Vec<Peer>,
+    pub(super) hsms: Vec<Hsm>,
+}
+
+/// How a node reaches the HSM of a hardware instance.
+#[derive(Debug, Clone)]
+pub(super) struct Hsm {
+    /// The instance's id.
+    pub(super) instance: String,
+    /// Why the instance is not connected, if it is not.
+    pub(super) disconnected: Option<String>,
+    /// Whether any endpoint serves.
+    pub(super) serves: bool,
+    /// Each endpoint that does not, with the reason.
+    pub(super) down: Vec<String>,
 }
 
 /// A node's disk and certificates.
@@ -171,6 +185,10 @@ impl Node {
     /// Whether its vote can be had now, as far as that is known.
     pub(super) fn votes(&self) -> bool {
         self.is_voter && self.counts() && self.own.as_ref().is_none_or(|own| own.takes_part)
+    }
+
+    pub(super) fn hsms(&self) -> impl Iterator<Item = &Hsm> {
+        self.own.iter().flat_map(|own| &own.hsms)
     }
 
     /// Whether it can use keys now.

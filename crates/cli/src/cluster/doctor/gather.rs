@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
-use super::facts::{Certificate, Facts, Machine, Mode, Node, Own, Peer};
+use super::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, Own, Peer};
 use crate::exit::NEW_CERTIFICATE;
 
 /// How long each node has for its answer.
@@ -40,6 +40,7 @@ pub(super) async fn facts(
     // All nodes say the same of the cluster: they read it from the replicated state.
     let any = answers.iter().flatten().next();
     certificates.extend(any.iter().flat_map(|any| &any.authorities).map(authority));
+    certificates.extend(any.iter().flat_map(|any| &any.hsms).filter_map(security_domain));
     let nodes =
         seen.iter().zip(&answers).map(|((zone, node), answer)| member(zone, node, answer.as_ref()));
     let leadership = &status.leadership;
@@ -114,7 +115,32 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
             certificates: answer.certificates.iter().map(renewed).collect(),
         },
         peers: answer.peers.iter().map(peer).collect(),
+        hsms: answer.hsms.iter().filter_map(hsm).collect(),
     }
+}
+
+fn hsm(said: &v1::DescribeHsmResponse) -> Option<Hsm> {
+    let instance = said.instance.as_ref()?;
+    let down = said.endpoints.iter().filter(|endpoint| !endpoint.serving);
+    Some(Hsm {
+        instance: instance.instance_id.clone(),
+        disconnected: (instance.status() != v1::InstanceStatus::Connected)
+            .then(|| said.reason.clone()),
+        serves: said.endpoints.iter().any(|endpoint| endpoint.serving),
+        down: down.map(|endpoint| format!("{}: {}", endpoint.name, endpoint.problem)).collect(),
+    })
+}
+
+fn security_domain(said: &v1::DescribeHsmResponse) -> Option<Certificate> {
+    Some(Certificate {
+        whose: format!(
+            "the security domain certificate of {}",
+            said.instance.as_ref()?.instance_id
+        ),
+        not_after_unix: said.cluster.as_ref()?.security_domain.as_ref()?.not_after_unix_ms / 1000,
+        notice_days: AUTHORITY_NOTICE_DAYS,
+        way_out: "renew it as the HSM's vendor says, and give it with `twinkeep instance hsm reconnect --security-domain`",
+    })
 }
 
 fn witness_machine(said: &v1::PeerMachine) -> Machine {

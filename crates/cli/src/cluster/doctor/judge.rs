@@ -1,5 +1,7 @@
 //! What is wrong or may go wrong: facts in, findings out. Nothing here asks anybody.
 
+mod hsms;
+
 use serde::Serialize;
 
 use super::facts::{Certificate, Facts, Machine, Mode, Node, Own};
@@ -61,6 +63,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::new();
     all.extend(leader(facts));
     all.extend(facts.nodes.iter().flat_map(|node| of_node(facts, node)));
+    all.extend(hsms::findings(facts));
     all.extend(slack(facts));
     all.extend(replication(facts));
     all.extend(leadership(facts));

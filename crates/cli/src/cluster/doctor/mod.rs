@@ -24,7 +24,7 @@ use survival::{Survival, survivals};
 /// Asks every node. Ends with 0 if nothing needs care and with 1 if there is a warning; notes tell of what is as it was
 /// set up. Warns of: voters that are dead, sealed nodes, zones that are not in sync or drained, a preferred zone that
 /// does not lead, clocks that differ, disks and links that are slow for the timers, full disks, certificates that end,
-/// software that differs.
+/// software that differs, HSMs that do not serve.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {}
 

@@ -1,6 +1,8 @@
 //! What the cluster can lose right now: for each loss, what becomes of changes, of the use of keys, and of what was
 //! acknowledged.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use super::facts::{Facts, Mode, Node};
@@ -16,6 +18,8 @@ pub(super) struct Survival {
     pub(super) slack: usize,
     /// Whether keys go on being used.
     pub(super) keys: bool,
+    /// Connected hardware instances whose keys stop all the same, since no node that is left reaches their HSM.
+    pub(super) without_hsm: BTreeSet<String>,
     /// Whether nothing is lost that was acknowledged.
     pub(super) durable: bool,
     /// All that in one sentence.
@@ -47,10 +51,13 @@ fn any_node(facts: &Facts) -> Survival {
         .iter()
         .filter(|node| node.counts())
         .map(|lost| judged(facts, format!("node {}", lost.id), |node| node.id == lost.id));
-    let worst = worst.min_by_key(|s| (s.durable, s.changes, s.keys, s.slack));
+    let worst =
+        worst.min_by_key(|s| (s.durable, s.changes, s.keys, s.without_hsm.is_empty(), s.slack));
     match worst {
         // No worse than any other: it need not be named.
-        Some(worst) if worst.changes && worst.keys && worst.durable => {
+        Some(worst)
+            if worst.changes && worst.keys && worst.durable && worst.without_hsm.is_empty() =>
+        {
             named(facts, Survival { loss: "any one node".to_owned(), ..worst })
         }
         Some(worst) => worst,
@@ -69,10 +76,19 @@ fn judged(facts: &Facts, loss: String, is_lost: impl Fn(&Node) -> bool) -> Survi
         changes,
         slack: if changes { votes - majority } else { 0 },
         keys: left.iter().any(|node| node.serves()),
+        without_hsm: without_hsm(facts, &left),
         durable: is_durable(facts, &is_lost),
         sentence: String::new(),
     };
     named(facts, survival)
+}
+
+fn without_hsm(facts: &Facts, left: &[&Node]) -> BTreeSet<String> {
+    let reached = left.iter().filter(|node| node.serves()).flat_map(|node| node.hsms());
+    let served: BTreeSet<_> = reached.filter(|hsm| hsm.serves).map(|hsm| &hsm.instance).collect();
+    let connected =
+        facts.nodes.iter().flat_map(Node::hsms).filter(|hsm| hsm.disconnected.is_none());
+    connected.map(|hsm| &hsm.instance).filter(|id| !served.contains(id)).cloned().collect()
 }
 
 /// Whether everything that was acknowledged is left.
@@ -124,6 +140,8 @@ fn named(facts: &Facts, mut survival: Survival) -> Survival {
             _ => "acknowledged changes may be lost".to_owned(),
         },
     };
-    survival.sentence = format!("{changes}; {keys}; {durable}");
+    let but: String =
+        survival.without_hsm.iter().map(|id| format!("; NO HSM serves {id}")).collect();
+    survival.sentence = format!("{changes}; {keys}{but}; {durable}");
     survival
 }

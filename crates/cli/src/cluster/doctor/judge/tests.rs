@@ -39,6 +39,7 @@ fn own() -> Own {
         election_min_ms: 150,
         machine: well(),
         peers: (1..=5).map(|id| peer(id, "0.1.0")).collect(),
+        hsms: Vec::new(),
     }
 }
 

@@ -1,0 +1,27 @@
+//! Findings about hardware instances.
+
+use std::collections::BTreeMap;
+
+use super::super::facts::{Facts, Hsm, Node};
+use super::{Finding, warning};
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let all = facts.nodes.iter().flat_map(Node::hsms);
+    let reasons: BTreeMap<_, _> =
+        all.filter_map(|hsm| Some((&hsm.instance, hsm.disconnected.as_ref()?))).collect();
+    let down = facts.nodes.iter().flat_map(|node| node.hsms().filter_map(|hsm| down(node.id, hsm)));
+    reasons.into_iter().map(|(instance, why)| disconnected(instance, why)).chain(down).collect()
+}
+
+fn disconnected(instance: &str, why: &str) -> Finding {
+    let why = if why.is_empty() { "it is being connected" } else { why };
+    let way_out =
+        format!("an admin gives the password with `twinkeep instance hsm reconnect {instance}`");
+    warning("hsm-disconnected", format!("no key of {instance} can be used: {why}"), way_out)
+}
+
+fn down(node: u64, Hsm { instance, down, .. }: &Hsm) -> Option<Finding> {
+    let text =
+        format!("node {node} does not reach the HSM of {instance} through {}", down.join("; "));
+    (!down.is_empty()).then(|| warning("hsm-down", text, "see runbook.md, hsm-down"))
+}
