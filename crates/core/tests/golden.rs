@@ -9,18 +9,20 @@ use std::path::Path;
 use twinkeep_core::access::{Grant, Permission, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::command::{Batch, Command, CreateKey, Proposal, SignedBatch};
+use twinkeep_core::hsm::{Access, Change, Connection, Findings, Locked, Offer, Site};
 use twinkeep_core::id::{
-    ClusterId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionId, KeyVersionNumber, NodeId,
-    Revision,
+    ClusterId, Epoch, Incarnation, InstanceId, InstanceKeyVersion, KeyId, KeyVersionId,
+    KeyVersionNumber, NodeId, Revision,
 };
-use twinkeep_core::key::{KeyEvent, KeySpec, KeyState, KeyUsage};
+use twinkeep_core::key::{Algorithm, KeyEvent, KeySpec, KeyState, KeyUsage};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, Description};
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::record::{
-    BackendKind, Binding, ClusterRecord, ClusterVersion, CommandKey, Digest, KeyRecord,
-    KeyVersionRecord, LeadershipRecord, NodeRecord, Operator, RecordKind, RecoveryRecord,
-    ReplicationRecord, Roots, SealedBlob, SealedRecord, Token,
+    BackendKind, Binding, ClusterRecord, ClusterVersion, CommandKey, Digest, InstanceEvent,
+    InstanceKind, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, LeadershipRecord,
+    NodeRecord, Operator, Origin, RecordKind, RecoveryRecord, ReplicationRecord, Reservation,
+    Roots, SealId, SealKind, SealRecord, SealedBlob, SealedRecord, Token, Wear,
 };
 use twinkeep_core::recovery::{LastEntry, RecoveryOrder, Survivor};
 use twinkeep_core::replication::Mode;
@@ -61,6 +63,21 @@ fn sealed() -> SealedRecord {
         revision: Revision::FIRST,
         schema: 1,
         blob: SealedBlob::from_envelope(vec![0xce; 12]),
+    }
+}
+
+fn new_key() -> CreateKey {
+    CreateKey {
+        id: KeyId::from_bytes([0xa0; 16]),
+        instance: InstanceId::from_bytes([0x20; 16]),
+        spec: KeySpec::Aes256,
+        usage: KeyUsage::EncryptDecrypt,
+        description: Description::default(),
+        version: KeyVersionId::from_random([0xb0; 16]),
+        backend: BackendKind::Software,
+        public_key: None,
+        sealed: sealed(),
+        when_stale: None,
     }
 }
 
@@ -165,18 +182,7 @@ fn leadership_is_written_as_it_was() {
 
 #[test]
 fn commands_and_outcomes_are_written_as_they_were() {
-    let create = Command::CreateKey(Box::new(CreateKey {
-        id: KeyId::from_bytes([0xa0; 16]),
-        instance: InstanceId::from_bytes([0x20; 16]),
-        spec: KeySpec::Aes256,
-        usage: KeyUsage::EncryptDecrypt,
-        description: Description::default(),
-        version: KeyVersionId::from_random([0xb0; 16]),
-        backend: BackendKind::Software,
-        public_key: None,
-        sealed: sealed(),
-        when_stale: None,
-    }));
+    let create = Command::CreateKey(Box::new(new_key()));
     let token = Token { token: [7; 16], operation: Permission::CreateKey, digest: Digest([8; 32]) };
     let expected = Revision::FIRST;
     let key = KeyId::from_bytes([0xa0; 16]);
@@ -260,4 +266,76 @@ fn orders_are_signed_as_they_were() {
             preferred_before: None,
         },
     );
+}
+
+fn connection() -> Connection {
+    let site = Site {
+        zone: "a".parse().unwrap(),
+        vswitch: "vsw-a".parse().unwrap(),
+        endpoints: vec!["hsm-a".parse().unwrap()],
+        addresses: vec![[10, 0, 1, 250].into()],
+    };
+    let offer = Offer {
+        spec: KeySpec::Aes128Raw,
+        usage: KeyUsage::EncryptDecrypt,
+        algorithms: vec![Algorithm::AesCbc, Algorithm::AesEcbPkcs7],
+    };
+    Connection {
+        access: Access {
+            sites: vec![site],
+            user: "kmsuser".into(),
+            security_domain: vec![0xdd; 3],
+            rotate_after: 1 << 30,
+        },
+        findings: Findings {
+            token: "token".into(),
+            probe: Locked { key: KeyVersionId::from_random([0xc0; 16]), bytes: vec![0xcc; 3] },
+            bad_tag_code: "CKR_GENERAL_ERROR".into(),
+            offers: vec![offer],
+            derives: true,
+            data_bytes_max: 4096,
+        },
+    }
+}
+
+#[test]
+fn hardware_instance_is_written_as_it_was() {
+    let instance = InstanceRecord {
+        id: InstanceId::from_bytes([0x20; 16]),
+        name: "payments".parse().unwrap(),
+        kind: InstanceKind::Hardware,
+        status: InstanceStatus::Disconnected,
+        key_version: InstanceKeyVersion::FIRST,
+        created_by: caller(),
+        created_ms: 7,
+        revision: Revision::FIRST,
+        when_stale: None,
+        hsm: Some(Box::new(connection())),
+        reason: Some("why".into()),
+    };
+    check("hardware-instance", &instance);
+}
+
+/// They hold the records of reservations, of wear and of the seal whole.
+#[test]
+fn changes_of_hsms_are_written_as_they_were() {
+    let (CreateKey { id: key, instance, version, .. }, expected) = (new_key(), Revision::FIRST);
+    let reserved = Reservation { instance, key, version, expires_ms: 7, index: 8 };
+    let seal = SealRecord {
+        id: SealId([1; 8]),
+        kind: SealKind::Hsm(connection().findings.probe),
+        kcv: [2; 8],
+    };
+    let new = CreateKey { backend: BackendKind::Pkcs11, ..new_key() };
+    let changes = [
+        Change::Move { instance, expected, event: InstanceEvent::Fail, reason: Some("why".into()) },
+        Change::Connected { instance, expected, connection: connection(), credential: sealed() },
+        Change::Reserve { instance, key, version, life_ms: 9 },
+        Change::AddKey { reserved, new, origin: Origin::External },
+        Change::AddVersion { reserved, expected, sealed: sealed() },
+        Change::Abandon { key, version },
+        Change::Worn { more: Wear { version, encryptions: 10 }, expected: 11 },
+        Change::SetSeal { seal: Some((seal, sealed())), expected },
+    ];
+    check("hsm-changes", &changes.map(Command::from));
 }

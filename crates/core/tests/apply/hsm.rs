@@ -5,7 +5,7 @@ use twinkeep_core::hsm::{
 };
 use twinkeep_core::id::{InstanceId, KeyVersionId};
 use twinkeep_core::record::{
-    InstanceEvent, InstanceKind, InstanceRecord, Origin, Reservation, Wear,
+    InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus, Origin, Reservation, Wear,
 };
 use twinkeep_testkit::records::sealed;
 
@@ -126,4 +126,23 @@ fn one_of_those_who_give_an_object_up_gets_its_reservation() {
         ),
         "{outcomes:?}"
     );
+}
+
+#[test]
+fn moves_of_an_instance_are_these() {
+    let row = |status: &InstanceStatus| {
+        let after = InstanceEvent::ALL
+            .iter()
+            .map(|event| status.on(*event).map_or("-", InstanceStatus::as_str));
+        after.fold(format!("{:13}", status.as_str()), |row, cell| format!("{row} {cell:12}"))
+    };
+    let expected = [
+        //             CONNECT      SUCCEED      FAIL         DISCONNECT
+        "CONNECTED     -            CONNECTED    -            DISCONNECTED",
+        "UNINITIALIZED CONNECTING   -            -            -           ",
+        "CONNECTING    CONNECTING   CONNECTED    ERROR        DISCONNECTED",
+        "DISCONNECTED  CONNECTING   -            -            DISCONNECTED",
+        "ERROR         CONNECTING   -            -            DISCONNECTED",
+    ];
+    assert_eq!(InstanceStatus::ALL.iter().map(row).collect::<Vec<_>>(), expected);
 }
