@@ -17,7 +17,8 @@ use crate::quirks::{Quirks, VENDORS};
 /// The name of the agent's program.
 pub const AGENT: &str = "twinkeep-hsm-agent";
 
-const SESSIONS: RangeInclusive<u32> = 1..=256;
+pub(crate) const SESSIONS_MAX: u32 = 256;
+const SESSIONS: RangeInclusive<u32> = 1..=SESSIONS_MAX;
 const HANG_LIMITS: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(120);
 
 /// What a machine's owner has set up.

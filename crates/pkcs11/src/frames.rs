@@ -1,16 +1,20 @@
 //! Messages on the socketpair: a length, u32 big-endian, and so many bytes of CBOR.
 //!
 //! Whatever gathers while one write is under way goes out in the next, so that a busy link pays for few system calls.
+//! While all sessions have work, messages also wait for each other: see ADR 24.
 
 use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
 /// Longest message: a list of 400,000 objects.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 const READ_BYTES: usize = 128 << 10;
+/// Longest that a message waits for company.
+const LINGER: Duration = Duration::from_millis(3);
 
 /// What has been read. Unlike a `BufReader` it wipes that, so that no plaintext and no PIN stays behind on a quiet link.
 pub(crate) struct Inbox {
@@ -35,6 +39,12 @@ impl Inbox {
         let message = minicbor::decode(frame);
         wipe(frame);
         message.map_err(|_| io::ErrorKind::InvalidData.into())
+    }
+
+    /// Tells whether the next message has been read whole already.
+    pub(crate) fn has_more(&self) -> bool {
+        let unread = self.buffer[self.unread.clone()].split_first_chunk();
+        unread.is_some_and(|(len, rest)| rest.len() >= u32::from_be_bytes(*len) as usize)
     }
 
     fn take(&mut self, len: usize) -> io::Result<&mut [u8]> {
@@ -63,31 +73,50 @@ fn wipe(bytes: &mut [u8]) {
     std::hint::black_box(bytes);
 }
 
-/// What waits to be written; `None` once it is closed. Bounded by the jobs that a link lets be open.
+/// What waits to be written. Bounded by the jobs that a link lets be open.
 pub(crate) struct Outbox {
-    gathered: Mutex<Option<Vec<u8>>>,
+    gathered: Mutex<Gathered>,
     news: Condvar,
+}
+
+struct Gathered {
+    bytes: Vec<u8>,
+    is_due: bool,
+    is_closed: bool,
+}
+
+/// When a message goes out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum When {
+    /// At once, with all that waits.
+    Now,
+    /// With the next one that is due, or after [`LINGER`].
+    WithOthers,
 }
 
 impl Outbox {
     pub(crate) const fn new() -> Self {
-        Self { gathered: Mutex::new(Some(Vec::new())), news: Condvar::new() }
+        let gathered = Gathered { bytes: Vec::new(), is_due: false, is_closed: false };
+        Self { gathered: Mutex::new(gathered), news: Condvar::new() }
     }
 
     /// Queues a message; never waits for the other side.
-    pub(crate) fn send(&self, message: &impl minicbor::Encode<()>) {
-        if let Some(bytes) = &mut *self.gathered.lock() {
-            let body_at = bytes.len() + 4;
-            bytes.resize(body_at, 0);
-            minicbor::encode(message, &mut *bytes).expect("a Vec takes every byte");
-            let len = u32::try_from(bytes.len() - body_at).unwrap_or(u32::MAX);
-            bytes[body_at - 4..body_at].copy_from_slice(&len.to_be_bytes());
+    pub(crate) fn send(&self, message: &impl minicbor::Encode<()>, when: When) {
+        let mut gathered = self.gathered.lock();
+        if gathered.is_closed {
+            return;
         }
-        self.news.notify_one();
+        let is_news = gathered.bytes.is_empty() || when == When::Now;
+        gathered.is_due |= when == When::Now;
+        append(&mut gathered.bytes, message);
+        drop(gathered);
+        if is_news {
+            self.news.notify_one();
+        }
     }
 
     pub(crate) fn close(&self) {
-        *self.gathered.lock() = None;
+        *self.gathered.lock() = Gathered { bytes: Vec::new(), is_due: true, is_closed: true };
         self.news.notify_one();
     }
 
@@ -102,7 +131,18 @@ impl Outbox {
 
     fn take(&self, empty: &mut Vec<u8>) -> bool {
         let mut gathered = self.gathered.lock();
-        self.news.wait_while(&mut gathered, |bytes| bytes.as_ref().is_some_and(Vec::is_empty));
-        gathered.as_mut().map(|bytes| std::mem::swap(bytes, empty)).is_some()
+        self.news.wait_while(&mut gathered, |all| all.bytes.is_empty() && !all.is_due);
+        self.news.wait_while_for(&mut gathered, |all| !all.is_due, LINGER);
+        std::mem::swap(&mut gathered.bytes, empty);
+        gathered.is_due = false;
+        !gathered.is_closed
     }
+}
+
+fn append(bytes: &mut Vec<u8>, message: &impl minicbor::Encode<()>) {
+    let body_at = bytes.len() + 4;
+    bytes.resize(body_at, 0);
+    minicbor::encode(message, &mut *bytes).expect("a Vec takes every byte");
+    let len = u32::try_from(bytes.len() - body_at).unwrap_or(u32::MAX);
+    bytes[body_at - 4..body_at].copy_from_slice(&len.to_be_bytes());
 }

@@ -15,14 +15,15 @@ use std::{io, thread};
 
 use parking_lot::Mutex;
 use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_pki::text::plain;
 
-use crate::config::EndpointConfig;
+use crate::config::{EndpointConfig, SESSIONS_MAX};
 use crate::fault::{Fault, Kind};
-use crate::frames::{Inbox, Outbox};
+use crate::frames::{Inbox, Outbox, When};
 use crate::metrics;
 use crate::quirks::Quirks;
 use crate::wire::{Answer, Job, Known, Response, Setup};
@@ -34,11 +35,14 @@ const STALL_TICKS: u32 = HANG_TICKS / 5;
 /// How many hang limits a heavy job has: two minutes by default, for RSA-4096 on a slow device.
 const HEAVY_FACTOR: u32 = 24;
 /// Jobs that one caller may have with the agent for each session: enough to keep all busy, and little for others to wait behind.
-const JOBS_PER_SESSION: usize = 8;
+const JOBS_PER_SESSION: usize = 16;
+/// Most jobs that wait for each other before they are sent.
+const JOBS_TOGETHER_MAX: u64 = 32;
 /// Callers are told apart by so many places; some share one.
 const LANES: usize = 61;
 /// Permits that heavy jobs share: the square of the most that may run, so that rounding lets in none too many.
-const HEAVY_PERMITS: u32 = 64 * 64;
+const HEAVY_PERMITS: u32 = (SESSIONS_MAX / SESSIONS_PER_HEAVY).pow(2);
+const SESSIONS_PER_HEAVY: u32 = 4;
 /// Most characters of a text from the agent.
 const TEXT_MAX: usize = 300;
 
@@ -75,6 +79,8 @@ struct Books {
 /// A job that is with the agent, whether its caller still waits or not.
 struct Open {
     answer: oneshot::Sender<Result<Answer, Fault>>,
+    /// Where its caller waits.
+    runtime: Handle,
     is_heavy: bool,
     ticks_left: u32,
     _place: Option<OwnedSemaphorePermit>,
@@ -149,10 +155,7 @@ impl Link {
         job: &Job,
     ) -> Result<Answer, Fault> {
         let (lane, permits) = match job.is_heavy() {
-            true => (
-                &self.heavy,
-                HEAVY_PERMITS / self.shared.books.lock().workers.clamp(1, 256).div_ceil(4),
-            ),
+            true => (&self.heavy, HEAVY_PERMITS / self.shared.books.lock().heavy_max()),
             false => (&self.lanes[call.caller() as usize % LANES], 1),
         };
         let place =
@@ -170,10 +173,10 @@ impl Link {
         let (answer, answered) = oneshot::channel();
         let is_heavy = job.is_heavy();
         let ticks_left = STALL_TICKS + HANG_TICKS * if is_heavy { HEAVY_FACTOR } else { 1 };
-        let id =
-            self.shared.books.lock().enter(Open { answer, is_heavy, ticks_left, _place: place })?;
+        let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
+        let (id, when) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.outbox.send(&(id, within_ms, job));
+        self.shared.outbox.send(&(id, within_ms, job), when);
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         if let (Job::Probe, Ok(Answer::Number(workers))) = (job, &result) {
             self.shared.books.lock().workers = *workers;
@@ -207,11 +210,13 @@ impl Drop for Link {
 impl Shared {
     fn read(&self, socket: UnixStream) {
         let mut inbox = Inbox::new(socket);
+        let mut settled = Vec::new();
         while let Ok((id, result)) = inbox.receive::<Response>() {
             let Some(open) = self.books.lock().settle(id) else { break };
-            // Its caller may have left.
-            let _ =
-                open.answer.send(result.map_err(|fault| fault.kind.fault(harmless(&fault.text))));
+            settled.push((open, result.map_err(|fault| fault.kind.fault(harmless(&fault.text)))));
+            if !inbox.has_more() {
+                hand_over(&mut settled);
+            }
         }
         self.end(Kind::Device.fault("the agent has ended"));
     }
@@ -241,13 +246,21 @@ impl Shared {
 }
 
 impl Books {
-    fn enter(&mut self, open: Open) -> Result<u64, Fault> {
+    fn enter(&mut self, open: Open) -> Result<(u64, When), Fault> {
         if let Some(end) = &self.end {
             return Err(end.clone());
         }
         self.next_id += 1;
         self.open.insert(self.next_id, open);
-        Ok(self.next_id)
+        // With one job in each session and another behind it, this one would only wait over there.
+        let may_wait = self.open.len() > 2 * self.workers.max(1) as usize
+            && !self.next_id.is_multiple_of(JOBS_TOGETHER_MAX);
+        Ok((self.next_id, if may_wait { When::WithOthers } else { When::Now }))
+    }
+
+    /// Returns how many heavy jobs may run together.
+    fn heavy_max(&self) -> u32 {
+        self.workers.clamp(1, SESSIONS_MAX).div_ceil(SESSIONS_PER_HEAVY)
     }
 
     fn settle(&mut self, id: u64) -> Option<Open> {
@@ -265,6 +278,21 @@ impl Books {
             open.ticks_left = open.ticks_left.saturating_sub(1);
         }
         self.open.values().any(|open| open.ticks_left == 0)
+    }
+}
+
+/// Gives answers to those who wait, by one task in each of their runtimes. From this thread each would cost a system call, and
+/// go to its client in a write of its own.
+fn hand_over(settled: &mut Vec<(Open, Result<Answer, Fault>)>) {
+    while let Some(runtime) = settled.first().map(|(open, _)| open.runtime.clone()) {
+        let theirs: Vec<_> =
+            settled.extract_if(.., |(open, _)| open.runtime.id() == runtime.id()).collect();
+        runtime.spawn(async {
+            for (open, result) in theirs {
+                // Its caller may have left.
+                let _ = open.answer.send(result);
+            }
+        });
     }
 }
 

@@ -46,6 +46,14 @@ pub fn shorten(turn: Duration) -> io::Result<()> {
     set(&attributes)
 }
 
+/// Gives the calling thread the kernel's usual turns again.
+///
+/// # Errors
+/// As [`shorten`].
+pub fn reset() -> io::Result<()> {
+    shorten(Duration::ZERO)
+}
+
 const SIZE: u32 = size_of::<sched_attr>() as u32;
 
 fn get() -> io::Result<sched_attr> {

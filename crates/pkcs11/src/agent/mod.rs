@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use self::token::{Login, Token};
 use self::worker::{Pool, Task};
 use crate::fault::Fault;
-use crate::frames::{Inbox, Outbox};
+use crate::frames::{Inbox, Outbox, When};
 use crate::wire::{Answer, Job, Request};
 
 /// The way to the node.
@@ -81,5 +81,5 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
 }
 
 fn answer(id: u64, result: Result<Answer, Fault>) {
-    OUTBOX.send(&(id, result));
+    OUTBOX.send(&(id, result), When::Now);
 }

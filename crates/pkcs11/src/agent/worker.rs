@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use parking_lot::{Condvar, Mutex};
+use twinkeep_sysmem::turns;
 
 use super::token::{Session, Token};
 use crate::fault::{Fault, Kind};
+use crate::frames::When;
 use crate::wire::{Answer, Job, Operation, out_of_turn};
 
 /// How long a worker goes without a session once the token has had no room for it.
@@ -55,6 +57,12 @@ impl Pool {
         tasks.pop_front().expect("a task was waited for")
     }
 
+    /// While tasks wait, the token is the bottleneck and an answer's haste gains nothing. Answers then go out
+    /// together, and wake the node, its audit log and its clients once for many.
+    fn urgency(&self) -> When {
+        if self.tasks.lock().is_empty() { When::Now } else { When::WithOthers }
+    }
+
     /// Lets a worker stop taking tasks, unless it is the last one.
     fn shrink(&self) -> bool {
         let fewer = |active| (active > 1).then(|| active - 1);
@@ -69,6 +77,9 @@ struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     fn run(mut self) {
+        // The node's short turns are inherited, and would have workers interrupt each other inside the library's locks.
+        // Where the kernel refuses this, it has refused those too.
+        let _ = turns::reset();
         loop {
             if self.session().is_err() {
                 self.rest();
@@ -80,7 +91,7 @@ impl<'a> Worker<'a> {
             }
             let result = self.serve(&job);
             let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
-            super::answer(id, result);
+            super::OUTBOX.send(&(id, result), self.pool.urgency());
             // No room for another key says nothing of sessions.
             if is_throttled && !job.is_heavy() {
                 self.rest();
