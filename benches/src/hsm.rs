@@ -1,10 +1,9 @@
-//! `make bench-hsm`: keys in SoftHSM beside the token's own rate, with 16 sessions each, in turns, on all cores.
+//! `make bench-hsm`: keys in SoftHSM beside the token's own rate, with 16 sessions each.
 //!
-//! Three ways to the same token: raw cryptoki; a node's backend with its agent; the whole cluster through the client library. The
-//! token computes on the cores that client and nodes need too, which an HSM does not.
+//! Three ways to the same token take turns: raw cryptoki; a node's backend with its agent; the whole cluster through the client
+//! library. Of the rounds the median ratio counts. SoftHSM computes in whoever loads it, so all is measured for two [`Placement`]s.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
@@ -16,26 +15,64 @@ use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::object::{Attribute, ObjectClass};
 use cryptoki::session::UserType;
 use futures::future::try_join_all;
+use rustix::process::{Pid, getpid};
+use tokio::process::Command;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeySpec};
+use twinkeep_crypto::hsm::Hsm as _;
 use twinkeep_crypto::{Call, KeyBackend as _, KeyTemplate, Message, SoftwareBackend, random};
 use twinkeep_envelope::{Context, SecretBytes};
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, survey};
 use twinkeep_report::{Report, Target};
 use twinkeep_tests::{Cluster, program};
 
+use crate::load::sample::median;
+use crate::system::cores::{self, LOAD, SERVER};
+
 const SESSIONS: usize = 16;
-const IN_FLIGHT: usize = 128;
-const ROUNDS: u32 = 3;
+/// As many as one stream holds.
+const IN_FLIGHT: usize = 256;
+const ROUNDS: usize = 9;
 const RATIO_MIN: f64 = 0.8;
 static PLAINTEXT: [u8; 1024] = [0x5a; 1024];
+
+/// Who runs on which cores.
+struct Placement {
+    name: &'static str,
+    /// Of the process that has SoftHSM in it: the raw caller, or an agent.
+    token: &'static [usize],
+    /// Of the client and all five nodes.
+    others: &'static [usize],
+}
+
+const PLACEMENTS: [Placement; 2] = [
+    // As with an HSM, which has a processor of its own.
+    Placement { name: "token on its own core", token: &[SERVER], others: &[LOAD] },
+    // Here the token loses whatever client and nodes use.
+    Placement { name: "all on two cores", token: &[SERVER, LOAD], others: &[SERVER, LOAD] },
+];
+
+/// The ways to the token.
+struct Bench {
+    backend: Pkcs11Backend,
+    client: Client,
+    cluster: Cluster,
+    turn: Duration,
+}
+
+/// Calls a second in one round.
+struct Round {
+    agent: f64,
+    raw: f64,
+    cluster: f64,
+}
 
 /// How keys in SoftHSM are measured.
 #[derive(Debug, clap::Args)]
 pub struct HsmOptions {
     /// Length of one turn, in milliseconds.
-    #[arg(long, default_value_t = 3000)]
+    #[arg(long, default_value_t = 1000)]
     ms: u64,
     /// Where the report goes.
     #[arg(long, default_value = "reports")]
@@ -55,46 +92,79 @@ pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
         print!("{}", raw(spec, time)?);
         return Ok(());
     }
-    let report = tokio::runtime::Runtime::new()?.block_on(measure(time))?;
+    cores::check()?;
+    let report = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(measure(time))?;
     for figure in report.figures() {
         let verdict = if figure.holds() { "" } else { "MISSED" };
-        println!("{:44} {:10.2} {} {verdict}", figure.name(), figure.value(), figure.unit());
+        println!("{:64} {:10.2} {} {verdict}", figure.name(), figure.value(), figure.unit());
     }
     println!("written to {}", report.write(&options.reports, "bench-hsm")?.display());
     Ok(())
 }
 
-async fn measure(time: Duration) -> anyhow::Result<Report> {
+async fn measure(turn: Duration) -> anyhow::Result<Report> {
     let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
-    let (folder, client) = (cluster.path("hsm"), cluster.client_at("app", cluster.node("a2")?)?);
-    let (backend, mut report) = (connect(&folder).await?, Report::new());
-    for (what, spec) in [("AES-GCM 1 KiB", KeySpec::Aes256), ("P-256 sign", KeySpec::EcP256)] {
-        println!("measuring {what}");
-        let made = client
-            .create_key(v1::CreateKeyRequest { spec: spec as i32, ..Default::default() })
-            .await?;
-        let key_id = made.key.context("the answer has no key")?.key_id;
-        let (mut own, mut agent, mut whole) = (0.0, 0.0, 0.0);
-        for _ in 0..ROUNDS {
-            agent += through_agent(&backend, spec, time).await?;
-            own += raw_in_child(&folder, spec, time)?;
-            whole += through_cluster(&client, &key_id, spec, time).await?;
+    let client = cluster.client_at("app", cluster.node("a2")?)?;
+    let bench = Bench { backend: connect(&cluster.path("hsm")).await?, client, cluster, turn };
+    let mut report = Report::new();
+    for placement in &PLACEMENTS {
+        bench.place(placement).await?;
+        for (operation, spec) in
+            [("AES-GCM 1 KiB", KeySpec::Aes256), ("P-256 sign", KeySpec::EcP256)]
+        {
+            let what = format!("{operation}, {}", placement.name);
+            println!("measuring {what}");
+            add(&mut report, &what, &bench.rounds(placement, spec).await?);
         }
-        report.add(format!("{what}, raw cryptoki"), own / f64::from(ROUNDS), "/s", Target::None);
-        report.add(
-            format!("{what}, backend and agent to that"),
-            agent / own,
-            "×",
-            Target::AtLeast(RATIO_MIN),
-        );
-        report.add(
-            format!("{what}, whole cluster to that"),
-            whole / own,
-            "×",
-            Target::AtLeast(RATIO_MIN),
-        );
     }
     Ok(report)
+}
+
+fn add(report: &mut Report, what: &str, rounds: &[Round]) {
+    let of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure).collect());
+    report.add(format!("{what}: raw cryptoki"), of(|round| round.raw), "/s", Target::None);
+    for (way, ratio) in [
+        ("backend and agent", of(|round| round.agent / round.raw)),
+        ("whole cluster", of(|round| round.cluster / round.raw)),
+    ] {
+        report.add(format!("{what}: {way} to that"), ratio, "×", Target::AtLeast(RATIO_MIN));
+    }
+}
+
+impl Bench {
+    async fn place(&self, placement: &Placement) -> anyhow::Result<()> {
+        let nodes = self.cluster.nodes().iter().filter_map(|node| self.cluster.pid(node));
+        nodes.chain([getpid()]).try_for_each(|process| cores::pin(process, placement.others))?;
+        // Waits for its first agent.
+        self.backend.probe(Call::within(Call::BUDGET_MAX)).await?;
+        let own = self.backend.endpoints().remove(0).serving.map_err(anyhow::Error::msg)?;
+        let of_node = self.client.describe_hsm(Default::default()).await?.endpoints.remove(0);
+        for (agent, sessions) in
+            [(own.agent_pid, own.sessions), (of_node.agent_pid, of_node.sessions)]
+        {
+            ensure!(sessions as usize == SESSIONS, "an agent has {sessions} sessions");
+            cores::pin(Pid::from_raw(agent as i32).context("no agent")?, placement.token)?;
+        }
+        Ok(())
+    }
+
+    async fn rounds(&self, placement: &Placement, spec: KeySpec) -> anyhow::Result<Vec<Round>> {
+        let request = v1::CreateKeyRequest { spec: spec as i32, ..Default::default() };
+        let key = self.client.create_key(request).await?.key.context("the answer has no key")?;
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            let agent = through_agent(&self.backend, spec, self.turn).await?;
+            cores::pin_self(placement.token)?;
+            let raw = raw_in_child(&self.cluster.path("hsm"), spec, self.turn).await?;
+            cores::pin_self(placement.others)?;
+            let cluster = through_cluster(&self.client, &key.key_id, spec, self.turn).await?;
+            rounds.push(Round { agent, raw, cluster });
+        }
+        Ok(rounds)
+    }
 }
 
 async fn connect(folder: &Path) -> anyhow::Result<Pkcs11Backend> {
@@ -196,12 +266,13 @@ async fn rate<E: Into<anyhow::Error>>(
         / began.elapsed().as_secs_f64())
 }
 
-fn raw_in_child(folder: &Path, spec: KeySpec, time: Duration) -> anyhow::Result<f64> {
+async fn raw_in_child(folder: &Path, spec: KeySpec, time: Duration) -> anyhow::Result<f64> {
     let ended = Command::new(env::current_exe()?)
         .args(["hsm", "--raw", spec.as_str(), "--ms", &time.as_millis().to_string()])
         .env("SOFTHSM2_CONF", folder.join("a/softhsm2.conf"))
         .current_dir(folder)
-        .output()?;
+        .output()
+        .await?;
     ensure!(ended.status.success(), "raw cryptoki: {}", String::from_utf8_lossy(&ended.stderr));
     Ok(String::from_utf8(ended.stdout)?.parse()?)
 }
