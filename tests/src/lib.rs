@@ -16,8 +16,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tempfile::TempDir;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::transport::{Channel, Endpoint};
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_pki::text::from_toml;
+use twinkeep_pki::{Connector, pem, tls};
 
 pub use process::Process;
 
@@ -314,6 +316,14 @@ impl Cluster {
     /// Returns a client that knows one node and stays with it.
     pub fn client_at(&self, caller: &str, node: &Node) -> anyhow::Result<Client> {
         Ok(self.builder_of(caller, [node]).follow_topology(false).build()?)
+    }
+
+    /// Connects to a node as a load balancer does: without a certificate.
+    pub async fn channel(&self, node: &Node) -> anyhow::Result<Channel> {
+        let root = std::fs::read(self.path("callers").join("endpoint-root.pem"))?;
+        let tls = tls::caller(None, &pem::read_certificates(&root)?)?;
+        let endpoint = Endpoint::from_shared(format!("http://{}", node.client_address))?;
+        Ok(endpoint.connect_with_connector(Connector::new(tls, Duration::from_secs(1))).await?)
     }
 
     fn builder_of<'a>(&self, caller: &str, nodes: impl IntoIterator<Item = &'a Node>) -> Builder {

@@ -6,13 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use rustix::process::{Signal, kill_process};
 use tokio::time::sleep;
-use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use twinkeep_client::v1;
-use twinkeep_pki::{Connector, pem, tls};
-use twinkeep_tests::{Cluster, Node};
+use twinkeep_tests::Cluster;
 
 /// Longest wait for the report to change; the node tries to hand over for longer than that.
 const REPORT_MAX: Duration = Duration::from_secs(2);
@@ -21,15 +19,6 @@ const REPORT_MAX: Duration = Duration::from_secs(2);
 const WAITS_MAX: Duration = Duration::from_secs(30);
 
 type Health = HealthClient<tonic::transport::Channel>;
-
-async fn health(cluster: &Cluster, node: &Node) -> anyhow::Result<Health> {
-    let root = std::fs::read(cluster.path("callers").join("endpoint-root.pem"))?;
-    // Load balancers have no certificate.
-    let tls = tls::caller(None, &pem::read_certificates(&root)?)?;
-    let endpoint = Endpoint::from_shared(format!("http://{}", node.client_address))?;
-    let connector = Connector::new(tls, Duration::from_secs(1));
-    Ok(HealthClient::new(endpoint.connect_with_connector(connector).await?))
-}
 
 async fn report(health: &mut Health) -> anyhow::Result<ServingStatus> {
     let answer = health.check(HealthCheckRequest::default()).await?;
@@ -41,7 +30,7 @@ async fn node_that_is_told_to_stop_reports_it_and_answers_until_it_has_handed_ov
 -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
-    let mut health = health(&cluster, leader).await?;
+    let mut health = Health::new(cluster.channel(leader).await?);
     ensure!(report(&mut health).await? == ServingStatus::Serving);
     let client = cluster.client_at("app", leader)?;
     let request = v1::EncryptRequest {

@@ -292,14 +292,17 @@ pub(crate) fn call_error(error: &CallError, request: RequestId, method: Method) 
     }
 }
 
-/// Returns when the same call may succeed, where that is known. For an HSM that is away it is short: gRPC's own retries wait
-/// so long before they go to another node.
+/// Returns when the same call may succeed, where that is known. For an HSM that is away or lacks the key it is short: gRPC's
+/// own retries wait so long before they go to another node.
 fn retry_after(error: &CallError) -> Option<Duration> {
     let is_busy = matches!(
         error,
         CallError::Busy
             | CallError::Backend(BackendError::Unavailable(
-                Unavailable::Busy { .. } | Unavailable::Throttled | Unavailable::Unreachable(_)
+                Unavailable::Busy { .. }
+                    | Unavailable::Throttled
+                    | Unavailable::Unreachable(_)
+                    | Unavailable::KeyNotFound
             ))
     );
     if matches!(error, CallError::Overloaded) {

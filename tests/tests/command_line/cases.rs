@@ -75,7 +75,7 @@ pub(crate) const CASES: &[Case] = &[
     one("instance create", "test-{n} --as admin").refuses("main --as admin", 4, "exists"),
     one("instance describe", "{instance}").refuses("{no-instance}", 4, "twinkeep instance list"),
     one("instance list", "").refuses("--root {no-root}", 3, "check `root`"),
-    // These need an HSM: tests/hsm.rs and tests/secrets.rs.
+    // These need an HSM: tests/hsm and tests/secrets.rs.
     other("instance hsm connect").refuses("main", 2, "--via"),
     other("instance hsm reconnect").refuses("main --password-file {folder}/none", 1, "No such file"),
     other("instance hsm disconnect").refuses("main", 2, "--yes"),

@@ -12,12 +12,10 @@ mod random;
 mod sign;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
-use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeyState, KeyUsage};
 use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin, Record as _};
@@ -45,7 +43,6 @@ pub(crate) struct Crypto {
     handles: Arc<Handles>,
     backends: Backends,
     tally: Arc<Tally>,
-    clock: Arc<dyn Clock>,
     stop: CancellationToken,
     /// Places for calls that wait until their key may be used.
     durable_waits: Arc<Semaphore>,
@@ -106,15 +103,7 @@ impl Crypto {
     ) -> Self {
         let (backends, stop) = (ports.backends.clone(), ports.stop.clone());
         let durable_waits = Arc::new(Semaphore::new(DURABLE_WAITS_MAX));
-        Self {
-            gate,
-            handles,
-            backends,
-            tally,
-            clock: Arc::clone(&ports.clock),
-            stop,
-            durable_waits,
-        }
+        Self { gate, handles, backends, tally, stop, durable_waits }
     }
 
     /// Refuses a version that the wrong loss could still take away: what was made with it would stay. Waits first: another
@@ -158,7 +147,7 @@ impl Crypto {
         if key.spec.is_asymmetric() && want.work == Work::Private {
             call.draft().uses_private_key();
         }
-        let backend_call = self.backend_call(call, &version);
+        let backend_call = Call::until(call.deadline()).of(call.share());
         let mut ground = ground(call, &key, &version)?;
         let backend = self.backends.of(&ground.instance)?;
         let opened = self.handles.open(backend_call, &**backend, &key, &version).await?;
@@ -167,17 +156,6 @@ impl Crypto {
             && key.spec.makes_envelopes()
             && want.work == Work::Light;
         Ok(Ready { wears, backend, key, version, algorithm, call: backend_call, opened, ground })
-    }
-
-    fn backend_call<O: Operation>(&self, call: &Entered<O>, version: &KeyVersionRecord) -> Call {
-        let call = Call::until(call.deadline()).of(call.share());
-        match version.backend {
-            BackendKind::Software => call,
-            BackendKind::Pkcs11 => {
-                let age_ms = self.clock.unix_ms().saturating_sub(version.created_ms);
-                call.with_key_of_age(Duration::from_millis(age_ms))
-            }
-        }
     }
 
     /// Lets a result go if what it rests on has not moved.

@@ -12,7 +12,6 @@ use super::Error;
 pub struct Call {
     deadline: Instant,
     caller: u64,
-    key_has_spread: bool,
 }
 
 impl Call {
@@ -22,7 +21,7 @@ impl Call {
     /// A call that has to be answered by `deadline`.
     #[must_use]
     pub const fn until(deadline: Instant) -> Self {
-        Self { deadline, caller: 0, key_has_spread: false }
+        Self { deadline, caller: 0 }
     }
 
     /// Says whose call it is. Callers share slow workers evenly; calls that nobody is named for share as
@@ -36,18 +35,6 @@ impl Call {
     #[must_use]
     pub const fn caller(self) -> u64 {
         self.caller
-    }
-
-    /// Says how old the call's key is. For 30 s an HSM cluster may still be copying it, and not to find it is no final answer.
-    #[must_use]
-    pub fn with_key_of_age(self, age: Duration) -> Self {
-        Self { key_has_spread: age > Duration::from_secs(30), ..self }
-    }
-
-    /// Tells whether every holder has to have the call's key by now.
-    #[must_use]
-    pub const fn key_has_spread(self) -> bool {
-        self.key_has_spread
     }
 
     /// A call that has to be answered within `budget` from now, at most [`Call::BUDGET_MAX`].

@@ -10,7 +10,6 @@
 //! | [`Error::DeadlineExceeded`]  | tries again with more time; the work may have been done       |
 //! | [`Error::Internal`]          | cannot do anything; a person has to look                      |
 
-use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 
 /// Why a backend did not give an answer.
@@ -104,7 +103,7 @@ pub enum Unavailable {
     Unreachable(String),
     /// The holder of the key does not find it. Right after creation that passes by itself.
     #[error(
-        "the HSM does not find the key, which may not have reached it yet; send the call again"
+        "the HSM does not find the key; unless that is seconds old, restore it from the HSM's backup"
     )]
     KeyNotFound,
 }
@@ -118,11 +117,6 @@ pub enum Blocked {
          right one with `twinkeep instance hsm connect` or `reconnect`"
     )]
     Credential(String),
-    /// An HSM that works lacks the key, or has another one under its id.
-    #[error(
-        "the HSM has lost key version {0}, or holds another key under that CKA_ID; restore it from the HSM's backup"
-    )]
-    KeyLost(KeyVersionId),
     /// The key version has had its share of random IVs.
     #[error("the key version has encrypted 2^31 times and only decrypts; encrypt with another key")]
     WornOut,

@@ -8,8 +8,8 @@ use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::{Wrapped, WrappingKey};
 use twinkeep_crypto::{
-    Blocked, Call, Error, Failure, Generated, InvalidInput, KeyBackend as _, KeyHandle,
-    KeyTemplate, Material, Message, PublicKey,
+    Call, Error, Failure, Generated, InvalidInput, KeyBackend as _, KeyHandle, KeyTemplate,
+    Material, Message, PublicKey, Unavailable,
 };
 use twinkeep_envelope::Context;
 use twinkeep_envelope::hsm::Suite;
@@ -90,7 +90,7 @@ impl Pkcs11Backend {
             return Ok(key);
         }
         metrics::fault(Kind::NotFound);
-        Err(Blocked::KeyLost(template.version_id).into())
+        Err(Error::Unavailable(Unavailable::KeyNotFound))
     }
 
     pub(super) async fn make_wrapping_key(

@@ -23,9 +23,8 @@ use twinkeep_core::key::{Algorithm, KeyUsage};
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm, Object};
 use twinkeep_crypto::import::{Wrapped, WrappingKey};
 use twinkeep_crypto::{
-    Blocked, Call, Capabilities, Custody, Error, Generated, Health, InvalidInput, KeyBackend,
-    KeyCapability, KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, SoftwareBackend,
-    Verdict,
+    Call, Capabilities, Custody, Error, Generated, Health, InvalidInput, KeyBackend, KeyCapability,
+    KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, SoftwareBackend, Verdict,
 };
 use twinkeep_envelope::hsm::Suite;
 use twinkeep_envelope::{Context, SecretBytes};
@@ -33,7 +32,6 @@ use zeroize::Zeroizing;
 
 use crate::config::Target;
 use crate::endpoint::Endpoint;
-use crate::fault::Kind;
 use crate::login::Credential;
 use crate::route::Route;
 use crate::wire::{self, Job, Known, Operation};
@@ -151,13 +149,8 @@ impl Pkcs11Backend {
         operation: Operation,
         data: Vec<u8>,
     ) -> Result<Vec<u8>, Error> {
-        let key = key.template().version_id;
-        match self.route.ask(call, &Job::Use { key, operation, data }).await {
-            Err(fault) if fault.kind == Kind::NotFound && call.key_has_spread() => {
-                Err(Blocked::KeyLost(key).into())
-            }
-            answer => Ok(answer?.bytes()?),
-        }
+        let job = Job::Use { key: key.template().version_id, operation, data };
+        Ok(self.route.ask(call, &job).await?.bytes()?)
     }
 
     fn public_half<'a>(&self, key: &'a KeyHandle) -> Result<&'a KeyHandle, Error> {

@@ -225,14 +225,10 @@ async fn key_whose_answer_was_lost_is_made_once_and_an_unprotected_one_is_refuse
 }
 
 #[tokio::test]
-async fn missing_key_is_waited_for_while_it_is_young_and_lost_afterwards() {
+async fn destroyed_key_is_not_found() {
     let bench = Bench::new().await;
     bench.backend.destroy(soon(), bench.key.template()).await.unwrap();
     assert!(matches!(bench.under("").await, Err(Error::Unavailable(Unavailable::KeyNotFound))));
-    let later = soon().with_key_of_age(Duration::from_secs(31));
-    let seen =
-        bench.backend.encrypt(later, &bench.key, SymmetricDefault, b"m", &Context::NONE).await;
-    assert!(matches!(seen, Err(Error::Blocked(Blocked::KeyLost(_)))), "{seen:?}");
 }
 
 #[tokio::test]
@@ -243,7 +239,7 @@ async fn other_key_under_the_same_id_is_not_opened() {
     backend.destroy(soon(), &key).await.unwrap();
     backend.generate(soon(), &key).await.unwrap();
     let seen = backend.open(soon(), &key, first).await;
-    assert!(matches!(seen, Err(Error::Blocked(Blocked::KeyLost(_)))), "{seen:?}");
+    assert!(matches!(seen, Err(Error::Unavailable(Unavailable::KeyNotFound))), "{seen:?}");
 }
 
 #[tokio::test]

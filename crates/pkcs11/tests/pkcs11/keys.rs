@@ -81,3 +81,22 @@ async fn key_pair_is_unwrapped_and_fits_its_public_half() {
     let Material::Sealable(pkcs8) = made.material else { panic!("software keys are sealed") };
     import(&rig.connect().await, KeySpec::EcP256, pkcs8.danger_expose()).await;
 }
+
+#[tokio::test]
+async fn padded_modes_give_back_plaintexts_around_each_end_of_a_block() {
+    let rig = Rig::softhsm();
+    let backend = rig.connect().await;
+    for key in [KeySpec::Aes128Raw, KeySpec::Aes192Raw, KeySpec::Aes256Raw].map(template) {
+        let material = backend.generate(soon(), &key).await.unwrap().material;
+        let key = backend.open(soon(), &key, material).await.unwrap();
+        for mode in [Algorithm::AesCbcPkcs7, Algorithm::AesEcbPkcs7] {
+            // Each ends as a padding does.
+            for text in [0, 1, 15, 16, 17, 65535, 65536].map(|len| vec![1; len]) {
+                let blob =
+                    backend.encrypt(soon(), &key, mode, &text, &Context::NONE).await.unwrap();
+                let opened = backend.decrypt(soon(), &key, mode, &blob, &Context::NONE).await;
+                assert_eq!(*opened.unwrap(), text);
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! What callers and operators see when HSMs fail.
+
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+use twinkeep_hsm_shim::sys::{CKR_SESSION_CLOSED, CKR_SESSION_COUNT};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trouble_with_one_zones_hsm_fails_no_call() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let shim = site.shim("a")?;
+    for (what, signal) in [("agents killed", Signal::KILL), ("agents hang", Signal::STOP)] {
+        site.unnoticed(what, async {
+            site.until_agents(2, &site.signal_agents("a", signal).await?).await
+        })
+        .await?;
+    }
+    // A new connection begins with short pauses again.
+    site.typed(RECONNECT)?;
+    let (tokens, away) = (site.cluster.path("hsm/a/tokens"), site.cluster.path("hsm/a/away"));
+    site.unnoticed("token removed", async {
+        fs::rename(&tokens, &away)?;
+        site.until_agents(0, &[]).await?;
+        site.app.create_key(site.cluster.new_key()?).await?;
+        fs::rename(&away, &tokens)?;
+        site.until_agents(2, &[]).await
+    })
+    .await?;
+    site.unnoticed("session table full after three", async {
+        shim.set(&format!("C_OpenSession 4+ fail {CKR_SESSION_COUNT}"))?;
+        site.until_agents(2, &site.signal_agents("a", Signal::KILL).await?).await?;
+        sleep(Duration::from_secs(1)).await;
+        Ok(())
+    })
+    .await?;
+    site.unnoticed("session table full", async {
+        shim.set(&format!(
+            "C_OpenSession 1+ fail {CKR_SESSION_COUNT}\nC_EncryptInit 1+ fail {CKR_SESSION_CLOSED}"
+        ))?;
+        site.until_agents(0, &[]).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (agents, hostile) = (site.agents("a").await?, site.cluster.client_in("app", "a")?);
+    // With a good header, so that it gets as far as the token.
+    let ciphertext = [&site.encrypt().await?.ciphertext[..], b"garbage"].concat().into();
+    let garbage = v1::DecryptRequest { ciphertext, ..Default::default() };
+    let ends = Instant::now() + Duration::from_secs(3);
+    let sender = async |_| {
+        let mut refused = 0;
+        while Instant::now() < ends {
+            refused += u64::from(
+                hostile
+                    .decrypt(garbage.clone())
+                    .await
+                    .is_err_and(|error| error.to_string().contains("does not open")),
+            );
+        }
+        refused
+    };
+    site.unnoticed("beside garbage", async {
+        let refused: u64 = join_all((0..64).map(sender)).await.iter().sum();
+        println!("{refused} garbage ciphertexts were refused");
+        ensure!(refused > 100);
+        Ok(())
+    })
+    .await?;
+    ensure!(site.agents("a").await? == agents, "an agent was replaced");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_pin_disconnects_and_is_tried_once_by_a_node_at_most() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (shims, before) = ([site.shim("a")?, site.shim("b")?], site.encrypt().await?);
+    site.under_load("PIN changed", async {
+        site.pkcs11_tool("--change-pin --new-pin another-one")?;
+        // Sessions outlive a change of the PIN.
+        site.signal_agents("a", Signal::KILL).await?;
+        site.signal_agents("b", Signal::KILL).await?;
+        until(async || {
+            ensure!(
+                site.app
+                    .describe_hsm(Default::default())
+                    .await?
+                    .reason
+                    .contains("CKR_PIN_INCORRECT")
+            );
+            Ok(())
+        })
+        .await?;
+        sleep(Duration::from_secs(2)).await;
+        Ok(())
+    })
+    .await?;
+    let logins: u64 = shims.iter().map(Shim::logins).sum();
+    println!("{logins} logins with the old PIN, by 4 nodes");
+    ensure!((1..=4).contains(&logins));
+    ensure!(site.doctor()?.contains("twinkeep instance hsm reconnect"));
+    fs::write(site.cluster.path("hsm/password"), "another-one")?;
+    site.typed(RECONNECT)?;
+    site.opens(before).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_hsms_are_told_of_and_stop_only_what_needs_them() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (cluster, app) = (&site.cluster, &site.app);
+    let key_id = site.create(v1::KeySpec::EcP256.into(), 0).await?;
+    let sign =
+        v1::SignRequest { key_id: key_id.clone(), message: "text".into(), ..Default::default() };
+    let signature = app.sign(sign.clone()).await?.signature;
+    let software = software_encryption(&site).await?;
+    let remove_token = async |zone| {
+        fs::remove_file(cluster.path(&format!("hsm/{zone}/tokens")))?;
+        site.signal_agents(zone, Signal::KILL).await.map(drop)
+    };
+
+    remove_token("a").await?;
+    // Successes with software keys must not bring calls for the HSM back to zone a, until the budget of retries is spent.
+    for _ in 0..1000 {
+        app.encrypt(software.clone()).await?;
+        site.encrypt().await?;
+    }
+    let instance = cluster.first_instance()?;
+    for (node, service, expected) in
+        [("a1", &*instance, false), ("a1", "", true), ("b1", &instance, true)]
+    {
+        until(async || {
+            ensure!(is_serving(cluster, node, service).await? == expected, "{node} `{service}`");
+            Ok(())
+        })
+        .await?;
+    }
+    let said = site.doctor()?;
+    let is_needed =
+        |zone| said.lines().any(|line| line.starts_with(zone) && line.contains("NO HSM"));
+    ensure!(
+        said.matches("through hsm-a").count() == 2 && is_needed("zone b") && !is_needed("zone a"),
+        "{said}"
+    );
+
+    remove_token("b").await?;
+    let Err(refused) = app.sign(sign.clone()).await else { bail!("signed without an HSM") };
+    println!("both tokens removed: {refused}");
+    ensure!(refused.is_retryable() && refused.to_string().contains("HSM does not serve"));
+    let verify =
+        v1::VerifyRequest { key_id, message: sign.message, signature, ..Default::default() };
+    ensure!(app.verify(verify).await?.valid);
+    app.encrypt(software).await?;
+    ensure!(site.json("instance hsm status hardware")?["shown_as"] == "Degraded");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<()> {
+    let mut site = Site::start().await?;
+    let [store, backup, tokens] =
+        ["hsm/store", "hsm/backup", "hsm/a/tokens"].map(|name| site.cluster.path(name));
+    ensure!(Command::new("cp").arg("-r").args([&store, &backup]).status()?.success());
+    site.key_id = site.create(v1::KeySpec::Aes256.into(), 0).await?;
+    fs::remove_file(&tokens)?;
+    fs::rename(backup, tokens)?;
+    site.until_agents(2, &site.signal_agents("a", Signal::KILL).await?).await?;
+
+    let software = software_encryption(&site).await?;
+    for _ in 0..1000 {
+        site.app.encrypt(software.clone()).await?;
+        site.encrypt().await?;
+    }
+    let only = site.cluster.client_at("app", site.cluster.node("a1")?)?;
+    let seen = only.decrypt(site.encrypt().await?).await;
+    ensure!(seen.is_err_and(|error| error.to_string().contains("does not find the key")));
+    Ok(())
+}
+
+/// Makes a software instance with a key, and returns a request for that.
+async fn software_encryption(site: &Site) -> anyhow::Result<v1::EncryptRequest> {
+    let request = v1::CreateInstanceRequest {
+        name: "main".into(),
+        r#type: v1::InstanceType::Software.into(),
+        ..Default::default()
+    };
+    let made = site.cluster.client("admin")?.create_instance(request).await?;
+    site.app.require_state_index(made.state_index);
+    let main = made.instance.context("no instance")?;
+    let request = v1::CreateKeyRequest { instance_id: main.instance_id, ..site.cluster.new_key()? };
+    let key_id = site.app.create_key(request).await?.key.context("no key")?.key_id;
+    Ok(v1::EncryptRequest { key_id, plaintext: "text".into(), ..Default::default() })
+}
+
+async fn is_serving(cluster: &Cluster, node: &str, service: &str) -> anyhow::Result<bool> {
+    let mut health = HealthClient::new(cluster.channel(cluster.node(node)?).await?);
+    let answer = health.check(HealthCheckRequest { service: service.to_owned() }).await?;
+    Ok(answer.into_inner().status() == ServingStatus::Serving)
+}

@@ -1,0 +1,200 @@
+//! The life of a connection, of its keys and of the seal.
+
+use bytes::Bytes;
+
+use super::*;
+
+/// One block of AES, so that every algorithm takes it.
+const TEXT: Bytes = Bytes::from_static(b"sixteen bytes ..");
+
+/// A key, and what it has made of [`TEXT`].
+struct Sample {
+    key_id: String,
+    usage: v1::KeyUsage,
+    made: Bytes,
+}
+
+impl Sample {
+    /// Makes a key of each kind that the token offers.
+    async fn all(site: &Site) -> anyhow::Result<Vec<Self>> {
+        let mut samples = Vec::new();
+        for offer in
+            site.app.describe_hsm(Default::default()).await?.cluster.context("no HSM")?.offers
+        {
+            samples.push(
+                Self::of(&site.app, &site.create(offer.spec, offer.usage).await?, offer.usage())
+                    .await?,
+            );
+        }
+        Ok(samples)
+    }
+
+    async fn of(app: &Client, key: &str, usage: v1::KeyUsage) -> anyhow::Result<Self> {
+        let key_id = key.to_owned();
+        let made = match usage {
+            v1::KeyUsage::SignVerify => {
+                let request = v1::SignRequest { key_id, message: TEXT, ..Default::default() };
+                app.sign(request).await?.signature
+            }
+            v1::KeyUsage::GenerateVerifyMac => {
+                let request =
+                    v1::GenerateMacRequest { key_id, message: TEXT, ..Default::default() };
+                app.generate_mac(request).await?.mac
+            }
+            _ => {
+                let request = v1::EncryptRequest { key_id, plaintext: TEXT, ..Default::default() };
+                app.encrypt(request).await?.ciphertext
+            }
+        };
+        Ok(Self { key_id: key.to_owned(), usage, made })
+    }
+
+    /// Tells whether the HSM works with the same key still.
+    async fn holds(self, app: &Client) -> anyhow::Result<bool> {
+        let Self { key_id, usage, made } = Self::of(app, &self.key_id, self.usage).await?;
+        Ok(match usage {
+            v1::KeyUsage::SignVerify => {
+                let request = v1::VerifyRequest {
+                    key_id,
+                    message: TEXT,
+                    signature: made,
+                    ..Default::default()
+                };
+                app.verify(request).await?.valid
+            }
+            v1::KeyUsage::GenerateVerifyMac => made == self.made,
+            _ => {
+                let request =
+                    v1::DecryptRequest { key_id, ciphertext: self.made, ..Default::default() };
+                app.decrypt(request).await?.plaintext == TEXT
+            }
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_outlive_disconnect_restart_and_a_wrong_credential() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let before = site.encrypt().await?;
+    let samples = Sample::all(&site).await?;
+    let kinds = samples.len();
+    ensure!(
+        site.typed("instance hsm disconnect hardware --yes --as admin")?.contains("everywhere")
+    );
+    ensure!(
+        site.opens(before.clone())
+            .await
+            .is_err_and(|error| error.to_string().contains("DISCONNECTED"))
+    );
+    site.cluster.kill(site.cluster.nodes())?;
+    site.cluster.start_all()?;
+
+    let shims = [site.shim("a")?, site.shim("b")?];
+    let foreign = site.typed(&format!("{RECONNECT} --security-domain callers/endpoint-root.pem"));
+    ensure!(foreign.is_err_and(|error| error.to_string().contains("another security domain")));
+    let Err(refused) = site.typed(&RECONNECT.replace("hsm/password", "cluster-id")) else {
+        bail!("a wrong password was taken")
+    };
+    println!("{refused}");
+    ensure!(refused.to_string().contains("CKR_PIN_INCORRECT"));
+    ensure!(shims.iter().map(Shim::logins).sum::<u64>() == 1);
+    println!("{}", site.typed(RECONNECT)?);
+    site.cluster.until_caught_up().await?;
+    for sample in samples {
+        ensure!(sample.holds(&site.app).await?);
+    }
+    site.opens(before).await?;
+
+    let listed = site.pkcs11_tool("--list-objects")?;
+    let keys =
+        listed.matches("Secret Key Object").count() + listed.matches("Private Key Object").count();
+    println!(
+        "{kinds} kinds of keys work again; pkcs11-tool lists {keys} keys, with the first and the probe's"
+    );
+    ensure!(kinds > 15 && keys >= kinds + 2 && listed.contains(&site.key_id), "{listed}");
+    ensure!(
+        listed.matches("sensitive, always sensitive, never extractable, local").count() == keys,
+        "{listed}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn worn_key_is_rotated_and_only_orphans_are_destroyed() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    site.typed(&format!("{RECONNECT} --rotate-after 1000"))?;
+    let before = site.encrypt().await?;
+    let describe = v1::DescribeKeyRequest { key_id: site.key_id.clone(), ..Default::default() };
+    site.unnoticed(
+        "rotation",
+        until(async || {
+            ensure!(site.app.describe_key(describe.clone()).await?.versions.len() > 1);
+            Ok(())
+        }),
+    )
+    .await?;
+
+    let (orphan, instance) =
+        ("11111111-1111-4111-8111-111111111111", site.cluster.first_instance()?);
+    site.pkcs11_tool(&format!(
+        "--keygen --key-type AES:32 --id {} --label twinkeep/{instance}/{}",
+        orphan.replace('-', ""),
+        site.key_id
+    ))?;
+    let first = &site.app.describe_key(describe).await?.versions[0].version_id;
+    let listed = site.typed("instance hsm orphans hardware")?;
+    ensure!(listed.contains(orphan) && !listed.contains(first), "{listed}");
+    // A new leader sweeps.
+    let leader = site.cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    site.typed(&format!("zone drain {}", leader.zone))?;
+    let has_told = |node| site.cluster.messages(node).contains("belong to no key");
+    until(async || {
+        site.cluster.data_nodes().any(has_told).then_some(()).context("nobody tells of the orphan")
+    })
+    .await?;
+    let destroy =
+        |object: &str| site.typed(&format!("instance hsm destroy-orphan hardware {object} --yes"));
+    ensure!(destroy(first).is_err_and(|error| error.to_string().contains("does not exist")));
+    destroy(orphan)?;
+    ensure!(!site.typed("instance hsm orphans hardware")?.contains(orphan));
+    site.opens(before).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hsm_unseals_a_node_that_has_no_passphrase() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (node, before) = (site.cluster.node("b2")?, site.encrypt().await?);
+    ensure!(!site.typed("cluster hsm-seal add")?.contains("former"));
+    site.cluster.until_caught_up().await?;
+    ensure!(site.typed("cluster hsm-seal add")?.contains("the former key"));
+    site.cluster.kill([node])?;
+    let path = site.cluster.path("b2/twinkeepd.toml");
+    let config = fs::read_to_string(&path)?;
+    fs::write(&path, config.split_once("[unseal]").context("no passphrase")?.0)?;
+    let (_process, only) = (site.cluster.spawn(node)?, site.cluster.client_at("app", node)?);
+    until(async || Ok(only.decrypt(before.clone()).await.map(drop)?)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_has_one_try_however_many_come_together() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
+    let garbage = v1::ImportKeyRequest {
+        import_id: begun.import_id,
+        spec: v1::KeySpec::Aes256.into(),
+        wrapped_transport_key: vec![1; 512].into(),
+        wrapped_material: vec![2; 40].into(),
+        ..Default::default()
+    };
+    let answers = join_all((0..16).map(|_| site.app.import_key(garbage.clone()))).await;
+    let said = format!("{answers:?}");
+    ensure!(
+        ["does not unwrap", "is not reserved"].map(|text| said.matches(text).count()) == [1, 15],
+        "{said}"
+    );
+    until(async || {
+        ensure!(!site.pkcs11_tool("--list-objects")?.contains("RSA"), "the wrapping key stays");
+        Ok(())
+    })
+    .await
+}
