@@ -132,7 +132,10 @@ impl Agent {
         let failed = fault.is_some_and(|fault| fault.kind == Kind::Device);
         let opens = self.breaker.lock().opens(failed, Instant::now());
         let Some(fault) = fault else { return };
-        metrics::fault(fault.kind);
+        // A refusal is counted once, by the credential.
+        if fault.kind != Kind::Credential {
+            metrics::fault(fault.kind);
+        }
         if opens || fault.kind == Kind::Credential {
             self.link.end(fault.clone());
         }

@@ -2,7 +2,7 @@
 //!
 //! Logins of a node go one after the other. After a refusal there is none. A login that ends in any other way than success may
 //! have cost a try too, so it is counted *before* it is sent: an agent that dies of the answer cannot hide it. After two of those
-//! logins become rare, and stop while the token says that it has counted a wrong password.
+//! another one is sent only after a rest, and where the token shows that they have cost no try.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -82,12 +82,13 @@ impl Credential {
         let mut doubts = self.doubts.lock().await;
         let before = *doubts;
         self.check(before)?;
-        if self.prepare(link).await? {
-            if before.count >= DOUBTS_MAX {
-                return Err(before.fault(
-                    "the token has counted a wrong password, so give it again with `reconnect`",
-                ));
-            }
+        let has_counted = self.prepare(link).await?;
+        if before.count >= DOUBTS_MAX && (has_counted || !link.quirks.shows_wrong_pins) {
+            return Err(before.fault(
+                "the token may have counted them, so give the password again with `reconnect`",
+            ));
+        }
+        if has_counted {
             // If that was another node with this password, the instance is disconnected meanwhile, which ends this task.
             sleep(NEWS_TIME).await;
             self.prepare(link).await?;
@@ -120,8 +121,7 @@ impl Credential {
         match self.refusal() {
             Some(refusal) => Err(refusal.clone()),
             None if doubts.last_sent.is_none_or(|sent| sent.elapsed() >= rest) => Ok(()),
-            None => Err(doubts
-                .fault(&format!("the next comes {rest:?} after the last, or with a `reconnect`"))),
+            None => Err(doubts.fault(&format!("logins rest for {rest:?}, or until a `reconnect`"))),
         }
     }
 

@@ -35,6 +35,9 @@ pub(crate) struct Quirks {
     lacks: Vec<String>,
     #[n(7)]
     pub(crate) codes: BTreeMap<String, Kind>,
+    /// The node's matter alone.
+    #[cbor(skip)]
+    pub(crate) shows_wrong_pins: bool,
 }
 
 impl Default for Quirks {
@@ -48,6 +51,7 @@ impl Default for Quirks {
             freezes_keys: true,
             lacks: Vec::new(),
             codes: BTreeMap::new(),
+            shows_wrong_pins: false,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! DescribeHsm.
 
 use twinkeep_core::hsm::{Connection, Offer, Site};
-use twinkeep_core::record::{InstanceRecord, InstanceStatus};
+use twinkeep_core::record::InstanceRecord;
 use twinkeep_crypto::hsm::EndpointStatus;
 use twinkeep_envelope::hsm::Suite;
 use twinkeep_pki::SecurityDomain;
@@ -21,35 +21,24 @@ impl Handle<op::DescribeHsm> for Hardware {
         request: &v1::DescribeHsmRequest,
     ) -> Result<v1::DescribeHsmResponse, CallError> {
         let authorized = on_hardware(call, &request.instance_id)?;
-        let instance = authorized.resource();
-        let endpoints = match instance.status {
-            InstanceStatus::Connected => self.ports.backends.hsm(instance)?.endpoints(),
-            _ => Vec::new(),
-        };
-        Ok(described(instance, endpoints))
+        Ok(described(&self.ports.backends, authorized.resource()))
     }
 }
 
-/// Describes every instance that has an HSM. A node that has no connection, as a sealed one, shows no endpoints.
+/// Describes every instance that has an HSM.
 pub(crate) fn describe_all(
     backends: &Backends,
     instances: &[InstanceRecord],
 ) -> Vec<v1::DescribeHsmResponse> {
-    let endpoints =
-        |instance| backends.hsm(instance).map(|hsm| hsm.endpoints()).unwrap_or_default();
-    instances
-        .iter()
-        .filter(|one| one.hsm.is_some())
-        .map(|one| described(one, endpoints(one)))
-        .collect()
+    instances.iter().filter(|one| one.hsm.is_some()).map(|one| described(backends, one)).collect()
 }
 
-fn described(instance: &InstanceRecord, endpoints: Vec<EndpointStatus>) -> v1::DescribeHsmResponse {
+fn described(backends: &Backends, instance: &InstanceRecord) -> v1::DescribeHsmResponse {
     v1::DescribeHsmResponse {
         instance: Some(convert::instance(instance)),
         reason: instance.reason.clone().unwrap_or_default(),
         cluster: instance.hsm.as_deref().map(cluster),
-        endpoints: endpoints.into_iter().map(endpoint).collect(),
+        endpoints: backends.hardware.endpoints(instance).into_iter().map(endpoint).collect(),
         state_index: 0,
     }
 }

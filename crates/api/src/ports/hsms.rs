@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twinkeep_core::hsm::{Access, Findings};
 use twinkeep_core::record::{InstanceRecord, SealRecord, SealedRecord};
 use twinkeep_crypto::Call;
-use twinkeep_crypto::hsm::Hsm;
+use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_envelope::SecretBytes;
 
 use crate::error::CallError;
@@ -22,6 +22,9 @@ pub trait Hsms: Send + Sync {
     /// # Errors
     /// [`CallError::Vault`] on a sealed node, [`CallError::GroundMoved`] where the instance has changed since it was read.
     fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError>;
+
+    /// Says how each way to an instance's HSM is; none for one that is not connected. Sends no password that may be an old one.
+    fn endpoints(&self, instance: &InstanceRecord) -> Vec<EndpointStatus>;
 
     /// Tries a password and finds out what the HSM offers; returns that and the password, sealed.
     ///

@@ -172,21 +172,19 @@ async fn refused_password_is_not_sent_again() {
 }
 
 #[tokio::test]
-async fn logins_of_unknown_outcome_rest_after_two_and_end_where_the_token_counted_them() {
-    let after_rest = async |flags| {
-        let bench = Bench::new().await;
+async fn logins_of_unknown_outcome_rest_after_two_and_go_on_only_where_they_cost_no_try() {
+    let after_rest = async |(vendor, flags)| {
+        let bench = Bench::on(Rig::softhsm().with("\"softhsm\"", &format!("{vendor:?}")), "").await;
         let says = |text| bench.agent().is_err_and(|why| why.contains(text));
         bench.under("C_DecryptInit 1 exit\nC_Login 1+ exit").await.unwrap_err();
         until("it rests", || says("might lock")).await;
         assert_eq!(bench.shim.logins(), 3);
         bench.shim.set(&format!("C_GetTokenInfo 1+ flags {flags}")).unwrap();
-        until("the rest is over", || bench.agent().is_ok() || says("has counted")).await;
+        until("the rest is over", || bench.agent().is_ok() || says("have counted")).await;
         (bench.agent().is_ok(), bench.shim.logins())
     };
-    assert_eq!(
-        join_all([0, CKF_USER_PIN_COUNT_LOW].map(after_rest)).await,
-        [(true, 4), (false, 3)]
-    );
+    let cases = [("softhsm", 0), ("softhsm", CKF_USER_PIN_COUNT_LOW), ("generic", 0)];
+    assert_eq!(join_all(cases.map(after_rest)).await, [(true, 4), (false, 3), (false, 3)]);
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use twinkeep_core::record::{
     SealRecord, SealedRecord,
 };
 use twinkeep_core::topology::{NodeRole, Standing};
-use twinkeep_crypto::hsm::Hsm;
+use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_crypto::{Call, Error as BackendError, SoftwareBackend, Unavailable};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
@@ -128,10 +128,17 @@ impl NodeHsms {
             return None;
         }
         self.tell_of_refusal(instance).await;
+        self.unasked(instance).ok()
+    }
+
+    /// Returns the connection where no caller needs it, or why there is none.
+    fn unasked(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, String> {
         // A node that has been away may hold a password that has been changed since. It waits for a caller, or for the news.
         match self.control.freshness() {
-            Freshness::Fresh => self.of(instance).ok(),
-            Freshness::Stale { .. } => found(&self.open.read(), instance),
+            Freshness::Fresh => self.of(instance).map_err(|error| error.to_string()),
+            Freshness::Stale { .. } => found(&self.open.read(), instance).ok_or_else(|| {
+                "the node's state may be old, so it logs in only for a call".to_owned()
+            }),
         }
     }
 
@@ -212,6 +219,19 @@ impl Hsms for NodeHsms {
             all.insert(instance.id, self.connect(instance)?);
         }
         found(&all, instance).ok_or(CallError::GroundMoved)
+    }
+
+    fn endpoints(&self, instance: &InstanceRecord) -> Vec<EndpointStatus> {
+        let (InstanceStatus::Connected, Some(hsm)) = (instance.status, &instance.hsm) else {
+            return Vec::new();
+        };
+        match self.unasked(instance) {
+            Ok(hsm) => hsm.endpoints(),
+            Err(why) => {
+                let names = self.target(instance.id, &hsm.access).endpoints.into_iter();
+                names.map(|name| EndpointStatus { name, serving: Err(why.clone()) }).collect()
+            }
+        }
     }
 
     async fn survey(

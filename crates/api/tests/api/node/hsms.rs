@@ -7,7 +7,7 @@ use twinkeep_api::ports::Hsms;
 use twinkeep_core::hsm::{Access, Findings};
 use twinkeep_core::record::{InstanceRecord, SealRecord, SealedRecord};
 use twinkeep_crypto::Call;
-use twinkeep_crypto::hsm::Hsm;
+use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_envelope::SecretBytes;
 
 pub(super) struct NoHsms;
@@ -20,6 +20,10 @@ fn none<T>() -> Result<T, CallError> {
 impl Hsms for NoHsms {
     fn of(&self, _: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
         none()
+    }
+
+    fn endpoints(&self, _: &InstanceRecord) -> Vec<EndpointStatus> {
+        Vec::new()
     }
 
     async fn survey(
