@@ -66,15 +66,14 @@ pub(crate) async fn lock(
     text: &[u8],
 ) -> Result<Locked, Fault> {
     let key = fresh_id()?;
-    link.ask(&Job::Generate(NewKey {
+    let new = NewKey {
         id: key,
         label: label.clone(),
         spec: KeySpec::Aes256,
         purpose: Purpose::Encrypt,
         lasting: true,
-    }))
-    .await?;
-    let locked = lock_with(link, key, associated_data, text).await;
+    };
+    let locked = lock_with(link, new, associated_data, text).await;
     if locked.is_err() {
         take_back(link, key, label).await;
     }
@@ -84,16 +83,18 @@ pub(crate) async fn lock(
 /// Destroys a key that [`lock`] has just made and nobody has heard of: no sweep would list it.
 pub(crate) async fn take_back(link: &Link, id: KeyVersionId, label: String) {
     if let Err(fault) = link.ask(&Job::Destroy { id, label: label.clone() }).await {
-        tracing::warn!(object = %id, label, %fault, "a key that guards nothing stays in the HSM; the vendor's tool may destroy it");
+        tracing::warn!(object = %id, label, %fault, "a key that guards nothing may stay in the HSM; the vendor's tool may destroy it");
     }
 }
 
 async fn lock_with(
     link: &Link,
-    key: KeyVersionId,
+    new: NewKey,
     associated_data: &[u8],
     text: &[u8],
 ) -> Result<Locked, Fault> {
+    let key = new.id;
+    link.ask(&Job::Generate(new)).await?;
     let job = Job::Use {
         key,
         operation: Operation::Seal(Gcm::direct(associated_data)),

@@ -16,7 +16,6 @@ use crate::authorize::{Attempt, Entered, Handle};
 use crate::change::{Done, Effect, strange};
 use crate::convert;
 use crate::error::CallError;
-use crate::limits::CHANGE_ATTEMPTS_MAX;
 use crate::operation::{self as op, Operation};
 use crate::ports::Reached;
 
@@ -34,7 +33,7 @@ impl Handle<op::ConnectHsm> for Hardware {
         // One that is connected goes on with its old password, whatever becomes of the new one.
         if instance.status != InstanceStatus::Connected {
             (instance, _) =
-                self.moved(call, &request.instance_id, InstanceEvent::Connect, None).await?;
+                self.begin(call, moving(&instance, InstanceEvent::Connect, None)).await?;
         }
         call.draft().asker().announce(&self.ports, instance.id, Attempt::Connect).await?;
         let hsms = &self.ports.backends.hardware;
@@ -43,6 +42,10 @@ impl Handle<op::ConnectHsm> for Hardware {
                 Ok(surveyed) => surveyed,
                 Err(error) => return Err(self.failed(call, &instance, error).await),
             };
+        if instance.hsm.is_none() {
+            // Should the change below fail, nothing else names it.
+            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
+        }
         let connection = Connection { access, findings };
         let connected = Change::Connected {
             instance: instance.id,
@@ -63,9 +66,10 @@ impl Handle<op::DisconnectHsm> for Hardware {
         call: &Entered<op::DisconnectHsm>,
         request: &v1::DisconnectHsmRequest,
     ) -> Result<v1::DisconnectHsmResponse, CallError> {
+        let found = on_hardware(call, &request.instance_id)?;
         let reason = Some(format!("disconnected by {}", call.caller()));
         let (instance, reached) =
-            self.moved(call, &request.instance_id, InstanceEvent::Disconnect, reason).await?;
+            self.begin(call, moving(found.resource(), InstanceEvent::Disconnect, reason)).await?;
         // Keys differ in how long they are used on a stale node; none is for longer than this.
         let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
         let Effect { effective_everywhere, pending_in } =
@@ -83,26 +87,18 @@ impl Handle<op::DisconnectHsm> for Hardware {
 }
 
 impl Hardware {
-    /// Moves an instance from whatever revision it has: the one that this node knows may be a moment old.
-    async fn moved<O: Operation>(
+    /// Makes a call's first change. Where this node knew an older revision, the gate begins the call anew.
+    async fn begin<O: Operation>(
         &self,
         call: &Entered<O>,
-        instance_id: &str,
-        event: InstanceEvent,
-        reason: Option<String>,
+        change: Change,
     ) -> Result<(InstanceRecord, Reached), CallError> {
-        let mut attempt = 1;
-        loop {
-            let change = moving(on_hardware(call, instance_id)?.resource(), event, reason.clone());
-            match self.changes.propose(call, None, change.into()).await? {
-                Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if attempt < CHANGE_ATTEMPTS_MAX =>
-                {
-                    attempt += 1;
-                    self.changes.caught_up(call, reached).await?;
-                }
-                done => return changed(done),
+        match self.changes.propose(call, None, change.into()).await? {
+            Done::Refused(Refusal::RevisionMismatch { .. }, reached) => {
+                self.changes.caught_up(call, reached).await?;
+                Err(CallError::GroundMoved)
             }
+            done => changed(done),
         }
     }
 

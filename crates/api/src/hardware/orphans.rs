@@ -1,10 +1,11 @@
 //! Objects in an HSM that belong to no key. The leader reports them, and only an operator has them destroyed: after a restore or
 //! a forced recovery they may be keys that the state has lost.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use metrics::gauge;
-use twinkeep_core::id::{KeyVersionId, NodeId};
+use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
 use twinkeep_core::record::{
     InstanceRecord, InstanceStatus, KeyVersionRecord, Record as _, Reservation,
 };
@@ -65,7 +66,7 @@ impl Handle<op::DestroyHsmOrphan> for Hardware {
 
 pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
     let found = gauge!(ORPHAN_OBJECTS);
-    let mut looks_led = 0;
+    let (mut looks_led, mut counts) = (0, HashMap::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let leads = ports.control.leader().is_some_and(|leader| leader.node == me);
@@ -73,28 +74,28 @@ pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
         if !leads {
             found.set(0.0);
         } else if looks_led % LOOKS_PER_SWEEP == 1 {
-            found.set(sweep(ports).await as f64);
+            sweep(ports, &mut counts).await;
+            found.set(counts.values().sum::<usize>() as f64);
         }
     }
 }
 
-async fn sweep(ports: &Ports) -> usize {
+/// Counts the orphans of each connected instance. One whose HSM does not answer keeps its last count.
+async fn sweep(ports: &Ports, counts: &mut HashMap<InstanceId, usize>) {
     // A store that fails ends the node.
     let instances = InstanceRecord::all(&*ports.control.view()).unwrap_or_default();
-    let mut total = 0;
     for instance in
         instances.iter().filter(|one| one.hsm.is_some() && one.status == InstanceStatus::Connected)
     {
         match orphans(ports, instance, Call::within(WORK_MAX)).await.map(|all| all.len()) {
-            Ok(0) => {}
+            Ok(0) => drop(counts.remove(&instance.id)),
             Ok(count) => {
-                total += count;
+                counts.insert(instance.id, count);
                 tracing::warn!(instance = %instance.id, count, "objects in the HSM belong to no key; see `twinkeep instance hsm orphans`");
             }
             Err(error) => tracing::warn!(instance = %instance.id, %error, "the HSM was not swept"),
         }
     }
-    total
 }
 
 async fn orphans(

@@ -26,6 +26,10 @@ impl Handle<op::SetHsmSeal> for Hardware {
             seal = Some(self.ports.backends.hardware.new_seal().await?);
         }
         let object_id = seal.as_ref().and_then(|(seal, _)| object(seal)).unwrap_or_default();
+        if seal.is_some() {
+            // Should the change below fail, nothing else names it.
+            tracing::info!(object = object_id, "a key for the seal was made");
+        }
         let former = SealRecord::all(&*self.ports.control.view())?;
         let change = Change::SetSeal { seal, expected: cluster.revision };
         let (_, reached) = self.changes.propose(call, None, change.into()).await?.applied()?;

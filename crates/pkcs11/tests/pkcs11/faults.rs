@@ -305,7 +305,7 @@ async fn vendors_file_says_what_its_codes_mean() {
 async fn failed_survey_leaves_nothing_in_the_token_and_a_good_one_its_probe_key() {
     let rig = Rig::softhsm();
     let shim = Shim::insert(&rig.endpoint_file()).unwrap();
-    for function in ["C_Encrypt", "C_Sign"] {
+    for function in ["C_GetAttributeValue", "C_Encrypt", "C_Sign"] {
         shim.set(&format!("{function} 1+ fail {CKR_DEVICE_ERROR}")).unwrap();
         rig.survey(PIN, None).await.unwrap_err();
         assert_eq!(rig.objects(), 0, "{function}");
