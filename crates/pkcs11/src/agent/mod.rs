@@ -57,7 +57,7 @@ pub fn serve() -> io::Result<()> {
 
 fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     let mut login = Login::new(&pool.token);
-    let mut has_workers = false;
+    let (mut has_workers, mut tasks) = (false, Vec::new());
     while let Ok((id, within_ms, job)) = inbox.receive::<Request>() {
         match job {
             Job::PrepareLogin => answer(id, login.prepare().map(|low| Answer::Number(low.into()))),
@@ -67,12 +67,13 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
                 if !std::mem::replace(&mut has_workers, true) {
                     pool.start()?;
                 }
-                pool.push(Task {
-                    id,
-                    begin_by: Instant::now() + Duration::from_millis(within_ms),
-                    job,
-                });
+                let begin_by = Instant::now() + Duration::from_millis(within_ms);
+                tasks.push(Task { id, begin_by, job });
             }
+        }
+        // All of a read at once: workers that are woken for the first would keep this thread from the rest.
+        if !inbox.has_more() {
+            pool.push(&mut tasks);
         }
     }
     // Closing its session could hang, and nobody is left to end this process then.

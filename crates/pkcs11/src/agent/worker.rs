@@ -46,9 +46,12 @@ impl Pool {
         Ok(())
     }
 
-    pub(super) fn push(&self, task: Task) {
-        self.tasks.lock().push_back(task);
-        self.news.notify_one();
+    pub(super) fn push(&self, new: &mut Vec<Task>) {
+        let count = new.len();
+        self.tasks.lock().extend(new.drain(..));
+        for _ in 0..count {
+            self.news.notify_one();
+        }
     }
 
     fn pop(&self) -> Task {
