@@ -123,7 +123,7 @@ async fn lost_hsms_are_told_of_and_stop_only_what_needs_them() -> anyhow::Result
     };
 
     remove_token("a").await?;
-    // Successes with software keys must not bring calls for the HSM back to zone a, until the budget of retries is spent.
+    // Zone a goes on answering for software keys, and that fails no call for the HSM.
     for _ in 0..1000 {
         app.encrypt(software.clone()).await?;
         site.encrypt().await?;
