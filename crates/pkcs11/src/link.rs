@@ -26,7 +26,7 @@ use crate::fault::{Fault, Kind};
 use crate::frames::{Inbox, Outbox, When};
 use crate::metrics;
 use crate::quirks::Quirks;
-use crate::wire::{Answer, Job, Known, Response, Setup};
+use crate::wire::{Answer, Job, Known, Response, Setup, WORKERS_NOTICE};
 
 /// Ticks in the hang limit.
 const HANG_TICKS: u32 = 20;
@@ -68,7 +68,7 @@ struct Shared {
 #[derive(Default)]
 struct Books {
     next_id: u64,
-    /// Sessions that take jobs, as the last probe said; 0 before the first.
+    /// Sessions that take jobs, as the agent said last; 0 before it has started them.
     workers: u32,
     open: HashMap<u64, Open>,
     /// Ticks without any answer, while a light job waited for one.
@@ -178,9 +178,6 @@ impl Link {
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
         self.shared.outbox.send(&(id, within_ms, job), when);
         let Ok(result) = answered.await else { return Err(self.ended().await) };
-        if let (Job::Probe, Ok(Answer::Number(workers))) = (job, &result) {
-            self.shared.books.lock().workers = *workers;
-        }
         result
     }
 
@@ -212,8 +209,13 @@ impl Shared {
         let mut inbox = Inbox::new(socket);
         let mut settled = Vec::new();
         while let Ok((id, result)) = inbox.receive::<Response>() {
-            let Some(open) = self.books.lock().settle(id) else { break };
-            settled.push((open, result.map_err(|fault| fault.kind.fault(harmless(&fault.text)))));
+            if let (WORKERS_NOTICE, Ok(Answer::Number(workers))) = (id, &result) {
+                self.books.lock().workers = *workers;
+            } else {
+                let Some(open) = self.books.lock().settle(id) else { break };
+                settled
+                    .push((open, result.map_err(|fault| fault.kind.fault(harmless(&fault.text)))));
+            }
             if !inbox.has_more() {
                 hand_over(&mut settled);
             }

@@ -16,6 +16,8 @@ pub(crate) const PROBE_TEXT: &[u8] = b"twinkeep-hsm-probe-v1";
 /// A number that the answer repeats, the milliseconds within which the job has to be begun, and the job.
 pub(crate) type Request = (u64, u64, Job);
 pub(crate) type Response = (u64, Result<Answer, Fault>);
+/// The number of no request. Under it the agent says how many sessions take jobs, whenever that changes.
+pub(crate) const WORKERS_NOTICE: u64 = 0;
 
 #[derive(Encode, Decode)]
 pub(crate) enum Job {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -12,7 +11,7 @@ use twinkeep_sysmem::turns;
 use super::token::{Session, Token};
 use crate::fault::{Fault, Kind};
 use crate::frames::When;
-use crate::wire::{Answer, Job, Operation, out_of_turn};
+use crate::wire::{Answer, Job, Operation, WORKERS_NOTICE, out_of_turn};
 
 /// How long a worker goes without a session once the token has had no room for it.
 const REST: Duration = Duration::from_secs(1);
@@ -29,16 +28,17 @@ pub(super) struct Pool {
     tasks: Mutex<VecDeque<Task>>,
     news: Condvar,
     /// Workers that take tasks: never none, so that each task gets an answer.
-    active: AtomicU32,
+    active: Mutex<u32>,
 }
 
 impl Pool {
     pub(super) fn new(token: Token) -> Arc<Self> {
-        let active = AtomicU32::new(token.workers);
+        let active = Mutex::new(0);
         Arc::new(Self { token, tasks: Mutex::default(), news: Condvar::new(), active })
     }
 
     pub(super) fn start(self: &Arc<Self>) -> io::Result<()> {
+        self.grow(self.token.workers);
         for _ in 0..self.token.workers {
             let pool = Arc::clone(self);
             thread::Builder::new().spawn(move || Worker { pool: &pool, session: None }.run())?;
@@ -68,8 +68,25 @@ impl Pool {
 
     /// Lets a worker stop taking tasks, unless it is the last one.
     fn shrink(&self) -> bool {
-        let fewer = |active| (active > 1).then(|| active - 1);
-        self.active.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok()
+        self.resize(|active| (active - 1).max(1))
+    }
+
+    fn grow(&self, workers: u32) {
+        self.resize(|active| active + workers);
+    }
+
+    /// Returns whether the number has changed. The node is told, under the lock and so in order: only by it can it tell a job that
+    /// waits behind the making of a key from one that hangs.
+    fn resize(&self, to: impl FnOnce(u32) -> u32) -> bool {
+        let mut active = self.active.lock();
+        let before = *active;
+        *active = to(before);
+        super::answer(WORKERS_NOTICE, Ok(Answer::Number(*active)));
+        *active != before
+    }
+
+    fn active(&self) -> u32 {
+        *self.active.lock()
     }
 }
 
@@ -112,7 +129,7 @@ impl<'a> Worker<'a> {
             thread::sleep(REST);
             self.session = self.pool.token.session().ok();
         }
-        self.pool.active.fetch_add(1, Ordering::Relaxed);
+        self.pool.grow(1);
     }
 
     fn session(&mut self) -> Result<&Session<'a>, Fault> {
@@ -130,10 +147,7 @@ impl<'a> Worker<'a> {
         match self.attempt(job) {
             Err(fault) if fault.kind == Kind::SessionLost => self.attempt(job),
             // Fewer sessions have not helped, and the token has no room even for the probe: callers are better off elsewhere.
-            Err(fault)
-                if fault.kind == Kind::Throttled
-                    && self.pool.active.load(Ordering::Relaxed) == 1 =>
-            {
+            Err(fault) if fault.kind == Kind::Throttled && self.pool.active() == 1 => {
                 let kind =
                     if self.session()?.deep_probe().is_ok() { fault.kind } else { Kind::Device };
                 Err(kind.fault(fault))
@@ -160,9 +174,7 @@ fn work(pool: &Pool, session: &Session<'_>, job: &Job) -> Result<Answer, Fault> 
         Job::Use { key, operation, data } => {
             session.operate(*key, operation, data).map(Answer::Bytes)
         }
-        Job::Probe => {
-            session.deep_probe().map(|()| Answer::Number(pool.active.load(Ordering::Relaxed)))
-        }
+        Job::Probe => session.deep_probe().map(|()| Answer::Number(pool.active())),
         Job::Generate(new) => session.generate(new).map(Answer::Bytes),
         Job::Unwrap(new, parcel) => session.import(new, parcel).map(|()| Answer::Done),
         Job::List(instance) => session.list(*instance).map(Answer::Objects),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use twinkeep_core::key::Algorithm::SymmetricDefault;
+use twinkeep_core::key::Algorithm::{HmacSha256, SymmetricDefault};
 use twinkeep_core::key::KeySpec;
 use twinkeep_crypto::hsm::Hsm as _;
 use twinkeep_crypto::{Blocked, Call, Error, KeyBackend as _, KeyHandle, Unavailable};
@@ -265,6 +265,28 @@ async fn slow_key_in_the_only_session_does_not_get_the_agent_killed() {
         futures::join!(bench.backend.generate(soon(), &slow), bench.decrypt(&bench.blob));
     made.unwrap();
     assert!(matches!(waited, Err(Error::Unavailable(Unavailable::Throttled))), "{waited:?}");
+    assert_eq!(bench.agent(), agent);
+}
+
+/// The node once heard of the number of sessions by probes alone, which wait behind the key like any job.
+#[tokio::test]
+async fn sessions_that_are_lost_beside_a_slow_key_do_not_get_the_agent_killed() {
+    let bench = Bench::on(Rig::softhsm().with("\"2m\"", "\"2s\""), "").await;
+    let (agent, slow) = (bench.agent(), template(KeySpec::Aes256));
+    // MACs, since making a key encrypts and decrypts too.
+    let (backend, hmac) = (&bench.backend, template(KeySpec::Hmac256));
+    let material = backend.generate(soon(), &hmac).await.unwrap().material;
+    let key = backend.open(soon(), &hmac, material).await.unwrap();
+    let scarce = format!(
+        "C_SignInit 1+ fail {CKR_DEVICE_MEMORY}\nC_OpenSession 1+ fail {CKR_SESSION_COUNT}"
+    );
+    bench.shim.set(&format!("{scarce}\nC_GenerateKey 1 delay 4000")).unwrap();
+    let macs = join_all((0..4).map(|_| backend.mac(soon(), &key, HmacSha256, b"m")));
+    let (made, refused) = futures::join!(backend.generate(soon(), &slow), macs);
+    made.unwrap();
+    for seen in refused {
+        assert!(matches!(seen, Err(Error::Unavailable(Unavailable::Throttled))), "{seen:?}");
+    }
     assert_eq!(bench.agent(), agent);
 }
 
