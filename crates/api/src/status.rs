@@ -391,6 +391,17 @@ mod tests {
         assert!(status.metadata().get(metadata::LEADER).is_none());
     }
 
+    /// By that time clients tell a node that lacks its HSM from one that is failing.
+    #[test]
+    fn hsm_that_is_away_or_lacks_the_key_is_unavailable_with_a_time_to_retry() {
+        for why in [Unavailable::Unreachable("gone".into()), Unavailable::KeyNotFound] {
+            let error = CallError::Backend(BackendError::Unavailable(why));
+            let status = status(&error, REQUEST, method::ENCRYPT, None);
+            assert_eq!(status.code(), Code::Unavailable);
+            assert!(status.metadata().contains_key(metadata::PUSHBACK_MS));
+        }
+    }
+
     #[test]
     fn unavailable_names_the_leader_and_every_status_the_request() {
         let error = CallError::Control(ControlError::NoLeader);

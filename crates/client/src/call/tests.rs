@@ -16,7 +16,7 @@ use twinkeep_proto::metadata;
 
 use super::*;
 use crate::budget::Budget;
-use crate::error::Outcome;
+use crate::error::{Outcome, with_retry_after};
 use crate::latency::Latency;
 use crate::memory::Memory;
 use crate::message::Unserved;
@@ -34,6 +34,8 @@ enum Fate {
     Unserved(usize),
     /// Answers at once, from a state that may be old.
     Stale,
+    /// Refuses at once, as a node does whose HSM is away.
+    Degraded,
     Silence,
     /// No connection came about.
     Unreachable(Duration),
@@ -160,6 +162,7 @@ async fn live(fate: Fate) -> Result<Told, Status> {
         }
         Fate::Unserved(items) => Ok(Told(items, 0)),
         Fate::Stale => Ok(Told(0, 6_500)),
+        Fate::Degraded => Err(with_retry_after(Status::unavailable("no HSM"), 100)),
         Fate::AnswerAt(at, after) => {
             sleep_until(at.max(Instant::now() + after)).await;
             Ok(Told(0, 0))
@@ -261,6 +264,21 @@ async fn zone_with_an_old_state_is_called_once_for_each_node_and_again_when_the_
     let stale = seen.iter().filter(|seen| seen.fate == Fate::Stale);
     assert!(late > 0);
     assert_eq!(stale.count(), 2 + late);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_without_its_hsm_is_asked_once_a_second_and_used_again_when_that_is_back() {
+    let back = Instant::now() + 2500 * MS;
+    let sim = Sim::new(move |node, now| match node.starts_with('a') && now < back {
+        true => Fate::Degraded,
+        false => Fate::Answer(MS),
+    });
+    open_loop(&sim, Safety::Crypto, 2 * MS, 2000).await;
+    let seen = sim.seen.lock();
+    assert_eq!(seen.iter().filter(|seen| seen.fate == Fate::Degraded).count(), 2 * 3);
+    // A few keep the other zone warm.
+    let near = seen.iter().rev().take(200).filter(|seen| seen.node.starts_with('a')).count();
+    assert!(near >= 180, "{near}");
 }
 
 /// How much later changes are made because of this client's own pacing: beyond the moment at which the cluster has a
@@ -589,7 +607,7 @@ fn may_have_acted(fate: &Fate) -> bool {
         | Fate::AnswerAt(..)
         | Fate::Silence
         | Fate::Breaks(_) => true,
-        Fate::Unreachable(_) | Fate::RefusesUndone(..) | Fate::Hints(..) => false,
+        Fate::Degraded | Fate::Unreachable(_) | Fate::RefusesUndone(..) | Fate::Hints(..) => false,
         Fate::Refuses(_, code) => matches!(code, Code::Unavailable | Code::Internal),
     }
 }
