@@ -15,10 +15,8 @@ END
     SOFTHSM2_CONF=hsm/a.conf softhsm2-util --init-token --free --label testbed --so-pin testbed --pin testbed >&2
     export TWINKEEP_CONFIG=admin.toml
     instance=$(twinkeep instance create hardware --type HARDWARE | grep -o 'kst-[0-9a-f]*')
-    # The next command is another process, and may ask a node that has not heard of the instance.
-    sleep 1
     # Any root will do: SoftHSM has no connection to secure.
-    echo testbed | twinkeep instance hsm connect "$instance" --via a=hsm-a --via b=hsm-b \
+    echo testbed | twinkeep instance hsm connect hardware --via a=hsm-a --via b=hsm-b \
         --security-domain callers/endpoint-root.pem >&2
     echo "$instance" >hsm/instance
 fi

@@ -8,13 +8,13 @@ use futures::future::join_all;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
+use super::LOOK_EVERY;
 use crate::names::Named as _;
 use crate::output::{Show, columns, plain, time};
 
 /// How long one node is waited for, and how long all are given to log in.
 const NODE_MAX: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Status {
