@@ -26,7 +26,7 @@ use crate::fault::{Fault, Kind};
 use crate::frames::{Inbox, Outbox, When};
 use crate::metrics;
 use crate::quirks::Quirks;
-use crate::wire::{Answer, Job, Known, Response, Setup, WORKERS_NOTICE};
+use crate::wire::{Answer, Job, Known, Lane, Response, Setup, WORKERS_NOTICE};
 
 /// Ticks in the hang limit.
 const HANG_TICKS: u32 = 20;
@@ -34,12 +34,14 @@ const HANG_TICKS: u32 = 20;
 const STALL_TICKS: u32 = HANG_TICKS / 5;
 /// How many hang limits a heavy job has: two minutes by default, for RSA-4096 on a slow device.
 const HEAVY_FACTOR: u32 = 24;
-/// Jobs that one caller may have with the agent for each session: enough to keep all busy, and little for others to wait behind.
+/// Jobs that one caller may have with the agent for each session: enough to keep all busy.
 const JOBS_PER_SESSION: usize = 16;
 /// Most jobs that wait for each other before they are sent.
 const JOBS_TOGETHER_MAX: u64 = 32;
 /// Callers are told apart by so many places; some share one.
 const LANES: usize = 61;
+/// Of the node's own jobs.
+const OWN_LANE: Lane = LANES;
 /// Permits that heavy jobs share: the square of the most that may run, so that rounding lets in none too many.
 const HEAVY_PERMITS: u32 = (SESSIONS_MAX / SESSIONS_PER_HEAVY).pow(2);
 const SESSIONS_PER_HEAVY: u32 = 4;
@@ -145,7 +147,7 @@ impl Link {
 
     /// Has a job of the node's own done.
     pub(crate) async fn ask(&self, job: &Job) -> Result<Answer, Fault> {
-        self.send(job, Duration::MAX, None).await
+        self.send(job, OWN_LANE, Duration::MAX, None).await
     }
 
     /// Has a caller's job done, in that caller's turn.
@@ -154,19 +156,21 @@ impl Link {
         call: twinkeep_crypto::Call,
         job: &Job,
     ) -> Result<Answer, Fault> {
-        let (lane, permits) = match job.is_heavy() {
+        let lane = call.caller() as usize % LANES;
+        let (places, permits) = match job.is_heavy() {
             true => (&self.heavy, HEAVY_PERMITS / self.shared.books.lock().heavy_max()),
-            false => (&self.lanes[call.caller() as usize % LANES], 1),
+            false => (&self.lanes[lane], 1),
         };
         let place =
-            Arc::clone(lane).acquire_many_owned(permits).await.expect("no lane is ever closed");
+            Arc::clone(places).acquire_many_owned(permits).await.expect("no lane is ever closed");
         let left = call.remaining().map_err(|late| Kind::Late.fault(late))?;
-        self.send(job, left, Some(place)).await
+        self.send(job, lane, left, Some(place)).await
     }
 
     async fn send(
         &self,
         job: &Job,
+        lane: Lane,
         left: Duration,
         place: Option<OwnedSemaphorePermit>,
     ) -> Result<Answer, Fault> {
@@ -176,7 +180,7 @@ impl Link {
         let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
         let (id, when) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.outbox.send(&(id, within_ms, job), when);
+        self.shared.outbox.send(&(id, lane, within_ms, job), when);
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         result
     }

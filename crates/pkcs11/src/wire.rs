@@ -13,8 +13,10 @@ use crate::quirks::Quirks;
 /// What a probe key decrypts to, and the associated data of that.
 pub(crate) const PROBE_TEXT: &[u8] = b"twinkeep-hsm-probe-v1";
 
-/// A number that the answer repeats, the milliseconds within which the job has to be begun, and the job.
-pub(crate) type Request = (u64, u64, Job);
+/// A number that the answer repeats, whose job it is, the milliseconds within which the job has to be begun, and the job.
+pub(crate) type Request = (u64, Lane, u64, Job);
+/// Stands for a caller, or for a few.
+pub(crate) type Lane = usize;
 pub(crate) type Response = (u64, Result<Answer, Fault>);
 /// The number of no request. Under it the agent says how many sessions take jobs, whenever that changes.
 pub(crate) const WORKERS_NOTICE: u64 = 0;

@@ -3,6 +3,7 @@
 //! | file            | holds                                                               |
 //! |-----------------|---------------------------------------------------------------------|
 //! | `token.rs`      | the library, its sessions, the login, the handles of keys           |
+//! | `queue.rs`      | whose job gets the next free session                                |
 //! | `worker.rs`     | a thread with one session: what is tried again, and who is to blame |
 //! | `codes.rs`      | what return codes mean                                              |
 //! | `operations.rs` | using keys, and the probe                                           |
@@ -14,6 +15,7 @@
 mod codes;
 mod objects;
 mod operations;
+mod queue;
 mod templates;
 mod token;
 mod worker;
@@ -25,8 +27,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use self::queue::Task;
 use self::token::{Login, Token};
-use self::worker::{Pool, Task};
+use self::worker::Pool;
 use crate::fault::Fault;
 use crate::frames::{Inbox, Outbox, When};
 use crate::wire::{Answer, Job, Request};
@@ -43,7 +46,7 @@ pub fn serve() -> io::Result<()> {
     socket.peer_addr()?;
     let mut inbox = Inbox::new(socket.try_clone()?);
     thread::Builder::new().spawn(|| OUTBOX.pump(socket))?;
-    while let Ok((id, _, Job::Open(setup))) = inbox.receive::<Request>() {
+    while let Ok((id, _, _, Job::Open(setup))) = inbox.receive::<Request>() {
         match Token::open(*setup) {
             Ok(token) => {
                 answer(id, Ok(Answer::Bytes(token.name.clone().into_bytes())));
@@ -58,7 +61,7 @@ pub fn serve() -> io::Result<()> {
 fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     let mut login = Login::new(&pool.token);
     let (mut has_workers, mut tasks) = (false, Vec::new());
-    while let Ok((id, within_ms, job)) = inbox.receive::<Request>() {
+    while let Ok((id, lane, within_ms, job)) = inbox.receive::<Request>() {
         match job {
             Job::PrepareLogin => answer(id, login.prepare().map(|low| Answer::Number(low.into()))),
             Job::LogIn(pin) => answer(id, login.log_in(pin).map(|()| Answer::Done)),
@@ -68,7 +71,7 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
                     pool.start()?;
                 }
                 let begin_by = Instant::now() + Duration::from_millis(within_ms);
-                tasks.push(Task { id, begin_by, job });
+                tasks.push(Task { id, lane, begin_by, job });
             }
         }
         // All of a read at once: workers that are woken for the first would keep this thread from the rest.

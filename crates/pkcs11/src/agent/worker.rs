@@ -1,6 +1,5 @@
 //! Workers: one thread and one session each, for as long as the token has room for it.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -8,6 +7,7 @@ use std::{io, thread};
 use parking_lot::{Condvar, Mutex};
 use twinkeep_sysmem::turns;
 
+use super::queue::{Queue, Task};
 use super::token::{Session, Token};
 use crate::fault::{Fault, Kind};
 use crate::frames::When;
@@ -16,16 +16,9 @@ use crate::wire::{Answer, Job, Operation, WORKERS_NOTICE, out_of_turn};
 /// How long a worker goes without a session once the token has had no room for it.
 const REST: Duration = Duration::from_secs(1);
 
-pub(super) struct Task {
-    pub(super) id: u64,
-    pub(super) begin_by: Instant,
-    pub(super) job: Job,
-}
-
 pub(super) struct Pool {
     pub(super) token: Token,
-    /// Bounded by the jobs that a link lets be open.
-    tasks: Mutex<VecDeque<Task>>,
+    tasks: Mutex<Queue>,
     news: Condvar,
     /// Workers that take tasks: never none, so that each task gets an answer.
     active: Mutex<u32>,
@@ -48,7 +41,9 @@ impl Pool {
 
     pub(super) fn push(&self, new: &mut Vec<Task>) {
         let count = new.len();
-        self.tasks.lock().extend(new.drain(..));
+        let mut tasks = self.tasks.lock();
+        new.drain(..).for_each(|task| tasks.push(task));
+        drop(tasks);
         for _ in 0..count {
             self.news.notify_one();
         }
@@ -57,7 +52,7 @@ impl Pool {
     fn pop(&self) -> Task {
         let mut tasks = self.tasks.lock();
         self.news.wait_while(&mut tasks, |tasks| tasks.is_empty());
-        tasks.pop_front().expect("a task was waited for")
+        tasks.pop(Instant::now()).expect("a task was waited for")
     }
 
     /// While tasks wait, the token is the bottleneck and an answer's haste gains nothing. Answers then go out
@@ -104,7 +99,7 @@ impl<'a> Worker<'a> {
             if self.session().is_err() {
                 self.rest();
             }
-            let Task { id, begin_by, job } = self.pool.pop();
+            let Task { id, begin_by, job, .. } = self.pool.pop();
             if Instant::now() > begin_by {
                 super::answer(id, Err(Kind::Throttled.fault("no session was free in time")));
                 continue;

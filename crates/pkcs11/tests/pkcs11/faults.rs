@@ -1,5 +1,6 @@
 //! Return codes, crashes and wrong answers, through the shim.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -148,6 +149,27 @@ async fn garbage_opens_no_breaker() {
         assert!(matches!(seen, Err(Error::InvalidCiphertext)), "{seen:?}");
     }
     assert_eq!(bench.agent(), agent);
+}
+
+#[tokio::test]
+async fn caller_does_not_wait_behind_all_jobs_of_another() {
+    let bench = Bench::new().await;
+    bench.shim.set("C_DecryptInit 1+ delay 100").unwrap();
+    let done = Cell::new(0);
+    let flood = join_all((0..28).map(async |_| {
+        bench.decrypt(&bench.blob).await.unwrap();
+        done.set(done.get() + 1);
+    }));
+    let other = async {
+        bench
+            .backend
+            .encrypt(soon().of(1), &bench.key, SymmetricDefault, b"m", &Context::NONE)
+            .await
+            .unwrap();
+        done.get()
+    };
+    let (_, done_before) = futures::join!(flood, other);
+    assert!(done_before <= 20, "{done_before}");
 }
 
 #[tokio::test]
