@@ -24,7 +24,8 @@ const REST_MAX: Duration = Duration::from_secs(3600);
 /// Time for another node to tell the cluster of a refusal, and for this one to hear of it.
 const NEWS_TIME: Duration = Duration::from_secs(1);
 /// Codes with which a login has not got as far as the password.
-const UNHEARD: [&str; 4] = [
+const UNHEARD: [&str; 5] = [
+    "CKR_USER_PIN_NOT_INITIALIZED",
     "CKR_TOKEN_NOT_PRESENT",
     "CKR_DEVICE_REMOVED",
     "CKR_SESSION_HANDLE_INVALID",
@@ -85,7 +86,7 @@ impl Credential {
         let has_counted = self.prepare(link).await?;
         if before.count >= DOUBTS_MAX && (has_counted || !link.quirks.shows_wrong_pins) {
             return Err(before.fault(
-                "the token may have counted them, so give the password again with `reconnect`",
+                "the token may have counted them, so give the password again with `reconnect`, or for the seal restart the node",
             ));
         }
         if has_counted {

@@ -27,12 +27,9 @@ fn meaning(code: RvError) -> Kind {
         }
         R::DeviceMemory | R::HostMemory | R::SessionCount => Kind::Throttled,
         R::OperationActive => Kind::SessionBusy,
-        R::PinIncorrect
-        | R::PinLocked
-        | R::PinExpired
-        | R::PinInvalid
-        | R::PinLenRange
-        | R::UserPinNotInitialized => Kind::Credential,
+        R::PinIncorrect | R::PinLocked | R::PinExpired | R::PinInvalid | R::PinLenRange => {
+            Kind::Credential
+        }
         R::EncryptedDataInvalid
         | R::EncryptedDataLenRange
         | R::SignatureInvalid

@@ -209,6 +209,18 @@ async fn logins_of_unknown_outcome_rest_after_two_and_go_on_only_where_they_cost
     assert_eq!(join_all(cases.map(after_rest)).await, [(true, 4), (false, 3), (false, 3)]);
 }
 
+/// A refusal would disconnect the instance in both zones.
+#[tokio::test]
+async fn wiped_token_is_a_lost_one_and_no_refusal_of_the_password() {
+    let bench = Bench::new().await;
+    let seen = bench
+        .under(&format!("C_DecryptInit 1 logout\nC_Login 1+ fail {CKR_USER_PIN_NOT_INITIALIZED}"))
+        .await;
+    assert!(matches!(seen, Err(Error::Unavailable(Unavailable::Unreachable(_)))), "{seen:?}");
+    bench.shim.set("").unwrap();
+    until("it serves again", || bench.agent().is_ok()).await;
+}
+
 #[tokio::test]
 async fn final_try_is_never_used() {
     let rig = Rig::softhsm();
