@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 use tokio::time::sleep;
+use twinkeep_core::hsm::USER_DEFAULT;
 use twinkeep_envelope::SecretBytes;
 
 use crate::fault::{Fault, Kind};
@@ -79,6 +80,7 @@ impl Credential {
     }
 
     pub(crate) async fn log_in(&self, link: &Link) -> Result<(), Fault> {
+        self.check_user(link)?;
         sleep(self.delay).await;
         let mut doubts = self.doubts.lock().await;
         let before = *doubts;
@@ -124,6 +126,16 @@ impl Credential {
             None if doubts.last_sent.is_none_or(|sent| sent.elapsed() >= rest) => Ok(()),
             None => Err(doubts.fault(&format!("logins rest for {rest:?}, or until a `reconnect`"))),
         }
+    }
+
+    /// PKCS#11 has one user for each token. Another name would suggest a count of wrong passwords of its own.
+    fn check_user(&self, link: &Link) -> Result<(), Fault> {
+        if link.quirks.user_in_pin || self.user == USER_DEFAULT {
+            return Ok(());
+        }
+        Err(Kind::Device.fault(format!(
+            "this vendor's tokens have no named users; leave the user at `{USER_DEFAULT}`"
+        )))
     }
 
     fn pin(&self, link: &Link) -> Vec<u8> {

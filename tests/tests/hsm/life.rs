@@ -92,6 +92,8 @@ async fn keys_outlive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
     let shims = [site.shim("a")?, site.shim("b")?];
     let foreign = site.typed(&format!("{RECONNECT} --security-domain callers/endpoint-root.pem"));
     ensure!(foreign.is_err_and(|error| error.to_string().contains("another security domain")));
+    let named = site.typed(&format!("{RECONNECT} --user payments"));
+    ensure!(named.is_err_and(|error| error.to_string().contains("no named users")));
     let Err(refused) = site.typed(&RECONNECT.replace("hsm/password", "cluster-id")) else {
         bail!("a wrong password was taken")
     };

@@ -1,6 +1,6 @@
 //! The fields of ConnectHsm, checked before any HSM hears of them.
 
-use twinkeep_core::hsm::{Access, Site, reserve_addresses};
+use twinkeep_core::hsm::{Access, Site, USER_DEFAULT, reserve_addresses};
 use twinkeep_core::name::{VswitchName, ZoneName};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{InstanceRecord, NodeRecord, Record as _, Wear};
@@ -14,7 +14,6 @@ use crate::field;
 use crate::limits::check;
 use crate::ports::Ports;
 
-const USER_DEFAULT: &str = "kmsuser";
 const USER_BYTES_MAX: usize = 64;
 const PASSWORD_BYTES_MAX: usize = 256;
 const CERTIFICATE_BYTES_MAX: usize = 16 << 10;

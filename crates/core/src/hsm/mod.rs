@@ -11,6 +11,9 @@ pub use self::sites::{ADDRESSES_PER_VSWITCH, Site, reserve_addresses};
 use crate::id::KeyVersionId;
 use crate::key::{Algorithm, KeySpec, KeyUsage};
 
+/// The HSM's user, unless another one is named.
+pub const USER_DEFAULT: &str = "kmsuser";
+
 /// An instance's HSM cluster.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Connection {
@@ -28,7 +31,7 @@ pub struct Access {
     /// One for each of the two zones.
     #[n(0)]
     pub sites: Vec<Site>,
-    /// The HSM's user.
+    /// The HSM's user; [`USER_DEFAULT`] where the token has but one.
     #[n(1)]
     pub user: String,
     /// The certificate of the HSM cluster's owner, DER.

@@ -142,7 +142,7 @@ impl Default for HsmConfig {
         Self {
             endpoints_dir: "/etc/twinkeep/hsm".into(),
             seal_endpoint: None,
-            seal_user: "kmsuser".to_owned(),
+            seal_user: twinkeep_core::hsm::USER_DEFAULT.to_owned(),
             seal_password_file: None,
         }
     }
