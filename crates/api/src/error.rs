@@ -147,6 +147,9 @@ pub enum CallError {
     /// An HSM was not connected. Never sent again by clients: each attempt may cost its user a try.
     #[error("the HSM was not connected: {0}")]
     NotConnected(String),
+    /// The same before a password was sent: another node may do better.
+    #[error("the HSM was not connected, and no password was tried: {0}")]
+    HsmNotReached(String),
     /// The cluster was not changed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),

@@ -64,7 +64,7 @@ impl Coded for CallError {
             Self::Backend(error) => error.code(),
             Self::Cluster(error) => error.code(),
             Self::Issue(error) => error.code(),
-            Self::Audit(_) => Code::Unavailable,
+            Self::Audit(_) | Self::HsmNotReached(_) => Code::Unavailable,
             Self::BadMaterial(_)
             | Self::AuditTail(_)
             | Self::State(_)
@@ -268,7 +268,9 @@ fn never_proposed(error: &CallError) -> bool {
         // The vault is asked for what goes into a change, before there is one.
         CallError::Vault(VaultError::Sealed) => return true,
         // So is the backend. What it has made by then belongs to no key.
-        CallError::Backend(BackendError::Unavailable(_)) => return true,
+        CallError::Backend(BackendError::Unavailable(_)) | CallError::HsmNotReached(_) => {
+            return true;
+        }
         // Said before the first of those steps.
         CallError::Cluster(ClusterError::Control(ControlError::AskLeader(_))) => return true,
         _ => return false,
@@ -298,6 +300,7 @@ fn retry_after(error: &CallError) -> Option<Duration> {
     let is_busy = matches!(
         error,
         CallError::Busy
+            | CallError::HsmNotReached(_)
             | CallError::Backend(BackendError::Unavailable(
                 Unavailable::Busy { .. }
                     | Unavailable::Throttled

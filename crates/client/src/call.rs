@@ -14,7 +14,7 @@
 //! ¹ At most [`ATTEMPTS_MAX`] attempts, each but the first at the cost of a token of the budget. Uses of keys pay none after an
 //!   `UNAVAILABLE` with a time, by which a node says that its HSM is away; other nodes are called first then.
 //! ² `DATA_LOSS` is said before anything is done; an answer that was damaged on its way is not sent for again.
-//! ³ Unless the service vouches that nothing was changed: then next node.
+//! ³ Unless the service vouches that nothing was changed: then next node, [`ATTEMPTS_MAX`] at most where HSMs are away.
 //! ⁴ Until that was so at all of them: then it fails, since no time mends a certificate. Where nodes refuse the
 //!   caller's, it fails too if the others cannot be reached: they are of the same cluster and will say the same.
 //!

@@ -69,6 +69,19 @@ const fn hang_limit() -> Duration {
     Duration::from_secs(5)
 }
 
+impl Target {
+    /// Checks what needs no HSM: the endpoints' files, and the security domain that they name.
+    ///
+    /// # Errors
+    /// The first file that is missing, wrong or of another domain.
+    pub fn check(&self) -> Result<(), Fault> {
+        for name in &self.endpoints {
+            self.installation.endpoint(name)?.check_domain(&self.security_domain)?;
+        }
+        Ok(())
+    }
+}
+
 impl Installation {
     pub(crate) fn endpoint(&self, name: &EndpointName) -> Result<EndpointConfig, Fault> {
         let path = &self.endpoints_dir.join(format!("{name}.toml"));

@@ -5,6 +5,7 @@
 //! another one is sent only after a rest, and where the token shows that they have cost no try.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
@@ -41,6 +42,7 @@ pub struct Credential {
     delay: Duration,
     doubts: Mutex<Doubts>,
     refusal: OnceLock<Fault>,
+    was_tried: AtomicBool,
 }
 
 /// Logins of unknown outcome since the last success.
@@ -60,6 +62,7 @@ impl Credential {
             delay: Duration::ZERO,
             doubts: Mutex::default(),
             refusal: OnceLock::new(),
+            was_tried: AtomicBool::new(false),
         }
     }
 
@@ -72,6 +75,11 @@ impl Credential {
     /// Returns the HSM's answer, once it has refused the password.
     pub fn refusal(&self) -> Option<&Fault> {
         self.refusal.get()
+    }
+
+    /// Tells whether a token may have seen the password. If none has, another node may try it at no cost.
+    pub fn was_tried(&self) -> bool {
+        self.was_tried.load(Ordering::Relaxed)
     }
 
     /// Fails where the password will not be sent again, so that no agent is started in vain.
@@ -97,10 +105,14 @@ impl Credential {
             self.prepare(link).await?;
         }
         *doubts = Doubts { count: before.count + 1, last_sent: Some(Instant::now()) };
+        let was_tried = self.was_tried.swap(true, Ordering::Relaxed);
         let result = link.ask(&Job::LogIn(self.pin(link))).await;
         match &result {
             Ok(_) => *doubts = Doubts::default(),
-            Err(fault) if UNHEARD.iter().any(|code| fault.text.ends_with(code)) => *doubts = before,
+            Err(fault) if UNHEARD.iter().any(|code| fault.text.ends_with(code)) => {
+                *doubts = before;
+                self.was_tried.store(was_tried, Ordering::Relaxed);
+            }
             Err(fault) => self.note(fault),
         }
         result.map(drop)

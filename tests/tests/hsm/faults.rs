@@ -180,6 +180,25 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn reconnect_goes_to_the_zone_that_has_its_hsm() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (before, admin) =
+        (site.encrypt().await?, site.cluster.client("admin")?.with_deadline(WAIT_MAX));
+    let leader = site.cluster.until_mode(v1::ReplicationMode::Sync).await?;
+    admin.disconnect_hsm(Default::default()).await?;
+    let tokens = ["a", "b"].map(|zone| site.cluster.path(&format!("hsm/{zone}/tokens")));
+    tokens.iter().try_for_each(|tokens| fs::rename(tokens, tokens.with_extension("away")))?;
+    let refused = admin.connect_hsm(site.reconnection()?).await;
+    ensure!(refused.is_err_and(|error| error.to_string().contains("no password was tried")));
+
+    let other = &tokens[usize::from(leader.zone == "a")];
+    fs::rename(other.with_extension("away"), other)?;
+    site.app.require_state_index(admin.connect_hsm(site.reconnection()?).await?.state_index);
+    until(async || site.opens(before.clone()).await).await?;
+    site.typed("cluster hsm-seal add").map(drop)
+}
+
 /// Makes a software instance with a key, and returns a request for that.
 async fn software_encryption(site: &Site) -> anyhow::Result<v1::EncryptRequest> {
     let request = v1::CreateInstanceRequest {

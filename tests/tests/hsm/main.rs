@@ -62,6 +62,11 @@ impl Site {
         Ok(made.key.context("no key")?.key_id)
     }
 
+    fn reconnection(&self) -> anyhow::Result<v1::ConnectHsmRequest> {
+        let password = fs::read_to_string(self.cluster.path("hsm/password"))?;
+        Ok(v1::ConnectHsmRequest { password, ..Default::default() })
+    }
+
     fn pkcs11_tool(&self, arguments: &str) -> anyhow::Result<String> {
         let ended = Command::new("pkcs11-tool")
             .args(["--module", SOFTHSM, "--token-label", "twinkeep", "--login", "--pin", "env:PIN"])

@@ -96,10 +96,12 @@ impl<A: Answer> Race<'_, A> {
             self.maybe_done |= safety.writes();
             return self.again_if(safety.repeats());
         }
+        let is_hsm_away = retry_after(status).is_some()
+            && (safety.crypto() || (!safety.repeats() && not_done(status)));
         match status.code() {
             // The node is well and its HSM is not. That may last for days, while the node answers for other keys, so this is
             // neither forgotten at its next success nor paid for from the budget: it has cost the service nothing.
-            Code::Unavailable if safety.crypto() && retry_after(status).is_some() => {
+            Code::Unavailable if is_hsm_away => {
                 node.degraded();
                 if self.attempts < ATTEMPTS_MAX { self.unless_bound() } else { After::Wait }
             }

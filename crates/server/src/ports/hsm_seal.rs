@@ -39,10 +39,11 @@ impl HsmSeal {
     pub(super) async fn create(
         &self,
         vault: &NodeVault,
+        tried: &mut Tried,
     ) -> anyhow::Result<(SealRecord, SealedRecord)> {
         ensure!(!vault.is_sealed(), "this node is sealed; unseal it or call another node");
         let key = OpenKey::generate(&SystemRandom::new())?;
-        let locked = self.reach(&mut None).await?.wrap(&key).await?;
+        let locked = self.reach(tried).await?.wrap(&key).await?;
         let (record, key) = seal::hsm::create(key, locked);
         Ok((record, vault.keyring()?.seal_root(&key, Revision::FIRST)?))
     }

@@ -1,6 +1,7 @@
 //! This node's connections to HSM clusters: one for each connected instance, made anew with each of its revisions.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -196,6 +197,15 @@ impl NodeHsms {
         Ok(Open { revision: instance.revision, backend: Arc::new(backend), credential })
     }
 
+    /// Sends the caller on to another node only where a password was ready and this one found no token to give it to.
+    fn not_connected(&self, why: impl Display, credential: Option<&Credential>) -> CallError {
+        let why = format!("at node {} in zone {}, {why:#}", self.me, self.zone);
+        match credential.is_some_and(|ready| !ready.was_tried() && ready.refusal().is_none()) {
+            true => CallError::HsmNotReached(why),
+            false => CallError::NotConnected(why),
+        }
+    }
+
     fn target(&self, instance: InstanceId, access: &Access) -> Target {
         let site = access.sites.iter().find(|site| site.zone == self.zone);
         Target {
@@ -248,18 +258,21 @@ impl Hsms for NodeHsms {
             .map_err(vault_error)?;
         let (target, credential) =
             (self.target(instance.id, access), Credential::new(&access.user, password));
+        target.check().map_err(|fault| self.not_connected(fault, None))?;
         let probe = instance.hsm.as_ref().map(|hsm| &hsm.findings.probe);
         let why = match survey(call, &target, &credential, probe, Arc::clone(&self.public)).await {
             Ok(findings) => return Ok((findings, sealed)),
             Err(BackendError::Unavailable(Unavailable::Unreachable(why))) => why,
             Err(error) => format!("{:#}", anyhow::Error::from(error)),
         };
-        Err(CallError::NotConnected(format!("at node {} in zone {}, {why}", self.me, self.zone)))
+        Err(self.not_connected(why, Some(&credential)))
     }
 
     async fn new_seal(&self) -> Result<(SealRecord, SealedRecord), CallError> {
-        let created = self.seal.create(&self.vault).await;
-        created.map_err(|error| CallError::NotConnected(format!("at node {}, {error:#}", self.me)))
+        let mut tried = None;
+        let created = self.seal.create(&self.vault, &mut tried).await;
+        let credential = tried.as_ref().map(|(_, credential)| credential);
+        created.map_err(|error| self.not_connected(error, credential))
     }
 }
 
