@@ -80,11 +80,15 @@ impl Endpoint {
 
     /// Returns the agent, or at once why there is none. Only the very first one is waited for.
     pub(crate) async fn agent(&self) -> Result<Arc<Agent>, Fault> {
-        if matches!(*self.state.borrow(), State::Starting) {
+        if self.is_starting() {
             // Fails where the supervisor is gone, which leaves it down.
             let _ = self.state.clone().wait_for(|state| !matches!(state, State::Starting)).await;
         }
         self.serving().map(|(agent, _)| agent)
+    }
+
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(*self.state.borrow(), State::Starting)
     }
 
     pub(crate) fn status(&self) -> EndpointStatus {

@@ -1,6 +1,7 @@
 //! The life of a connection, of its keys and of the seal.
 
 use bytes::Bytes;
+use rustix::process::test_kill_process;
 
 use super::*;
 
@@ -119,6 +120,30 @@ async fn keys_outlive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
         "{listed}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_password_fails_no_call_though_logins_take_longer_than_callers_wait()
+-> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (admin, former) =
+        (site.cluster.client("admin")?.with_deadline(WAIT_MAX), site.agents("a").await?);
+    for zone in ["a", "b"] {
+        site.shim(zone)?.set("C_Login 1+ delay 2500")?;
+    }
+    site.unnoticed("new password", async {
+        admin.connect_hsm(site.reconnection()?).await?;
+        site.until_agents(2, &former).await
+    })
+    .await?;
+    until(async || {
+        ensure!(
+            former.iter().all(|agent| test_kill_process(*agent).is_err()),
+            "former agents live on"
+        );
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -100,6 +100,12 @@ impl Pkcs11Backend {
         Self { instance, route, capabilities, suite, public, closed: CancellationToken::new() }
     }
 
+    /// Tells whether a call might wait for an endpoint's first agent.
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        matches!(&self.route, Route::Supervised(endpoints) if endpoints.iter().any(Endpoint::is_starting))
+    }
+
     /// Ends the agents, whoever still holds the backend.
     pub fn close(&self) {
         self.closed.cancel();

@@ -55,6 +55,16 @@ struct Open {
     revision: Revision,
     backend: Arc<Pkcs11Backend>,
     credential: Arc<Credential>,
+    /// Of the revision before. It serves while this one starts: all nodes get a new password at the same moment.
+    former: Option<Arc<Pkcs11Backend>>,
+}
+
+impl Open {
+    fn in_use(&self) -> Arc<Pkcs11Backend> {
+        Arc::clone(
+            self.former.as_ref().filter(|_| self.backend.is_starting()).unwrap_or(&self.backend),
+        )
+    }
 }
 
 /// Returns what is set up on this machine. The agent's program lies beside the node's.
@@ -129,6 +139,10 @@ impl NodeHsms {
             return None;
         }
         self.tell_of_refusal(instance).await;
+        if let Some(open) = self.open.write().get_mut(&instance.id) {
+            // It ends with the last call that it serves.
+            open.former.take_if(|_| !open.backend.is_starting());
+        }
         self.unasked(instance).ok()
     }
 
@@ -147,7 +161,7 @@ impl NodeHsms {
         let mut all = self.open.write();
         if let Some(open) = all.get(&instance.id).filter(|open| open.revision <= instance.revision)
         {
-            open.backend.close();
+            open.former.iter().chain([&open.backend]).for_each(|backend| backend.close());
             all.remove(&instance.id);
         }
     }
@@ -194,7 +208,12 @@ impl NodeHsms {
             Arc::clone(&self.public),
             &self.runtime,
         );
-        Ok(Open { revision: instance.revision, backend: Arc::new(backend), credential })
+        Ok(Open {
+            revision: instance.revision,
+            backend: Arc::new(backend),
+            credential,
+            former: None,
+        })
     }
 
     /// Sends the caller on to another node only where a password was ready and this one found no token to give it to.
@@ -225,8 +244,11 @@ impl Hsms for NodeHsms {
         }
         let mut all = self.open.write();
         if found(&all, instance).is_none() {
-            // The connection before it ends with the last call that it serves.
-            all.insert(instance.id, self.connect(instance)?);
+            let serves = |former: &Arc<Pkcs11Backend>| {
+                former.endpoints().iter().any(|endpoint| endpoint.serving.is_ok())
+            };
+            let former = all.get(&instance.id).map(Open::in_use).filter(serves);
+            all.insert(instance.id, Open { former, ..self.connect(instance)? });
         }
         found(&all, instance).ok_or(CallError::GroundMoved)
     }
@@ -236,7 +258,13 @@ impl Hsms for NodeHsms {
             return Vec::new();
         };
         match self.unasked(instance) {
-            Ok(hsm) => hsm.endpoints(),
+            // The newest connection, in use yet or not: `reconnect` tells by it whether every node has taken the password.
+            Ok(_) => self
+                .open
+                .read()
+                .get(&instance.id)
+                .map(|open| open.backend.endpoints())
+                .unwrap_or_default(),
             Err(why) => {
                 let names = self.target(instance.id, &hsm.access).endpoints.into_iter();
                 names.map(|name| EndpointStatus { name, serving: Err(why.clone()) }).collect()
@@ -278,5 +306,5 @@ impl Hsms for NodeHsms {
 
 fn found(all: &HashMap<InstanceId, Open>, instance: &InstanceRecord) -> Option<Arc<dyn Hsm>> {
     let open = all.get(&instance.id).filter(|open| open.revision >= instance.revision)?;
-    Some(Arc::clone(&open.backend) as _)
+    Some(open.in_use() as _)
 }
