@@ -51,6 +51,12 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
     // With a good header, so that it gets as far as the token.
     let ciphertext = [&site.encrypt().await?.ciphertext[..], b"garbage"].concat().into();
     let garbage = v1::DecryptRequest { ciphertext, ..Default::default() };
+    let mut of_next_version = garbage.ciphertext.to_vec();
+    of_next_version[23] += 1;
+    let seen = site
+        .opens(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })
+        .await;
+    ensure!(seen.is_err_and(|error| error.to_string().contains("does not open")));
     let ends = Instant::now() + Duration::from_secs(3);
     let sender = async |_| {
         let mut refused = 0;

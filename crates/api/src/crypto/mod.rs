@@ -29,10 +29,10 @@ use crate::error::CallError;
 use crate::field;
 use crate::ground::Ground;
 use crate::handles::{Handles, Opened};
-use crate::hardware::Tally;
+use crate::hardware::{Tally, may_exist_elsewhere};
 use crate::limits::{DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, Work, cost};
 use crate::operation::{self as op, Operation};
-use crate::ports::{Backend, Backends, Freshness, Ports, check_connected};
+use crate::ports::{Backend, Backends, Ports, check_connected};
 use crate::records::Kept;
 use crate::stream::{self, Driver};
 
@@ -218,18 +218,17 @@ fn newest_usable<O: Operation>(
 }
 
 /// A key that rotates may have a version that other nodes know of already, and a good ciphertext must not be called invalid.
+/// Nor may a forged one be called unavailable: clients would hold that against the node.
 fn unknown_version<O: Operation>(
     call: &Entered<O>,
     key: &KeyRecord,
     version: KeyVersionNumber,
 ) -> CallError {
     let rotates = primary(call, key).is_ok_and(|primary| primary.origin == Some(Origin::Hsm));
-    let may_exist = key.primary.next() == Some(version)
-        || call.records().control().freshness() != Freshness::Fresh;
-    if rotates && may_exist {
-        CallError::NotDurableYet { key: key.id, version }
-    } else {
-        CallError::InvalidCiphertext
+    match rotates.then(|| may_exist_elsewhere(call.records().control().as_ref(), key.id, version)) {
+        None | Some(Ok(false)) => CallError::InvalidCiphertext,
+        Some(Ok(true)) => CallError::NotDurableYet { key: key.id, version },
+        Some(Err(error)) => error,
     }
 }
 

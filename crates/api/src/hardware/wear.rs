@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use twinkeep_core::hsm::{self, Change};
-use twinkeep_core::id::{KeyId, KeyVersionId, RequestId};
+use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber, RequestId};
 use twinkeep_core::outcome::Refusal;
-use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Wear};
+use twinkeep_core::record::{
+    InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Reservation, Wear,
+};
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
 
 use super::maker::WORK_MAX;
@@ -20,7 +22,7 @@ use crate::authorize::Asker;
 use crate::error::CallError;
 use crate::handles::template;
 use crate::keys::{drawn, seal_generated};
-use crate::ports::{ControlPlane, Ports};
+use crate::ports::{ControlError, ControlPlane, Freshness, Ports};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Reports in the life of a version: one for 65,536 encryptions, unless the instance rotates sooner.
@@ -147,6 +149,23 @@ impl Tally {
     }
 }
 
+/// Tells whether another node may have a version that this one has not found. [`rotate`] adds none before every node whose state
+/// is fresh knows of its reservation.
+pub(crate) fn may_exist_elsewhere(
+    control: &dyn ControlPlane,
+    key: KeyId,
+    version: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    // In this order: a view that is taken later is no older.
+    if control.freshness() != Freshness::Fresh {
+        return Ok(true);
+    }
+    let view = control.view();
+    let reserved = Reservation::list(&*view, Reservation::PREFIX, &[], usize::MAX)?;
+    Ok(reserved.iter().any(|reserved| reserved.key == key)
+        || KeyVersionRecord::load(&*view, &(key, version))?.is_some())
+}
+
 fn rotate_after(instance: &InstanceRecord) -> u64 {
     instance.hsm.as_ref().map_or(Wear::ROTATE_AFTER_MAX, |hsm| hsm.access.rotate_after)
 }
@@ -168,6 +187,12 @@ async fn rotate(
     let maker = Maker::new(ports, instance, asker, Instant::now() + WORK_MAX).await?;
     let (generated, pending) = maker.generate(next).await?;
     let sealed = seal_generated(ports, instance, &next, generated.material)?;
+    // What `may_exist_elsewhere` rests on.
+    let laggards =
+        ports.control.everywhere(pending.reserved.index, Instant::now() + WORK_MAX).await?;
+    if laggards.iter().any(|laggard| laggard.lease_left_ms > 0) {
+        return Err(ControlError::Unknown.into());
+    }
     propose(
         ports,
         Change::AddVersion { reserved: pending.reserved, expected: key.revision, sealed },
