@@ -25,6 +25,8 @@ use crate::keys::{drawn, seal_generated};
 use crate::ports::{ControlError, ControlPlane, Freshness, Ports};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// After a rotation that failed: each attempt costs log entries and synced audit records, and a full HSM stays full.
+const ROTATION_REST: Duration = Duration::from_secs(30);
 /// Reports in the life of a version: one for 65,536 encryptions, unless the instance rotates sooner.
 const STEPS: u64 = 1 << 14;
 
@@ -92,13 +94,17 @@ impl Tally {
 
     /// Apart from the reports, on which the limit rests: an HSM may take minutes to make a key.
     pub(super) async fn rotate_for_ever(&self, ports: &Ports) {
+        let mut pause = REPORT_EVERY;
         loop {
-            tokio::time::sleep(REPORT_EVERY).await;
+            tokio::time::sleep(std::mem::replace(&mut pause, REPORT_EVERY)).await;
             let used = std::mem::take(&mut *self.used.lock());
             for key in used {
                 match self.rotate_if_due(ports, key).await {
                     Ok(()) | Err(CallError::Refused(Refusal::RevisionMismatch { .. })) => {}
-                    Err(error) => tracing::warn!(%key, %error, "a key was not rotated"),
+                    Err(error) => {
+                        tracing::warn!(%key, %error, "a key was not rotated");
+                        pause = ROTATION_REST;
+                    }
                 }
             }
         }
