@@ -138,7 +138,15 @@ impl<S: Write> Apply<'_, S> {
         let all = Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)?;
         let (open, lapsed): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|old| old.expires_ms > now);
-        if open.iter().filter(|old| old.instance == new.instance).count() >= Reservation::OPEN_MAX {
+        let own = || open.iter().filter(|old| old.instance == new.instance);
+        if new.is_lasting(now)
+            && own().filter(|old| old.is_lasting(now)).count() >= Reservation::LASTING_MAX
+        {
+            let what =
+                "unfinished imports of an instance; finish one, or wait until it lapses".to_owned();
+            return Err(Refusal::LimitReached { what, max: Reservation::LASTING_MAX as u64 }.into());
+        }
+        if own().count() >= Reservation::OPEN_MAX {
             let what = "keys of an instance that are being made or imported".to_owned();
             return Err(Refusal::LimitReached { what, max: Reservation::OPEN_MAX as u64 }.into());
         }

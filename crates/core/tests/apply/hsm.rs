@@ -129,6 +129,18 @@ fn one_of_those_who_give_an_object_up_gets_its_reservation() {
 }
 
 #[test]
+fn unfinished_imports_leave_room_for_keys() {
+    let mut node = connected();
+    let mut is_reserved = |id, life_ms| {
+        let version = KeyVersionId::from_random([id; 16]);
+        let change = Change::Reserve { instance: HARDWARE, key: KEY, version, life_ms };
+        matches!(node.apply_one(change.into()), Outcome::Applied(_))
+    };
+    assert_eq!((0..70).filter(|id| is_reserved(*id, 86_400_000)).count(), 64);
+    assert!(is_reserved(70, 180_000));
+}
+
+#[test]
 fn moves_of_an_instance_are_these() {
     let row = |status: &InstanceStatus| {
         let after = InstanceEvent::ALL
