@@ -51,9 +51,10 @@ impl Coded for CallError {
             }
             Self::Checksum { .. } => Code::DataLoss,
             Self::NotFound { .. } => Code::NotFound,
-            Self::KeyUnusable { .. } | Self::OwnAdmin | Self::NotConnected(_) => {
-                Code::FailedPrecondition
-            }
+            Self::KeyUnusable { .. }
+            | Self::OwnAdmin
+            | Self::NotConnected(_)
+            | Self::ImportSpent(_) => Code::FailedPrecondition,
             Self::GroundMoved => Code::Aborted,
             Self::NotDurableYet { .. } | Self::StaleState { .. } | Self::DiskUnconfirmed => {
                 Code::Unavailable

@@ -94,6 +94,10 @@ module! {
         C_DecryptInit(mechanism: CK_MECHANISM_PTR, key: CK_ULONG);
         C_SignInit(mechanism: CK_MECHANISM_PTR, key: CK_ULONG);
         C_GenerateKey(mechanism: CK_MECHANISM_PTR, template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR);
+        C_UnwrapKey(
+            mechanism: CK_MECHANISM_PTR, by: CK_ULONG, wrapped: CK_BYTE_PTR, len: CK_ULONG,
+            template: CK_ATTRIBUTE_PTR, count: CK_ULONG, key: CK_ULONG_PTR
+        );
         C_GenerateRandom(out: CK_BYTE_PTR, len: CK_ULONG);
     }
     ending { C_Encrypt C_Decrypt C_Sign }

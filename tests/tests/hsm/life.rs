@@ -205,14 +205,7 @@ async fn hsm_unseals_a_node_that_has_no_passphrase() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn import_has_one_try_however_many_come_together() -> anyhow::Result<()> {
     let site = Site::start().await?;
-    let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
-    let garbage = v1::ImportKeyRequest {
-        import_id: begun.import_id,
-        spec: v1::KeySpec::Aes256.into(),
-        wrapped_transport_key: vec![1; 512].into(),
-        wrapped_material: vec![2; 40].into(),
-        ..Default::default()
-    };
+    let garbage = begin_import(&site).await?;
     let answers = join_all((0..16).map(|_| site.app.import_key(garbage.clone()))).await;
     let said = format!("{answers:?}");
     ensure!(
@@ -224,4 +217,28 @@ async fn import_has_one_try_however_many_come_together() -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_whose_agent_dies_says_so() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    for zone in ["a", "b"] {
+        site.shim(zone)?.set("C_UnwrapKey 1 exit")?;
+    }
+    site.typed(RECONNECT)?;
+    let said = format!("{:?}", site.app.import_key(begin_import(&site).await?).await);
+    ensure!(said.contains("begin another") && said.contains("the agent has ended"), "{said}");
+    Ok(())
+}
+
+/// Begins an import, and returns garbage to end it with.
+async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
+    let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
+    Ok(v1::ImportKeyRequest {
+        import_id: begun.import_id,
+        spec: v1::KeySpec::Aes256.into(),
+        wrapped_transport_key: vec![1; 512].into(),
+        wrapped_material: vec![2; 40].into(),
+        ..Default::default()
+    })
 }

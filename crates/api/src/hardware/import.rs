@@ -9,7 +9,7 @@ use twinkeep_core::record::{Origin, Record as _, Reservation};
 use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::Wrapped;
 use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
-use twinkeep_crypto::{Call, PublicKey};
+use twinkeep_crypto::{Call, Error as BackendError, PublicKey};
 use twinkeep_proto::v1;
 
 use super::maker::WORK_MAX;
@@ -77,7 +77,7 @@ impl Handle<op::ImportKey> for Hardware {
             hsm.unwrap(Call::within(WORK_MAX), &template, import, &wrapped).await
         };
         let (generated, pending) =
-            maker.make(Attempt::Unwrap, (&template).into(), WORK_MAX, work).await?;
+            maker.make(Attempt::Unwrap, (&template).into(), WORK_MAX, work).await.map_err(spent)?;
         let (key, reached) = self
             .keys
             .record(&instance, None, wanted, generated, Some((pending, Origin::External)))
@@ -87,6 +87,13 @@ impl Handle<op::ImportKey> for Hardware {
             durability: convert::durability(reached),
             state_index: reached.index,
         })
+    }
+}
+
+fn spent(error: CallError) -> CallError {
+    match error {
+        CallError::Backend(BackendError::Unavailable(why)) => CallError::ImportSpent(why),
+        other => other,
     }
 }
 
