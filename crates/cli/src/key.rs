@@ -94,7 +94,10 @@ impl Key {
         let mut effect = None;
         let (changed, durability) = match self {
             Self::Create(create) => {
-                let answer = client.create_key(create.request()).await?;
+                let request = create.request();
+                let is_slow = request.spec().short().starts_with("RSA");
+                let client = if is_slow { crate::hsm::patient(context, &client) } else { client };
+                let answer = client.create_key(request).await?;
                 (answer.key, answer.durability)
             }
             Self::Import { material, key } => {

@@ -151,7 +151,8 @@ impl Which {
     }
 }
 
-fn patient(context: &Context, client: &Client) -> Client {
+/// Gives calls [`SLOW_CALL`], unless the user has named a time.
+pub(crate) fn patient(context: &Context, client: &Client) -> Client {
     if context.has_timeout() { client.clone() } else { client.with_deadline(SLOW_CALL) }
 }
 
