@@ -169,6 +169,7 @@ impl Role {
                     | P::PreferZone
                     | P::SaveSnapshot
                     | P::RaiseClusterVersion
+                    | P::ListInstances
                     | P::DescribeHsm
                     | P::ListHsmOrphans
                     | P::DestroyHsmOrphan
