@@ -43,6 +43,7 @@ pub struct Credential {
     doubts: Mutex<Doubts>,
     refusal: OnceLock<Fault>,
     was_tried: AtomicBool,
+    is_retired: AtomicBool,
 }
 
 /// Logins of unknown outcome since the last success.
@@ -63,6 +64,7 @@ impl Credential {
             doubts: Mutex::default(),
             refusal: OnceLock::new(),
             was_tried: AtomicBool::new(false),
+            is_retired: AtomicBool::new(false),
         }
     }
 
@@ -80,6 +82,11 @@ impl Credential {
     /// Tells whether a token may have seen the password. If none has, another node may try it at no cost.
     pub fn was_tried(&self) -> bool {
         self.was_tried.load(Ordering::Relaxed)
+    }
+
+    /// Sends the password no more, since it has been replaced. Agents that have logged in go on.
+    pub fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
     }
 
     /// Fails where the password will not be sent again, so that no agent is started in vain.
@@ -104,6 +111,7 @@ impl Credential {
             sleep(NEWS_TIME).await;
             self.prepare(link).await?;
         }
+        self.check(before)?;
         *doubts = Doubts { count: before.count + 1, last_sent: Some(Instant::now()) };
         let was_tried = self.was_tried.swap(true, Ordering::Relaxed);
         let result = link.ask(&Job::LogIn(self.pin(link))).await;
@@ -135,6 +143,9 @@ impl Credential {
         let rest = doubts.rest();
         match self.refusal() {
             Some(refusal) => Err(refusal.clone()),
+            None if self.is_retired.load(Ordering::Relaxed) => {
+                Err(Kind::Device.fault("the password has been replaced"))
+            }
             None if doubts.last_sent.is_none_or(|sent| sent.elapsed() >= rest) => Ok(()),
             None => Err(doubts.fault(&format!("logins rest for {rest:?}, or until a `reconnect`"))),
         }
@@ -175,6 +186,13 @@ impl Doubts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retired_password_is_not_sent_and_is_no_refusal() {
+        let credential = Credential::new(USER_DEFAULT, SecretBytes::copy_of(b"old"));
+        credential.retire();
+        assert_eq!(credential.check(Doubts::default()).unwrap_err().kind, Kind::Device);
+    }
 
     #[test]
     fn rests_begin_after_two_doubts_and_grow_to_an_hour() {

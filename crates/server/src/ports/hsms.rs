@@ -61,9 +61,11 @@ struct Open {
 
 impl Open {
     fn in_use(&self) -> Arc<Pkcs11Backend> {
-        Arc::clone(
-            self.former.as_ref().filter(|_| self.backend.is_starting()).unwrap_or(&self.backend),
-        )
+        let serves = |hsm: &Pkcs11Backend| hsm.endpoints().iter().any(|one| one.serving.is_ok());
+        match &self.former {
+            Some(former) if self.backend.is_starting() && serves(former) => Arc::clone(former),
+            _ => Arc::clone(&self.backend),
+        }
     }
 }
 
@@ -244,11 +246,10 @@ impl Hsms for NodeHsms {
         }
         let mut all = self.open.write();
         if found(&all, instance).is_none() {
-            let serves = |former: &Arc<Pkcs11Backend>| {
-                former.endpoints().iter().any(|endpoint| endpoint.serving.is_ok())
-            };
-            let former = all.get(&instance.id).map(Open::in_use).filter(serves);
-            all.insert(instance.id, Open { former, ..self.connect(instance)? });
+            let new = self.connect(instance)?;
+            let former =
+                all.get(&instance.id).inspect(|old| old.credential.retire()).map(Open::in_use);
+            all.insert(instance.id, Open { former, ..new });
         }
         found(&all, instance).ok_or(CallError::GroundMoved)
     }
