@@ -117,6 +117,7 @@ pub(crate) async fn call<A: Answer>(
         paced: false,
         lately: Vec::new(),
         attempts: 0,
+        hsms_away: 0,
         has_begun: false,
         hedges: 0,
         hedge_at: began,
@@ -185,6 +186,8 @@ struct Race<'a, A> {
     /// The nodes that were tried since the last pause: hints must not send a call in circles between them.
     lately: Vec<Arc<Node>>,
     attempts: u32,
+    /// Those of them that met a node without its HSM. A change may have spent any number of others waiting for a leader.
+    hsms_away: u32,
     has_begun: bool,
     hedges: u32,
     /// When the attempts that are open have been silent for so long that another one is made.

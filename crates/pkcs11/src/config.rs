@@ -12,6 +12,7 @@ use twinkeep_pki::pem;
 use twinkeep_pki::text::from_toml;
 
 use crate::fault::{Fault, Kind};
+use crate::login::Credential;
 use crate::quirks::{Quirks, VENDORS};
 
 /// The name of the agent's program.
@@ -70,13 +71,15 @@ const fn hang_limit() -> Duration {
 }
 
 impl Target {
-    /// Checks what needs no HSM: the endpoints' files, and the security domain that they name.
+    /// Checks what needs no HSM: the endpoints' files, and that the security domain and the user fit them.
     ///
     /// # Errors
     /// The first file that is missing, wrong or of another domain.
-    pub fn check(&self) -> Result<(), Fault> {
+    pub fn check(&self, credential: &Credential) -> Result<(), Fault> {
         for name in &self.endpoints {
-            self.installation.endpoint(name)?.check_domain(&self.security_domain)?;
+            let config = self.installation.endpoint(name)?;
+            config.check_domain(&self.security_domain)?;
+            credential.check_user(&config.quirks)?;
         }
         Ok(())
     }

@@ -16,6 +16,7 @@ use twinkeep_envelope::SecretBytes;
 use crate::fault::{Fault, Kind};
 use crate::link::Link;
 use crate::metrics;
+use crate::quirks::Quirks;
 use crate::wire::{Answer, Job};
 
 /// Logins in a row whose outcome may be unknown before there is a rest.
@@ -25,14 +26,10 @@ const REST_MIN: Duration = Duration::from_secs(10);
 const REST_MAX: Duration = Duration::from_secs(3600);
 /// Time for another node to tell the cluster of a refusal, and for this one to hear of it.
 const NEWS_TIME: Duration = Duration::from_secs(1);
-/// Codes with which a login has not got as far as the password.
-const UNHEARD: [&str; 5] = [
-    "CKR_USER_PIN_NOT_INITIALIZED",
-    "CKR_TOKEN_NOT_PRESENT",
-    "CKR_DEVICE_REMOVED",
-    "CKR_SESSION_HANDLE_INVALID",
-    "CKR_SESSION_CLOSED",
-];
+/// Codes with which a login has not got as far as the password. `CKR_DEVICE_REMOVED` and `CKR_SESSION_CLOSED` are not among
+/// them: they tell of what happened *during* the call (PKCS#11 3.0, 5.1.2).
+const UNHEARD: [&str; 3] =
+    ["CKR_USER_PIN_NOT_INITIALIZED", "CKR_TOKEN_NOT_PRESENT", "CKR_SESSION_HANDLE_INVALID"];
 
 /// A user's password, and what has come of sending it.
 #[derive(Debug)]
@@ -95,7 +92,7 @@ impl Credential {
     }
 
     pub(crate) async fn log_in(&self, link: &Link) -> Result<(), Fault> {
-        self.check_user(link)?;
+        self.check_user(&link.quirks)?;
         sleep(self.delay).await;
         let mut doubts = self.doubts.lock().await;
         let before = *doubts;
@@ -152,8 +149,8 @@ impl Credential {
     }
 
     /// PKCS#11 has one user for each token. Another name would suggest a count of wrong passwords of its own.
-    fn check_user(&self, link: &Link) -> Result<(), Fault> {
-        if link.quirks.user_in_pin || self.user == USER_DEFAULT {
+    pub(crate) fn check_user(&self, quirks: &Quirks) -> Result<(), Fault> {
+        if quirks.user_in_pin || self.user == USER_DEFAULT {
             return Ok(());
         }
         Err(Kind::Device.fault(format!(

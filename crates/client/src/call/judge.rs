@@ -103,7 +103,9 @@ impl<A: Answer> Race<'_, A> {
             // neither forgotten at its next success nor paid for from the budget: it has cost the service nothing.
             Code::Unavailable if is_hsm_away => {
                 node.degraded();
-                if self.attempts < ATTEMPTS_MAX { self.unless_bound() } else { After::Wait }
+                self.hsms_away += 1;
+                let counted = if safety.writes() { self.hsms_away } else { self.attempts };
+                if counted < ATTEMPTS_MAX { self.unless_bound() } else { After::Wait }
             }
             Code::Unavailable => {
                 let unknown = safety.writes() && !not_done(status);

@@ -287,7 +287,7 @@ impl Hsms for NodeHsms {
             .map_err(vault_error)?;
         let (target, credential) =
             (self.target(instance.id, access), Credential::new(&access.user, password));
-        target.check().map_err(|fault| self.not_connected(fault, None))?;
+        target.check(&credential).map_err(|fault| self.not_connected(fault, None))?;
         let probe = instance.hsm.as_ref().map(|hsm| &hsm.findings.probe);
         let why = match survey(call, &target, &credential, probe, Arc::clone(&self.public)).await {
             Ok(findings) => return Ok((findings, sealed)),
