@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use metrics::gauge;
+use twinkeep_core::apply;
+use twinkeep_core::hsm::Change;
 use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
 use twinkeep_core::record::{
     InstanceRecord, InstanceStatus, KeyVersionRecord, Record as _, Reservation,
@@ -14,7 +16,7 @@ use twinkeep_crypto::hsm::Object;
 use twinkeep_proto::v1;
 
 use super::maker::WORK_MAX;
-use super::{Hardware, Maker, on_hardware};
+use super::{Hardware, Maker, on_hardware, propose};
 use crate::authorize::{Entered, Handle};
 use crate::error::CallError;
 use crate::field;
@@ -74,10 +76,24 @@ pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
         if !leads {
             found.set(0.0);
         } else if looks_led % LOOKS_PER_SWEEP == 1 {
+            if let Err(error) = abandon_lapsed(ports).await {
+                tracing::warn!(%error, "lapsed reservations stay until the next sweep");
+            }
             sweep(ports, &mut counts).await;
             found.set(counts.values().sum::<usize>() as f64);
         }
     }
+}
+
+/// Gives up what dying nodes have left reserved, and destroys nothing. While a key has a reservation, nodes cannot call a
+/// ciphertext of its next version invalid.
+async fn abandon_lapsed(ports: &Ports) -> Result<(), CallError> {
+    let now_ms = apply::now_ms(&*ports.control.view())?;
+    let all = Reservation::list(&*ports.control.view(), Reservation::PREFIX, &[], usize::MAX)?;
+    for Reservation { key, version, .. } in all.into_iter().filter(|one| one.expires_ms <= now_ms) {
+        propose(ports, Change::Abandon { key, version }).await?;
+    }
+    Ok(())
 }
 
 /// Counts the orphans of each connected instance. One whose HSM does not answer keeps its last count.

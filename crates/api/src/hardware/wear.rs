@@ -167,9 +167,12 @@ pub(crate) fn may_exist_elsewhere(
         return Ok(true);
     }
     let view = control.view();
+    let Some(KeyRecord { primary, .. }) = KeyRecord::load(&*view, &key)? else { return Ok(false) };
+    if primary.next() != Some(version) {
+        return Ok(version <= primary);
+    }
     let reserved = Reservation::list(&*view, Reservation::PREFIX, &[], usize::MAX)?;
-    Ok(reserved.iter().any(|reserved| reserved.key == key)
-        || KeyVersionRecord::load(&*view, &(key, version))?.is_some())
+    Ok(reserved.iter().any(|reserved| reserved.key == key))
 }
 
 fn rotate_after(instance: &InstanceRecord) -> u64 {
