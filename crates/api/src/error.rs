@@ -150,9 +150,9 @@ pub enum CallError {
     /// The same before a password was sent: another node may do better.
     #[error("the HSM was not connected, and no password was tried: {0}")]
     HsmNotReached(String),
-    /// The HSM failed during an import's one try. Sent again, the call would only hear that there is no such import.
+    /// The HSM or the cluster failed during an import's one try. Sent again, the call would only hear that there is no such import.
     #[error("the import has had its one try, so begin another: {0}")]
-    ImportSpent(twinkeep_crypto::Unavailable),
+    ImportSpent(String),
     /// The cluster was not changed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),

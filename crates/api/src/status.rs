@@ -263,7 +263,7 @@ pub(crate) fn status(
 
 /// Tells whether a change was refused before it was proposed, as [`ControlError`] says of each variant. Calls
 /// that change the cluster itself take several steps, so of them nothing is said.
-fn never_proposed(error: &CallError) -> bool {
+pub(crate) fn never_proposed(error: &CallError) -> bool {
     let error = match error {
         CallError::Control(error) => error,
         // The vault is asked for what goes into a change, before there is one.

@@ -9,7 +9,7 @@ use twinkeep_core::record::{Origin, Record as _, Reservation};
 use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::Wrapped;
 use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
-use twinkeep_crypto::{Call, Error as BackendError, PublicKey};
+use twinkeep_crypto::{Call, PublicKey};
 use twinkeep_proto::v1;
 
 use super::maker::WORK_MAX;
@@ -19,6 +19,7 @@ use crate::error::{CallError, Invalid};
 use crate::keys::{Wanted, drawn};
 use crate::limits::check;
 use crate::operation as op;
+use crate::status::never_proposed;
 use crate::{convert, field};
 
 const IMPORT_LIFE: Duration = Duration::from_secs(24 * 3600);
@@ -81,7 +82,8 @@ impl Handle<op::ImportKey> for Hardware {
         let (key, reached) = self
             .keys
             .record(&instance, None, wanted, generated, Some((pending, Origin::External)))
-            .await?;
+            .await
+            .map_err(spent)?;
         Ok(v1::ImportKeyResponse {
             key: Some(key),
             durability: convert::durability(reached),
@@ -90,11 +92,9 @@ impl Handle<op::ImportKey> for Hardware {
     }
 }
 
+/// Makes those errors final that a client would send the call again after.
 fn spent(error: CallError) -> CallError {
-    match error {
-        CallError::Backend(BackendError::Unavailable(why)) => CallError::ImportSpent(why),
-        other => other,
-    }
+    if never_proposed(&error) { CallError::ImportSpent(error.to_string()) } else { error }
 }
 
 fn wrapped(request: &v1::ImportKeyRequest, is_pair: bool) -> Result<Wrapped, CallError> {
