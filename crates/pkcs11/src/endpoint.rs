@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use twinkeep_core::name::EndpointName;
 use twinkeep_crypto::hsm::{EndpointStatus, Serving};
@@ -30,6 +30,8 @@ use crate::metrics;
 use crate::wire::{Answer, Job, Known};
 
 const PROBE_EVERY: Duration = Duration::from_secs(10);
+/// The same while ciphertexts do not open, which any caller can bring about.
+const PROBE_IN_DOUBT_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Endpoint {
     name: EndpointName,
@@ -49,6 +51,8 @@ pub(crate) struct Agent {
     breaker: Mutex<Breaker>,
     /// Goes up by one when the login is found lost, and again when it is back: even while it holds.
     login: watch::Sender<u64>,
+    /// A ciphertext has not opened. Mostly it was garbage, but the token may be the one that damages them.
+    doubt: Notify,
 }
 
 /// Keeps an agent running for an endpoint.
@@ -136,6 +140,9 @@ impl Agent {
         let failed = fault.is_some_and(|fault| fault.kind == Kind::Device);
         let opens = self.breaker.lock().opens(failed, Instant::now());
         let Some(fault) = fault else { return };
+        if fault.kind == Kind::Data {
+            self.doubt.notify_one();
+        }
         // A refusal is counted once, by the credential.
         if fault.kind != Kind::Credential {
             metrics::fault(fault.kind);
@@ -143,6 +150,12 @@ impl Agent {
         if opens || fault.kind == Kind::Credential {
             self.link.end(fault.clone());
         }
+    }
+
+    async fn until_probe_is_due(&self) {
+        sleep(PROBE_IN_DOUBT_EVERY).await;
+        // Due either way.
+        let _ = timeout(PROBE_EVERY - PROBE_IN_DOUBT_EVERY, self.doubt.notified()).await;
     }
 
     async fn probe(&self) -> Result<Serving, Fault> {
@@ -195,7 +208,13 @@ impl Supervisor {
         let link = Link::start(&installation.agent, config, Some(self.known.clone())).await?;
         self.credential.log_in(&link).await?;
         let breaker = Mutex::new(Breaker::closed(Instant::now()));
-        let agent = Arc::new(Agent { link, domain_checked, breaker, login: watch::Sender::new(0) });
+        let agent = Arc::new(Agent {
+            link,
+            domain_checked,
+            breaker,
+            login: watch::Sender::new(0),
+            doubt: Notify::new(),
+        });
         let serving = agent.probe().await?;
         self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
         tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint serves");
@@ -206,8 +225,10 @@ impl Supervisor {
     async fn tend(&self, agent: &Arc<Agent>) -> Result<Infallible, Fault> {
         let mut login = agent.login.subscribe();
         loop {
-            let was_lost =
-                timeout(PROBE_EVERY, login.wait_for(|login| login % 2 == 1)).await.is_ok();
+            let was_lost = tokio::select! {
+                _ = login.wait_for(|login| login % 2 == 1) => true,
+                () = agent.until_probe_is_due() => false,
+            };
             if was_lost {
                 self.credential.log_in(&agent.link).await?;
                 agent.login.send_modify(|login| *login += 1);

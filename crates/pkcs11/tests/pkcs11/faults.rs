@@ -101,15 +101,15 @@ async fn each_code_reaches_the_caller_as_what_it_means_and_opens_no_breaker() {
         ),
     ];
     for (codes, expected) in table {
-        // One for each row: the probe that follows a login would use up the next row's failure.
-        let bench = Bench::new().await;
-        let agent = bench.agent();
         for code in codes {
+            // One for each: the probe that follows a login or bad data would use up the next failure.
+            let bench = Bench::new().await;
+            let agent = bench.agent();
             let seen = format!("{:?}", bench.under(&format!("C_Decrypt 1 fail {code}")).await);
             assert!(seen.contains(expected), "{code:#x}: {seen}");
+            bench.under("").await.unwrap();
+            assert_eq!(bench.agent(), agent);
         }
-        bench.under("").await.unwrap();
-        assert_eq!(bench.agent(), agent);
     }
 }
 
@@ -241,6 +241,19 @@ async fn flipped_tags_fail_the_probe_and_a_slow_token_the_deadline() {
 }
 
 #[tokio::test]
+async fn ciphertext_that_does_not_open_brings_the_probe_forward() {
+    let bench = Bench::new().await;
+    bench.shim.set("C_Encrypt 1+ flip").unwrap();
+    let damaged =
+        bench.backend.encrypt(soon(), &bench.key, SymmetricDefault, b"m", &Context::NONE).await;
+    bench.decrypt(&damaged.unwrap()).await.unwrap_err();
+    let before_the_regular_one = Duration::from_secs(8);
+    tokio::time::timeout(before_the_regular_one, until("it is down", || bench.agent().is_err()))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
 async fn key_whose_answer_was_lost_is_made_once_and_an_unprotected_one_is_refused() {
     let bench = Bench::new().await;
     bench.shim.set(&format!("C_GenerateKey 1 lose {CKR_SESSION_CLOSED}")).unwrap();
@@ -350,7 +363,7 @@ async fn vendors_file_says_what_its_codes_mean() {
     std::fs::write(&quirks, [include_str!("../../quirks/softhsm.toml"), codes].concat()).unwrap();
     let bench =
         Bench::on(Rig::softhsm().with("\"softhsm\"", &format!("{:?}", quirks.path())), "").await;
-    for (function, expected) in [("C_Decrypt", "InvalidCiphertext"), ("C_DecryptInit", "Throttled")]
+    for (function, expected) in [("C_DecryptInit", "Throttled"), ("C_Decrypt", "InvalidCiphertext")]
     {
         let seen = bench.under(&format!("{function} 1 fail {}", CKR_VENDOR_DEFINED + 1)).await;
         assert!(format!("{seen:?}").contains(expected), "{seen:?}");
