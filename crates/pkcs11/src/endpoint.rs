@@ -96,7 +96,10 @@ impl Endpoint {
     }
 
     pub(crate) fn status(&self) -> EndpointStatus {
-        let serving = self.serving().map(|(_, serving)| serving).map_err(|fault| fault.text);
+        let serving = self
+            .serving()
+            .map(|(agent, probed)| Serving { sessions: agent.link.workers(), ..probed })
+            .map_err(|fault| fault.text);
         EndpointStatus { name: self.name.clone(), serving }
     }
 

@@ -190,6 +190,11 @@ impl Link {
         self.shared.books.lock().silent_ticks > STALL_TICKS
     }
 
+    /// Returns how many sessions take jobs.
+    pub(crate) fn workers(&self) -> u32 {
+        self.shared.books.lock().workers
+    }
+
     /// Kills the agent; all its jobs fail for this reason.
     pub(crate) fn end(&self, why: Fault) {
         self.shared.end(why);

@@ -76,8 +76,11 @@ impl Pool {
         let mut active = self.active.lock();
         let before = *active;
         *active = to(before);
-        super::answer(WORKERS_NOTICE, Ok(Answer::Number(*active)));
-        *active != before
+        let has_changed = *active != before;
+        if has_changed {
+            super::answer(WORKERS_NOTICE, Ok(Answer::Number(*active)));
+        }
+        has_changed
     }
 
     fn active(&self) -> u32 {
