@@ -26,7 +26,7 @@ use crate::fault::{Fault, Kind};
 use crate::frames::{Inbox, Outbox, When};
 use crate::metrics;
 use crate::quirks::Quirks;
-use crate::wire::{Answer, Job, Known, Lane, Response, Setup, WORKERS_NOTICE};
+use crate::wire::{Answer, Job, Known, Lane, Request, Response, Setup, WORKERS_NOTICE};
 
 /// Ticks in the hang limit.
 const HANG_TICKS: u32 = 20;
@@ -180,7 +180,7 @@ impl Link {
         let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
         let (id, when) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.outbox.send(&(id, lane, within_ms, job), when);
+        self.shared.outbox.send(&Request { id, within_ms, job, lane }, when);
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         result
     }

@@ -13,8 +13,21 @@ use crate::quirks::Quirks;
 /// What a probe key decrypts to, and the associated data of that.
 pub(crate) const PROBE_TEXT: &[u8] = b"twinkeep-hsm-probe-v1";
 
-/// A number that the answer repeats, whose job it is, the milliseconds within which the job has to be begun, and the job.
-pub(crate) type Request = (u64, Lane, u64, Job);
+/// A job on its way: borrowed by the node, owned by the agent.
+#[derive(Encode, Decode)]
+pub(crate) struct Request<J> {
+    /// The answer repeats it.
+    #[n(0)]
+    pub(crate) id: u64,
+    /// The job has to be begun by then.
+    #[n(1)]
+    pub(crate) within_ms: u64,
+    #[n(2)]
+    pub(crate) job: J,
+    #[n(3)]
+    pub(crate) lane: Lane,
+}
+
 /// Stands for a caller, or for a few.
 pub(crate) type Lane = usize;
 pub(crate) type Response = (u64, Result<Answer, Fault>);

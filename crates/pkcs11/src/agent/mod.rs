@@ -46,7 +46,7 @@ pub fn serve() -> io::Result<()> {
     socket.peer_addr()?;
     let mut inbox = Inbox::new(socket.try_clone()?);
     thread::Builder::new().spawn(|| OUTBOX.pump(socket))?;
-    while let Ok((id, _, _, Job::Open(setup))) = inbox.receive::<Request>() {
+    while let Ok(Request { id, job: Job::Open(setup), .. }) = inbox.receive() {
         match Token::open(*setup) {
             Ok(token) => {
                 answer(id, Ok(Answer::Bytes(token.name.clone().into_bytes())));
@@ -61,7 +61,7 @@ pub fn serve() -> io::Result<()> {
 fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     let mut login = Login::new(&pool.token);
     let (mut has_workers, mut tasks) = (false, Vec::new());
-    while let Ok((id, lane, within_ms, job)) = inbox.receive::<Request>() {
+    while let Ok(Request { id, within_ms, job, lane }) = inbox.receive() {
         match job {
             Job::PrepareLogin => answer(id, login.prepare().map(|low| Answer::Number(low.into()))),
             Job::LogIn(pin) => answer(id, login.log_in(pin).map(|()| Answer::Done)),
