@@ -39,7 +39,8 @@ impl Reservation {
     /// Tells whether it has more than an hour to live, as only that of an import does.
     #[must_use]
     pub const fn is_lasting(&self, now_ms: UnixMs) -> bool {
-        self.expires_ms.saturating_sub(now_ms) > 3_600_000
+        const HOUR_MS: u64 = 3_600_000;
+        self.expires_ms.saturating_sub(now_ms) > HOUR_MS
     }
 }
 

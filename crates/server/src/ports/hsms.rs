@@ -246,10 +246,12 @@ impl Hsms for NodeHsms {
         }
         let mut all = self.open.write();
         if found(&all, instance).is_none() {
-            let new = self.connect(instance)?;
-            let former =
-                all.get(&instance.id).inspect(|old| old.credential.retire()).map(Open::in_use);
-            all.insert(instance.id, Open { former, ..new });
+            let mut new = self.connect(instance)?;
+            if let Some(old) = all.get(&instance.id) {
+                old.credential.retire();
+                new.former = Some(old.in_use());
+            }
+            all.insert(instance.id, new);
         }
         found(&all, instance).ok_or(CallError::GroundMoved)
     }
