@@ -34,6 +34,8 @@ pub(crate) enum Hsm {
     #[command(mut_arg("via", |via| via.required(true)), mut_arg("security_domain", |file| file.required(true)))]
     Connect(Connect),
     /// Gives an instance its password again, or a connected one a new one. What is left out stays as it was.
+    ///
+    /// One node tries it. Where logins fail at that node's HSM, `--endpoint` names a node of the other zone.
     Reconnect(Connect),
     /// Takes the credential away and stops all use of the instance's keys, which stay in the HSM.
     Disconnect {

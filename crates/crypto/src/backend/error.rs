@@ -96,7 +96,7 @@ pub enum Unavailable {
         waiting: usize,
     },
     /// The holder of the key has no room for the call.
-    #[error("the HSM is out of sessions or memory; send the call again later")]
+    #[error("the HSM is busy, or out of sessions or memory; try again later")]
     Throttled,
     /// The holder of the key cannot be reached from this node, or does not work; with what is known of it.
     #[error("this node's HSM does not serve ({0}); call a node of the other zone")]

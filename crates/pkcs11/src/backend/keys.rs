@@ -190,7 +190,7 @@ impl Pkcs11Backend {
         self.offered(template)
             .first()
             .copied()
-            .ok_or_else(|| self.unsupported(template, "its work here"))
+            .ok_or_else(|| self.unsupported(template, "its default algorithm"))
     }
 
     fn has_sha1_only(&self) -> bool {
