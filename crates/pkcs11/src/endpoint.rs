@@ -163,12 +163,12 @@ impl Agent {
 
     async fn probe(&self) -> Result<Serving, Fault> {
         let began = Instant::now();
-        let sessions = self.link.ask(&Job::Probe).await?.number()?;
+        self.link.ask(&Job::Probe).await?;
         let latency = began.elapsed();
         metrics::probed(latency);
         Ok(Serving {
             agent_pid: self.link.pid,
-            sessions,
+            sessions: self.link.workers(),
             latency,
             domain_checked: self.domain_checked,
         })

@@ -108,6 +108,7 @@ impl Credential {
             sleep(NEWS_TIME).await;
             self.prepare(link).await?;
         }
+        // Once more: it may have been replaced while the token was asked.
         self.check(before)?;
         *doubts = Doubts { count: before.count + 1, last_sent: Some(Instant::now()) };
         let was_tried = self.was_tried.swap(true, Ordering::Relaxed);

@@ -46,7 +46,7 @@ pub(crate) enum Job {
     /// The agent uses the PIN once and does not keep it.
     #[n(3)]
     LogIn(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
-    /// The deep probe. Answered with the number of sessions.
+    /// The deep probe.
     #[n(4)]
     Probe,
     #[n(5)]

@@ -52,6 +52,7 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
     let ciphertext = [&site.encrypt().await?.ciphertext[..], b"garbage"].concat().into();
     let garbage = v1::DecryptRequest { ciphertext, ..Default::default() };
     let mut of_next_version = garbage.ciphertext.to_vec();
+    // The header ends with the version's number.
     of_next_version[23] += 1;
     let seen = site
         .opens(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })

@@ -1,4 +1,6 @@
-//! Tasks that wait for a session. Lanes take turns, so that a caller waits for one task of each other caller, and not for all.
+//! Tasks that wait for a session. Lanes go round-robin, so that a caller waits for one task of each other caller, and not for all.
+//!
+//! The software backend's fair queue does not fit: it knows no deadlines, and here each task has to be answered in time.
 
 use std::collections::VecDeque;
 use std::time::Instant;

@@ -20,7 +20,7 @@ pub(super) struct Pool {
     pub(super) token: Token,
     tasks: Mutex<Queue>,
     news: Condvar,
-    /// Workers that take tasks: never none, so that each task gets an answer.
+    /// Workers that take tasks: once started never none, so that each task gets an answer.
     active: Mutex<u32>,
 }
 
@@ -172,7 +172,7 @@ fn work(pool: &Pool, session: &Session<'_>, job: &Job) -> Result<Answer, Fault> 
         Job::Use { key, operation, data } => {
             session.operate(*key, operation, data).map(Answer::Bytes)
         }
-        Job::Probe => session.deep_probe().map(|()| Answer::Number(pool.active())),
+        Job::Probe => session.deep_probe().map(|()| Answer::Done),
         Job::Generate(new) => session.generate(new).map(Answer::Bytes),
         Job::Unwrap(new, parcel) => session.import(new, parcel).map(|()| Answer::Done),
         Job::List(instance) => session.list(*instance).map(Answer::Objects),
