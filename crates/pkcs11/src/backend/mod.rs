@@ -31,7 +31,7 @@ use twinkeep_envelope::{Context, SecretBytes};
 use zeroize::Zeroizing;
 
 use crate::config::Target;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Supervisor};
 use crate::login::Credential;
 use crate::route::Route;
 use crate::wire::{self, Job, Known, Operation};
@@ -72,7 +72,7 @@ impl Pkcs11Backend {
         let (endpoints, supervisors): (_, Vec<_>) = target
             .endpoints
             .iter()
-            .map(|name| Endpoint::new(name, target, &known, credential))
+            .map(|name| Supervisor::new(name, target, &known, credential))
             .unzip();
         let backend = Self::new(target.instance, Route::Supervised(endpoints), findings, public);
         for supervisor in supervisors {

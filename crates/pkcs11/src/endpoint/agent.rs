@@ -1,0 +1,100 @@
+//! An agent in service, and what its jobs tell the supervisor.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use twinkeep_crypto::Call;
+use twinkeep_crypto::hsm::Serving;
+
+use crate::breaker::Breaker;
+use crate::fault::{Fault, Kind};
+use crate::link::Link;
+use crate::metrics;
+use crate::wire::{Answer, Job};
+
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+/// The same while ciphertexts do not open, which any caller can bring about.
+const PROBE_IN_DOUBT_EVERY: Duration = Duration::from_secs(1);
+
+/// An agent that has logged in.
+pub(crate) struct Agent {
+    pub(super) link: Link,
+    domain_checked: bool,
+    breaker: Mutex<Breaker>,
+    /// Goes up by one when the login is found lost, and again when it is back: even while it holds.
+    pub(super) login: watch::Sender<u64>,
+    /// A ciphertext has not opened. Mostly it was garbage, but the token may be the one that damages them.
+    doubt: Notify,
+}
+
+impl Agent {
+    pub(super) fn new(link: Link, domain_checked: bool) -> Self {
+        Self {
+            link,
+            domain_checked,
+            breaker: Mutex::new(Breaker::closed(Instant::now())),
+            login: watch::Sender::new(0),
+            doubt: Notify::new(),
+        }
+    }
+
+    /// Has a job done, after a new login if it takes one, and holds what comes of it against the breaker.
+    pub(crate) async fn ask(&self, call: Call, job: &Job) -> Result<Answer, Fault> {
+        let login = *self.login.borrow();
+        let mut result = self.link.ask_for(call, job).await;
+        if result.as_ref().is_err_and(|fault| fault.kind == Kind::LoggedOut) {
+            self.login_after(login).await?;
+            result = self.link.ask_for(call, job).await;
+        }
+        self.count(result.as_ref().err());
+        result
+    }
+
+    /// Waits for a later login than the one that a job was sent under. However many ask, there is one.
+    async fn login_after(&self, sent_under: u64) -> Result<(), Fault> {
+        let lost = sent_under | 1;
+        self.login.send_modify(|login| *login = lost.max(*login));
+        let mut login = self.login.subscribe();
+        tokio::select! {
+            _ = login.wait_for(|login| *login > lost) => Ok(()),
+            why = self.link.ended() => Err(why),
+        }
+    }
+
+    fn count(&self, fault: Option<&Fault>) {
+        let failed = fault.is_some_and(|fault| fault.kind == Kind::Device);
+        let opens = self.breaker.lock().opens(failed, Instant::now());
+        let Some(fault) = fault else { return };
+        if fault.kind == Kind::Data {
+            self.doubt.notify_one();
+        }
+        // A refusal is counted once, by the credential.
+        if fault.kind != Kind::Credential {
+            metrics::fault(fault.kind);
+        }
+        if opens || fault.kind == Kind::Credential {
+            self.link.end(fault.clone());
+        }
+    }
+
+    pub(super) async fn until_probe_is_due(&self) {
+        sleep(PROBE_IN_DOUBT_EVERY).await;
+        // Due either way.
+        let _ = timeout(PROBE_EVERY - PROBE_IN_DOUBT_EVERY, self.doubt.notified()).await;
+    }
+
+    pub(super) async fn probe(&self) -> Result<Serving, Fault> {
+        let began = Instant::now();
+        self.link.ask(&Job::Probe).await?;
+        let latency = began.elapsed();
+        metrics::probed(latency);
+        Ok(Serving {
+            agent_pid: self.link.pid,
+            sessions: self.link.workers(),
+            latency,
+            domain_checked: self.domain_checked,
+        })
+    }
+}
