@@ -60,6 +60,9 @@ pub(crate) enum Kind {
     /// The caller's time is over.
     #[n(14)]
     Late,
+    /// The token shows several objects for one id, so none is used.
+    #[n(15)]
+    Ambiguous,
 }
 
 impl Kind {
@@ -67,12 +70,17 @@ impl Kind {
         Fault { kind: self, text: text.to_string() }
     }
 
+    /// Tells whether a search did not give the one key that it should, and another agent's might.
+    pub(crate) const fn is_miss(self) -> bool {
+        matches!(self, Self::NotFound | Self::Ambiguous)
+    }
+
     /// Returns its label in metrics.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::LoggedOut => "logged_out",
             Self::SessionLost => "session_lost",
-            Self::StaleHandle | Self::NotFound => "key_not_found",
+            Self::StaleHandle | Self::NotFound | Self::Ambiguous => "key_not_found",
             Self::Device => "device",
             Self::Isolated => "isolated",
             Self::Throttled => "throttled",
@@ -96,9 +104,11 @@ pub(crate) const NOT_OFFERED: InvalidInput = InvalidInput::Unfit {
 impl From<Fault> for Error {
     fn from(Fault { kind, text }: Fault) -> Self {
         match kind {
-            Kind::LoggedOut | Kind::SessionLost | Kind::Device | Kind::Isolated => {
-                Self::Unavailable(Unavailable::Unreachable(text))
-            }
+            Kind::LoggedOut
+            | Kind::SessionLost
+            | Kind::Device
+            | Kind::Isolated
+            | Kind::Ambiguous => Self::Unavailable(Unavailable::Unreachable(text)),
             Kind::StaleHandle | Kind::NotFound => Self::Unavailable(Unavailable::KeyNotFound),
             Kind::Throttled => Self::Unavailable(Unavailable::Throttled),
             Kind::Credential => Blocked::Credential(text).into(),

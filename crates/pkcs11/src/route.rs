@@ -41,13 +41,7 @@ async fn in_order(endpoints: &[Endpoint], call: Call, job: &Job) -> Result<Answe
         let fault = match endpoint.agent().await {
             Err(down) => down,
             Ok(agent) => match agent.ask(call, job).await {
-                Err(fault)
-                    if tries > 1
-                        && matches!(
-                            fault.kind,
-                            Kind::Device | Kind::Isolated | Kind::NotFound | Kind::Throttled
-                        ) =>
-                {
+                Err(fault) if tries > 1 && may_go_elsewhere(fault.kind) => {
                     tries -= 1;
                     fault
                 }
@@ -57,6 +51,10 @@ async fn in_order(endpoints: &[Endpoint], call: Call, job: &Job) -> Result<Answe
         first.get_or_insert(fault);
     }
     Err(first.unwrap_or_else(no_endpoint))
+}
+
+const fn may_go_elsewhere(kind: Kind) -> bool {
+    kind.is_miss() || matches!(kind, Kind::Device | Kind::Isolated | Kind::Throttled)
 }
 
 pub(crate) fn no_endpoint() -> Fault {

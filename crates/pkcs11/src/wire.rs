@@ -75,6 +75,9 @@ pub(crate) enum Job {
     /// Answered with the bits of the longest RSA key that the token makes.
     #[n(10)]
     RsaBitsMax,
+    /// Searches for a secret or private key, and does nothing with it.
+    #[n(11)]
+    Find(#[n(0)] KeyVersionId),
 }
 
 impl Job {

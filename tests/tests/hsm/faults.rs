@@ -1,5 +1,6 @@
 //! What callers and operators see when HSMs fail.
 
+use futures::future::try_join_all;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -185,6 +186,33 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     let seen = only.decrypt(site.encrypt().await?).await;
     ensure!(seen.is_err_and(|error| error.to_string().contains("does not find the key")));
     Ok(())
+}
+
+/// Chaos once ended with a node that did not find a key for good. SoftHSM hides what two processes make in the same moment from
+/// one of them, and a client that hedges brings that about.
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_nodes_make_at_once_come_to_work_on_all_of_them() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let nodes = ["a1", "a2", "b1", "b2"]
+        .iter()
+        .map(|name| site.cluster.client_at("app", site.cluster.node(name)?));
+    let nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
+    let make = async |node: &Client| {
+        let made = node.with_deadline(WAIT_MAX).create_key(site.cluster.new_key()?).await?;
+        let key_id = made.key.context("no key")?.key_id;
+        anyhow::Ok(v1::EncryptRequest { key_id, plaintext: "text".into(), ..Default::default() })
+    };
+    site.unnoticed("keys made at once", async {
+        for _ in 0..10 {
+            for request in try_join_all(nodes.iter().map(make)).await? {
+                for node in &nodes {
+                    until(async || Ok(node.encrypt(request.clone()).await.map(drop)?)).await?;
+                }
+            }
+        }
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -124,10 +124,18 @@ impl Session<'_> {
             Some(result) => return result,
             None => {}
         }
-        let missing = || Kind::NotFound.fault(format!("the token has no key {id}"));
-        let handle = self.find(id, class)?.ok_or_else(missing)?;
+        let handle = self.find(id, class)?.ok_or_else(|| missing(id))?;
         self.remember(id, handle);
         work(handle)
+    }
+
+    pub(super) fn check_present(&self, id: KeyVersionId) -> Result<(), Fault> {
+        for class in [ObjectClass::SECRET_KEY, ObjectClass::PRIVATE_KEY] {
+            if self.find(id, class)?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(missing(id))
     }
 
     pub(super) fn remember(&self, id: KeyVersionId, handle: ObjectHandle) {
@@ -147,7 +155,7 @@ impl Session<'_> {
         match self.token.mapped(self.find_objects(&template))?[..] {
             [] => Ok(None),
             [only] => Ok(Some(only)),
-            _ => Err(Kind::Bug.fault(format!("the token has several keys {id}"))),
+            _ => Err(Kind::Ambiguous.fault(format!("the token has several keys {id}"))),
         }
     }
 }
@@ -210,4 +218,8 @@ impl<'a> Login<'a> {
             result => self.token.mapped(result),
         }
     }
+}
+
+fn missing(id: KeyVersionId) -> Fault {
+    Kind::NotFound.fault(format!("the token has no key {id}"))
 }

@@ -177,6 +177,7 @@ fn work(pool: &Pool, session: &Session<'_>, job: &Job) -> Result<Answer, Fault> 
         Job::Unwrap(new, parcel) => session.import(new, parcel).map(|()| Answer::Done),
         Job::List(instance) => session.list(*instance).map(Answer::Objects),
         Job::Destroy { id, label } => session.destroy(*id, label).map(|()| Answer::Done),
+        Job::Find(key) => session.check_present(*key).map(|()| Answer::Done),
         Job::RsaBitsMax => pool.token.rsa_bits_max().map(Answer::Number),
         Job::Open(_) | Job::PrepareLogin | Job::LogIn(_) => Err(out_of_turn()),
     }

@@ -5,9 +5,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use twinkeep_core::id::KeyVersionId;
 use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::Serving;
 
+use super::misses::Misses;
 use crate::breaker::Breaker;
 use crate::fault::{Fault, Kind};
 use crate::link::Link;
@@ -27,6 +30,9 @@ pub(crate) struct Agent {
     pub(super) login: watch::Sender<u64>,
     /// A ciphertext has not opened. Mostly it was garbage, but the token may be the one that damages them.
     doubt: Notify,
+    pub(super) misses: Misses,
+    /// Another one has its place. It finishes its jobs, and nobody logs it in again.
+    pub(super) relieved: CancellationToken,
 }
 
 impl Agent {
@@ -37,6 +43,8 @@ impl Agent {
             breaker: Mutex::new(Breaker::closed(Instant::now())),
             login: watch::Sender::new(0),
             doubt: Notify::new(),
+            misses: Misses::default(),
+            relieved: CancellationToken::new(),
         }
     }
 
@@ -49,7 +57,27 @@ impl Agent {
             result = self.link.ask_for(call, job).await;
         }
         self.count(result.as_ref().err());
+        if let (Job::Use { key, .. }, Err(fault)) = (job, &result)
+            && fault.kind.is_miss()
+        {
+            self.misses.note(*key);
+        }
         result
+    }
+
+    /// Looks for the missed keys once more, and returns those that have not turned up.
+    pub(super) async fn still_missing(&self) -> Vec<KeyVersionId> {
+        let mut missing = Vec::new();
+        for key in self.misses.take() {
+            if self.find(key).await.is_err_and(|fault| fault.kind.is_miss()) {
+                missing.push(key);
+            }
+        }
+        missing
+    }
+
+    pub(super) async fn find(&self, key: KeyVersionId) -> Result<(), Fault> {
+        self.link.ask(&Job::Find(key)).await.map(drop)
     }
 
     /// Waits for a later login than the one that a job was sent under. However many ask, there is one.
@@ -60,6 +88,7 @@ impl Agent {
         tokio::select! {
             _ = login.wait_for(|login| *login > lost) => Ok(()),
             why = self.link.ended() => Err(why),
+            () = self.relieved.cancelled() => Err(Kind::Device.fault("the agent has been relieved")),
         }
     }
 

@@ -8,9 +8,12 @@
 //!                    └────────────────────────────┘
 //! ```
 //!
+//! An agent that serves but overlooks a key is relieved by one that sees it, and the endpoint is not down in between (ADR 25).
+//!
 //! No caller's call is spent on finding out whether an endpoint is back, and none logs in: it could be dropped halfway.
 
 mod agent;
+mod misses;
 mod supervisor;
 
 use std::sync::Arc;

@@ -1,12 +1,14 @@
-//! The task that starts an endpoint's agents, logs them in and probes them.
+//! The task that starts an endpoint's agents, logs them in, probes and relieves them.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
+use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::name::EndpointName;
+use twinkeep_crypto::hsm::Serving;
 use twinkeep_crypto::random;
 
 use super::{Agent, Endpoint, State};
@@ -17,6 +19,9 @@ use crate::link::Link;
 use crate::login::Credential;
 use crate::wire::Known;
 
+/// An agent, with what its first probe has shown.
+type Probed = (Arc<Agent>, Serving);
+
 /// Keeps an agent running for an endpoint.
 pub(crate) struct Supervisor {
     name: EndpointName,
@@ -24,6 +29,8 @@ pub(crate) struct Supervisor {
     known: Known,
     credential: Arc<Credential>,
     state: watch::Sender<State>,
+    /// The one that serves, and those it has relieved: each of them ends when its last caller leaves.
+    agents: Vec<Weak<Agent>>,
 }
 
 impl Supervisor {
@@ -40,22 +47,19 @@ impl Supervisor {
             known: known.clone(),
             credential: Arc::clone(credential),
             state,
+            agents: Vec::new(),
         };
         (Endpoint { name: name.clone(), state: seen }, supervisor)
     }
 
-    /// Runs until it is dropped, which ends the agent.
-    pub(crate) async fn run(self) {
+    /// Runs until it is dropped, which ends the agents.
+    pub(crate) async fn run(mut self) {
         let mut backoff = Backoff::default();
         loop {
             let (fault, served) = match self.start().await {
-                Ok(agent) => {
+                Ok(first) => {
                     let began = Instant::now();
-                    let fault = tokio::select! {
-                        why = agent.link.ended() => why,
-                        Err(why) = self.tend(&agent) => why,
-                    };
-                    (fault, began.elapsed())
+                    (self.serve(first).await, began.elapsed())
                 }
                 Err(fault) => (fault, Duration::ZERO),
             };
@@ -66,12 +70,11 @@ impl Supervisor {
             } else {
                 Kind::Device.fault(fault)
             });
-            let chance = random::bytes(1).map_or(0, |byte| byte[0]);
-            sleep(backoff.after(served, chance)).await;
+            sleep(backoff.after(served, chance())).await;
         }
     }
 
-    async fn start(&self) -> Result<Arc<Agent>, Fault> {
+    async fn start(&self) -> Result<Probed, Fault> {
         self.credential.check_usable().await?;
         let installation = &self.target.installation;
         let config = installation.endpoint(&self.name)?;
@@ -80,9 +83,58 @@ impl Supervisor {
         self.credential.log_in(&link).await?;
         let agent = Arc::new(Agent::new(link, domain_checked));
         let serving = agent.probe().await?;
-        self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
-        tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint serves");
-        Ok(agent)
+        Ok((agent, serving))
+    }
+
+    /// Gives callers an agent, and then each that relieves it, until one fails.
+    async fn serve(&mut self, mut next: Probed) -> Fault {
+        loop {
+            let (agent, serving) = next;
+            self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
+            tracing::info!(instance = %self.target.instance, endpoint = %self.name, agent = serving.agent_pid, "an HSM endpoint serves");
+            self.agents.retain(|agent| agent.strong_count() > 0);
+            self.agents.push(Arc::downgrade(&agent));
+            next = tokio::select! {
+                why = agent.link.ended() => return why,
+                Err(why) = self.tend(&agent) => return why,
+                relief = self.relief(&agent) => relief,
+            };
+            agent.relieved.cancel();
+        }
+    }
+
+    /// Returns a new agent that sees a key which this one overlooks, if that ever happens.
+    async fn relief(&self, agent: &Agent) -> Probed {
+        let mut backoff = Backoff::default();
+        loop {
+            let began = Instant::now();
+            agent.misses.until_any().await;
+            // An HSM cluster may still be copying the key. And whoever calls for one that is gone must not set the pace of logins.
+            sleep(backoff.after(began.elapsed(), chance())).await;
+            match self.start_seeing(&agent.still_missing().await).await {
+                Ok(Some(relief)) => return relief,
+                Ok(None) => {}
+                Err(fault) => {
+                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "no second agent could look for a missing key")
+                }
+            }
+        }
+    }
+
+    /// Starts an agent, and keeps it if it sees one of the keys.
+    async fn start_seeing(&self, keys: &[KeyVersionId]) -> Result<Option<Probed>, Fault> {
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let (agent, serving) = self.start().await?;
+        for key in keys {
+            let Err(fault) = agent.find(*key).await else {
+                tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %key, "the HSM's library overlooked a key, and is loaded anew");
+                return Ok(Some((agent, serving)));
+            };
+            tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %key, %fault, "a second agent does not find a key either");
+        }
+        Ok(None)
     }
 
     /// Probes, and logs in where that was lost, until either fails.
@@ -112,8 +164,9 @@ impl Supervisor {
     }
 
     fn go_down(&self, why: Fault) {
-        if let State::Serving(agent, _) = self.state.send_replace(State::Down(why.clone())) {
-            agent.link.end(why);
+        self.state.send_replace(State::Down(why.clone()));
+        for agent in self.agents.iter().filter_map(Weak::upgrade) {
+            agent.link.end(why.clone());
         }
     }
 }
@@ -122,4 +175,8 @@ impl Drop for Supervisor {
     fn drop(&mut self) {
         self.go_down(Kind::Device.fault("the connection was closed"));
     }
+}
+
+fn chance() -> u8 {
+    random::bytes(1).map_or(0, |byte| byte[0])
 }

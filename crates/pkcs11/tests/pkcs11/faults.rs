@@ -377,9 +377,9 @@ async fn failed_survey_leaves_nothing_in_the_token_and_a_good_one_its_probe_key(
     for function in ["C_GetAttributeValue", "C_Encrypt", "C_Sign"] {
         shim.set(&format!("{function} 1+ fail {CKR_DEVICE_ERROR}")).unwrap();
         rig.survey(PIN, None).await.unwrap_err();
-        assert_eq!(rig.objects(), 0, "{function}");
+        assert_eq!(rig.objects().len(), 0, "{function}");
     }
     shim.set("").unwrap();
     rig.survey(PIN, None).await.unwrap();
-    assert_eq!(rig.objects(), 1);
+    assert_eq!(rig.objects().len(), 1);
 }

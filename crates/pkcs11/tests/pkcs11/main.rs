@@ -4,6 +4,7 @@
 mod faults;
 mod keys;
 mod rig;
+mod sharing;
 
 mod softhsm {
     twinkeep_crypto::conformance_tests!(subject);

@@ -94,11 +94,14 @@ impl Rig {
         self.folder.path().join("test.toml")
     }
 
-    /// Counts the objects of a SoftHSM token, each of which is a file beside the token's own.
-    pub(crate) fn objects(&self) -> usize {
+    /// Returns the objects of a SoftHSM token, each of which is a file beside the token's own.
+    pub(crate) fn objects(&self) -> Vec<PathBuf> {
         let within = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
         let files = within(self.folder.path().join("store")).flat_map(within);
-        files.filter(|file| file.extension().is_some_and(|ending| ending == "object")).count() - 1
+        files
+            .filter(|file| file.extension().is_some_and(|ending| ending == "object"))
+            .filter(|file| !file.ends_with("token.object"))
+            .collect()
     }
 
     /// Changes a piece of the endpoint's file.

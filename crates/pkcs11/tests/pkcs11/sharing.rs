@@ -1,0 +1,202 @@
+//! One token, several processes and threads: what one makes, all come to see (ADR 25).
+//!
+//! SoftHSM lists a token's files when it starts and when a counter has changed. So it overlooks a file that a test puts there,
+//! just as it does one whose count it has lost.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use twinkeep_core::key::{Algorithm, KeySpec};
+use twinkeep_crypto::hsm::Hsm as _;
+use twinkeep_crypto::{Error, KeyBackend as _, KeyHandle, Message, Unavailable};
+use twinkeep_hsm_shim::Shim;
+use twinkeep_hsm_shim::sys::{CKR_SESSION_COUNT, CKR_USER_NOT_LOGGED_IN};
+use twinkeep_pkcs11::Pkcs11Backend;
+
+use crate::rig::{PIN, Rig, soon, template, until};
+
+/// Well past the first pause before a second agent.
+const SECOND_LOOK: Duration = Duration::from_secs(3);
+
+/// A key of the token, and the files that SoftHSM has it in.
+struct Stored {
+    key: KeyHandle,
+    files: Vec<PathBuf>,
+}
+
+/// A connection through the shim whose agent started while two of three keys were away.
+struct Bench {
+    backend: Pkcs11Backend,
+    shim: Shim,
+    first_agent: u32,
+    seen: Stored,
+    /// Back since.
+    overlooked: Stored,
+    gone: Stored,
+    _rig: Rig,
+}
+
+impl Stored {
+    async fn new(rig: &Rig, backend: &Pkcs11Backend) -> Self {
+        let (before, template) = (rig.objects(), template(KeySpec::Ed25519));
+        let material = backend.generate(soon(), &template).await.unwrap().material;
+        let key = backend.open(soon(), &template, material).await.unwrap();
+        Self {
+            key,
+            files: rig.objects().into_iter().filter(|file| !before.contains(file)).collect(),
+        }
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        for file in &self.files {
+            fs::rename(file.with_extension(from), file.with_extension(to)).unwrap();
+        }
+    }
+}
+
+impl Bench {
+    async fn new() -> Self {
+        let rig = Rig::softhsm();
+        let findings = rig.survey(PIN, None).await.unwrap();
+        let maker = rig.connect_as(&findings);
+        let make = async || Stored::new(&rig, &maker).await;
+        let (seen, overlooked, gone) = (make().await, make().await, make().await);
+        overlooked.rename("object", "away");
+        gone.rename("object", "away");
+        let shim = Shim::insert(&rig.endpoint_file()).unwrap();
+        let backend = rig.connect_as(&findings);
+        backend.probe(soon()).await.unwrap();
+        overlooked.rename("away", "object");
+        Self { first_agent: agent(&backend), backend, shim, seen, overlooked, gone, _rig: rig }
+    }
+
+    async fn sign(&self, with: &Stored) -> Result<(), Error> {
+        self.backend.sign(soon(), &with.key, Algorithm::Ed25519, Message::Raw(b"m")).await.map(drop)
+    }
+
+    async fn miss(&self, key: &Stored) {
+        let seen = self.sign(key).await;
+        assert!(matches!(seen, Err(Error::Unavailable(Unavailable::KeyNotFound))), "{seen:?}");
+    }
+
+    /// Sets the counter, so that the agent lists the files anew.
+    fn announce_a_change(&self) {
+        fs::write(self.seen.files[0].with_file_name("generation"), 1000_u64.to_be_bytes()).unwrap();
+    }
+
+    fn is_relieved(&self) -> bool {
+        agent(&self.backend) != self.first_agent
+    }
+
+    async fn until_first_agent_has_ended(&self) {
+        until("the first agent ends", || {
+            !fs::exists(format!("/proc/{}", self.first_agent)).unwrap()
+        })
+        .await;
+    }
+}
+
+/// Fails the test where the endpoint is down.
+fn agent(backend: &Pkcs11Backend) -> u32 {
+    backend.endpoints().remove(0).serving.unwrap().agent_pid
+}
+
+#[tokio::test]
+async fn overlooked_key_is_found_by_a_second_agent_though_another_is_gone() {
+    let bench = Bench::new().await;
+    futures::join!(bench.miss(&bench.gone), bench.miss(&bench.overlooked), bench.miss(&bench.gone));
+    until("it is relieved", || bench.is_relieved()).await;
+    bench.sign(&bench.overlooked).await.unwrap();
+    bench.until_first_agent_has_ended().await;
+}
+
+#[tokio::test]
+async fn relieved_agent_finishes_its_jobs() {
+    let bench = Bench::new().await;
+    bench.shim.set("C_SignInit 1 delay 4000").unwrap();
+    let (signed, ()) = futures::join!(bench.sign(&bench.seen), bench.miss(&bench.overlooked));
+    signed.unwrap();
+    bench.until_first_agent_has_ended().await;
+}
+
+#[tokio::test]
+async fn caller_does_not_wait_for_the_login_of_a_relieved_agent() {
+    let bench = Bench::new().await;
+    bench
+        .shim
+        .set(&format!("C_SignInit 1 delay 4000\nC_SignInit 1+ fail {CKR_USER_NOT_LOGGED_IN}"))
+        .unwrap();
+    let (signed, ()) = futures::join!(bench.sign(&bench.seen), bench.miss(&bench.overlooked));
+    assert!(matches!(signed, Err(Error::Unavailable(_))), "{signed:?}");
+}
+
+#[tokio::test]
+async fn closing_ends_a_relieved_agent_too() {
+    let bench = Bench::new().await;
+    bench.shim.set("C_SignInit 1 delay 100000").unwrap();
+    let (signed, ()) = futures::join!(bench.sign(&bench.seen), async {
+        bench.miss(&bench.overlooked).await;
+        until("it is relieved", || bench.is_relieved()).await;
+        bench.backend.close();
+        bench.until_first_agent_has_ended().await;
+    });
+    signed.unwrap_err();
+}
+
+#[tokio::test]
+async fn calls_for_a_key_that_is_gone_cost_few_logins_and_no_agent_until_it_is_restored() {
+    let bench = Bench::new().await;
+    let began = Instant::now();
+    while bench.shim.logins() < 4 {
+        assert!(began.elapsed() < Duration::from_secs(60), "nobody looks for the key");
+        bench.miss(&bench.gone).await;
+        bench.sign(&bench.seen).await.unwrap();
+        sleep(Duration::from_millis(10)).await;
+    }
+    // Pauses of 1, 2 and 4 s, less a quarter at most.
+    assert!(began.elapsed() > Duration::from_secs(5) && !bench.is_relieved());
+    bench.gone.rename("away", "object");
+    bench.miss(&bench.gone).await;
+    until("it is relieved", || bench.is_relieved()).await;
+    bench.sign(&bench.gone).await.unwrap();
+}
+
+#[tokio::test]
+async fn agent_goes_on_where_no_second_one_starts() {
+    let bench = Bench::new().await;
+    bench.shim.set(&format!("C_OpenSession 1+ fail {CKR_SESSION_COUNT}")).unwrap();
+    bench.miss(&bench.overlooked).await;
+    sleep(SECOND_LOOK).await;
+    bench.sign(&bench.seen).await.unwrap();
+    assert!(!bench.is_relieved());
+}
+
+#[tokio::test]
+async fn key_that_turns_up_by_itself_costs_no_login() {
+    let bench = Bench::new().await;
+    bench.miss(&bench.overlooked).await;
+    bench.announce_a_change();
+    sleep(SECOND_LOOK).await;
+    bench.sign(&bench.overlooked).await.unwrap();
+    assert_eq!(bench.shim.logins(), 1);
+}
+
+#[tokio::test]
+async fn key_that_shows_twice_is_unavailable_until_it_shows_once() {
+    let bench = Bench::new().await;
+    let twin = |file: &PathBuf| file.with_extension("twin.object");
+    for file in &bench.seen.files {
+        fs::copy(file, twin(file)).unwrap();
+    }
+    bench.announce_a_change();
+    let seen = bench.sign(&bench.seen).await.unwrap_err();
+    assert!(
+        matches!(seen, Error::Unavailable(_)) && seen.to_string().contains("several keys"),
+        "{seen}"
+    );
+    until("a second agent looks", || bench.shim.logins() == 2).await;
+    bench.seen.files.iter().for_each(|file| fs::remove_file(twin(file)).unwrap());
+    bench.sign(&bench.seen).await.unwrap();
+}
