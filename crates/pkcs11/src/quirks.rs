@@ -35,6 +35,8 @@ pub(crate) struct Quirks {
     lacks: Vec<String>,
     #[n(7)]
     pub(crate) codes: BTreeMap<String, Kind>,
+    #[cbor(n(8), default)]
+    pub(crate) searches_alone: bool,
     /// The node's matter alone.
     #[cbor(skip)]
     pub(crate) shows_wrong_pins: bool,
@@ -51,6 +53,7 @@ impl Default for Quirks {
             freezes_keys: true,
             lacks: Vec::new(),
             codes: BTreeMap::new(),
+            searches_alone: false,
             shows_wrong_pins: false,
         }
     }

@@ -27,11 +27,15 @@ impl Session<'_> {
                 _ => Mechanism::GenericSecretKeyGen,
             };
             let Some(len) = new.spec.secret_bytes() else {
-                let pair = self.generate_key_pair(&mechanism, &templates::public(new), &template);
-                return self.token.mapped(pair).map(|(_, private)| private);
+                let make =
+                    || self.generate_key_pair(&mechanism, &templates::public(new), &template);
+                // RSA takes seconds, and a search that waited so long would count as hung.
+                let is_slow = new.spec.modulus_bytes().is_some();
+                let pair = if is_slow { self.token.mapped(make()) } else { self.token.alone(make) };
+                return pair.map(|(_, private)| private);
             };
             template.push(Attribute::ValueLen((len as u64).into()));
-            self.token.mapped(self.generate_key(&mechanism, &template))
+            self.token.alone(|| self.generate_key(&mechanism, &template))
         })?;
         if new.spec.is_asymmetric() { self.public_key(new) } else { Ok(Vec::new()) }
     }
@@ -57,7 +61,7 @@ impl Session<'_> {
                     ))
                 })?;
             self.once(transport, |key| {
-                token.mapped(self.unwrap_key(&mechanism, key, &parcel.material, &template))
+                token.alone(|| self.unwrap_key(&mechanism, key, &parcel.material, &template))
             })
         })
     }
@@ -65,7 +69,7 @@ impl Session<'_> {
     pub(super) fn list(&self, instance: InstanceId) -> Result<Vec<(KeyId, KeyVersionId)>, Fault> {
         let prefix = wire::label(instance, "");
         let mut listed = Vec::new();
-        for object in self.token.mapped(self.find_objects(&[Attribute::Token(true)]))? {
+        for object in self.token.alone(|| self.find_objects(&[Attribute::Token(true)]))? {
             match self
                 .token
                 .mapped(self.get_attributes(object, &[AttributeType::Label, AttributeType::Id]))
@@ -85,8 +89,8 @@ impl Session<'_> {
     pub(super) fn destroy(&self, id: KeyVersionId, label: &str) -> Result<(), Fault> {
         let template = [Attribute::Id(id.as_bytes().to_vec()), Attribute::Label(label.into())];
         self.token.forget_handle(id);
-        for object in self.token.mapped(self.find_objects(&template))? {
-            self.token.mapped(self.destroy_object(object))?;
+        for object in self.token.alone(|| self.find_objects(&template))? {
+            self.token.alone(|| self.destroy_object(object))?;
         }
         self.check_token()
     }

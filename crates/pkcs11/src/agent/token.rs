@@ -31,6 +31,8 @@ pub(super) struct Token {
     pub(super) known: Option<Known>,
     /// Read for the length of a job, written for a login: after one, an old handle may name another key.
     pub(super) same_login: RwLock<()>,
+    /// See [`Self::alone`].
+    objects: Mutex<()>,
     handles: RwLock<HashMap<KeyVersionId, ObjectHandle>>,
     sessions: Mutex<HashSet<u64>>,
 }
@@ -58,7 +60,7 @@ impl Token {
             Limit::Unavailable | Limit::Infinite => sessions,
         };
         let name = format!("{}, {}, {}", info.manufacturer_id(), info.model(), info.label());
-        let (same_login, handles, sessions) = Default::default();
+        let (same_login, objects, handles, sessions) = Default::default();
         Ok(Self {
             library,
             slot: *slot,
@@ -67,6 +69,7 @@ impl Token {
             quirks,
             known,
             same_login,
+            objects,
             handles,
             sessions,
         })
@@ -75,6 +78,12 @@ impl Token {
     /// Gives the result of a call its meaning.
     pub(super) fn mapped<T>(&self, result: Result<T, Error>) -> Result<T, Fault> {
         result.map_err(|error| codes::fault(error, &self.quirks))
+    }
+
+    /// Makes a call that searches, makes or destroys objects: one at a time, where the library needs that.
+    pub(super) fn alone<T>(&self, call: impl FnOnce() -> Result<T, Error>) -> Result<T, Fault> {
+        let _turn = self.quirks.searches_alone.then(|| self.objects.lock());
+        self.mapped(call())
     }
 
     /// Opens a session that may write: CloudHSM has no others.
@@ -152,7 +161,7 @@ impl Session<'_> {
         class: ObjectClass,
     ) -> Result<Option<ObjectHandle>, Fault> {
         let template = [Attribute::Class(class), Attribute::Id(id.as_bytes().to_vec())];
-        match self.token.mapped(self.find_objects(&template))?[..] {
+        match self.token.alone(|| self.find_objects(&template))?[..] {
             [] => Ok(None),
             [only] => Ok(Some(only)),
             _ => Err(Kind::Ambiguous.fault(format!("the token has several keys {id}"))),

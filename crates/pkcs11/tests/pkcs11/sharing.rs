@@ -7,6 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use tokio::time::sleep;
 use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::hsm::Hsm as _;
@@ -199,4 +200,19 @@ async fn key_that_shows_twice_is_unavailable_until_it_shows_once() {
     until("a second agent looks", || bench.shim.logins() == 2).await;
     bench.seen.files.iter().for_each(|file| fs::remove_file(twin(file)).unwrap());
     bench.sign(&bench.seen).await.unwrap();
+}
+
+#[tokio::test]
+async fn keys_that_one_agent_makes_and_destroys_side_by_side_do_not_spoil_each_other() {
+    let rig = Rig::softhsm().with("sessions = 4", "sessions = 32");
+    let backend = rig.connect().await;
+    let specs = [KeySpec::Aes256, KeySpec::Ed25519].into_iter().cycle().take(8);
+    join_all(specs.map(async |spec| {
+        for key in (0..20).map(|_| template(spec)) {
+            backend.generate(soon(), &key).await.unwrap();
+            backend.destroy(soon(), &key).await.unwrap();
+        }
+    }))
+    .await;
+    assert_eq!(rig.objects().len(), 1);
 }
