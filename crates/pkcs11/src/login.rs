@@ -91,6 +91,22 @@ impl Credential {
         self.check(*self.doubts.lock().await)
     }
 
+    /// Fails where a login that the node can do without might use up the last one that it dares.
+    pub(crate) async fn check_spare_login(&self, quirks: &Quirks) -> Result<(), Fault> {
+        if quirks.shows_wrong_pins || self.doubts.lock().await.count == 0 {
+            return Ok(());
+        }
+        Err(Kind::Device.fault("a login failed without saying why, and the next is kept for an agent that ends; `reconnect` lifts that"))
+    }
+
+    /// Returns what `work` gives, in a moment when no login is under way: the branches of a `select!` that lose are then not
+    /// dropped in the middle of one, with its outcome unheard.
+    pub(crate) async fn between_logins<T>(&self, work: impl Future<Output = T>) -> T {
+        let done = work.await;
+        drop(self.doubts.lock().await);
+        done
+    }
+
     pub(crate) async fn log_in(&self, link: &Link) -> Result<(), Fault> {
         self.check_user(&link.quirks)?;
         sleep(self.delay).await;

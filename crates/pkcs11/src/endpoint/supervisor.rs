@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::name::EndpointName;
 use twinkeep_crypto::hsm::Serving;
 use twinkeep_crypto::random;
@@ -34,6 +33,7 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
+    /// Returns an endpoint, which is starting until its supervisor is run.
     pub(crate) fn new(
         name: &EndpointName,
         target: &Target,
@@ -56,20 +56,13 @@ impl Supervisor {
     pub(crate) async fn run(mut self) {
         let mut backoff = Backoff::default();
         loop {
-            let (fault, served) = match self.start().await {
-                Ok(first) => {
-                    let began = Instant::now();
-                    (self.serve(first).await, began.elapsed())
+            let served = match self.start().await {
+                Ok(first) => self.serve(first).await,
+                Err(fault) => {
+                    self.fail(fault);
+                    Duration::ZERO
                 }
-                Err(fault) => (fault, Duration::ZERO),
             };
-            tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "an HSM endpoint does not serve");
-            self.credential.note(&fault);
-            self.go_down(if fault.kind == Kind::Credential {
-                fault
-            } else {
-                Kind::Device.fault(fault)
-            });
             sleep(backoff.after(served, chance())).await;
         }
     }
@@ -86,8 +79,9 @@ impl Supervisor {
         Ok((agent, serving))
     }
 
-    /// Gives callers an agent, and then each that relieves it, until one fails.
-    async fn serve(&mut self, mut next: Probed) -> Fault {
+    /// Gives callers an agent, and then each that relieves it, until one fails. Returns how long that took.
+    async fn serve(&mut self, mut next: Probed) -> Duration {
+        let began = Instant::now();
         loop {
             let (agent, serving) = next;
             self.state.send_replace(State::Serving(Arc::clone(&agent), serving));
@@ -95,12 +89,18 @@ impl Supervisor {
             self.agents.retain(|agent| agent.strong_count() > 0);
             self.agents.push(Arc::downgrade(&agent));
             next = tokio::select! {
-                why = agent.link.ended() => return why,
-                Err(why) = self.tend(&agent) => return why,
-                relief = self.relief(&agent) => relief,
+                () = self.credential.between_logins(self.until_failed(&agent)) => return began.elapsed(),
+                relief = self.credential.between_logins(self.relief(&agent)) => relief,
             };
             agent.relieved.cancel();
         }
+    }
+
+    async fn until_failed(&self, agent: &Arc<Agent>) {
+        self.fail(tokio::select! {
+            why = agent.link.ended() => why,
+            Err(why) = self.tend(agent) => why,
+        });
     }
 
     /// Returns a new agent that sees a key which this one overlooks, if that ever happens.
@@ -111,28 +111,36 @@ impl Supervisor {
             agent.misses.until_any().await;
             // An HSM cluster may still be copying the key. And whoever calls for one that is gone must not set the pace of logins.
             sleep(backoff.after(began.elapsed(), chance())).await;
-            match self.start_seeing(&agent.still_missing().await).await {
+            match self.second_look(agent).await {
                 Ok(Some(relief)) => return relief,
                 Ok(None) => {}
                 Err(fault) => {
-                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "no second agent could look for a missing key")
+                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "no second agent could look for a missing key");
+                    self.credential.note(&fault);
                 }
             }
         }
     }
 
-    /// Starts an agent, and keeps it if it sees one of the keys.
-    async fn start_seeing(&self, keys: &[KeyVersionId]) -> Result<Option<Probed>, Fault> {
-        if keys.is_empty() {
+    /// Starts another agent if keys are still missing, and keeps it if it sees one of them.
+    async fn second_look(&self, first: &Agent) -> Result<Option<Probed>, Fault> {
+        let versions = first.still_missing().await;
+        if versions.is_empty() {
             return Ok(None);
         }
+        self.credential.check_spare_login(&first.link.quirks).await?;
         let (agent, serving) = self.start().await?;
-        for key in keys {
-            let Err(fault) = agent.find(*key).await else {
-                tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %key, "the HSM's library overlooked a key, and is loaded anew");
-                return Ok(Some((agent, serving)));
-            };
-            tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %key, %fault, "a second agent does not find a key either");
+        for version in versions {
+            match agent.find(version).await {
+                Ok(()) => {
+                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %version, "the HSM's library overlooked a key, and is loaded anew");
+                    return Ok(Some((agent, serving)));
+                }
+                Err(fault) if fault.kind.is_miss() => {
+                    tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "a second agent does not find a key either");
+                }
+                Err(fault) => return Err(fault),
+            }
         }
         Ok(None)
     }
@@ -161,6 +169,16 @@ impl Supervisor {
                 Err(fault) => return Err(fault),
             }
         }
+    }
+
+    fn fail(&self, fault: Fault) {
+        tracing::warn!(instance = %self.target.instance, endpoint = %self.name, %fault, "an HSM endpoint does not serve");
+        self.credential.note(&fault);
+        self.go_down(if fault.kind == Kind::Credential {
+            fault
+        } else {
+            Kind::Device.fault(fault)
+        });
     }
 
     fn go_down(&self, why: Fault) {

@@ -13,12 +13,12 @@ use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::hsm::Hsm as _;
 use twinkeep_crypto::{Error, KeyBackend as _, KeyHandle, Message, Unavailable};
 use twinkeep_hsm_shim::Shim;
-use twinkeep_hsm_shim::sys::{CKR_SESSION_COUNT, CKR_USER_NOT_LOGGED_IN};
+use twinkeep_hsm_shim::sys::{CKR_DEVICE_ERROR, CKR_PIN_INCORRECT, CKR_USER_NOT_LOGGED_IN};
 use twinkeep_pkcs11::Pkcs11Backend;
 
 use crate::rig::{PIN, Rig, soon, template, until};
 
-/// Well past the first pause before a second agent.
+/// Longer than either of the first two pauses before a second agent.
 const SECOND_LOOK: Duration = Duration::from_secs(3);
 
 /// A key of the token, and the files that SoftHSM has it in.
@@ -59,7 +59,10 @@ impl Stored {
 
 impl Bench {
     async fn new() -> Self {
-        let rig = Rig::softhsm();
+        Self::on(Rig::softhsm()).await
+    }
+
+    async fn on(rig: Rig) -> Self {
         let findings = rig.survey(PIN, None).await.unwrap();
         let maker = rig.connect_as(&findings);
         let make = async || Stored::new(&rig, &maker).await;
@@ -91,6 +94,10 @@ impl Bench {
         agent(&self.backend) != self.first_agent
     }
 
+    async fn until_second_login(&self) {
+        until("a second agent logs in", || self.shim.logins() >= 2).await;
+    }
+
     async fn until_first_agent_has_ended(&self) {
         until("the first agent ends", || {
             !fs::exists(format!("/proc/{}", self.first_agent)).unwrap()
@@ -116,9 +123,10 @@ async fn overlooked_key_is_found_by_a_second_agent_though_another_is_gone() {
 #[tokio::test]
 async fn relieved_agent_finishes_its_jobs() {
     let bench = Bench::new().await;
-    bench.shim.set("C_SignInit 1 delay 4000").unwrap();
+    bench.shim.set("C_SignInit 1 delay 10000").unwrap();
     let (signed, ()) = futures::join!(bench.sign(&bench.seen), bench.miss(&bench.overlooked));
     signed.unwrap();
+    assert!(bench.is_relieved());
     bench.until_first_agent_has_ended().await;
 }
 
@@ -127,10 +135,14 @@ async fn caller_does_not_wait_for_the_login_of_a_relieved_agent() {
     let bench = Bench::new().await;
     bench
         .shim
-        .set(&format!("C_SignInit 1 delay 4000\nC_SignInit 1+ fail {CKR_USER_NOT_LOGGED_IN}"))
+        .set(&format!("C_SignInit 1 delay 10000\nC_SignInit 1+ fail {CKR_USER_NOT_LOGGED_IN}"))
         .unwrap();
     let (signed, ()) = futures::join!(bench.sign(&bench.seen), bench.miss(&bench.overlooked));
-    assert!(matches!(signed, Err(Error::Unavailable(_))), "{signed:?}");
+    let seen = signed.unwrap_err();
+    assert!(
+        matches!(seen, Error::Unavailable(_)) && seen.to_string().contains("relieved"),
+        "{seen}"
+    );
 }
 
 #[tokio::test]
@@ -158,6 +170,7 @@ async fn calls_for_a_key_that_is_gone_cost_few_logins_and_no_agent_until_it_is_r
     }
     // Pauses of 1, 2 and 4 s, less a quarter at most.
     assert!(began.elapsed() > Duration::from_secs(5) && !bench.is_relieved());
+    // The agent that logs in just now has listed the files already.
     bench.gone.rename("away", "object");
     bench.miss(&bench.gone).await;
     until("it is relieved", || bench.is_relieved()).await;
@@ -165,13 +178,32 @@ async fn calls_for_a_key_that_is_gone_cost_few_logins_and_no_agent_until_it_is_r
 }
 
 #[tokio::test]
-async fn agent_goes_on_where_no_second_one_starts() {
-    let bench = Bench::new().await;
-    bench.shim.set(&format!("C_OpenSession 1+ fail {CKR_SESSION_COUNT}")).unwrap();
+async fn unclear_login_of_a_second_agent_leaves_the_first_one_serving_and_a_login_for_the_next() {
+    let bench = Bench::on(Rig::softhsm().with("\"softhsm\"", "\"generic\"")).await;
+    bench.shim.set(&format!("C_Login 1+ fail {CKR_DEVICE_ERROR}")).unwrap();
+    bench.miss(&bench.overlooked).await;
+    bench.until_second_login().await;
     bench.miss(&bench.overlooked).await;
     sleep(SECOND_LOOK).await;
     bench.sign(&bench.seen).await.unwrap();
-    assert!(!bench.is_relieved());
+    assert_eq!((bench.is_relieved(), bench.shim.logins()), (false, 2));
+}
+
+#[tokio::test]
+async fn refusal_of_a_second_agent_is_heard_though_the_first_one_ends_meanwhile() {
+    let bench = Bench::new().await;
+    bench
+        .shim
+        .set(&format!(
+            "C_Login 1+ delay 1000\nC_Login 1+ fail {CKR_PIN_INCORRECT}\nC_SignInit 1 exit"
+        ))
+        .unwrap();
+    bench.miss(&bench.overlooked).await;
+    bench.until_second_login().await;
+    bench.sign(&bench.seen).await.unwrap_err();
+    let status = || bench.backend.endpoints().remove(0).serving;
+    until("it is refused", || status().is_err_and(|why| why.contains("PIN_INCORRECT"))).await;
+    assert_eq!(bench.shim.logins(), 2);
 }
 
 #[tokio::test]
@@ -197,7 +229,7 @@ async fn key_that_shows_twice_is_unavailable_until_it_shows_once() {
         matches!(seen, Error::Unavailable(_)) && seen.to_string().contains("several keys"),
         "{seen}"
     );
-    until("a second agent looks", || bench.shim.logins() == 2).await;
+    bench.until_second_login().await;
     bench.seen.files.iter().for_each(|file| fs::remove_file(twin(file)).unwrap());
     bench.sign(&bench.seen).await.unwrap();
 }
