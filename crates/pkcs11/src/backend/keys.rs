@@ -89,6 +89,7 @@ impl Pkcs11Backend {
         {
             return Ok(key);
         }
+        tracing::debug!(version = %template.version_id, "the HSM's key of this id does not fit its check value");
         metrics::fault(Kind::NotFound);
         Err(Error::Unavailable(Unavailable::KeyNotFound))
     }
