@@ -83,7 +83,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
     Some(match (called, built) {
         (Some(Error::Denied(_)), _) => {
             "an admin sees roles with `twinkeep access list` and gives them with `twinkeep access grant`; in a \
-             development cluster add `--as admin`"
+             development cluster add `--as admin` to those two"
         }
         (Some(Error::Unauthenticated(_)), _) => NEW_CERTIFICATE,
         (Some(Error::CertificateRefused { .. }), _) => {
