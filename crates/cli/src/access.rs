@@ -51,7 +51,7 @@ pub(crate) struct Change {
     /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR; may be given several times.
     #[arg(long = "role", value_parser = v1::Role::parse, required = true)]
     roles: Vec<v1::Role>,
-    /// Limits the roles to an instance.
+    /// Limits the roles to an instance, given by id or name.
     #[arg(long, default_value = "", hide_default_value = true, conflicts_with = "key")]
     instance: String,
     /// Limits the roles to a key.
@@ -69,7 +69,7 @@ impl Access {
                 return show(context.format(), &issue.run(&client, context.options()).await?);
             }
             Self::Grant(change) => {
-                let (caller, grants) = change.grants();
+                let (caller, grants) = change.grants(&client).await?;
                 let request = v1::GrantRolesRequest { caller, grants, ..Default::default() };
                 let answer = client.grant_roles(request).await?;
                 durability = Some(v1::Durability::name(answer.durability));
@@ -86,18 +86,19 @@ impl Access {
 }
 
 impl Change {
-    fn grants(self) -> (String, Vec<v1::Grant>) {
+    async fn grants(self, client: &Client) -> anyhow::Result<(String, Vec<v1::Grant>)> {
+        let instance_id = crate::instance::id(client, &self.instance).await?;
         let grant = |role: v1::Role| v1::Grant {
             role: role.into(),
-            instance_id: self.instance.clone(),
+            instance_id: instance_id.clone(),
             key_id: self.key.clone(),
         };
         let grants = self.roles.iter().copied().map(grant).collect();
-        (self.caller, grants)
+        Ok((self.caller, grants))
     }
 
     async fn revoke(self, client: &Client) -> anyhow::Result<Bindings> {
-        let (caller, grants) = self.grants();
+        let (caller, grants) = self.grants(client).await?;
         let before = seen(client, &caller).await;
         let missing = before.as_ref().and_then(|before| before.missing(&grants));
         let request = v1::RevokeRolesRequest { caller, grants, ..Default::default() };

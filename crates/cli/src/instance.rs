@@ -1,16 +1,23 @@
 //! `twinkeep instance …`.
 
 use std::io::{self, Write};
+use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use twinkeep_client::v1;
+use twinkeep_client::{Client, v1};
+use twinkeep_core::id::InstanceId;
 
 use crate::context::Context;
 use crate::effect::durable;
 use crate::names::Named;
 use crate::output::{Show, columns, show, time};
 use crate::stale::{self, WhenStale};
+
+/// How long a name is looked for: the line before in a script may have made the instance through another node.
+const NEWS_MAX: Duration = Duration::from_secs(1);
+/// The pause before a node is asked again about an instance that has just changed.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Makes and lists instances.
 #[derive(Debug, clap::Subcommand)]
@@ -27,7 +34,7 @@ pub(crate) enum Instance {
     },
     /// Says what an instance is.
     Describe {
-        /// The instance.
+        /// The instance: its id or its name.
         instance: String,
     },
     /// Lists the instances.
@@ -51,7 +58,8 @@ impl Instance {
                 durability = Some(v1::Durability::name(answer.durability));
                 vec![answer.instance.context(NO_INSTANCE)?]
             }
-            Self::Describe { instance: instance_id } => {
+            Self::Describe { instance } => {
+                let instance_id = id(&client, &instance).await?;
                 let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
                 vec![client.describe_instance(request).await?.instance.context(NO_INSTANCE)?]
             }
@@ -65,7 +73,28 @@ impl Instance {
 
 const NO_INSTANCE: &str = "the answer holds no instance";
 
-pub(crate) async fn all(client: &twinkeep_client::Client) -> anyhow::Result<Vec<v1::Instance>> {
+/// Returns the id of an instance that is given by id or by name; empty for none.
+pub(crate) async fn id(client: &Client, instance: &str) -> anyhow::Result<String> {
+    if instance.is_empty() || instance.parse::<InstanceId>().is_ok() {
+        return Ok(instance.to_owned());
+    }
+    let began = Instant::now();
+    loop {
+        let all = all(client)
+            .await
+            .context("the name of the instance was not looked up; its id needs no lookup")?;
+        if let Some(named) = all.into_iter().find(|one| one.name == instance) {
+            return Ok(named.instance_id);
+        }
+        ensure!(
+            began.elapsed() < NEWS_MAX,
+            "no instance is called `{instance}`; `twinkeep instance list` shows them"
+        );
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+pub(crate) async fn all(client: &Client) -> anyhow::Result<Vec<v1::Instance>> {
     let mut request = v1::ListInstancesRequest::default();
     let mut instances = Vec::new();
     loop {

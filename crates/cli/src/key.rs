@@ -4,10 +4,11 @@ use std::io::{self, Write};
 
 use anyhow::Context as _;
 use serde::Serialize;
-use twinkeep_client::v1;
+use twinkeep_client::{Client, v1};
 
 use crate::context::Context;
 use crate::effect::{Effect, durable};
+use crate::instance;
 use crate::names::Named;
 use crate::output::{Show, columns, plain, show, time};
 use crate::stale::{self, WhenStale};
@@ -59,7 +60,7 @@ pub(crate) struct Create {
     /// ENCRYPT_DECRYPT, SIGN_VERIFY or GENERATE_VERIFY_MAC; needed for RSA alone.
     #[arg(long, value_parser = v1::KeyUsage::parse)]
     usage: Option<v1::KeyUsage>,
-    /// The instance; needed where the cluster has several.
+    /// The instance, by id or name; needed where the cluster has several.
     #[arg(long, default_value = "", hide_default_value = true)]
     instance: String,
     /// Free text.
@@ -72,7 +73,7 @@ pub(crate) struct Create {
 /// Which keys to list.
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {
-    /// The instance; needed where the cluster has several.
+    /// The instance, by id or name; needed where the cluster has several.
     #[arg(long, default_value = "", hide_default_value = true)]
     instance: String,
     /// Only keys of this spec.
@@ -94,14 +95,15 @@ impl Key {
         let mut effect = None;
         let (changed, durability) = match self {
             Self::Create(create) => {
-                let request = create.request();
+                let request = create.request(&client).await?;
                 let is_slow = request.spec().short().starts_with("RSA");
                 let client = if is_slow { crate::hsm::patient(context, &client) } else { client };
                 let answer = client.create_key(request).await?;
                 (answer.key, answer.durability)
             }
             Self::Import { material, key } => {
-                let answer = crate::hsm::import(context, &client, &material, key.request()).await?;
+                let request = key.request(&client).await?;
+                let answer = crate::hsm::import(context, &client, &material, request).await?;
                 (answer.key, answer.durability)
             }
             Self::Describe { key: key_id } => {
@@ -137,22 +139,22 @@ impl Key {
 const NO_KEY: &str = "the answer holds no key";
 
 impl Create {
-    fn request(self) -> v1::CreateKeyRequest {
-        v1::CreateKeyRequest {
-            instance_id: self.instance,
+    async fn request(self, client: &Client) -> anyhow::Result<v1::CreateKeyRequest> {
+        Ok(v1::CreateKeyRequest {
+            instance_id: instance::id(client, &self.instance).await?,
             spec: self.spec.into(),
             usage: self.usage.unwrap_or_default().into(),
             description: self.description,
             when_stale: self.when_stale.chosen(),
             ..Default::default()
-        }
+        })
     }
 }
 
 impl List {
-    async fn all(self, client: &twinkeep_client::Client) -> anyhow::Result<Keys> {
+    async fn all(self, client: &Client) -> anyhow::Result<Keys> {
         let mut request = v1::ListKeysRequest {
-            instance_id: self.instance,
+            instance_id: instance::id(client, &self.instance).await?,
             spec: self.spec.unwrap_or_default().into(),
             usage: self.usage.unwrap_or_default().into(),
             state: self.state.unwrap_or_default().into(),

@@ -242,3 +242,25 @@ async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
         ..Default::default()
     })
 }
+
+#[tokio::test]
+async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    site.typed("instance create other --as admin")?;
+    let id = site.cluster.first_instance()?;
+    for command in [
+        "instance describe",
+        "key create --instance",
+        "key list --instance",
+        "access grant billing --role KEY_USER --as admin --instance",
+    ] {
+        let answer = site.json(&format!("{command} hardware"))?.to_string();
+        assert!(answer.contains(&id), "{command}: {answer}");
+        let refusal = site.typed(&format!("{command} hardwear")).unwrap_err();
+        assert!(
+            format!("{refusal:#}").contains("twinkeep instance list"),
+            "{command}: {refusal:#}"
+        );
+    }
+    Ok(())
+}

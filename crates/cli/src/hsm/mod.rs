@@ -5,12 +5,10 @@ mod import;
 mod status;
 
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::ensure;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
-use twinkeep_core::id::InstanceId;
 
 use self::connect::Connect;
 pub(crate) use self::import::import;
@@ -23,9 +21,6 @@ use crate::output::{Show, columns, said, show};
 
 /// Time for a call that has an HSM make RSA keys: all that a node gives.
 pub(crate) const SLOW_CALL: Duration = Duration::from_secs(60);
-/// How long a name is looked for: the line before in a script may have made the instance through another node.
-const NEWS_MAX: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Connects a hardware instance to its HSM cluster, and looks after that.
 #[derive(Debug, clap::Subcommand)]
@@ -134,22 +129,7 @@ impl Seal {
 
 impl Which {
     async fn id(&self, client: &Client) -> anyhow::Result<String> {
-        let Self { instance } = self;
-        if instance.parse::<InstanceId>().is_ok() {
-            return Ok(instance.clone());
-        }
-        let began = Instant::now();
-        loop {
-            let all = crate::instance::all(client).await?;
-            if let Some(named) = all.into_iter().find(|one| one.name == *instance) {
-                return Ok(named.instance_id);
-            }
-            ensure!(
-                began.elapsed() < NEWS_MAX,
-                "no instance is called `{instance}`; `twinkeep instance list` shows them"
-            );
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        crate::instance::id(client, &self.instance).await
     }
 }
 

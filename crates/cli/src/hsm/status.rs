@@ -8,7 +8,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
-use super::LOOK_EVERY;
+use crate::instance::LOOK_EVERY;
 use crate::names::Named as _;
 use crate::output::{Show, columns, plain, time};
 
