@@ -146,3 +146,37 @@ fn append(bytes: &mut Vec<u8>, message: &impl minicbor::Encode<()>) {
     let len = u32::try_from(bytes.len() - body_at).unwrap_or(u32::MAX);
     bytes[body_at - 4..body_at].copy_from_slice(&len.to_be_bytes());
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::thread;
+
+    use super::*;
+
+    fn connected() -> (Arc<Outbox>, Inbox) {
+        let (outbox, (near, far)) = (Arc::new(Outbox::new()), UnixStream::pair().unwrap());
+        far.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let pumped = Arc::clone(&outbox);
+        thread::spawn(move || pumped.pump(near));
+        (outbox, Inbox::new(far))
+    }
+
+    /// A worker may lose its core between choosing when to answer and answering, and all others are done meanwhile.
+    #[test]
+    fn message_that_gets_no_company_goes_all_the_same() {
+        let (outbox, mut inbox) = connected();
+        for message in 0..20 {
+            outbox.send(&message, When::WithOthers);
+            assert_eq!(inbox.receive::<u8>().unwrap(), message);
+        }
+    }
+
+    #[test]
+    fn what_was_received_is_wiped() {
+        let (outbox, mut inbox) = connected();
+        outbox.send(&0xa5, When::Now);
+        assert_eq!(inbox.receive::<u8>().unwrap(), 0xa5);
+        assert!(!inbox.buffer.contains(&0xa5));
+    }
+}
