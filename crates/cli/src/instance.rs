@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::id::InstanceId;
 
 use crate::context::Context;
@@ -80,15 +80,17 @@ pub(crate) async fn id(client: &Client, instance: &str) -> anyhow::Result<String
     }
     let began = Instant::now();
     loop {
-        let all = all(client)
-            .await
-            .context("the name of the instance was not looked up; its id needs no lookup")?;
+        let all = all(client).await.with_context(|| {
+            format!("cannot look up the instance `{instance}`; its id needs no lookup")
+        })?;
         if let Some(named) = all.into_iter().find(|one| one.name == instance) {
             return Ok(named.instance_id);
         }
         ensure!(
             began.elapsed() < NEWS_MAX,
-            "no instance is called `{instance}`; `twinkeep instance list` shows them"
+            Error::NotFound(format!(
+                "no instance that you may see has the name or id `{instance}`"
+            ))
         );
         tokio::time::sleep(LOOK_EVERY).await;
     }

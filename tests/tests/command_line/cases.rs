@@ -80,7 +80,7 @@ pub(crate) const CASES: &[Case] = &[
     other("instance hsm reconnect").refuses("main --password-file {folder}/none", 1, "No such file"),
     other("instance hsm disconnect").refuses("main", 2, "--yes"),
     other("instance hsm status").refuses("main", 4, "--type HARDWARE"),
-    other("instance hsm orphans").refuses("none", 1, "twinkeep instance list"),
+    other("instance hsm orphans").refuses("none", 4, "twinkeep instance list"),
     other("instance hsm destroy-orphan").refuses("main x", 2, "--yes"),
     other("key import").refuses("{folder}/none", 1, "No such file"),
     other("cluster hsm-seal add").refuses("", 4, "hsm.seal-endpoint"),
