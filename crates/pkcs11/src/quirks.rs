@@ -37,6 +37,8 @@ pub(crate) struct Quirks {
     pub(crate) codes: BTreeMap<String, Kind>,
     #[cbor(n(8), default)]
     pub(crate) searches_alone: bool,
+    #[cbor(n(9), default)]
+    pub(crate) computes_on_host: bool,
     /// The node's matter alone.
     #[cbor(skip)]
     pub(crate) shows_wrong_pins: bool,
@@ -54,6 +56,7 @@ impl Default for Quirks {
             lacks: Vec::new(),
             codes: BTreeMap::new(),
             searches_alone: false,
+            computes_on_host: false,
             shows_wrong_pins: false,
         }
     }

@@ -4,6 +4,8 @@
 //! |-----------------|---------------------------------------------------------------------|
 //! | `token.rs`      | the library, its sessions, the login, the handles of keys           |
 //! | `queue.rs`      | whose job gets the next free session                                |
+//! | `seats.rs`      | how many jobs run at once in a token that computes on this machine  |
+//! | `backlog.rs`    | where workers wait for a job and a seat                             |
 //! | `worker.rs`     | a thread with one session: what is tried again, and who is to blame |
 //! | `codes.rs`      | what return codes mean                                              |
 //! | `operations.rs` | using keys, and the probe                                           |
@@ -12,10 +14,12 @@
 //!
 //! The main thread reads jobs and logs in when it is told to. The agent ends with its socket, so with its node.
 
+mod backlog;
 mod codes;
 mod objects;
 mod operations;
 mod queue;
+mod seats;
 mod templates;
 mod token;
 mod worker;
@@ -76,7 +80,7 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
         }
         // All of a read at once: workers that are woken for the first would keep this thread from the rest.
         if !inbox.has_more() {
-            pool.push(&mut tasks);
+            pool.backlog.push(&mut tasks);
         }
     }
     // Closing its session could hang, and nobody is left to end this process then.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use twinkeep_sysmem::turns;
 
-use super::queue::{Queue, Task};
+use super::backlog::Backlog;
+use super::queue::Task;
+use super::seats::Seats;
 use super::token::{Session, Token};
 use crate::fault::{Fault, Kind};
-use crate::frames::When;
 use crate::wire::{Answer, Job, Operation, WORKERS_NOTICE, out_of_turn};
 
 /// How long a worker goes without a session once the token has had no room for it.
@@ -18,16 +19,19 @@ const REST: Duration = Duration::from_secs(1);
 
 pub(super) struct Pool {
     pub(super) token: Token,
-    tasks: Mutex<Queue>,
-    news: Condvar,
+    pub(super) backlog: Backlog,
     /// Workers that take tasks: once started never none, so that each task gets an answer.
     active: Mutex<u32>,
 }
 
 impl Pool {
     pub(super) fn new(token: Token) -> Arc<Self> {
-        let active = Mutex::new(0);
-        Arc::new(Self { token, tasks: Mutex::default(), news: Condvar::new(), active })
+        let seats = if token.quirks.computes_on_host {
+            Seats::one_for_each_core()
+        } else {
+            Seats::unlimited()
+        };
+        Arc::new(Self { token, backlog: Backlog::new(seats), active: Mutex::new(0) })
     }
 
     pub(super) fn start(self: &Arc<Self>) -> io::Result<()> {
@@ -37,28 +41,6 @@ impl Pool {
             thread::Builder::new().spawn(move || Worker { pool: &pool, session: None }.run())?;
         }
         Ok(())
-    }
-
-    pub(super) fn push(&self, new: &mut Vec<Task>) {
-        let count = new.len();
-        let mut tasks = self.tasks.lock();
-        new.drain(..).for_each(|task| tasks.push(task));
-        drop(tasks);
-        for _ in 0..count {
-            self.news.notify_one();
-        }
-    }
-
-    fn pop(&self) -> Task {
-        let mut tasks = self.tasks.lock();
-        self.news.wait_while(&mut tasks, |tasks| tasks.is_empty());
-        tasks.pop(Instant::now()).expect("a task was waited for")
-    }
-
-    /// While tasks wait, the token is the bottleneck and an answer's haste gains nothing. Answers then go out
-    /// together, and wake the node, its audit log and its clients once for many.
-    fn urgency(&self) -> When {
-        if self.tasks.lock().is_empty() { When::Now } else { When::WithOthers }
     }
 
     /// Lets a worker stop taking tasks, unless it is the last one.
@@ -98,18 +80,20 @@ impl<'a> Worker<'a> {
         // The node's short turns are inherited, and would have workers interrupt each other inside the library's locks.
         // Where the kernel refuses this, it has refused those too.
         let _ = turns::reset();
+        // Kept from one task to the next; during a rest it runs out.
+        let mut seat = None;
         loop {
             if self.session().is_err() {
                 self.rest();
             }
-            let Task { id, begin_by, job, .. } = self.pool.pop();
+            let Task { id, begin_by, job, .. } = self.pool.backlog.pop(&mut seat);
             if Instant::now() > begin_by {
                 super::answer(id, Err(Kind::Throttled.fault("no session was free in time")));
                 continue;
             }
             let result = self.serve(&job);
             let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
-            super::OUTBOX.send(&(id, result), self.pool.urgency());
+            super::OUTBOX.send(&(id, result), self.pool.backlog.urgency());
             // No room for another key says nothing of sessions.
             if is_throttled && !job.is_heavy() {
                 self.rest();

@@ -26,7 +26,7 @@ struct Bench {
 
 impl Bench {
     async fn new() -> Self {
-        Self::on(Rig::softhsm(), "").await
+        Self::on(Rig::device(), "").await
     }
 
     /// The rules hold from the agent's start on.

@@ -35,6 +35,15 @@ impl Rig {
         })
     }
 
+    /// SoftHSM with jobs in all sessions at once, as a device has them.
+    pub(crate) fn device() -> Self {
+        let rig = Self::softhsm();
+        let (file, quirks) =
+            (rig.folder.path().join("device.toml"), include_str!("../../quirks/softhsm.toml"));
+        fs::write(&file, quirks.replace("computes-on-host = true", "")).unwrap();
+        rig.with("\"softhsm\"", &format!("{file:?}"))
+    }
+
     /// SoftHSM once more, where kryoptic has not built.
     pub(crate) fn kryoptic() -> Self {
         let cache =

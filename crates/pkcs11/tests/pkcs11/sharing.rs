@@ -236,7 +236,7 @@ async fn key_that_shows_twice_is_unavailable_until_it_shows_once() {
 
 #[tokio::test]
 async fn keys_that_one_agent_makes_and_destroys_side_by_side_do_not_spoil_each_other() {
-    let rig = Rig::softhsm().with("sessions = 4", "sessions = 32");
+    let rig = Rig::device().with("sessions = 4", "sessions = 32");
     let backend = rig.connect().await;
     let specs = [KeySpec::Aes256, KeySpec::Ed25519].into_iter().cycle().take(8);
     join_all(specs.map(async |spec| {

@@ -1,0 +1,121 @@
+//! Where workers wait for a task and a seat.
+//!
+//! What may break: while tasks wait and a worker is idle, one idle worker has to be awake or be the lookout, who sleeps only until
+//! the next seat runs out. Otherwise a job that hangs would stop all others.
+
+use std::time::Instant;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::queue::{Queue, Task};
+use super::seats::{Seat, Seats};
+use crate::frames::When;
+
+pub(super) struct Backlog {
+    state: Mutex<State>,
+    news: Condvar,
+}
+
+struct State {
+    queue: Queue,
+    seats: Seats,
+    has_lookout: bool,
+}
+
+impl Backlog {
+    pub(super) fn new(seats: Seats) -> Self {
+        let state = State { queue: Queue::default(), seats, has_lookout: false };
+        Self { state: Mutex::new(state), news: Condvar::new() }
+    }
+
+    pub(super) fn push(&self, new: &mut Vec<Task>) {
+        let (count, mut state) = (new.len(), self.state.lock());
+        new.drain(..).for_each(|task| state.queue.push(task));
+        self.wake(state, count);
+    }
+
+    /// Waits for the next task, and renews the worker's seat. Under one lock, so that the thread whose caches are warm goes on.
+    pub(super) fn pop(&self, seat: &mut Option<Seat>) -> Task {
+        let mut state = self.state.lock();
+        if let Some(former) = seat.take() {
+            state.seats.leave(former);
+        }
+        *seat = Some(self.until_seated(&mut state));
+        let task = state.queue.pop(Instant::now()).expect("a task was waited for");
+        if !state.queue.is_empty() {
+            self.wake(state, 1);
+        }
+        task
+    }
+
+    /// While tasks wait, the token is the bottleneck and an answer's haste gains nothing. Answers then go out
+    /// together, and wake the node, its audit log and its clients once for many.
+    pub(super) fn urgency(&self) -> When {
+        if self.state.lock().queue.is_empty() { When::Now } else { When::WithOthers }
+    }
+
+    fn until_seated(&self, state: &mut MutexGuard<'_, State>) -> Seat {
+        loop {
+            self.news.wait_while(state, |state| state.queue.is_empty());
+            match state.seats.take(Instant::now()) {
+                Ok(seat) => return seat,
+                Err(_) if state.has_lookout => self.news.wait(state),
+                Err(runs_out) => {
+                    state.has_lookout = true;
+                    self.news.wait_until(state, runs_out);
+                    state.has_lookout = false;
+                }
+            }
+        }
+    }
+
+    /// Wakes a worker for each free seat and one to be the lookout, for no more than so many tasks.
+    fn wake(&self, state: MutexGuard<'_, State>, tasks: usize) {
+        let wanted = state.seats.free().saturating_add(usize::from(!state.has_lookout));
+        drop(state);
+        for _ in 0..wanted.min(tasks) {
+            self.news.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::thread;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::agent::seats::TENURE;
+    use crate::wire::Job;
+
+    fn task(id: u64) -> Task {
+        Task { id, lane: 0, begin_by: Instant::now(), job: Job::Probe }
+    }
+
+    #[test]
+    fn second_job_waits_until_the_only_seat_has_run_out() {
+        let (backlog, began) = (Backlog::new(Seats::new(|| 1)), Instant::now());
+        backlog.push(&mut vec![task(1), task(2)]);
+        assert_eq!([(); 2].map(|()| backlog.pop(&mut None).id), [1, 2]);
+        assert!(began.elapsed() >= TENURE);
+    }
+
+    /// Each worker takes one task and never comes back.
+    #[test]
+    fn jobs_that_hang_keep_no_session_from_its_task() {
+        for seats in [Seats::new(|| 1), Seats::new(|| 2), Seats::unlimited()] {
+            let (backlog, (began, begun)) = (Arc::new(Backlog::new(seats)), mpsc::channel());
+            for _ in 0..16 {
+                let (backlog, began) = (Arc::clone(&backlog), began.clone());
+                thread::spawn(move || began.send(backlog.pop(&mut None).id));
+            }
+            for together in [1, 1, 1, 13] {
+                backlog.push(&mut (0..together).map(task).collect());
+                for _ in 0..together {
+                    begun.recv_timeout(Duration::from_secs(30)).unwrap();
+                }
+            }
+        }
+    }
+}
