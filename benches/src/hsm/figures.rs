@@ -1,0 +1,45 @@
+//! What is reported of the rounds. None is left out, whatever else the machine did meanwhile.
+
+use twinkeep_report::{Report, Target};
+
+use crate::load::sample::{mean, median, median_interval};
+
+const RATIO_MIN: f64 = 0.8;
+
+/// One turn of each way.
+pub(super) struct Round {
+    /// Calls a second through backend and agent.
+    pub(super) agent: f64,
+    /// Calls a second through raw cryptoki.
+    pub(super) raw: f64,
+    /// The same with one session for each core: as many as the agent lets compute at once (ADR 26).
+    pub(super) raw_by_cores: f64,
+    /// Calls a second through the whole cluster.
+    pub(super) cluster: f64,
+    /// Cores that the client and its node used in the cluster's turn, without the agent.
+    pub(super) service_cores: f64,
+    /// Share of the round's time that the hypervisor took.
+    pub(super) steal: f64,
+}
+
+pub(super) fn add(report: &mut Report, what: &str, rounds: &[Round]) {
+    let of = |figure: fn(&Round) -> f64| rounds.iter().map(figure).collect::<Vec<_>>();
+    let (agent, cluster) = (of(|one| one.agent / one.raw), of(|one| one.cluster / one.raw));
+    let (low, high) = median_interval(cluster.clone());
+    // A median overlooks stalls that few rounds have.
+    let of_sums = mean(&of(|one| one.cluster)) / mean(&of(|one| one.raw));
+    let by_cores = median(of(|one| one.cluster / one.raw_by_cores));
+    for (name, value, unit, target) in [
+        ("raw cryptoki", median(of(|one| one.raw)), "/s", Target::None),
+        ("backend and agent to that", median(agent), "×", Target::AtLeast(RATIO_MIN)),
+        ("whole cluster to that", median(cluster), "×", Target::AtLeast(RATIO_MIN)),
+        ("its 95 % interval, from", low, "×", Target::None),
+        ("its 95 % interval, to", high, "×", Target::None),
+        ("the same, of all rounds together", of_sums, "×", Target::None),
+        ("the same, to one raw session for each core", by_cores, "×", Target::None),
+        ("client and node use", mean(&of(|one| one.service_cores)), "cores", Target::None),
+        ("the hypervisor took", 100.0 * mean(&of(|one| one.steal)), "%", Target::None),
+    ] {
+        report.add(format!("{what}: {name}"), value, unit, target);
+    }
+}

@@ -1,0 +1,254 @@
+//! `make bench-hsm`: keys in SoftHSM beside the token's own rate, with 16 sessions each.
+//!
+//! Three ways to the same token take turns: raw cryptoki; a node's backend with its agent; the whole cluster through the client
+//! library. Of the rounds the median ratio counts. SoftHSM computes in whoever loads it, so all is measured for two [`Placement`]s.
+
+mod figures;
+mod raw;
+mod turn;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use rustix::process::{Pid, getpid};
+use twinkeep_client::{Client, v1};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
+use twinkeep_core::key::{Algorithm, KeySpec};
+use twinkeep_crypto::hsm::Hsm as _;
+use twinkeep_crypto::{Call, KeyBackend as _, KeyHandle, KeyTemplate, Message, SoftwareBackend};
+use twinkeep_envelope::{Context, SecretBytes};
+use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, survey};
+use twinkeep_report::Report;
+use twinkeep_tests::{Cluster, program};
+
+use self::figures::Round;
+use self::turn::rate;
+use crate::system::cores::{self, LOAD, SERVER};
+use crate::system::process::cpu_time;
+use crate::system::weather::{Reading, Weather};
+
+/// The node that is called.
+const NODE: &str = "a2";
+const SESSIONS: usize = 16;
+/// Many short ones: a shared machine changes its speed by half from one second to the next.
+const ROUNDS: usize = 101;
+static PLAINTEXT: [u8; 1024] = [0x5a; 1024];
+
+/// Who runs on which cores.
+struct Placement {
+    name: &'static str,
+    /// Of the process that has SoftHSM in it: the raw caller, or an agent.
+    token: &'static [usize],
+    /// Of the client and all five nodes.
+    others: &'static [usize],
+}
+
+const PLACEMENTS: [Placement; 2] = [
+    // As with an HSM, which has a processor of its own.
+    Placement { name: "token on its own core", token: &[SERVER], others: &[LOAD] },
+    // Here the token loses whatever client and nodes use.
+    Placement { name: "all on two cores", token: &[SERVER, LOAD], others: &[SERVER, LOAD] },
+];
+
+/// The ways to the token.
+struct Bench {
+    backend: Pkcs11Backend,
+    client: Client,
+    cluster: Cluster,
+    turn: Duration,
+}
+
+/// Two keys of one spec, in the same token.
+struct Keys {
+    spec: KeySpec,
+    /// Raw cryptoki uses it too.
+    of_backend: KeyHandle,
+    of_cluster: String,
+}
+
+/// How keys in SoftHSM are measured.
+#[derive(Debug, clap::Args)]
+pub struct HsmOptions {
+    /// Length of one turn, in milliseconds.
+    #[arg(long, default_value_t = 100)]
+    ms: u64,
+    /// Where the report goes.
+    #[arg(long, default_value = "reports")]
+    reports: PathBuf,
+    /// Is the process that calls the library itself, whose configuration comes by environment.
+    #[arg(long, hide = true)]
+    raw: Option<KeySpec>,
+    /// Of that process.
+    #[arg(long, hide = true, default_value_t = SESSIONS)]
+    sessions: usize,
+}
+
+/// Measures, prints and writes the report.
+///
+/// # Errors
+/// Where the cluster does not start or a call fails; a missed target is printed as such.
+pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
+    let time = Duration::from_millis(options.ms);
+    if let Some(spec) = options.raw {
+        print!("{}", raw::rate(spec, options.sessions, time)?);
+        return Ok(());
+    }
+    cores::check()?;
+    let report = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(measure(time))?;
+    for figure in report.figures() {
+        let verdict = if figure.holds() { "" } else { "MISSED" };
+        println!("{:80} {:10.2} {} {verdict}", figure.name(), figure.value(), figure.unit());
+    }
+    println!("written to {}", report.write(&options.reports, "bench-hsm")?.display());
+    Ok(())
+}
+
+async fn measure(turn: Duration) -> anyhow::Result<Report> {
+    let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
+    let client = cluster.client_at("app", cluster.node(NODE)?)?;
+    let bench = Bench { backend: connect(&cluster.path("hsm")).await?, client, cluster, turn };
+    let mut report = Report::new();
+    for placement in &PLACEMENTS {
+        bench.place(placement).await?;
+        for (operation, spec) in
+            [("AES-GCM 1 KiB", KeySpec::Aes256), ("P-256 sign", KeySpec::EcP256)]
+        {
+            let what = format!("{operation}, {}", placement.name);
+            println!("measuring {what}");
+            let keys = bench.keys(spec).await?;
+            let mut rounds = Vec::new();
+            for _ in 0..ROUNDS {
+                rounds.push(bench.round(placement, &keys).await?);
+            }
+            figures::add(&mut report, &what, &rounds);
+        }
+    }
+    Ok(report)
+}
+
+impl Bench {
+    async fn place(&self, placement: &Placement) -> anyhow::Result<()> {
+        let nodes = self.cluster.nodes().iter().filter_map(|node| self.cluster.pid(node));
+        nodes.chain([getpid()]).try_for_each(|process| cores::pin(process, placement.others))?;
+        // Waits for its first agent.
+        self.backend.probe(Call::within(Call::BUDGET_MAX)).await?;
+        let own = self.backend.endpoints().remove(0).serving.map_err(anyhow::Error::msg)?;
+        let of_node = self.client.describe_hsm(Default::default()).await?.endpoints.remove(0);
+        for (agent, sessions) in
+            [(own.agent_pid, own.sessions), (of_node.agent_pid, of_node.sessions)]
+        {
+            ensure!(sessions as usize == SESSIONS, "an agent has {sessions} sessions");
+            cores::pin(Pid::from_raw(agent as i32).context("no agent")?, placement.token)?;
+        }
+        Ok(())
+    }
+
+    async fn keys(&self, spec: KeySpec) -> anyhow::Result<Keys> {
+        let request = v1::CreateKeyRequest { spec: spec as i32, ..Default::default() };
+        let key = self.client.create_key(request).await?.key.context("the answer has no key")?;
+        let (call, template) = (Call::within(Call::BUDGET_MAX), template(spec));
+        let material = self.backend.generate(call, &template).await?.material;
+        let of_backend = self.backend.open(call, &template, material).await?;
+        Ok(Keys { spec, of_backend, of_cluster: key.key_id })
+    }
+
+    /// Ways that are compared have their turns next to each other.
+    async fn round(&self, placement: &Placement, keys: &Keys) -> anyhow::Result<Round> {
+        let start = Reading::take(&[])?;
+        let agent = rate(self.turn, async || self.through_agent(keys).await).await?;
+        let raw = self.raw(placement, keys.spec, SESSIONS).await?;
+        let (began, used) = (Instant::now(), self.service_time()?);
+        let cluster = rate(self.turn, async || self.through_cluster(keys).await).await?;
+        let service_cores = (self.service_time()? - used).div_duration_f64(began.elapsed());
+        let raw_by_cores = self.raw(placement, keys.spec, placement.token.len()).await?;
+        let steal = Weather::between(&start, &Reading::take(&[])?).steal;
+        Ok(Round { agent, raw, raw_by_cores, cluster, service_cores, steal })
+    }
+
+    async fn raw(
+        &self,
+        placement: &Placement,
+        spec: KeySpec,
+        sessions: usize,
+    ) -> anyhow::Result<f64> {
+        cores::pin_self(placement.token)?;
+        let rate = raw::rate_in_child(&self.cluster.path("hsm"), spec, sessions, self.turn).await;
+        cores::pin_self(placement.others)?;
+        rate
+    }
+
+    /// Returns the processor time that this process and the node have used.
+    fn service_time(&self) -> anyhow::Result<Duration> {
+        let node = self.cluster.pid(self.cluster.node(NODE)?).context("the node has ended")?;
+        Ok(cpu_time(getpid())? + cpu_time(node)?)
+    }
+
+    async fn through_agent(&self, keys: &Keys) -> anyhow::Result<()> {
+        let (call, key) = (Call::within(Call::BUDGET_MAX), &keys.of_backend);
+        if keys.spec.is_asymmetric() {
+            let message = Message::Raw(&PLAINTEXT[..32]);
+            self.backend.sign(call, key, Algorithm::EcdsaSha256, message).await?;
+        } else {
+            let algorithm = Algorithm::SymmetricDefault;
+            self.backend.encrypt(call, key, algorithm, &PLAINTEXT, &Context::NONE).await?;
+        }
+        Ok(())
+    }
+
+    async fn through_cluster(&self, keys: &Keys) -> anyhow::Result<()> {
+        let key_id = keys.of_cluster.clone();
+        if keys.spec.is_asymmetric() {
+            let message = PLAINTEXT[..32].into();
+            self.client.sign(v1::SignRequest { key_id, message, ..Default::default() }).await?;
+        } else {
+            let plaintext = PLAINTEXT[..].into();
+            let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
+            self.client.encrypt(request).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn connect(folder: &Path) -> anyhow::Result<Pkcs11Backend> {
+    let roots =
+        twinkeep_pki::pem::read_certificates(&fs::read(folder.join("security-domain.pem"))?)?;
+    let target = twinkeep_pkcs11::Target {
+        installation: Installation { agent: program(AGENT)?, endpoints_dir: folder.into() },
+        instance: InstanceId::from_bytes([1; 16]),
+        endpoints: vec!["hsm-a".parse()?],
+        security_domain: roots[0].to_vec(),
+    };
+    let credential = Arc::new(Credential::new(
+        "kmsuser",
+        SecretBytes::from_vec(fs::read(folder.join("password"))?),
+    ));
+    let public = Arc::new(SoftwareBackend::new()?);
+    let findings =
+        survey(Call::within(Call::BUDGET_MAX), &target, &credential, None, Arc::clone(&public))
+            .await?;
+    Ok(Pkcs11Backend::connect(
+        &target,
+        &findings,
+        &credential,
+        public,
+        &tokio::runtime::Handle::current(),
+    ))
+}
+
+/// The key that the backend makes, and raw cryptoki uses too.
+fn template(spec: KeySpec) -> KeyTemplate {
+    let id = [spec as u8; 16];
+    KeyTemplate {
+        key_id: KeyId::from_bytes(id),
+        version: KeyVersionNumber::FIRST,
+        version_id: KeyVersionId::from_random(id),
+        spec,
+        usage: spec.usages()[0],
+    }
+}
