@@ -264,3 +264,11 @@ async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn empty_name_disconnects_no_instance() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let line = ["instance", "hsm", "disconnect", "", "--yes", "--as", "admin"];
+    assert_eq!(site.cluster.try_twinkeep(&line)?.status.code(), Some(2));
+    site.opens(site.encrypt().await?).await
+}

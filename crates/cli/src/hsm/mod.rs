@@ -7,6 +7,7 @@ mod status;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
@@ -59,6 +60,8 @@ pub(crate) enum Hsm {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
     /// The instance: its id or its name.
+    // An empty one, as from a script's unset variable, would stand for the cluster's only instance.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     instance: String,
 }
 
