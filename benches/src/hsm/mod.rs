@@ -21,11 +21,11 @@ use twinkeep_crypto::hsm::Hsm as _;
 use twinkeep_crypto::{Call, KeyBackend as _, KeyHandle, KeyTemplate, Message, SoftwareBackend};
 use twinkeep_envelope::{Context, SecretBytes};
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, survey};
-use twinkeep_report::Report;
+use twinkeep_report::{Report, Target};
 use twinkeep_tests::{Cluster, program};
 
 use self::figures::Round;
-use self::turn::rate;
+use self::turn::Load;
 use crate::system::cores::{self, LOAD, SERVER};
 use crate::system::process::cpu_time;
 use crate::system::weather::{Reading, Weather};
@@ -33,8 +33,6 @@ use crate::system::weather::{Reading, Weather};
 /// The node that is called.
 const NODE: &str = "a2";
 const SESSIONS: usize = 16;
-/// Many short ones: a shared machine changes its speed by half from one second to the next.
-const ROUNDS: usize = 101;
 static PLAINTEXT: [u8; 1024] = [0x5a; 1024];
 
 /// Who runs on which cores.
@@ -58,7 +56,7 @@ struct Bench {
     backend: Pkcs11Backend,
     client: Client,
     cluster: Cluster,
-    turn: Duration,
+    load: Load,
 }
 
 /// Two keys of one spec, in the same token.
@@ -73,8 +71,14 @@ struct Keys {
 #[derive(Debug, clap::Args)]
 pub struct HsmOptions {
     /// Length of one turn, in milliseconds.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     ms: u64,
+    /// Many short ones are best: a shared machine changes its speed by half from one second to the next.
+    #[arg(long, default_value_t = 101, value_parser = clap::value_parser!(u16).range(8..))]
+    rounds: u16,
+    /// Calls in flight through backend and cluster. The default fills one stream; raw cryptoki always has one for each session.
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=256))]
+    in_flight: u16,
     /// Where the report goes.
     #[arg(long, default_value = "reports")]
     reports: PathBuf,
@@ -100,7 +104,7 @@ pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
     let report = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?
-        .block_on(measure(time))?;
+        .block_on(measure(Load { time, in_flight: options.in_flight }, options.rounds))?;
     for figure in report.figures() {
         let verdict = if figure.holds() { "" } else { "MISSED" };
         println!("{:80} {:10.2} {} {verdict}", figure.name(), figure.value(), figure.unit());
@@ -109,11 +113,14 @@ pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(turn: Duration) -> anyhow::Result<Report> {
+async fn measure(load: Load, round_count: u16) -> anyhow::Result<Report> {
     let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
     let client = cluster.client_at("app", cluster.node(NODE)?)?;
-    let bench = Bench { backend: connect(&cluster.path("hsm")).await?, client, cluster, turn };
+    let bench = Bench { backend: connect(&cluster.path("hsm")).await?, client, cluster, load };
     let mut report = Report::new();
+    report.add("calls in flight", f64::from(load.in_flight), "", Target::None);
+    report.add("rounds", f64::from(round_count), "", Target::None);
+    report.add("one turn", load.time.as_secs_f64(), "s", Target::None);
     for placement in &PLACEMENTS {
         bench.place(placement).await?;
         for (operation, spec) in
@@ -123,7 +130,7 @@ async fn measure(turn: Duration) -> anyhow::Result<Report> {
             println!("measuring {what}");
             let keys = bench.keys(spec).await?;
             let mut rounds = Vec::new();
-            for _ in 0..ROUNDS {
+            for _ in 0..round_count {
                 rounds.push(bench.round(placement, &keys).await?);
             }
             figures::add(&mut report, &what, &rounds);
@@ -161,10 +168,10 @@ impl Bench {
     /// Ways that are compared have their turns next to each other.
     async fn round(&self, placement: &Placement, keys: &Keys) -> anyhow::Result<Round> {
         let start = Reading::take(&[])?;
-        let agent = rate(self.turn, async || self.through_agent(keys).await).await?;
+        let agent = self.load.rate(async || self.through_agent(keys).await).await?;
         let raw = self.raw(placement, keys.spec, SESSIONS).await?;
         let (began, used) = (Instant::now(), self.service_time()?);
-        let cluster = rate(self.turn, async || self.through_cluster(keys).await).await?;
+        let cluster = self.load.rate(async || self.through_cluster(keys).await).await?;
         let service_cores = (self.service_time()? - used).div_duration_f64(began.elapsed());
         let raw_by_cores = self.raw(placement, keys.spec, placement.token.len()).await?;
         let steal = Weather::between(&start, &Reading::take(&[])?).steal;
@@ -178,7 +185,8 @@ impl Bench {
         sessions: usize,
     ) -> anyhow::Result<f64> {
         cores::pin_self(placement.token)?;
-        let rate = raw::rate_in_child(&self.cluster.path("hsm"), spec, sessions, self.turn).await;
+        let rate =
+            raw::rate_in_child(&self.cluster.path("hsm"), spec, sessions, self.load.time).await;
         cores::pin_self(placement.others)?;
         rate
     }

@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 
-/// As many as one stream holds.
-const IN_FLIGHT: usize = 256;
 /// Calls before this are not counted: threads start, sessions open, queues fill.
 const WARM_UP: Duration = Duration::from_millis(50);
 
@@ -29,19 +27,29 @@ impl Turn {
     }
 }
 
-/// Returns the answers a second that [`IN_FLIGHT`] callers get.
-pub(super) async fn rate(
-    time: Duration,
-    call: impl AsyncFn() -> anyhow::Result<()>,
-) -> anyhow::Result<f64> {
-    let turn = Turn::after_warm_up(time);
-    let caller = async |_| {
-        let mut done = 0.0;
-        while turn.goes_on() {
-            call().await?;
-            done += f64::from(turn.counts());
-        }
-        anyhow::Ok(done)
-    };
-    Ok(try_join_all((0..IN_FLIGHT).map(caller)).await?.iter().sum::<f64>() / time.as_secs_f64())
+/// What is asked of backend and cluster in one turn.
+#[derive(Clone, Copy)]
+pub(super) struct Load {
+    pub(super) time: Duration,
+    pub(super) in_flight: u16,
+}
+
+impl Load {
+    /// Returns the answers a second.
+    pub(super) async fn rate(
+        self,
+        call: impl AsyncFn() -> anyhow::Result<()>,
+    ) -> anyhow::Result<f64> {
+        let turn = Turn::after_warm_up(self.time);
+        let caller = async |_| {
+            let mut done = 0.0;
+            while turn.goes_on() {
+                call().await?;
+                done += f64::from(turn.counts());
+            }
+            anyhow::Ok(done)
+        };
+        let done: f64 = try_join_all((0..self.in_flight).map(caller)).await?.iter().sum();
+        Ok(done / self.time.as_secs_f64())
+    }
 }
