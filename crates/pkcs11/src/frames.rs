@@ -1,7 +1,7 @@
 //! Messages on the socketpair: a length, u32 big-endian, and so many bytes of CBOR.
 //!
 //! Whatever gathers while one write is under way goes out in the next, so that a busy link pays for few system calls.
-//! While all sessions have work, messages also wait for each other: see ADR 24.
+//! While all sessions have work, messages also wait for each other: see ADRs 24 and 27.
 
 use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
@@ -81,23 +81,27 @@ pub(crate) struct Outbox {
 
 struct Gathered {
     bytes: Vec<u8>,
+    messages: usize,
     is_due: bool,
     is_closed: bool,
 }
 
+impl Gathered {
+    const NONE: Self = Self { bytes: Vec::new(), messages: 0, is_due: false, is_closed: false };
+}
+
 /// When a message goes out.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum When {
     /// At once, with all that waits.
     Now,
-    /// With the next one that is due, or after [`LINGER`].
-    WithOthers,
+    /// At once if it completes a batch of so many; else with the next one that goes, or after [`LINGER`].
+    InBatchOf(usize),
 }
 
 impl Outbox {
     pub(crate) const fn new() -> Self {
-        let gathered = Gathered { bytes: Vec::new(), is_due: false, is_closed: false };
-        Self { gathered: Mutex::new(gathered), news: Condvar::new() }
+        Self { gathered: Mutex::new(Gathered::NONE), news: Condvar::new() }
     }
 
     /// Queues a message; never waits for the other side.
@@ -106,8 +110,13 @@ impl Outbox {
         if gathered.is_closed {
             return;
         }
-        let is_news = gathered.bytes.is_empty() || when == When::Now;
-        gathered.is_due |= when == When::Now;
+        gathered.messages += 1;
+        let is_due = match when {
+            When::Now => true,
+            When::InBatchOf(messages) => gathered.messages >= messages,
+        };
+        let is_news = is_due || gathered.messages == 1;
+        gathered.is_due |= is_due;
         append(&mut gathered.bytes, message);
         drop(gathered);
         if is_news {
@@ -116,7 +125,7 @@ impl Outbox {
     }
 
     pub(crate) fn close(&self) {
-        *self.gathered.lock() = Gathered { bytes: Vec::new(), is_due: true, is_closed: true };
+        *self.gathered.lock() = Gathered { is_due: true, is_closed: true, ..Gathered::NONE };
         self.news.notify_one();
     }
 
@@ -134,7 +143,7 @@ impl Outbox {
         self.news.wait_while(&mut gathered, |all| all.bytes.is_empty() && !all.is_due);
         self.news.wait_while_for(&mut gathered, |all| !all.is_due, LINGER);
         std::mem::swap(&mut gathered.bytes, empty);
-        gathered.is_due = false;
+        (gathered.messages, gathered.is_due) = (0, false);
         !gathered.is_closed
     }
 }
@@ -167,8 +176,21 @@ mod tests {
     fn message_that_gets_no_company_goes_all_the_same() {
         let (outbox, mut inbox) = connected();
         for message in 0..20 {
-            outbox.send(&message, When::WithOthers);
+            outbox.send(&message, When::InBatchOf(2));
             assert_eq!(inbox.receive::<u8>().unwrap(), message);
+        }
+    }
+
+    #[test]
+    fn each_batch_is_due_when_it_is_complete() {
+        let outbox = Outbox::new();
+        for _ in 0..2 {
+            let due = [5, 4, 3].map(|batch| {
+                outbox.send(&0, When::InBatchOf(batch));
+                outbox.gathered.lock().is_due
+            });
+            assert_eq!(due, [false, false, true]);
+            assert!(outbox.take(&mut Vec::new()));
         }
     }
 

@@ -37,7 +37,7 @@ const HEAVY_FACTOR: u32 = 24;
 /// Jobs that one caller may have with the agent for each session: enough to keep all busy.
 const JOBS_PER_SESSION: usize = 16;
 /// Most jobs that wait for each other before they are sent.
-const JOBS_TOGETHER_MAX: u64 = 32;
+const JOBS_TOGETHER_MAX: usize = 32;
 /// Callers are told apart by so many places; some share one.
 const LANES: usize = 61;
 /// Of the node's own jobs.
@@ -263,10 +263,9 @@ impl Books {
         }
         self.next_id += 1;
         self.open.insert(self.next_id, open);
-        // With one job in each session and another behind it, this one would only wait over there.
-        let may_wait = self.open.len() > 2 * self.workers.max(1) as usize
-            && !self.next_id.is_multiple_of(JOBS_TOGETHER_MAX);
-        Ok((self.next_id, if may_wait { When::WithOthers } else { When::Now }))
+        // Beyond one job in each session and another behind it, jobs would only wait over there. Half of those may wait here.
+        let spare = self.open.len().saturating_sub(2 * self.workers.max(1) as usize);
+        Ok((self.next_id, When::InBatchOf((spare / 2).min(JOBS_TOGETHER_MAX))))
     }
 
     /// Returns how many heavy jobs may run together.

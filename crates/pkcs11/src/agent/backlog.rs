@@ -48,10 +48,10 @@ impl Backlog {
         task
     }
 
-    /// While tasks wait, the token is the bottleneck and an answer's haste gains nothing. Answers then go out
-    /// together, and wake the node, its audit log and its clients once for many.
+    /// While tasks wait, answers go out together, and wake the node, its audit log and its clients once for many. They go when
+    /// they are as many as the tasks that are left, so that the token has work until their callers are back (ADR 27).
     pub(super) fn urgency(&self) -> When {
-        if self.state.lock().queue.is_empty() { When::Now } else { When::WithOthers }
+        When::InBatchOf(self.state.lock().queue.len())
     }
 
     fn until_seated(&self, state: &mut MutexGuard<'_, State>) -> Seat {
@@ -99,6 +99,16 @@ mod tests {
         backlog.push(&mut vec![task(1), task(2)]);
         assert_eq!([(); 2].map(|()| backlog.pop(&mut None).id), [1, 2]);
         assert!(began.elapsed() >= TENURE);
+    }
+
+    #[test]
+    fn answers_wait_for_no_more_others_than_tasks_are_left() {
+        let backlog = Backlog::new(Seats::unlimited());
+        backlog.push(&mut [0, 0, 0, 1].map(|lane| Task { lane, ..task(0) }).into());
+        for left in (0..4).rev() {
+            backlog.pop(&mut None);
+            assert_eq!(backlog.urgency(), When::InBatchOf(left));
+        }
     }
 
     /// Each worker takes one task and never comes back.

@@ -26,6 +26,10 @@ impl Queue {
         self.lanes.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.lanes.iter().map(VecDeque::len).sum()
+    }
+
     pub(super) fn push(&mut self, task: Task) {
         match self.lanes.iter_mut().find(|lane| lane[0].lane == task.lane) {
             Some(lane) => lane.push_back(task),
