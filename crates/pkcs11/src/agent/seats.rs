@@ -7,6 +7,8 @@ use std::num::NonZeroUsize;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
+use crate::quirks::Quirks;
+
 /// Longest that a job keeps its seat.
 pub(super) const TENURE: Duration = Duration::from_millis(5);
 /// Affinity and a container's quota can change under a running agent.
@@ -24,7 +26,10 @@ pub(super) struct Seats {
 }
 
 impl Seats {
-    pub(super) fn one_for_each_core() -> Self {
+    pub(super) fn of(quirks: &Quirks) -> Self {
+        if !quirks.computes_on_host {
+            return Self::unlimited();
+        }
         Self::new(|| available_parallelism().map_or(usize::MAX, NonZeroUsize::get))
     }
 
@@ -65,7 +70,19 @@ impl Seats {
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_pki::text::from_toml;
+
     use super::*;
+    use crate::quirks::VENDORS;
+
+    #[test]
+    fn softhsm_alone_is_held_to_the_cores() {
+        let cores = available_parallelism().unwrap().get();
+        for (vendor, quirks) in VENDORS {
+            let free = Seats::of(&from_toml(quirks).unwrap()).free();
+            assert_eq!(free, if vendor == "softhsm" { cores } else { usize::MAX }, "{vendor}");
+        }
+    }
 
     #[test]
     fn seat_is_free_again_when_it_is_left() {

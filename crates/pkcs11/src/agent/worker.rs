@@ -26,11 +26,7 @@ pub(super) struct Pool {
 
 impl Pool {
     pub(super) fn new(token: Token) -> Arc<Self> {
-        let seats = if token.quirks.computes_on_host {
-            Seats::one_for_each_core()
-        } else {
-            Seats::unlimited()
-        };
+        let seats = Seats::of(&token.quirks);
         Arc::new(Self { token, backlog: Backlog::new(seats), active: Mutex::new(0) })
     }
 
