@@ -1,7 +1,7 @@
 //! Messages on the socketpair: a length, u32 big-endian, and so many bytes of CBOR.
 //!
 //! Whatever gathers while one write is under way goes out in the next, so that a busy link pays for few system calls.
-//! While all sessions have work, messages also wait for each other: see ADRs 24 and 27.
+//! While the token has a backlog, messages also wait for each other: see ADRs 24 and 27.
 
 use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
@@ -95,7 +95,7 @@ impl Gathered {
 pub(crate) enum When {
     /// At once, with all that waits.
     Now,
-    /// At once if it completes a batch of so many; else with the next one that goes, or after [`LINGER`].
+    /// At once if so many have gathered with it, so always for 0 and 1; else with the next one that goes, or after [`LINGER`].
     InBatchOf(usize),
 }
 
@@ -120,6 +120,15 @@ impl Outbox {
         append(&mut gathered.bytes, message);
         drop(gathered);
         if is_news {
+            self.news.notify_one();
+        }
+    }
+
+    /// Lets what waits go, if that is a batch of so many.
+    pub(crate) fn release(&self, batch: usize) {
+        let mut gathered = self.gathered.lock();
+        if gathered.messages >= batch.max(1) {
+            gathered.is_due = true;
             self.news.notify_one();
         }
     }
@@ -192,6 +201,18 @@ mod tests {
             assert_eq!(due, [false, false, true]);
             assert!(outbox.take(&mut Vec::new()));
         }
+    }
+
+    #[test]
+    fn what_waits_is_released_once_a_smaller_batch_will_do() {
+        let outbox = Outbox::new();
+        let is_released = |batch| {
+            outbox.release(batch);
+            outbox.gathered.lock().is_due
+        };
+        assert!(!is_released(0));
+        outbox.send(&0, When::InBatchOf(9));
+        assert_eq!([2, 1].map(is_released), [false, true]);
     }
 
     #[test]

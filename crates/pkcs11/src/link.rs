@@ -226,6 +226,9 @@ impl Shared {
                     .push((open, result.map_err(|fault| fault.kind.fault(harmless(&fault.text)))));
             }
             if !inbox.has_more() {
+                // No further job may come to take the last ones of a burst along.
+                let batch = self.books.lock().batch();
+                self.outbox.release(batch);
                 hand_over(&mut settled);
             }
         }
@@ -263,9 +266,14 @@ impl Books {
         }
         self.next_id += 1;
         self.open.insert(self.next_id, open);
-        // Beyond one job in each session and another behind it, jobs would only wait over there. Half of those may wait here.
+        Ok((self.next_id, When::InBatchOf(self.batch())))
+    }
+
+    /// Returns how many jobs go out together. Beyond one in each session and another behind it, they would only wait over there:
+    /// half of those may wait here (ADR 27).
+    fn batch(&self) -> usize {
         let spare = self.open.len().saturating_sub(2 * self.workers.max(1) as usize);
-        Ok((self.next_id, When::InBatchOf((spare / 2).min(JOBS_TOGETHER_MAX))))
+        (spare / 2).min(JOBS_TOGETHER_MAX)
     }
 
     /// Returns how many heavy jobs may run together.
@@ -308,4 +316,22 @@ fn hand_over(settled: &mut Vec<(Open, Result<Answer, Fault>)>) {
 
 fn harmless(text: &str) -> String {
     plain(&text.chars().take(TEXT_MAX).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn jobs_wait_for_each_other_only_behind_a_backlog() {
+        let mut books = Books { workers: 16, ..Books::default() };
+        let mut enter = || {
+            let (answer, runtime) = (oneshot::channel().0, Handle::current());
+            books.enter(Open { answer, runtime, is_heavy: false, ticks_left: 1, _place: None })
+        };
+        let whens: Vec<_> = (0..256).map(|_| enter().unwrap().1).collect();
+        for (open, batch) in [(1, 0), (32, 0), (36, 2), (64, 16), (256, 32)] {
+            assert_eq!(whens[open - 1], When::InBatchOf(batch), "{open} are open");
+        }
+    }
 }
