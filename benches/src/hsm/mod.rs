@@ -73,10 +73,15 @@ pub struct HsmOptions {
     /// Length of one turn, in milliseconds.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     ms: u64,
+    /// Rounds of one turn for each way; an interval needs 8.
+    ///
     /// Many short ones are best: a shared machine changes its speed by half from one second to the next.
     #[arg(long, default_value_t = 101, value_parser = clap::value_parser!(u16).range(8..))]
     rounds: u16,
-    /// Calls in flight through backend and cluster. The default fills one stream; raw cryptoki always has one for each session.
+    /// Calls in flight through backend and cluster.
+    ///
+    /// The target is meant for the default, which fills one stream: few calls leave the token idle while they travel.
+    /// Raw cryptoki always has one for each session.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=256))]
     in_flight: u16,
     /// Where the report goes.
