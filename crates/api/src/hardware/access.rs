@@ -136,3 +136,47 @@ fn security_domain(text: &str, now_unix: u64) -> Result<Vec<u8>, CallError> {
     }
     Ok(der.to_vec())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Made by OpenSSL; what is expected of it is what `openssl x509 -dates -fingerprint -sha256` prints.
+    const ROOT: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBPDCB76ADAgECAhR4leetKBZJCFhk+Y5ojlnvRod/DjAFBgMrZXAwFDESMBAG
+A1UEAwwJSFNNIG93bmVyMB4XDTI2MTIyODA4MjMzMloXDTI2MTIyOTA4MjMzMlow
+FDESMBAGA1UEAwwJSFNNIG93bmVyMCowBQYDK2VwAyEAo5109X9s75vBmKWA+vTC
+bIznAVP9YbHBAEPakbTFNJCjUzBRMB0GA1UdDgQWBBRsqTMWls9RA1roAJpXf4lp
+Ld5N3DAfBgNVHSMEGDAWgBRsqTMWls9RA1roAJpXf4lpLd5N3DAPBgNVHRMBAf8E
+BTADAQH/MAUGAytlcANBAHlQ6+wCz4Ztb+gDYpD9ma1brjZgI2k6SnLiwLz74V4s
+h1H5htMcjjLozAPwQfDqd4oS2/d8d06RXBfoxxfXqg8=
+-----END CERTIFICATE-----
+";
+    const FROM_UNIX: u64 = 1_798_446_212;
+    const UNTIL_UNIX: u64 = 1_798_532_612;
+
+    #[test]
+    fn security_domain_is_shown_as_openssl_shows_it() {
+        let shown = SecurityDomain::of(&security_domain(ROOT, FROM_UNIX).unwrap()).unwrap();
+        assert_eq!((&*shown.subject, shown.not_after_unix), ("CN=HSM owner", UNTIL_UNIX));
+        assert_eq!(
+            shown.fingerprint,
+            "99:93:D5:F4:EB:81:04:DF:31:5A:E3:40:51:61:35:42:88:B9:A7:AB:5C:84:6D:DE:E1:73:B9:ED:E1:FE:F7:24"
+        );
+    }
+
+    #[test]
+    fn security_domain_is_one_certificate_that_is_valid_now() {
+        security_domain(ROOT, UNTIL_UNIX).unwrap();
+        for (text, now, problem) in [
+            (ROOT, FROM_UNIX - 1, "not valid now"),
+            (ROOT, UNTIL_UNIX + 1, "not valid now"),
+            ("garbage", FROM_UNIX, "0 certificates"),
+            (&ROOT.repeat(2), FROM_UNIX, "2 certificates"),
+        ] {
+            let said = security_domain(text, now).unwrap_err().to_string();
+            assert!(said.contains(problem) && said.contains("security_domain_pem"), "{said}");
+        }
+    }
+}
