@@ -232,7 +232,7 @@ async fn import_whose_agent_dies_says_so() -> anyhow::Result<()> {
 }
 
 /// Begins an import, and returns garbage to end it with.
-async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
+pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
     let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
     Ok(v1::ImportKeyRequest {
         import_id: begun.import_id,

@@ -1,5 +1,6 @@
 //! Hardware instances on a real cluster and SoftHSM: what callers see when HSMs fail, and the life of a connection.
 
+mod attempts;
 mod faults;
 mod life;
 
