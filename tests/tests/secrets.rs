@@ -207,7 +207,7 @@ fn described(cluster: &Cluster, description: &str) -> anyhow::Result<v1::CreateK
 /// An imported key is the only one whose bytes a test can know. Agents are not searched: SoftHSM computes inside them.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
+    let cluster = Cluster::start_with(&["--backend", "hsm", "--log-filter", "trace"]).await?;
     let material = b"32 bytes that only the HSM holds";
     std::fs::write(cluster.path("material"), material)?;
     let imported = cluster.twinkeep(&["key", "import", "material"])?;

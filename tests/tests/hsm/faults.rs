@@ -33,7 +33,13 @@ async fn trouble_with_one_zones_hsm_fails_no_call() -> anyhow::Result<()> {
         shim.set(&format!("C_OpenSession 4+ fail {CKR_SESSION_COUNT}"))?;
         site.until_agents(2, &site.signal_agents("a", Signal::KILL).await?).await?;
         sleep(Duration::from_secs(1)).await;
-        Ok(())
+        let node = site.cluster.client_at("app", site.cluster.node("a1")?)?;
+        until(async || {
+            let sessions = node.describe_hsm(Default::default()).await?.endpoints[0].sessions;
+            ensure!((1..=2).contains(&sessions), "{sessions} sessions work");
+            Ok(())
+        })
+        .await
     })
     .await?;
     site.unnoticed("session table full", async {
@@ -110,6 +116,8 @@ async fn changed_pin_disconnects_and_is_tried_once_by_a_node_at_most() -> anyhow
     let logins: u64 = shims.iter().map(Shim::logins).sum();
     println!("{logins} logins with the old PIN, by 4 nodes");
     ensure!((1..=4).contains(&logins));
+    let seen = site.app.decrypt(before.clone()).await.map(drop);
+    ensure!(matches!(seen, Err(twinkeep_client::Error::Precondition(_))), "{seen:?}");
     ensure!(site.doctor()?.contains("twinkeep instance hsm reconnect"));
     fs::write(site.cluster.path("hsm/password"), "another-one")?;
     site.typed(RECONNECT)?;

@@ -244,6 +244,25 @@ pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyReq
 }
 
 #[tokio::test]
+async fn status_goes_from_creating_by_enabled_to_disabled() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let status = || site.json("instance hsm status payments");
+    site.typed("instance create payments --type HARDWARE --as admin")?;
+    site.cluster.until_caught_up().await?;
+    assert_eq!(status()?["shown_as"], "Creating");
+    site.typed(
+        "instance hsm connect payments --via a=hsm-a --via b=hsm-b --as admin \
+         --security-domain hsm/security-domain.pem --password-file hsm/password",
+    )?;
+    let connected = status()?;
+    assert_eq!(connected["shown_as"], "Enabled");
+    assert_eq!(connected["endpoints"][0]["domain_checked"], true);
+    site.typed("instance hsm disconnect payments --yes --as admin")?;
+    assert_eq!(status()?["shown_as"], "Disabled");
+    Ok(())
+}
+
+#[tokio::test]
 async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
     let site = Site::start().await?;
     site.typed("instance create other --as admin")?;

@@ -29,8 +29,8 @@ async fn both_suites_are_what_their_documentation_says() {
             .encrypt(soon(), &key, Algorithm::SymmetricDefault, b"text", &Context::NONE)
             .await
             .unwrap();
-        let derives = blob[2] == 0x11;
-        println!("suite {:#04x}", blob[2]);
+        let derives = rig.vendor == "kryoptic";
+        assert_eq!(blob[2], if derives { 0x11 } else { 0x10 });
         let (front, body) = blob.split_at(if derives { 40 } else { 24 });
         let aad = [front, digest::digest(&digest::SHA256, &[0]).as_ref()].concat();
         if derives {

@@ -24,6 +24,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 pub(crate) type Shared = tokio::sync::OnceCell<(Subject, Rig)>;
 
 pub(crate) struct Rig {
+    pub(crate) vendor: &'static str,
     folder: TempDir,
     target: Target,
 }
@@ -61,7 +62,12 @@ impl Rig {
         })
     }
 
-    fn new(vendor: &str, library: &str, variable: &str, config: fn(&Path) -> String) -> Self {
+    fn new(
+        vendor: &'static str,
+        library: &str,
+        variable: &str,
+        config: fn(&Path) -> String,
+    ) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let (store, config_file) = (folder.path().join("store"), folder.path().join("token.conf"));
         fs::create_dir(&store).unwrap();
@@ -90,7 +96,7 @@ impl Rig {
             endpoints,
             security_domain: Vec::new(),
         };
-        let rig = Self { folder, target };
+        let rig = Self { vendor, folder, target };
         // Tokens in software make RSA keys under a lock that all sessions share.
         let endpoint = format!(
             "library = {library:?}\nvendor = {vendor:?}\ntoken-label = \"test\"\nsessions = 4\nhang-limit = \"2m\"\n[environment]\n{variable} = {config_file:?}\n"
