@@ -1,8 +1,9 @@
-//! What is reported of the rounds. None is left out, whatever else the machine did meanwhile.
+//! What is reported of the rounds. The targets are judged by all; those that the hypervisor left alone are shown besides.
 
 use twinkeep_report::{Report, Target};
 
-use crate::load::sample::{mean, median, median_interval};
+use crate::load::sample::{count, mean, median, median_interval};
+use crate::system::weather::STEAL_MAX;
 
 const RATIO_MIN: f64 = 0.8;
 
@@ -41,5 +42,16 @@ pub(super) fn add(report: &mut Report, what: &str, rounds: &[Round]) {
         ("the hypervisor took", 100.0 * mean(&of(|one| one.steal)), "%", Target::None),
     ] {
         report.add(format!("{what}: {name}"), value, unit, target);
+    }
+    add_calm(report, what, rounds);
+}
+
+/// Steal does not cancel out of a ratio: the cluster needs both cores, and a raw caller may need one.
+fn add_calm(report: &mut Report, what: &str, rounds: &[Round]) {
+    let calm = rounds.iter().filter(|one| one.steal <= STEAL_MAX);
+    let ratios: Vec<_> = calm.map(|one| one.cluster / one.raw).collect();
+    report.add(format!("{what}: calm rounds"), count(ratios.len() as u64), "", Target::None);
+    if !ratios.is_empty() {
+        report.add(format!("{what}: whole cluster in those"), median(ratios), "×", Target::None);
     }
 }

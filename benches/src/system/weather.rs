@@ -11,7 +11,7 @@ use rustix::process::Pid;
 use super::process::{cpu_time, of_ticks};
 
 /// Steal above this share of the time spoils a measurement.
-const STEAL_MAX: f64 = 0.03;
+pub(crate) const STEAL_MAX: f64 = 0.03;
 /// Steal above this share of the time spoils a high percentile of a short measurement: a tick of the kernel's clock
 /// in a quarter of a second of two cores is below, two are above.
 const CALM_STEAL_MAX: f64 = 0.025;
