@@ -37,7 +37,7 @@ impl Connect {
         let instance_id = self.instance.id(client).await?;
         let read = |path: PathBuf| {
             std::fs::read_to_string(&path)
-                .with_context(|| format!("cannot read {}", path.display()))
+                .with_context(|| format!("cannot read {} as PEM", path.display()))
         };
         let request = v1::ConnectHsmRequest {
             instance_id: instance_id.clone(),

@@ -195,7 +195,10 @@ async fn orphans(client: &Client, instance_id: String) -> anyhow::Result<Orphans
 impl Show for Orphans {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.orphans.is_empty() {
-            return writeln!(out, "no orphans");
+            return writeln!(
+                out,
+                "no orphans; what a node has left behind shows once its reservation has ended"
+            );
         }
         let rows: Vec<_> =
             self.orphans.iter().map(|one| [one.object_id.clone(), one.key_id.clone()]).collect();
