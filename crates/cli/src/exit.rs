@@ -95,6 +95,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         {
             "it may have happened: look first, for example with `twinkeep key list`"
         }
+        (Some(Error::Unavailable { message, .. }), _) if message.contains("HSM") => {
+            "`twinkeep doctor` says which nodes reach their HSM, and why the others do not"
+        }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
             "is the cluster running and unsealed, with the majority that changes need? `twinkeep cluster status` shows it, and \
              `twinkeep context show` where it is looked for; one for development starts again with `twinkeep dev up`"
@@ -135,6 +138,14 @@ mod tests {
             assert!(line.contains(part), "{line}");
         }
         assert!(advice(&error).is_some_and(|advice| advice.contains("twinkeep context show")));
+    }
+
+    #[test]
+    fn lost_hsm_is_not_blamed_on_the_cluster() {
+        let message = "this node's HSM does not serve".to_owned();
+        let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
+        assert!(error.to_string().ends_with("(after 1 attempt)"));
+        assert!(advice(&error.into()).is_some_and(|advice| advice.contains("their HSM")));
     }
 
     #[test]

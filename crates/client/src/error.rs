@@ -60,7 +60,7 @@ pub enum Error {
         retry_after: Option<Duration>,
     },
     /// No node could serve the call.
-    #[error("{message} (after {attempts} attempts)")]
+    #[error("{message} (after {attempts} attempt{})", if *attempts == 1 { "" } else { "s" })]
     Unavailable {
         /// What the last node said, or why it could not be reached.
         message: String,

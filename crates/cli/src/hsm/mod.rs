@@ -197,7 +197,7 @@ impl Show for Orphans {
         if self.orphans.is_empty() {
             return writeln!(
                 out,
-                "no orphans; what a node has left behind shows once its reservation has ended"
+                "no orphans; what a node has left behind shows after three minutes, or once its import has expired"
             );
         }
         let rows: Vec<_> =

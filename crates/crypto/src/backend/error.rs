@@ -113,8 +113,8 @@ pub enum Unavailable {
 pub enum Blocked {
     /// The HSM does not take the password; with its answer.
     #[error(
-        "the HSM refused the credential ({0}), which is not tried again, so that its user is not locked; an admin gives the \
-         right one with `twinkeep instance hsm connect` or `reconnect`"
+        "the HSM refused the credential ({0}), and no node tries it again by itself; an admin gives the right one with \
+         `twinkeep instance hsm connect` or `reconnect`, where each wrong one counts towards the HSM's lockout"
     )]
     Credential(String),
     /// The key version has had its share of random IVs.

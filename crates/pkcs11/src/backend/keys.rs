@@ -188,10 +188,9 @@ impl Pkcs11Backend {
     }
 
     fn first_algorithm(&self, template: &KeyTemplate) -> Result<Algorithm, Error> {
-        self.offered(template)
-            .first()
-            .copied()
-            .ok_or_else(|| self.unsupported(template, "its default algorithm"))
+        let default = template.spec.algorithms(template.usage).first();
+        let wanted = default.map_or("anything", |algorithm| algorithm.as_str());
+        self.offered(template).first().copied().ok_or_else(|| self.unsupported(template, wanted))
     }
 
     fn has_sha1_only(&self) -> bool {

@@ -140,8 +140,10 @@ fn named(facts: &Facts, mut survival: Survival) -> Survival {
             _ => "acknowledged changes may be lost".to_owned(),
         },
     };
-    let but: String =
-        survival.without_hsm.iter().map(|id| format!("; NO HSM serves {id}")).collect();
+    let but = match Vec::from_iter(survival.without_hsm.iter().cloned()).join(" and ") {
+        instances if instances.is_empty() || !survival.keys => String::new(),
+        instances => format!(", but none of {instances}, which NO HSM serves then"),
+    };
     survival.sentence = format!("{changes}; {keys}{but}; {durable}");
     survival
 }
