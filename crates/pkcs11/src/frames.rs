@@ -90,14 +90,8 @@ impl Gathered {
     const NONE: Self = Self { bytes: Vec::new(), messages: 0, is_due: false, is_closed: false };
 }
 
-/// When a message goes out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum When {
-    /// At once, with all that waits.
-    Now,
-    /// At once if so many have gathered with it, so always for 0 and 1; else with the next one that goes, or after [`LINGER`].
-    InBatchOf(usize),
-}
+/// The batch of a message that waits for no other.
+pub(crate) const AT_ONCE: usize = 1;
 
 impl Outbox {
     pub(crate) const fn new() -> Self {
@@ -105,16 +99,15 @@ impl Outbox {
     }
 
     /// Queues a message; never waits for the other side.
-    pub(crate) fn send(&self, message: &impl minicbor::Encode<()>, when: When) {
+    ///
+    /// It goes at once if `batch` messages have gathered with it; else with the next one that goes, or after [`LINGER`].
+    pub(crate) fn send(&self, message: &impl minicbor::Encode<()>, batch: usize) {
         let mut gathered = self.gathered.lock();
         if gathered.is_closed {
             return;
         }
         gathered.messages += 1;
-        let is_due = match when {
-            When::Now => true,
-            When::InBatchOf(messages) => gathered.messages >= messages,
-        };
+        let is_due = gathered.messages >= batch;
         let is_news = is_due || gathered.messages == 1;
         gathered.is_due |= is_due;
         append(&mut gathered.bytes, message);
@@ -185,7 +178,7 @@ mod tests {
     fn message_that_gets_no_company_goes_all_the_same() {
         let (outbox, mut inbox) = connected();
         for message in 0..20 {
-            outbox.send(&message, When::InBatchOf(2));
+            outbox.send(&message, 2);
             assert_eq!(inbox.receive::<u8>().unwrap(), message);
         }
     }
@@ -195,7 +188,7 @@ mod tests {
         let outbox = Outbox::new();
         for _ in 0..2 {
             let due = [5, 4, 3].map(|batch| {
-                outbox.send(&0, When::InBatchOf(batch));
+                outbox.send(&0, batch);
                 outbox.gathered.lock().is_due
             });
             assert_eq!(due, [false, false, true]);
@@ -211,14 +204,14 @@ mod tests {
             outbox.gathered.lock().is_due
         };
         assert!(!is_released(0));
-        outbox.send(&0, When::InBatchOf(9));
+        outbox.send(&0, 9);
         assert_eq!([2, 1].map(is_released), [false, true]);
     }
 
     #[test]
     fn what_was_received_is_wiped() {
         let (outbox, mut inbox) = connected();
-        outbox.send(&0xa5, When::Now);
+        outbox.send(&0xa5, AT_ONCE);
         assert_eq!(inbox.receive::<u8>().unwrap(), 0xa5);
         assert!(!inbox.buffer.contains(&0xa5));
     }

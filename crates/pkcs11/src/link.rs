@@ -23,7 +23,7 @@ use twinkeep_pki::text::plain;
 
 use crate::config::{EndpointConfig, SESSIONS_MAX};
 use crate::fault::{Fault, Kind};
-use crate::frames::{Inbox, Outbox, When};
+use crate::frames::{Inbox, Outbox};
 use crate::metrics;
 use crate::quirks::Quirks;
 use crate::wire::{Answer, Job, Known, Lane, Request, Response, Setup, WORKERS_NOTICE};
@@ -178,9 +178,9 @@ impl Link {
         let is_heavy = job.is_heavy();
         let ticks_left = STALL_TICKS + HANG_TICKS * if is_heavy { HEAVY_FACTOR } else { 1 };
         let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
-        let (id, when) = self.shared.books.lock().enter(open)?;
+        let (id, batch) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.outbox.send(&Request { id, within_ms, job, lane }, when);
+        self.shared.outbox.send(&Request { id, within_ms, job, lane }, batch);
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         result
     }
@@ -260,13 +260,14 @@ impl Shared {
 }
 
 impl Books {
-    fn enter(&mut self, open: Open) -> Result<(u64, When), Fault> {
+    /// Returns the job's id, and the batch in which it goes out.
+    fn enter(&mut self, open: Open) -> Result<(u64, usize), Fault> {
         if let Some(end) = &self.end {
             return Err(end.clone());
         }
         self.next_id += 1;
         self.open.insert(self.next_id, open);
-        Ok((self.next_id, When::InBatchOf(self.batch())))
+        Ok((self.next_id, self.batch()))
     }
 
     /// Returns how many jobs go out together. Beyond one in each session and another behind it, they would only wait over there:
@@ -329,9 +330,9 @@ mod tests {
             let (answer, runtime) = (oneshot::channel().0, Handle::current());
             books.enter(Open { answer, runtime, is_heavy: false, ticks_left: 1, _place: None })
         };
-        let whens: Vec<_> = (0..256).map(|_| enter().unwrap().1).collect();
+        let batches: Vec<_> = (0..256).map(|_| enter().unwrap().1).collect();
         for (open, batch) in [(1, 0), (32, 0), (36, 2), (64, 16), (256, 32)] {
-            assert_eq!(whens[open - 1], When::InBatchOf(batch), "{open} are open");
+            assert_eq!(batches[open - 1], batch, "{open} are open");
         }
     }
 }

@@ -9,7 +9,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::queue::{Queue, Task};
 use super::seats::{Seat, Seats};
-use crate::frames::When;
 
 pub(super) struct Backlog {
     state: Mutex<State>,
@@ -50,8 +49,8 @@ impl Backlog {
 
     /// While tasks wait, answers go out together, and wake the node, its audit log and its clients once for many. They go when
     /// they are as many as the tasks that are left, so that the token has work until their callers are back (ADR 27).
-    pub(super) fn urgency(&self) -> When {
-        When::InBatchOf(self.state.lock().queue.len())
+    pub(super) fn batch(&self) -> usize {
+        self.state.lock().queue.len()
     }
 
     fn until_seated(&self, state: &mut MutexGuard<'_, State>) -> Seat {
@@ -107,7 +106,7 @@ mod tests {
         backlog.push(&mut [0, 0, 0, 1].map(|lane| Task { lane, ..task(0) }).into());
         for left in (0..4).rev() {
             backlog.pop(&mut None);
-            assert_eq!(backlog.urgency(), When::InBatchOf(left));
+            assert_eq!(backlog.batch(), left);
         }
     }
 

@@ -35,7 +35,7 @@ use self::queue::Task;
 use self::token::{Login, Token};
 use self::worker::Pool;
 use crate::fault::Fault;
-use crate::frames::{Inbox, Outbox, When};
+use crate::frames::{AT_ONCE, Inbox, Outbox};
 use crate::wire::{Answer, Job, Request};
 
 /// The way to the node.
@@ -89,5 +89,5 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
 }
 
 fn answer(id: u64, result: Result<Answer, Fault>) {
-    OUTBOX.send(&(id, result), When::Now);
+    OUTBOX.send(&(id, result), AT_ONCE);
 }

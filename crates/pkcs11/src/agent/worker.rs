@@ -89,7 +89,7 @@ impl<'a> Worker<'a> {
             }
             let result = self.serve(&job);
             let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
-            super::OUTBOX.send(&(id, result), self.pool.backlog.urgency());
+            super::OUTBOX.send(&(id, result), self.pool.backlog.batch());
             // No room for another key says nothing of sessions.
             if is_throttled && !job.is_heavy() {
                 self.rest();
