@@ -30,8 +30,11 @@ pub const SOFTHSM: &str = "/usr/lib/softhsm/libsofthsm2.so";
 
 /// The variable that names the module to forward to.
 const TARGET: &str = "TWINKEEP_SHIM_TARGET";
-/// The variable that names the file with the rules. Logins are counted in one beside it.
+/// The variable that names the file with the rules.
 const RULES: &str = "TWINKEEP_SHIM_RULES";
+/// The extensions of the files beside it in which events are counted.
+const LOGINS: &str = "logins";
+const DELAYS: &str = "delays";
 
 /// A test's hold on the shim of one endpoint.
 #[derive(Debug)]
@@ -65,6 +68,16 @@ impl Shim {
     /// Returns how often `C_Login` was called, by all processes together.
     #[must_use]
     pub fn logins(&self) -> u64 {
-        fs::metadata(self.rules.with_extension("logins")).map_or(0, |file| file.len())
+        self.tally(LOGINS)
+    }
+
+    /// Returns how many calls have begun to sleep by a `delay`, in all processes together.
+    #[must_use]
+    pub fn delays(&self) -> u64 {
+        self.tally(DELAYS)
+    }
+
+    fn tally(&self, events: &str) -> u64 {
+        fs::metadata(self.rules.with_extension(events)).map_or(0, |file| file.len())
     }
 }

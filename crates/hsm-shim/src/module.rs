@@ -9,7 +9,7 @@ use std::{env, process, ptr, slice, thread};
 
 use cryptoki_sys::*;
 
-use crate::rules::Due;
+use crate::rules::{Due, tally};
 
 static TARGET: LazyLock<CK_FUNCTION_LIST> = LazyLock::new(|| {
     let path = env::var_os(crate::TARGET).expect("a Shim has named the target");
@@ -24,7 +24,10 @@ static TARGET: LazyLock<CK_FUNCTION_LIST> = LazyLock::new(|| {
 
 /// Makes a call as the rules say. `session` is the call's first argument.
 fn meddle(due: &Due, session: CK_SESSION_HANDLE, call: impl FnOnce() -> CK_RV) -> CK_RV {
-    thread::sleep(Duration::from_millis(due.number("delay").unwrap_or(0)));
+    if let Some(delay_ms) = due.number("delay") {
+        tally(crate::DELAYS);
+        thread::sleep(Duration::from_millis(delay_ms));
+    }
     for (action, function) in [("logout", TARGET.C_Logout), ("close", TARGET.C_CloseSession)] {
         if let Some(function) = function.filter(|_| due.has(action)) {
             // SAFETY: both take a number and no pointer.

@@ -17,9 +17,7 @@ impl Due {
     /// Counts a call, and returns what the rules say of it.
     pub(crate) fn of(function: &str) -> Self {
         if function == "C_Login" {
-            let tally =
-                fs::File::options().append(true).create(true).open(FILE.with_extension("logins"));
-            tally.and_then(|mut tally| tally.write_all(b".")).expect("the test's folder is there");
+            tally(crate::LOGINS);
         }
         let (text, counts) = &mut *SEEN.lock().expect("a panic ends the process");
         let now = fs::read_to_string(&*FILE).unwrap_or_default();
@@ -41,6 +39,12 @@ impl Due {
     pub(crate) fn has(&self, action: &str) -> bool {
         self.number(action).is_some()
     }
+}
+
+/// Counts an event by a byte in a file beside the rules, which all processes share.
+pub(crate) fn tally(events: &str) {
+    let file = fs::File::options().append(true).create(true).open(FILE.with_extension(events));
+    file.and_then(|mut file| file.write_all(b".")).expect("the test's folder is there");
 }
 
 fn action(rule: &str, function: &str, count: &mut u64) -> Option<(String, u64)> {

@@ -19,15 +19,16 @@ fn records(site: &Site, operation: &str) -> anyhow::Result<usize> {
     Ok(count)
 }
 
-/// Holds a function up for longer than the test waits, and makes a call that leads to it.
+/// Holds a function up for longer than the test waits, makes a call that leads to it, and looks once, as soon as it is entered.
 async fn is_recorded_before(
     function: &str,
     operation: &str,
     call: impl AsyncFnOnce(&Site) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let site = Site::start().await?;
-    for zone in ["a", "b"] {
-        site.shim(zone)?.set(&format!("{function} 1+ delay 600000"))?;
+    let shims = [site.shim("a")?, site.shim("b")?];
+    for shim in &shims {
+        shim.set(&format!("{function} 1+ delay 600000"))?;
     }
     site.signal_agents("b", Signal::KILL).await?;
     site.until_agents(2, &site.signal_agents("a", Signal::KILL).await?).await?;
@@ -36,12 +37,14 @@ async fn is_recorded_before(
     })
     .await?;
     let before = records(&site, operation)?;
-    let Err(ended) = call(&site).await else { bail!("{function} was not held up") };
-    until(async || {
-        ensure!(records(&site, operation)? > before, "no {operation}; the call said: {ended}");
-        Ok(())
-    })
-    .await
+    let entered = until(async || {
+        ensure!(shims.iter().any(|shim| shim.delays() > 0), "{function} was not entered");
+        records(&site, operation)
+    });
+    let (ended, found) = tokio::join!(call(&site), entered);
+    let found = found.with_context(|| format!("the call gave {ended:?}"))?;
+    ensure!(found > before, "{function} was entered without a record of {operation}");
+    Ok(())
 }
 
 /// The key that it is wrapped to is destroyed when it has failed.

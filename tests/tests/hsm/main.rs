@@ -173,7 +173,7 @@ impl Site {
     }
 }
 
-async fn until(holds: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
+async fn until<T>(holds: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let began = Instant::now();
     loop {
         match holds().await {
