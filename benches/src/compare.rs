@@ -12,9 +12,7 @@ use crate::load::tally::Tally;
 use crate::load::window::{Timing, Window};
 use crate::profile::Profile;
 use crate::subject::{Stage, Subject};
-
-/// How often a measurement is taken again in bad weather.
-const TRIES: usize = 3;
+use crate::system::weather::TRIES;
 
 impl Bench {
     /// Measures subjects in turns, A B A B, prints and returns the median of each.

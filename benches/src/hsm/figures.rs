@@ -1,4 +1,5 @@
-//! What is reported of the rounds. The targets are judged by all; those that the hypervisor left alone are shown besides.
+//! What is reported of the rounds. Of the tries of a round the one with least steal counts, whatever its rates were;
+//! what the first tries gave is shown besides.
 
 use twinkeep_report::{Report, Target};
 
@@ -23,8 +24,11 @@ pub(super) struct Round {
     pub(super) steal: f64,
 }
 
-pub(super) fn add(report: &mut Report, what: &str, rounds: &[Round]) {
-    let of = |figure: fn(&Round) -> f64| rounds.iter().map(figure).collect::<Vec<_>>();
+pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
+    let rounds: Vec<_> = tries.iter().map(|tries| least_stolen(tries)).collect();
+    let spoiled = rounds.iter().filter(|one| one.steal > STEAL_MAX).count();
+    let unrepeated = median(tries.iter().map(|tries| tries[0].cluster / tries[0].raw).collect());
+    let of = |figure: fn(&Round) -> f64| rounds.iter().copied().map(figure).collect::<Vec<_>>();
     let (agent, cluster) = (of(|one| one.agent / one.raw), of(|one| one.cluster / one.raw));
     let (low, high) = median_interval(cluster.clone());
     // A median overlooks stalls that few rounds have.
@@ -37,21 +41,37 @@ pub(super) fn add(report: &mut Report, what: &str, rounds: &[Round]) {
         ("its 95 % interval, from", low, "×", Target::None),
         ("its 95 % interval, to", high, "×", Target::None),
         ("the same, of all rounds together", of_sums, "×", Target::None),
+        ("the same, had no round been repeated", unrepeated, "×", Target::None),
         ("the same, to one raw session for each core", by_cores, "×", Target::None),
         ("client and node use", mean(&of(|one| one.service_cores)), "cores", Target::None),
         ("the hypervisor took", 100.0 * mean(&of(|one| one.steal)), "%", Target::None),
+        ("rounds that it spoiled in every try", count(spoiled as u64), "", Target::None),
     ] {
         report.add(format!("{what}: {name}"), value, unit, target);
     }
-    add_calm(report, what, rounds);
 }
 
-/// Steal does not cancel out of a ratio: the cluster needs both cores, and a raw caller may need one.
-fn add_calm(report: &mut Report, what: &str, rounds: &[Round]) {
-    let calm = rounds.iter().filter(|one| one.steal <= STEAL_MAX);
-    let ratios: Vec<_> = calm.map(|one| one.cluster / one.raw).collect();
-    report.add(format!("{what}: calm rounds"), count(ratios.len() as u64), "", Target::None);
-    if !ratios.is_empty() {
-        report.add(format!("{what}: whole cluster in those"), median(ratios), "×", Target::None);
+fn least_stolen(tries: &[Round]) -> &Round {
+    tries
+        .iter()
+        .min_by(|one, other| one.steal.total_cmp(&other.steal))
+        .expect("each round is tried")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steal_alone_chooses_the_try_that_counts() {
+        let tries = [(0.2, 0.9), (0.05, 0.5), (0.1, 1.0)].map(|(steal, cluster)| Round {
+            agent: 1.0,
+            raw: 1.0,
+            raw_by_cores: 1.0,
+            cluster,
+            service_cores: 0.5,
+            steal,
+        });
+        assert_eq!(least_stolen(&tries).cluster, 0.5);
     }
 }

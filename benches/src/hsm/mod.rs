@@ -28,7 +28,7 @@ use self::figures::Round;
 use self::turn::Load;
 use crate::system::cores::{self, LOAD, SERVER};
 use crate::system::process::cpu_time;
-use crate::system::weather::{Reading, Weather};
+use crate::system::weather::{Reading, STEAL_MAX, TRIES, Weather};
 
 /// The node that is called.
 const NODE: &str = "a2";
@@ -136,7 +136,7 @@ async fn measure(load: Load, round_count: u16) -> anyhow::Result<Report> {
             let keys = bench.keys(spec).await?;
             let mut rounds = Vec::new();
             for _ in 0..round_count {
-                rounds.push(bench.round(placement, &keys).await?);
+                rounds.push(bench.tries(placement, &keys).await?);
             }
             figures::add(&mut report, &what, &rounds);
         }
@@ -168,6 +168,16 @@ impl Bench {
         let material = self.backend.generate(call, &template).await?.material;
         let of_backend = self.backend.open(call, &template, material).await?;
         Ok(Keys { spec, of_backend, of_cluster: key.key_id })
+    }
+
+    /// Takes a round, and again while the hypervisor spoils it. Steal does not cancel out of a ratio: the cluster needs both
+    /// cores, and a raw caller may need one.
+    async fn tries(&self, placement: &Placement, keys: &Keys) -> anyhow::Result<Vec<Round>> {
+        let mut tries = Vec::<Round>::new();
+        while tries.len() < TRIES && tries.iter().all(|one| one.steal > STEAL_MAX) {
+            tries.push(self.round(placement, keys).await?);
+        }
+        Ok(tries)
     }
 
     /// Ways that are compared have their turns next to each other.

@@ -10,6 +10,8 @@ use rustix::process::Pid;
 
 use super::process::{cpu_time, of_ticks};
 
+/// How often a measurement is taken at most, while the weather is bad.
+pub(crate) const TRIES: usize = 3;
 /// Steal above this share of the time spoils a measurement.
 pub(crate) const STEAL_MAX: f64 = 0.03;
 /// Steal above this share of the time spoils a high percentile of a short measurement: a tick of the kernel's clock
