@@ -126,6 +126,11 @@ impl Outbox {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_due(&self) -> bool {
+        self.gathered.lock().is_due
+    }
+
     pub(crate) fn close(&self) {
         *self.gathered.lock() = Gathered { is_due: true, is_closed: true, ..Gathered::NONE };
         self.news.notify_one();
@@ -189,7 +194,7 @@ mod tests {
         for _ in 0..2 {
             let due = [5, 4, 3].map(|batch| {
                 outbox.send(&0, batch);
-                outbox.gathered.lock().is_due
+                outbox.is_due()
             });
             assert_eq!(due, [false, false, true]);
             assert!(outbox.take(&mut Vec::new()));
@@ -201,7 +206,7 @@ mod tests {
         let outbox = Outbox::new();
         let is_released = |batch| {
             outbox.release(batch);
-            outbox.gathered.lock().is_due
+            outbox.is_due()
         };
         assert!(!is_released(0));
         outbox.send(&0, 9);

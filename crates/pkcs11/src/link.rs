@@ -119,17 +119,9 @@ impl Link {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        let (books, ended) = Default::default();
-        let shared = Shared {
-            outbox: Outbox::new(),
-            socket,
-            tick: config.hang_limit / HANG_TICKS,
-            books,
-            ended,
-        };
         let sessions = config.sessions as usize;
         let link = Self {
-            shared: Arc::new(shared),
+            shared: Shared::new(socket, config.hang_limit),
             lanes: std::array::from_fn(|_| Arc::new(Semaphore::new(sessions * JOBS_PER_SESSION))),
             heavy: Arc::new(Semaphore::new(HEAVY_PERMITS as usize)),
             pid: child.id().unwrap_or_default(),
@@ -214,6 +206,17 @@ impl Drop for Link {
 }
 
 impl Shared {
+    fn new(socket: UnixStream, hang_limit: Duration) -> Arc<Self> {
+        let (books, ended) = Default::default();
+        Arc::new(Self {
+            outbox: Outbox::new(),
+            socket,
+            tick: hang_limit / HANG_TICKS,
+            books,
+            ended,
+        })
+    }
+
     fn read(&self, socket: UnixStream) {
         let mut inbox = Inbox::new(socket);
         let mut settled = Vec::new();
@@ -322,15 +325,34 @@ fn harmless(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::frames::AT_ONCE;
+
+    fn light(answer: oneshot::Sender<Result<Answer, Fault>>) -> Open {
+        Open { answer, runtime: Handle::current(), is_heavy: false, ticks_left: 1, _place: None }
+    }
+
+    #[tokio::test]
+    async fn answer_lets_the_last_jobs_of_a_burst_go() {
+        let (near, far) = UnixStream::pair().unwrap();
+        let shared = Shared::new(near.try_clone().unwrap(), Duration::ZERO);
+        let (answer, answered) = oneshot::channel();
+        let (id, _) = shared.books.lock().enter(light(answer)).unwrap();
+        shared.outbox.send(&Job::Probe, JOBS_TOGETHER_MAX);
+        assert!(!shared.outbox.is_due());
+
+        let (agent, reader) = (Outbox::new(), Arc::clone(&shared));
+        agent.send(&(id, Ok::<_, Fault>(Answer::Done)), AT_ONCE);
+        thread::spawn(move || agent.pump(far));
+        thread::spawn(move || reader.read(near));
+        assert!(matches!(answered.await, Ok(Ok(Answer::Done))));
+        assert!(shared.outbox.is_due());
+    }
 
     #[tokio::test]
     async fn jobs_wait_for_each_other_only_behind_a_backlog() {
         let mut books = Books { workers: 16, ..Books::default() };
-        let mut enter = || {
-            let (answer, runtime) = (oneshot::channel().0, Handle::current());
-            books.enter(Open { answer, runtime, is_heavy: false, ticks_left: 1, _place: None })
-        };
-        let batches: Vec<_> = (0..256).map(|_| enter().unwrap().1).collect();
+        let batches: Vec<_> =
+            (0..256).map(|_| books.enter(light(oneshot::channel().0)).unwrap().1).collect();
         for (open, batch) in [(1, 0), (32, 0), (36, 2), (64, 16), (256, 32)] {
             assert_eq!(batches[open - 1], batch, "{open} are open");
         }
