@@ -25,6 +25,7 @@ mod frames;
 mod link;
 mod login;
 pub mod metrics;
+mod outbox;
 mod quirks;
 mod route;
 pub mod seal;

@@ -4,7 +4,6 @@
 //! process: one that was stopped itself does not blame its agent. Nothing that an agent says is trusted to be well-formed.
 
 use std::collections::HashMap;
-use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -17,14 +16,16 @@ use parking_lot::Mutex;
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::yield_now;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_pki::text::plain;
 
 use crate::config::{EndpointConfig, SESSIONS_MAX};
 use crate::fault::{Fault, Kind};
-use crate::frames::{Inbox, Outbox};
+use crate::frames::Inbox;
 use crate::metrics;
+use crate::outbox::Outbox;
 use crate::quirks::Quirks;
 use crate::wire::{Answer, Job, Known, Lane, Request, Response, Setup, WORKERS_NOTICE};
 
@@ -61,7 +62,6 @@ pub(crate) struct Link {
 
 struct Shared {
     outbox: Outbox,
-    socket: UnixStream,
     tick: Duration,
     books: Mutex<Books>,
     ended: CancellationToken,
@@ -107,7 +107,7 @@ impl Link {
 
     fn spawn(program: &Path, config: &EndpointConfig) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
-        let (reading, writing) = (socket.try_clone()?, socket.try_clone()?);
+        let reading = socket.try_clone()?;
         let child = Command::new(program)
             .env_clear()
             .envs(&config.environment)
@@ -130,9 +130,7 @@ impl Link {
         };
         let [reader, writer, watcher] = std::array::from_fn(|_| Arc::clone(&link.shared));
         thread::Builder::new().name("hsm-read".into()).spawn(move || reader.read(reading))?;
-        thread::Builder::new()
-            .name("hsm-write".into())
-            .spawn(move || writer.outbox.pump(writing))?;
+        thread::Builder::new().name("hsm-write".into()).spawn(move || writer.outbox.pump())?;
         tokio::spawn(watcher.watch(child));
         Ok(link)
     }
@@ -172,7 +170,7 @@ impl Link {
         let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
         let (id, batch) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.outbox.send(&Request { id, within_ms, job, lane }, batch);
+        self.shared.post(Request { id, within_ms, job, lane }, batch).await;
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         result
     }
@@ -208,13 +206,15 @@ impl Drop for Link {
 impl Shared {
     fn new(socket: UnixStream, hang_limit: Duration) -> Arc<Self> {
         let (books, ended) = Default::default();
-        Arc::new(Self {
-            outbox: Outbox::new(),
-            socket,
-            tick: hang_limit / HANG_TICKS,
-            books,
-            ended,
-        })
+        Arc::new(Self { outbox: Outbox::new(socket), tick: hang_limit / HANG_TICKS, books, ended })
+    }
+
+    /// Sends a job with those that this thread is about to ask for. One write for each would slow down a node that is too slow
+    /// for its token already (ADR 28).
+    async fn post(&self, request: Request<&Job>, batch: usize) {
+        if let Some(_complete) = self.outbox.queue(&request, batch) {
+            yield_now().await;
+        }
     }
 
     fn read(&self, socket: UnixStream) {
@@ -257,8 +257,6 @@ impl Shared {
         drop(books);
         self.ended.cancel();
         self.outbox.close();
-        // Fails where the other side has closed it first.
-        let _ = self.socket.shutdown(Shutdown::Both);
     }
 }
 
@@ -325,27 +323,48 @@ fn harmless(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frames::AT_ONCE;
+    use crate::outbox::AT_ONCE;
 
     fn light(answer: oneshot::Sender<Result<Answer, Fault>>) -> Open {
         Open { answer, runtime: Handle::current(), is_heavy: false, ticks_left: 1, _place: None }
     }
 
+    /// Returns a link that reads and has no pump, its agent's way to it, and what tells the ids of the jobs that have come there.
+    fn unpumped() -> (Arc<Shared>, Outbox, impl FnMut() -> Vec<u64>) {
+        let (near, far) = UnixStream::pair().unwrap();
+        far.set_nonblocking(true).unwrap();
+        let shared = Shared::new(near.try_clone().unwrap(), Duration::ZERO);
+        let (reader, mut inbox) = (Arc::clone(&shared), Inbox::new(far.try_clone().unwrap()));
+        thread::spawn(move || reader.read(near));
+        let mut next = move || Some(inbox.receive::<Request<Job>>().ok()?.id);
+        (shared, Outbox::new(far), move || std::iter::from_fn(&mut next).collect())
+    }
+
+    fn probe(id: u64) -> Request<&'static Job> {
+        Request { id, within_ms: 0, job: &Job::Probe, lane: 0 }
+    }
+
+    #[tokio::test]
+    async fn jobs_of_one_turn_go_together_even_if_the_first_is_given_up() {
+        let (shared, _agent, mut come) = unpumped();
+        let mut first = Box::pin(shared.post(probe(1), AT_ONCE));
+        assert!(futures::FutureExt::now_or_never(&mut first).is_none());
+        shared.post(probe(2), AT_ONCE).await;
+        assert!(come().is_empty());
+        drop(first);
+        assert_eq!(come(), [1, 2]);
+    }
+
     #[tokio::test]
     async fn answer_lets_the_last_jobs_of_a_burst_go() {
-        let (near, far) = UnixStream::pair().unwrap();
-        let shared = Shared::new(near.try_clone().unwrap(), Duration::ZERO);
+        let (shared, agent, mut come) = unpumped();
         let (answer, answered) = oneshot::channel();
         let (id, _) = shared.books.lock().enter(light(answer)).unwrap();
-        shared.outbox.send(&Job::Probe, JOBS_TOGETHER_MAX);
-        assert!(!shared.outbox.is_due());
-
-        let (agent, reader) = (Outbox::new(), Arc::clone(&shared));
+        shared.post(probe(2), JOBS_TOGETHER_MAX).await;
+        assert!(come().is_empty());
         agent.send(&(id, Ok::<_, Fault>(Answer::Done)), AT_ONCE);
-        thread::spawn(move || agent.pump(far));
-        thread::spawn(move || reader.read(near));
         assert!(matches!(answered.await, Ok(Ok(Answer::Done))));
-        assert!(shared.outbox.is_due());
+        assert_eq!(come(), [2]);
     }
 
     #[tokio::test]

@@ -35,11 +35,9 @@ use self::queue::Task;
 use self::token::{Login, Token};
 use self::worker::Pool;
 use crate::fault::Fault;
-use crate::frames::{AT_ONCE, Inbox, Outbox};
+use crate::frames::Inbox;
+use crate::outbox::{AT_ONCE, Outbox};
 use crate::wire::{Answer, Job, Request};
-
-/// The way to the node.
-static OUTBOX: Outbox = Outbox::new();
 
 /// Does the jobs that come through the socket which is this process's standard input, until that closes.
 ///
@@ -49,14 +47,16 @@ pub fn serve() -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.peer_addr()?;
     let mut inbox = Inbox::new(socket.try_clone()?);
-    thread::Builder::new().spawn(|| OUTBOX.pump(socket))?;
+    let outbox = Arc::new(Outbox::new(socket));
+    let pumped = Arc::clone(&outbox);
+    thread::Builder::new().spawn(move || pumped.pump())?;
     while let Ok(Request { id, job: Job::Open(setup), .. }) = inbox.receive() {
         match Token::open(*setup) {
             Ok(token) => {
-                answer(id, Ok(Answer::Bytes(token.name.clone().into_bytes())));
-                return dispatch(inbox, &Pool::new(token));
+                answer(&outbox, id, Ok(Answer::Bytes(token.name.clone().into_bytes())));
+                return dispatch(inbox, &Pool::new(token, outbox));
             }
-            Err(fault) => answer(id, Err(fault)),
+            Err(fault) => answer(&outbox, id, Err(fault)),
         }
     }
     Ok(())
@@ -67,8 +67,10 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     let (mut has_workers, mut tasks) = (false, Vec::new());
     while let Ok(Request { id, within_ms, job, lane }) = inbox.receive() {
         match job {
-            Job::PrepareLogin => answer(id, login.prepare().map(|low| Answer::Number(low.into()))),
-            Job::LogIn(pin) => answer(id, login.log_in(pin).map(|()| Answer::Done)),
+            Job::PrepareLogin => {
+                answer(&pool.outbox, id, login.prepare().map(|low| Answer::Number(low.into())))
+            }
+            Job::LogIn(pin) => answer(&pool.outbox, id, login.log_in(pin).map(|()| Answer::Done)),
             job => {
                 // Not before: where sessions are scarce, the login's comes first.
                 if !std::mem::replace(&mut has_workers, true) {
@@ -88,6 +90,6 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
     Ok(())
 }
 
-fn answer(id: u64, result: Result<Answer, Fault>) {
-    OUTBOX.send(&(id, result), AT_ONCE);
+fn answer(outbox: &Outbox, id: u64, result: Result<Answer, Fault>) {
+    outbox.send(&(id, result), AT_ONCE);
 }

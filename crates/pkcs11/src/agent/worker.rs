@@ -12,6 +12,7 @@ use super::queue::Task;
 use super::seats::Seats;
 use super::token::{Session, Token};
 use crate::fault::{Fault, Kind};
+use crate::outbox::Outbox;
 use crate::wire::{Answer, Job, Operation, WORKERS_NOTICE, out_of_turn};
 
 /// How long a worker goes without a session once the token has had no room for it.
@@ -20,14 +21,16 @@ const REST: Duration = Duration::from_secs(1);
 pub(super) struct Pool {
     pub(super) token: Token,
     pub(super) backlog: Backlog,
+    /// The way to the node.
+    pub(super) outbox: Arc<Outbox>,
     /// Workers that take tasks: once started never none, so that each task gets an answer.
     active: Mutex<u32>,
 }
 
 impl Pool {
-    pub(super) fn new(token: Token) -> Arc<Self> {
+    pub(super) fn new(token: Token, outbox: Arc<Outbox>) -> Arc<Self> {
         let seats = Seats::of(&token.quirks);
-        Arc::new(Self { token, backlog: Backlog::new(seats), active: Mutex::new(0) })
+        Arc::new(Self { token, backlog: Backlog::new(seats), outbox, active: Mutex::new(0) })
     }
 
     pub(super) fn start(self: &Arc<Self>) -> io::Result<()> {
@@ -56,7 +59,7 @@ impl Pool {
         *active = to(before);
         let has_changed = *active != before;
         if has_changed {
-            super::answer(WORKERS_NOTICE, Ok(Answer::Number(*active)));
+            super::answer(&self.outbox, WORKERS_NOTICE, Ok(Answer::Number(*active)));
         }
         has_changed
     }
@@ -84,12 +87,13 @@ impl<'a> Worker<'a> {
             }
             let Task { id, begin_by, job, .. } = self.pool.backlog.pop(&mut seat);
             if Instant::now() > begin_by {
-                super::answer(id, Err(Kind::Throttled.fault("no session was free in time")));
+                let late = Kind::Throttled.fault("no session was free in time");
+                super::answer(&self.pool.outbox, id, Err(late));
                 continue;
             }
             let result = self.serve(&job);
             let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
-            super::OUTBOX.send(&(id, result), self.pool.backlog.batch());
+            self.pool.outbox.send(&(id, result), self.pool.backlog.batch());
             // No room for another key says nothing of sessions.
             if is_throttled && !job.is_heavy() {
                 self.rest();
