@@ -14,8 +14,8 @@ pub(super) struct Round {
     pub(super) agent: f64,
     /// Calls a second through raw cryptoki.
     pub(super) raw: f64,
-    /// The same with one session for each core: as many as the agent lets compute at once (ADR 26).
-    pub(super) raw_by_cores: f64,
+    /// The best of that and of up to one session for each core: the agent too lets few compute at once (ADRs 26, 28).
+    pub(super) raw_best: f64,
     /// Calls a second through the whole cluster.
     pub(super) cluster: f64,
     /// Cores that the client and its node used in the cluster's turn, without the agent.
@@ -33,7 +33,7 @@ pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
     let (low, high) = median_interval(cluster.clone());
     // A median overlooks stalls that few rounds have.
     let of_sums = mean(&of(|one| one.cluster)) / mean(&of(|one| one.raw));
-    let by_cores = median(of(|one| one.cluster / one.raw_by_cores));
+    let to_best = median(of(|one| one.cluster / one.raw_best));
     for (name, value, unit, target) in [
         ("raw cryptoki", median(of(|one| one.raw)), "/s", Target::None),
         ("backend and agent to that", median(agent), "×", Target::AtLeast(RATIO_MIN)),
@@ -42,7 +42,7 @@ pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
         ("its 95 % interval, to", high, "×", Target::None),
         ("the same, of all rounds together", of_sums, "×", Target::None),
         ("the same, had no round been repeated", unrepeated, "×", Target::None),
-        ("the same, to one raw session for each core", by_cores, "×", Target::None),
+        ("the same, to raw at its best session count", to_best, "×", Target::None),
         ("client and node use", mean(&of(|one| one.service_cores)), "cores", Target::None),
         ("the hypervisor took", 100.0 * mean(&of(|one| one.steal)), "%", Target::None),
         ("rounds that it spoiled in every try", count(spoiled as u64), "", Target::None),
@@ -67,7 +67,7 @@ mod tests {
         let tries = [(0.2, 0.9), (0.05, 0.5), (0.1, 1.0)].map(|(steal, cluster)| Round {
             agent: 1.0,
             raw: 1.0,
-            raw_by_cores: 1.0,
+            raw_best: 1.0,
             cluster,
             service_cores: 0.5,
             steal,

@@ -188,9 +188,12 @@ impl Bench {
         let (began, used) = (Instant::now(), self.service_time()?);
         let cluster = self.load.rate(async || self.through_cluster(keys).await).await?;
         let service_cores = (self.service_time()? - used).div_duration_f64(began.elapsed());
-        let raw_by_cores = self.raw(placement, keys.spec, placement.token.len()).await?;
+        let mut raw_best = raw;
+        for sessions in 1..=placement.token.len() {
+            raw_best = raw_best.max(self.raw(placement, keys.spec, sessions).await?);
+        }
         let steal = Weather::between(&start, &Reading::take(&[])?).steal;
-        Ok(Round { agent, raw, raw_by_cores, cluster, service_cores, steal })
+        Ok(Round { agent, raw, raw_best, cluster, service_cores, steal })
     }
 
     async fn raw(

@@ -130,6 +130,18 @@ pub(crate) enum Operation {
     Sign(#[n(0)] Algorithm),
 }
 
+impl Operation {
+    /// Tells whether it takes a secret key, and not a private one.
+    pub(crate) const fn is_symmetric(&self) -> bool {
+        use Algorithm::{HmacSha256, HmacSha384, HmacSha512};
+        match self {
+            Self::Seal(_) | Self::Open(_) | Self::EncryptBlocks(_) | Self::DecryptBlocks(_) => true,
+            Self::Sign(algorithm) => matches!(algorithm, HmacSha256 | HmacSha384 | HmacSha512),
+            Self::DecryptOaep(_) => false,
+        }
+    }
+}
+
 #[derive(Encode, Decode)]
 pub(crate) struct Gcm {
     #[cbor(n(0), with = "minicbor::bytes")]

@@ -39,8 +39,9 @@ impl Backlog {
         if let Some(former) = seat.take() {
             state.seats.leave(former);
         }
-        *seat = Some(self.until_seated(&mut state));
-        let task = state.queue.pop(Instant::now()).expect("a task was waited for");
+        let now = self.until_task_has_room(&mut state);
+        let task = state.queue.pop(now).expect("a task was waited for");
+        *seat = Some(state.seats.take(&task.job, now));
         if !state.queue.is_empty() {
             self.wake(state, 1);
         }
@@ -53,13 +54,15 @@ impl Backlog {
         self.state.lock().queue.len()
     }
 
-    fn until_seated(&self, state: &mut MutexGuard<'_, State>) -> Seat {
+    /// Waits for a task and a free core, and returns the time.
+    fn until_task_has_room(&self, state: &mut MutexGuard<'_, State>) -> Instant {
         loop {
             self.news.wait_while(state, |state| state.queue.is_empty());
-            match state.seats.take(Instant::now()) {
-                Ok(seat) => return seat,
-                Err(_) if state.has_lookout => self.news.wait(state),
-                Err(runs_out) => {
+            let now = Instant::now();
+            match state.seats.full_until(now) {
+                None => return now,
+                Some(_) if state.has_lookout => self.news.wait(state),
+                Some(runs_out) => {
                     state.has_lookout = true;
                     self.news.wait_until(state, runs_out);
                     state.has_lookout = false;
@@ -68,7 +71,7 @@ impl Backlog {
         }
     }
 
-    /// Wakes a worker for each free seat and one to be the lookout, for no more than so many tasks.
+    /// Wakes a worker for each free core and one to be the lookout, for no more than so many tasks.
     fn wake(&self, state: MutexGuard<'_, State>, tasks: usize) {
         let wanted = state.seats.free().saturating_add(usize::from(!state.has_lookout));
         drop(state);

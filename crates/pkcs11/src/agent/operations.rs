@@ -192,12 +192,7 @@ pub(super) fn oaep(hash: Option<Hash>) -> Mechanism<'static> {
 }
 
 fn class(operation: &Operation) -> ObjectClass {
-    use Algorithm::{HmacSha256, HmacSha384, HmacSha512};
-    match operation {
-        Operation::Sign(HmacSha256 | HmacSha384 | HmacSha512) => ObjectClass::SECRET_KEY,
-        Operation::Sign(_) | Operation::DecryptOaep(_) => ObjectClass::PRIVATE_KEY,
-        _ => ObjectClass::SECRET_KEY,
-    }
+    if operation.is_symmetric() { ObjectClass::SECRET_KEY } else { ObjectClass::PRIVATE_KEY }
 }
 
 fn hash(algorithm: Algorithm) -> Result<Hash, Fault> {

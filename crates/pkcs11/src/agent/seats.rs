@@ -1,4 +1,4 @@
-//! How many jobs run at once in a token that computes on this machine: one for each core (ADR 26).
+//! How many jobs run at once in a token that computes on this machine: as many as the cores bear (ADRs 26, 28).
 //!
 //! More would interrupt each other inside the library's locks, and keep the node and the agent's socket from the cores. A seat
 //! runs out, so a job that is slow or hangs holds up no other for long, and all sessions come into use.
@@ -8,18 +8,25 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use crate::quirks::Quirks;
+use crate::wire::Job;
 
 /// Longest that a job keeps its seat.
 pub(super) const TENURE: Duration = Duration::from_millis(5);
+/// The node has as much to do for a job with a secret key as the token has, and is left a core for it.
+const CORES_OF_SYMMETRIC: usize = 2;
 /// Affinity and a container's quota can change under a running agent.
 const RECOUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// The right to a core, known by the time at which it runs out.
-pub(super) struct Seat(Instant);
+/// A job's right to some cores, for a while.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Seat {
+    cores: usize,
+    runs_out: Instant,
+}
 
 pub(super) struct Seats {
-    /// When those run out that are taken, the earliest first.
-    taken: Vec<Instant>,
+    /// The first to run out comes first.
+    taken: Vec<Seat>,
     count: fn() -> usize,
     cores: usize,
     counted_at: Instant,
@@ -43,37 +50,50 @@ impl Seats {
         Self { taken: Vec::new(), count, cores: count(), counted_at: Instant::now() }
     }
 
-    /// Returns a seat, or when to ask again.
-    pub(super) fn take(&mut self, now: Instant) -> Result<Seat, Instant> {
+    /// Returns when to ask again, or `None` if a core is free.
+    pub(super) fn full_until(&mut self, now: Instant) -> Option<Instant> {
         if now >= self.counted_at + RECOUNT_EVERY {
             (self.cores, self.counted_at) = ((self.count)(), now);
         }
-        self.taken.retain(|end| *end > now);
-        if self.free() == 0 {
-            return Err(self.taken[0]);
-        }
-        self.taken.push(now + TENURE);
-        Ok(Seat(now + TENURE))
+        self.taken.retain(|seat| seat.runs_out > now);
+        (self.free() == 0).then(|| self.taken[0].runs_out)
     }
 
-    pub(super) fn leave(&mut self, Seat(end): Seat) {
-        if let Some(place) = self.taken.iter().position(|taken| *taken == end) {
+    /// Seats a job, for which one free core is enough.
+    pub(super) fn take(&mut self, job: &Job, now: Instant) -> Seat {
+        let is_symmetric = matches!(job, Job::Use { operation, .. } if operation.is_symmetric());
+        let cores = if is_symmetric { CORES_OF_SYMMETRIC } else { 1 };
+        let seat = Seat { cores, runs_out: now + TENURE };
+        self.taken.push(seat);
+        seat
+    }
+
+    pub(super) fn leave(&mut self, seat: Seat) {
+        if let Some(place) = self.taken.iter().position(|taken| *taken == seat) {
             self.taken.remove(place);
         }
     }
 
-    /// Returns how many are free at least.
+    /// Returns how many cores are free at least.
     pub(super) fn free(&self) -> usize {
-        self.cores.saturating_sub(self.taken.len())
+        self.cores.saturating_sub(self.taken.iter().map(|seat| seat.cores).sum())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_core::id::KeyVersionId;
+    use twinkeep_core::key::Algorithm;
     use twinkeep_pki::text::from_toml;
 
     use super::*;
     use crate::quirks::VENDORS;
+    use crate::wire::Operation;
+
+    fn sign(algorithm: Algorithm) -> Job {
+        let key = KeyVersionId::from_random([1; 16]);
+        Job::Use { key, operation: Operation::Sign(algorithm), data: Vec::new() }
+    }
 
     #[test]
     fn softhsm_alone_is_held_to_the_cores() {
@@ -85,19 +105,38 @@ mod tests {
     }
 
     #[test]
+    fn secret_keys_get_half_of_the_cores_and_private_keys_all() {
+        for (algorithm, expected) in
+            [(Algorithm::HmacSha256, [1, 1, 2, 4]), (Algorithm::EcdsaSha256, [1, 2, 3, 8])]
+        {
+            let (job, now) = (sign(algorithm), Instant::now());
+            let together = [1, 2, 3, 8].map(|cores| {
+                let mut seats = Seats { cores, ..Seats::unlimited() };
+                std::iter::from_fn(|| {
+                    seats.full_until(now).is_none().then(|| seats.take(&job, now))
+                })
+                .count()
+            });
+            assert_eq!(together, expected);
+        }
+    }
+
+    #[test]
     fn seat_is_free_again_when_it_is_left() {
         let (mut seats, now) = (Seats::new(|| 2), Instant::now());
-        let [first, _] = [(); 2].map(|()| seats.take(now).unwrap());
-        assert_eq!(seats.take(now).err(), Some(now + TENURE));
-        seats.leave(first);
+        let [_, mac] = [Algorithm::Ed25519, Algorithm::HmacSha256]
+            .map(|algorithm| seats.take(&sign(algorithm), now));
+        assert_eq!(seats.full_until(now), Some(now + TENURE));
+        seats.leave(mac);
         assert_eq!(seats.free(), 1);
     }
 
     #[test]
     fn slow_job_loses_its_seat_and_frees_no_other_when_it_ends() {
         let (mut seats, now) = (Seats::new(|| 1), Instant::now());
-        let slow = seats.take(now).unwrap();
-        seats.take(now + TENURE).unwrap();
+        let slow = seats.take(&Job::Probe, now);
+        assert_eq!(seats.full_until(now + TENURE), None);
+        seats.take(&Job::Probe, now + TENURE);
         seats.leave(slow);
         assert_eq!(seats.free(), 0);
     }
@@ -105,7 +144,7 @@ mod tests {
     #[test]
     fn cores_are_counted_anew() {
         let mut seats = Seats { cores: 8, ..Seats::new(|| 3) };
-        seats.take(Instant::now() + RECOUNT_EVERY).unwrap();
-        assert_eq!(seats.free(), 2);
+        seats.full_until(Instant::now() + RECOUNT_EVERY);
+        assert_eq!(seats.free(), 3);
     }
 }
