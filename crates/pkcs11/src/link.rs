@@ -168,9 +168,9 @@ impl Link {
         let is_heavy = job.is_heavy();
         let ticks_left = STALL_TICKS + HANG_TICKS * if is_heavy { HEAVY_FACTOR } else { 1 };
         let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
-        let (id, batch) = self.shared.books.lock().enter(open)?;
+        let (id, batch_size) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
-        self.shared.post(Request { id, within_ms, job, lane }, batch).await;
+        self.shared.post(Request { id, within_ms, job, lane }, batch_size).await;
         let Ok(result) = answered.await else { return Err(self.ended().await) };
         result
     }
@@ -210,9 +210,11 @@ impl Shared {
     }
 
     /// Sends a job with those that this thread is about to ask for. One write for each would slow down a node that is too slow
-    /// for its token already (ADR 28).
-    async fn post(&self, request: Request<&Job>, batch: usize) {
-        if let Some(_complete) = self.outbox.queue(&request, batch) {
+    /// for its token already (ADR 28). The node's own jobs let no other task run first: a password may be refused meanwhile.
+    async fn post(&self, request: Request<&Job>, batch_size: usize) {
+        if let Some(_complete) = self.outbox.queue(&request, batch_size)
+            && request.lane != OWN_LANE
+        {
             yield_now().await;
         }
     }
@@ -230,8 +232,8 @@ impl Shared {
             }
             if !inbox.has_more() {
                 // No further job may come to take the last ones of a burst along.
-                let batch = self.books.lock().batch();
-                self.outbox.release(batch);
+                let batch_size = self.books.lock().batch_size();
+                self.outbox.release(batch_size);
                 hand_over(&mut settled);
             }
         }
@@ -261,19 +263,19 @@ impl Shared {
 }
 
 impl Books {
-    /// Returns the job's id, and the batch in which it goes out.
+    /// Returns the job's id, and the size of the batch in which it goes out.
     fn enter(&mut self, open: Open) -> Result<(u64, usize), Fault> {
         if let Some(end) = &self.end {
             return Err(end.clone());
         }
         self.next_id += 1;
         self.open.insert(self.next_id, open);
-        Ok((self.next_id, self.batch()))
+        Ok((self.next_id, self.batch_size()))
     }
 
     /// Returns how many jobs go out together. Beyond one in each session and another behind it, they would only wait over there:
     /// half of those may wait here (ADR 27).
-    fn batch(&self) -> usize {
+    fn batch_size(&self) -> usize {
         let spare = self.open.len().saturating_sub(2 * self.workers.max(1) as usize);
         (spare / 2).min(JOBS_TOGETHER_MAX)
     }
@@ -322,6 +324,8 @@ fn harmless(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::outbox::AT_ONCE;
 
@@ -348,11 +352,18 @@ mod tests {
     async fn jobs_of_one_turn_go_together_even_if_the_first_is_given_up() {
         let (shared, _agent, mut come) = unpumped();
         let mut first = Box::pin(shared.post(probe(1), AT_ONCE));
-        assert!(futures::FutureExt::now_or_never(&mut first).is_none());
+        assert!(first.as_mut().now_or_never().is_none());
         shared.post(probe(2), AT_ONCE).await;
         assert!(come().is_empty());
         drop(first);
         assert_eq!(come(), [1, 2]);
+    }
+
+    #[tokio::test]
+    async fn own_job_goes_before_any_other_task_runs() {
+        let (shared, _agent, mut come) = unpumped();
+        shared.post(Request { lane: OWN_LANE, ..probe(1) }, AT_ONCE).now_or_never().unwrap();
+        assert_eq!(come(), [1]);
     }
 
     #[tokio::test]
@@ -372,8 +383,8 @@ mod tests {
         let mut books = Books { workers: 16, ..Books::default() };
         let batches: Vec<_> =
             (0..256).map(|_| books.enter(light(oneshot::channel().0)).unwrap().1).collect();
-        for (open, batch) in [(1, 0), (32, 0), (36, 2), (64, 16), (256, 32)] {
-            assert_eq!(batches[open - 1], batch, "{open} are open");
+        for (open, batch_size) in [(1, 0), (32, 0), (36, 2), (64, 16), (256, 32)] {
+            assert_eq!(batches[open - 1], batch_size, "{open} are open");
         }
     }
 }

@@ -16,7 +16,7 @@ use socket2::SockRef;
 
 use crate::frames::{append, wipe};
 
-/// The batch of a message that waits for no other.
+/// The batch size of a message that waits for no other.
 pub(crate) const AT_ONCE: usize = 1;
 /// Longest that a message waits for company.
 const LINGER: Duration = Duration::from_millis(3);
@@ -66,6 +66,8 @@ impl Outbox {
     }
 
     /// Queues a message. If it is the one that completes a batch of so many, the caller chooses when that goes; later messages join.
+    /// They wait no longer than [`LINGER`]; the caller's own may wait as long as the caller does.
+    #[must_use = "the batch goes when this is dropped"]
     pub(crate) fn queue(
         &self,
         message: &impl minicbor::Encode<()>,
@@ -178,6 +180,8 @@ mod tests {
     use super::*;
     use crate::frames::Inbox;
 
+    const WAIT_MAX: Duration = Duration::from_secs(30);
+
     /// Returns an outbox without a pump, and what tells the messages that have left it since it was last asked.
     fn unpumped() -> (Outbox, impl FnMut() -> Vec<u8>) {
         let (near, far) = UnixStream::pair().unwrap();
@@ -188,10 +192,18 @@ mod tests {
 
     fn pumped() -> (Arc<Outbox>, Inbox, thread::JoinHandle<()>) {
         let (near, far) = UnixStream::pair().unwrap();
-        far.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        far.set_read_timeout(Some(WAIT_MAX)).unwrap();
         SockRef::from(&near).set_send_buffer_size(4096).unwrap();
         let outbox = Arc::new(Outbox::new(near));
         (Arc::clone(&outbox), Inbox::new(far), thread::spawn(move || outbox.pump()))
+    }
+
+    fn until(holds: impl Fn() -> bool) {
+        let began = Instant::now();
+        while !holds() {
+            assert!(began.elapsed() < WAIT_MAX);
+            thread::sleep(LINGER);
+        }
     }
 
     /// A worker may lose its core between choosing when to answer and answering, and all others are done meanwhile.
@@ -260,7 +272,8 @@ mod tests {
     fn side_that_does_not_read_holds_up_neither_senders_nor_the_end() {
         let (outbox, _unread, pump) = pumped();
         (0..100).for_each(|_| outbox.send(&"x".repeat(10_000), AT_ONCE));
+        until(|| outbox.state.lock().pump == Pump::Writing);
         outbox.close();
-        pump.join().unwrap();
+        until(|| pump.is_finished());
     }
 }

@@ -50,7 +50,7 @@ impl Backlog {
 
     /// While tasks wait, answers go out together, and wake the node, its audit log and its clients once for many. They go when
     /// they are as many as the tasks that are left, so that the token has work until their callers are back (ADR 27).
-    pub(super) fn batch(&self) -> usize {
+    pub(super) fn batch_size(&self) -> usize {
         self.state.lock().queue.len()
     }
 
@@ -109,7 +109,7 @@ mod tests {
         backlog.push(&mut [0, 0, 0, 1].map(|lane| Task { lane, ..task(0) }).into());
         for left in (0..4).rev() {
             backlog.pop(&mut None);
-            assert_eq!(backlog.batch(), left);
+            assert_eq!(backlog.batch_size(), left);
         }
     }
 

@@ -93,7 +93,7 @@ impl<'a> Worker<'a> {
             }
             let result = self.serve(&job);
             let is_throttled = result.as_ref().is_err_and(|fault| fault.kind == Kind::Throttled);
-            self.pool.outbox.send(&(id, result), self.pool.backlog.batch());
+            self.pool.outbox.send(&(id, result), self.pool.backlog.batch_size());
             // No room for another key says nothing of sessions.
             if is_throttled && !job.is_heavy() {
                 self.rest();
