@@ -95,7 +95,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         {
             "it may have happened: look first, for example with `twinkeep key list`"
         }
-        (Some(Error::Unavailable { message, .. }), _) if message.contains("HSM") => {
+        (Some(Error::Unavailable { message, .. }), _) if message.contains("HSM does not serve") => {
             "`twinkeep doctor` says which nodes reach their HSM, and why the others do not"
         }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {

@@ -19,7 +19,9 @@ fn records(site: &Site, operation: &str) -> anyhow::Result<usize> {
     Ok(count)
 }
 
-/// Holds a function up for longer than the test waits, makes a call that leads to it, and looks once, as soon as it is entered.
+/// Holds a function up for longer than the test waits, makes a call that leads to it, and looks once when it is entered.
+///
+/// That shows the order. It does not show the sync: the log writes by itself sooner than the test looks.
 async fn is_recorded_before(
     function: &str,
     operation: &str,

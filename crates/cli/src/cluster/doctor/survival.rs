@@ -140,10 +140,8 @@ fn named(facts: &Facts, mut survival: Survival) -> Survival {
             _ => "acknowledged changes may be lost".to_owned(),
         },
     };
-    let but = match Vec::from_iter(survival.without_hsm.iter().cloned()).join(" and ") {
-        instances if instances.is_empty() || !survival.keys => String::new(),
-        instances => format!(", but none of {instances}, which NO HSM serves then"),
-    };
+    let stopped = survival.without_hsm.iter().filter(|_| survival.keys);
+    let but: String = stopped.map(|id| format!(" (those of {id} stop: NO HSM is left)")).collect();
     survival.sentence = format!("{changes}; {keys}{but}; {durable}");
     survival
 }
