@@ -210,7 +210,8 @@ impl Shared {
     }
 
     /// Sends a job with those that this thread is about to ask for. One write for each would slow down a node that is too slow
-    /// for its token already (ADR 28). The node's own jobs let no other task run first: a password may be refused meanwhile.
+    /// for its token already (ADR 28). The node's own jobs do not yield, since a password may be refused meanwhile; on a busy
+    /// link they still wait with their batch.
     async fn post(&self, request: Request<&Job>, batch_size: usize) {
         if let Some(_complete) = self.outbox.queue(&request, batch_size)
             && request.lane != OWN_LANE
