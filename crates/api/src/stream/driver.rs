@@ -56,6 +56,8 @@ impl Driver {
         incoming: Streaming<CryptoStreamRequest>,
         stop: CancellationToken,
     ) -> Self {
+        // Not left to a sleep of no length: that ends at the timer's next tick, before or after the first calls.
+        let left = shared.session.certificate_left().unwrap_or_default();
         Self {
             _counted: shared.meter.stream(),
             shared,
@@ -63,8 +65,7 @@ impl Driver {
             open: Open::default(),
             held: None,
             turn: None,
-            // The first poll looks.
-            look: Box::pin(sleep(Duration::ZERO)),
+            look: Box::pin(sleep(left.min(CERTIFICATE_LOOK))),
             stop: Box::pin(stop.cancelled_owned()),
             ending: None,
         }
