@@ -25,7 +25,7 @@ use crate::config::{EndpointConfig, SESSIONS_MAX};
 use crate::fault::{Fault, Kind};
 use crate::frames::Inbox;
 use crate::metrics;
-use crate::outbox::Outbox;
+use crate::outbox::{AT_ONCE, Outbox};
 use crate::quirks::Quirks;
 use crate::wire::{Answer, Job, Known, Lane, Request, Response, Setup, WORKERS_NOTICE};
 
@@ -210,12 +210,12 @@ impl Shared {
     }
 
     /// Sends a job with those that this thread is about to ask for. One write for each would slow down a node that is too slow
-    /// for its token already (ADR 28). The node's own jobs do not yield, since a password may be refused meanwhile; on a busy
-    /// link they still wait with their batch.
+    /// for its token already (ADR 28). The node's own jobs wait for no other, since a password may be refused meanwhile.
     async fn post(&self, request: Request<&Job>, batch_size: usize) {
-        if let Some(_complete) = self.outbox.queue(&request, batch_size)
-            && request.lane != OWN_LANE
-        {
+        let complete = self.outbox.queue(&request, batch_size);
+        if request.lane == OWN_LANE {
+            self.outbox.release(AT_ONCE);
+        } else if complete.is_some() {
             yield_now().await;
         }
     }
@@ -328,7 +328,6 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::outbox::AT_ONCE;
 
     fn light(answer: oneshot::Sender<Result<Answer, Fault>>) -> Open {
         Open { answer, runtime: Handle::current(), is_heavy: false, ticks_left: 1, _place: None }
@@ -363,8 +362,11 @@ mod tests {
     #[tokio::test]
     async fn own_job_goes_before_any_other_task_runs() {
         let (shared, _agent, mut come) = unpumped();
-        shared.post(Request { lane: OWN_LANE, ..probe(1) }, AT_ONCE).now_or_never().unwrap();
-        assert_eq!(come(), [1]);
+        for batch_size in [AT_ONCE, 2, JOBS_TOGETHER_MAX] {
+            let _callers = shared.outbox.queue(&probe(1), batch_size);
+            shared.post(Request { lane: OWN_LANE, ..probe(2) }, batch_size).now_or_never().unwrap();
+            assert_eq!(come(), [1, 2], "in batches of {batch_size}");
+        }
     }
 
     #[tokio::test]
