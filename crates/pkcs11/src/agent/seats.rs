@@ -17,8 +17,8 @@ const CORES_OF_SYMMETRIC: usize = 2;
 /// Affinity and a container's quota can change under a running agent.
 const RECOUNT_EVERY: Duration = Duration::from_secs(1);
 
-/// A job's right to some cores, for a while.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// A job's right to some cores, for a while. Not `Clone`: left twice, it could free another job's.
+#[derive(PartialEq, Eq)]
 pub(super) struct Seat {
     cores: usize,
     runs_out: Instant,
@@ -63,9 +63,9 @@ impl Seats {
     pub(super) fn take(&mut self, job: &Job, now: Instant) -> Seat {
         let is_symmetric = matches!(job, Job::Use { operation, .. } if operation.is_symmetric());
         let cores = if is_symmetric { CORES_OF_SYMMETRIC } else { 1 };
-        let seat = Seat { cores, runs_out: now + TENURE };
-        self.taken.push(seat);
-        seat
+        let runs_out = now + TENURE;
+        self.taken.push(Seat { cores, runs_out });
+        Seat { cores, runs_out }
     }
 
     pub(super) fn leave(&mut self, seat: Seat) {
