@@ -174,6 +174,8 @@ impl Drop for Complete<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt as _;
     use std::sync::Arc;
     use std::thread;
 
@@ -245,6 +247,28 @@ mod tests {
         let _held = outbox.queue(&1, AT_ONCE).unwrap();
         outbox.send(&2, AT_ONCE);
         assert_eq!([(); 2].map(|()| inbox.receive::<u8>().unwrap()), [1, 2]);
+    }
+
+    #[test]
+    fn what_was_written_is_wiped_whoever_wrote_it() {
+        let writers: [fn(&Outbox); 2] = [|outbox| outbox.release(AT_ONCE), Outbox::pump];
+        for writer in writers {
+            let (outbox, mut left) = unpumped();
+            let outbox = Arc::new(outbox);
+            outbox.send(&0xa5, 2);
+            // What a `Vec` has cut off is out of reach for safe code, but not for the kernel.
+            let address = outbox.state.lock().bytes.as_ptr().expose_provenance() as u64;
+            let memory = || {
+                let mut frame = [0; 6];
+                File::open("/proc/self/mem").unwrap().read_exact_at(&mut frame, address).unwrap();
+                frame
+            };
+            assert!(memory().contains(&0xa5));
+            let writing = Arc::clone(&outbox);
+            thread::spawn(move || writer(&writing));
+            until(|| memory() == [0; 6]);
+            assert_eq!(left(), [0xa5]);
+        }
     }
 
     #[test]
