@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use twinkeep_pki::text::plain;
 
@@ -49,7 +49,7 @@ const SESSIONS_PER_HEAVY: u32 = 4;
 /// Most characters of a text from the agent.
 const TEXT_MAX: usize = 300;
 
-/// A running agent that has found its token. It is killed when this is dropped.
+/// A running agent that has found its token. It is [ended](Self::end) when this is dropped.
 pub(crate) struct Link {
     shared: Arc<Shared>,
     lanes: [Arc<Semaphore>; LANES],
@@ -76,6 +76,8 @@ struct Books {
     /// Ticks without any answer, while a light job waited for one.
     silent_ticks: u32,
     end: Option<Fault>,
+    /// Ticks that a login had left at the end: so long the agent may take to leave by itself.
+    grace_ticks: u32,
 }
 
 /// A job that is with the agent, whether its caller still waits or not.
@@ -84,6 +86,7 @@ struct Open {
     /// Where its caller waits.
     runtime: Handle,
     is_heavy: bool,
+    is_login: bool,
     ticks_left: u32,
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -165,9 +168,10 @@ impl Link {
         place: Option<OwnedSemaphorePermit>,
     ) -> Result<Answer, Fault> {
         let (answer, answered) = oneshot::channel();
-        let is_heavy = job.is_heavy();
+        let (is_heavy, is_login) = (job.is_heavy(), matches!(job, Job::LogIn(_)));
         let ticks_left = STALL_TICKS + HANG_TICKS * if is_heavy { HEAVY_FACTOR } else { 1 };
-        let open = Open { answer, runtime: Handle::current(), is_heavy, ticks_left, _place: place };
+        let runtime = Handle::current();
+        let open = Open { answer, runtime, is_heavy, is_login, ticks_left, _place: place };
         let (id, batch_size) = self.shared.books.lock().enter(open)?;
         let within_ms = left.min(self.shared.tick * STALL_TICKS).as_millis() as u64;
         self.shared.post(Request { id, within_ms, job, lane }, batch_size).await;
@@ -185,7 +189,7 @@ impl Link {
         self.shared.books.lock().workers
     }
 
-    /// Kills the agent; all its jobs fail for this reason.
+    /// Fails all jobs for this reason and kills the agent, though not within a login that is still in time.
     pub(crate) fn end(&self, why: Fault) {
         self.shared.end(why);
     }
@@ -248,16 +252,18 @@ impl Shared {
                 self.end(Kind::Device.fault("the agent hung, and was killed"));
             }
         }
+        // SoftHSM writes its token's file anew in a login. A kill there can leave that empty, which loses all keys.
+        let grace = self.tick * self.books.lock().grace_ticks;
+        if let Ok(Ok(_)) = timeout(grace, child.wait()).await {
+            return;
+        }
         if let Err(error) = child.kill().await {
             tracing::warn!(%error, "an agent could not be killed");
         }
     }
 
     fn end(&self, why: Fault) {
-        let mut books = self.books.lock();
-        books.end.get_or_insert(why);
-        books.open.clear();
-        drop(books);
+        self.books.lock().close(why);
         self.ended.cancel();
         self.outbox.close();
     }
@@ -289,6 +295,15 @@ impl Books {
     fn settle(&mut self, id: u64) -> Option<Open> {
         self.silent_ticks = 0;
         self.open.remove(&id)
+    }
+
+    /// Fails all jobs. The first reason counts.
+    fn close(&mut self, why: Fault) {
+        self.end.get_or_insert(why);
+        if let Some(login) = self.open.values().find(|open| open.is_login) {
+            self.grace_ticks = login.ticks_left;
+        }
+        self.open.clear();
     }
 
     /// Lets a tick pass; tells whether a job is overdue.
@@ -330,7 +345,8 @@ mod tests {
     use super::*;
 
     fn light(answer: oneshot::Sender<Result<Answer, Fault>>) -> Open {
-        Open { answer, runtime: Handle::current(), is_heavy: false, ticks_left: 1, _place: None }
+        let runtime = Handle::current();
+        Open { answer, runtime, is_heavy: false, is_login: false, ticks_left: 1, _place: None }
     }
 
     /// Returns a link that reads and has no pump, its agent's way to it, and what tells the ids of the jobs that have come there.

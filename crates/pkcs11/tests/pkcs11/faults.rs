@@ -1,6 +1,7 @@
 //! Return codes, crashes and wrong answers, through the shim.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -21,7 +22,7 @@ struct Bench {
     shim: Shim,
     key: KeyHandle,
     blob: Vec<u8>,
-    _rig: Rig,
+    rig: Rig,
 }
 
 impl Bench {
@@ -39,7 +40,7 @@ impl Bench {
         let key = backend.open(soon(), &template, material).await.unwrap();
         let blob =
             backend.encrypt(soon(), &key, SymmetricDefault, b"m", &Context::NONE).await.unwrap();
-        Self { backend, shim, key, blob, _rig: rig }
+        Self { backend, shim, key, blob, rig }
     }
 
     async fn decrypt(&self, blob: &[u8]) -> Result<(), Error> {
@@ -178,6 +179,26 @@ async fn lost_login_and_closed_session_are_mended_unseen() {
     bench.under("C_DecryptInit 1 close").await.unwrap();
     bench.under("C_DecryptInit 1 logout").await.unwrap();
     assert_eq!(bench.shim.logins(), 2);
+}
+
+/// A disconnect once killed the agent wherever it was, and SoftHSM can lose its token that way.
+#[tokio::test]
+async fn closing_lets_a_login_finish_unless_it_hangs() {
+    let finishes = async |(hang_limit, delay_ms)| {
+        let bench = Bench::on(Rig::softhsm().with("\"2m\"", &format!("{hang_limit:?}")), "").await;
+        let process = format!("/proc/{}", bench.agent().unwrap());
+        let before = bench.rig.token_written_at();
+        let rules = format!("C_DecryptInit 1 logout\nC_Login 1+ delay {delay_ms}");
+        let close = async {
+            until("the login has begun", || bench.shim.delays() > 0).await;
+            bench.backend.close();
+        };
+        // Whether the call fails depends on who is faster.
+        let _ = futures::join!(bench.under(&rules), close);
+        until("the agent is gone", || !Path::new(&process).exists()).await;
+        bench.rig.token_written_at() != before
+    };
+    assert_eq!(join_all([("2m", 1000), ("5s", 600_000)].map(finishes)).await, [true, false]);
 }
 
 #[tokio::test]

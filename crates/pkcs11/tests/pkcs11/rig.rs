@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use std::{env, fs};
 
 use tempfile::TempDir;
@@ -111,12 +111,21 @@ impl Rig {
 
     /// Returns the objects of a SoftHSM token, each of which is a file beside the token's own.
     pub(crate) fn objects(&self) -> Vec<PathBuf> {
-        let within = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-        let files = within(self.folder.path().join("store")).flat_map(within);
-        files
+        self.files()
             .filter(|file| file.extension().is_some_and(|ending| ending == "object"))
             .filter(|file| !file.ends_with("token.object"))
             .collect()
+    }
+
+    /// Returns when SoftHSM last wrote the token's own file, as it does in each login.
+    pub(crate) fn token_written_at(&self) -> SystemTime {
+        let file = self.files().find(|file| file.ends_with("token.object")).unwrap();
+        file.metadata().unwrap().modified().unwrap()
+    }
+
+    fn files(&self) -> impl Iterator<Item = PathBuf> {
+        let within = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        within(self.folder.path().join("store")).flat_map(within)
     }
 
     /// Changes a piece of the endpoint's file.
