@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use twinkeep_core::id::InstanceId;
+
 const FAILURES_IN_A_ROW_MAX: u32 = 5;
 /// More than half of the calls in such a time may not fail, once there are enough to tell.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -39,15 +41,24 @@ impl Breaker {
 }
 
 /// The pauses between an endpoint's agents.
-#[derive(Default)]
-pub(crate) struct Backoff(Duration);
+pub(crate) struct Backoff {
+    pause: Duration,
+    /// By how many 1024ths each is shortened.
+    jitter: u32,
+}
 
 impl Backoff {
-    /// Returns the pause after an agent that has served so long: doubling, less up to a quarter by `chance`.
-    pub(crate) fn after(&mut self, served: Duration, chance: u8) -> Duration {
-        self.0 =
-            if served >= STEADY { PAUSE_MIN } else { (2 * self.0).clamp(PAUSE_MIN, PAUSE_MAX) };
-        self.0 - self.0 * u32::from(chance) / 1024
+    /// The jitter comes from the instance's random id, and spreads instances that share an HSM. Its nodes are spread already, by
+    /// [`Credential::after`](crate::Credential::after): jitter of their own would let them send a wrong password together.
+    pub(crate) fn of(instance: InstanceId) -> Self {
+        Self { pause: Duration::ZERO, jitter: instance.as_bytes()[0].into() }
+    }
+
+    /// Returns the pause after an agent that has served so long: doubling, less up to a quarter.
+    pub(crate) fn after(&mut self, served: Duration) -> Duration {
+        self.pause =
+            if served >= STEADY { PAUSE_MIN } else { (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX) };
+        self.pause - self.pause * self.jitter / 1024
     }
 }
 
@@ -77,9 +88,15 @@ mod tests {
 
     #[test]
     fn pauses_double_until_an_agent_has_served_for_a_while() {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::of(InstanceId::from_bytes([0; 16]));
         let pauses =
-            [0, 0, 9, 0, 0, 0, 0, 10].map(|s| backoff.after(Duration::from_secs(s), 0).as_secs());
+            [0, 0, 9, 0, 0, 0, 0, 10].map(|s| backoff.after(Duration::from_secs(s)).as_secs());
         assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30, 1]);
+    }
+
+    #[test]
+    fn nodes_of_one_instance_pause_alike_and_instances_differently() {
+        let pause = |id| Backoff::of(InstanceId::from_bytes([id; 16])).after(STEADY).as_millis();
+        assert_eq!([128, 128, 255].map(pause), [875, 875, 750]);
     }
 }

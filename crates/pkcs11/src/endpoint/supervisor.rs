@@ -8,7 +8,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use twinkeep_core::name::EndpointName;
 use twinkeep_crypto::hsm::Serving;
-use twinkeep_crypto::random;
 
 use super::{Agent, Endpoint, State};
 use crate::breaker::Backoff;
@@ -54,7 +53,7 @@ impl Supervisor {
 
     /// Runs until it is dropped, which ends the agents.
     pub(crate) async fn run(mut self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::of(self.target.instance);
         loop {
             let served = match self.start().await {
                 Ok(first) => self.serve(first).await,
@@ -63,7 +62,7 @@ impl Supervisor {
                     Duration::ZERO
                 }
             };
-            sleep(backoff.after(served, chance())).await;
+            sleep(backoff.after(served)).await;
         }
     }
 
@@ -105,12 +104,12 @@ impl Supervisor {
 
     /// Returns a new agent that sees a key which this one overlooks, if that ever happens.
     async fn relief(&self, agent: &Agent) -> Probed {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::of(self.target.instance);
         loop {
             let began = Instant::now();
             agent.misses.until_any().await;
             // An HSM cluster may still be copying the key. And whoever calls for one that is gone must not set the pace of logins.
-            sleep(backoff.after(began.elapsed(), chance())).await;
+            sleep(backoff.after(began.elapsed())).await;
             match self.second_look(agent).await {
                 Ok(Some(relief)) => return relief,
                 Ok(None) => {}
@@ -193,8 +192,4 @@ impl Drop for Supervisor {
     fn drop(&mut self) {
         self.go_down(Kind::Device.fault("the connection was closed"));
     }
-}
-
-fn chance() -> u8 {
-    random::bytes(1).map_or(0, |byte| byte[0])
 }
