@@ -391,6 +391,20 @@ async fn vendors_file_says_what_its_codes_mean() {
     }
 }
 
+/// SoftHSM takes the zeros that it is given, so every message would have the same IV.
+#[tokio::test]
+async fn token_that_is_wrongly_said_to_draw_the_iv_is_refused() {
+    let seen = Rig::with_quirks("draws-iv = true").survey(PIN, None).await.unwrap_err();
+    assert!(seen.to_string().contains("treats the IV otherwise"), "{seen}");
+}
+
+#[tokio::test]
+async fn user_goes_into_the_pin_where_the_vendor_wants_it() {
+    let rig = Rig::with_quirks("user-in-pin = true");
+    rig.change_pin(&format!("kmsuser:{PIN}"));
+    rig.connect().await.probe(soon()).await.unwrap();
+}
+
 #[tokio::test]
 async fn failed_survey_leaves_nothing_in_the_token_and_a_good_one_its_probe_key() {
     let rig = Rig::softhsm();

@@ -38,10 +38,15 @@ impl Rig {
 
     /// SoftHSM with jobs in all sessions at once, as a device has them.
     pub(crate) fn device() -> Self {
+        Self::with_quirks("")
+    }
+
+    /// The same with further lines in its quirks.
+    pub(crate) fn with_quirks(lines: &str) -> Self {
         let rig = Self::softhsm();
         let (file, quirks) =
             (rig.folder.path().join("device.toml"), include_str!("../../quirks/softhsm.toml"));
-        fs::write(&file, quirks.replace("computes-on-host = true", "")).unwrap();
+        fs::write(&file, quirks.replace("computes-on-host = true", lines)).unwrap();
         rig.with("\"softhsm\"", &format!("{file:?}"))
     }
 
@@ -134,6 +139,17 @@ impl Rig {
         assert!(text.contains(old));
         fs::write(self.endpoint_file(), text.replace(old, new)).unwrap();
         self
+    }
+
+    /// Gives the user of a SoftHSM token another PIN.
+    pub(crate) fn change_pin(&self, new: &str) {
+        let ended = Command::new("pkcs11-tool")
+            .args(["--module", SOFTHSM, "--token-label", "test", "--login", "--pin", PIN])
+            .args(["--change-pin", "--new-pin", new])
+            .env("SOFTHSM2_CONF", self.folder.path().join("token.conf"))
+            .output()
+            .unwrap();
+        assert!(ended.status.success(), "{ended:?}");
     }
 
     /// Adds a second way to the same token.
