@@ -188,7 +188,8 @@ async fn worn_key_is_rotated_and_only_orphans_are_destroyed() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hsm_unseals_a_node_that_has_no_passphrase() -> anyhow::Result<()> {
+async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() -> anyhow::Result<()>
+{
     let site = Site::start().await?;
     let (node, before) = (site.cluster.node("b2")?, site.encrypt().await?);
     ensure!(!site.typed("cluster hsm-seal add")?.contains("former"));
@@ -198,7 +199,16 @@ async fn hsm_unseals_a_node_that_has_no_passphrase() -> anyhow::Result<()> {
     let path = site.cluster.path("b2/twinkeepd.toml");
     let config = fs::read_to_string(&path)?;
     fs::write(&path, config.split_once("[unseal]").context("no passphrase")?.0)?;
+    let (shim, password_file) = (site.shim("b")?, site.cluster.path("hsm/password"));
+    let password = fs::read(&password_file)?;
+    fs::write(&password_file, "a wrong one")?;
     let (_process, only) = (site.cluster.spawn(node)?, site.cluster.client_at("app", node)?);
+    until(async || (shim.logins() > 0).then_some(()).context("the node does not log in")).await?;
+    // Time for two more attempts to unseal.
+    sleep(Duration::from_secs(7)).await;
+    ensure!(shim.logins() == 1, "{} logins", shim.logins());
+    ensure!(only.decrypt(before.clone()).await.is_err(), "the node is not sealed");
+    fs::write(&password_file, password)?;
     until(async || Ok(only.decrypt(before.clone()).await.map(drop)?)).await
 }
 
