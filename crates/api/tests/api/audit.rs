@@ -4,8 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tonic::Code;
+use twinkeep_audit::Log;
 use twinkeep_audit::call::{Call, Context, Decision, Resource};
 use twinkeep_proto::v1;
+use v1::hsm_service_client::HsmServiceClient;
 use v1::{KeySpec, KeyState};
 
 use crate::node::TestNode;
@@ -167,4 +169,24 @@ async fn tail_shows_the_records_in_order_and_follows_new_ones() {
         operations.push(tail.message().await.unwrap().unwrap().record.unwrap().operation);
     }
     assert!(operations.contains(&"TailAudit".to_owned()), "{operations:?}");
+}
+
+/// The test has one thread: when it sees the record queued, the handler has gone as far as it can.
+#[tokio::test]
+async fn hsm_is_not_asked_until_the_attempt_is_synced() {
+    let node = TestNode::with_log(Log::open_by_hand).await;
+    node.audit.write_queued();
+    let mut hsm = HsmServiceClient::new(node.channel_as("operator"));
+    let call =
+        tokio::spawn(async move { hsm.set_hsm_seal(v1::SetHsmSealRequest::default()).await });
+    let until = async |holds: &dyn Fn() -> bool| {
+        while !holds() {
+            assert!(!call.is_finished(), "the call has ended");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    until(&|| node.audit.status().waiting_records > 0).await;
+    assert!(!node.hsms.was_asked());
+    node.audit.write_queued();
+    until(&|| node.hsms.was_asked()).await;
 }

@@ -1,6 +1,7 @@
 //! A node without HSMs. Hardware instances are tested with real ones, in `tests/tests/hsm`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use twinkeep_api::CallError;
 use twinkeep_api::ports::Hsms;
@@ -10,16 +11,26 @@ use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_envelope::SecretBytes;
 
-pub(super) struct NoHsms;
+#[derive(Default)]
+pub(crate) struct NoHsms {
+    was_asked: AtomicBool,
+}
 
-fn none<T>() -> Result<T, CallError> {
-    Err(CallError::NotConnected("there is none".to_owned()))
+impl NoHsms {
+    pub(crate) fn was_asked(&self) -> bool {
+        self.was_asked.load(Ordering::SeqCst)
+    }
+
+    fn none<T>(&self) -> Result<T, CallError> {
+        self.was_asked.store(true, Ordering::SeqCst);
+        Err(CallError::NotConnected("there is none".to_owned()))
+    }
 }
 
 #[async_trait::async_trait]
 impl Hsms for NoHsms {
     fn of(&self, _: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
-        none()
+        self.none()
     }
 
     fn endpoints(&self, _: &InstanceRecord) -> Vec<EndpointStatus> {
@@ -33,10 +44,10 @@ impl Hsms for NoHsms {
         _: &Access,
         _: SecretBytes,
     ) -> Result<(Findings, SealedRecord), CallError> {
-        none()
+        self.none()
     }
 
     async fn new_seal(&self) -> Result<(SealRecord, SealedRecord), CallError> {
-        none()
+        self.none()
     }
 }

@@ -10,6 +10,7 @@ mod control;
 mod hsms;
 mod vault;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ use twinkeep_api::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
 use twinkeep_api::{Peer, Services};
 use twinkeep_audit::call::Call;
 use twinkeep_audit::record::Entry;
-use twinkeep_audit::{Identity as LogIdentity, Log, Options};
+use twinkeep_audit::{Identity as LogIdentity, Log, OpenError, Options};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, InstanceId, KeyId, NodeId};
@@ -62,6 +63,7 @@ pub(crate) struct TestNode {
     pub(crate) vault: Arc<TestVault>,
     pub(crate) cluster: Arc<FakeCluster>,
     pub(crate) audit: Arc<Log>,
+    pub(crate) hsms: Arc<hsms::NoHsms>,
     pub(crate) clock: Arc<TestClock>,
     pub(crate) stop: CancellationToken,
     pub(crate) channel: Channel,
@@ -78,6 +80,13 @@ impl TestNode {
 
     /// The same with [`MAIN`] alone.
     pub(crate) async fn with_one_instance() -> Self {
+        Self::with_log(Log::open).await
+    }
+
+    /// The same with an audit log that is opened so.
+    pub(crate) async fn with_log(
+        open: impl FnOnce(&Path, LogIdentity, &Options, Arc<dyn Clock>) -> Result<Log, OpenError>,
+    ) -> Self {
         let clock = Arc::new(TestClock::new());
         let directory = tempfile::tempdir().unwrap();
         let identity = LogIdentity {
@@ -90,7 +99,8 @@ impl TestNode {
         // Not the temporary directory itself: its mode is the system's.
         let path = directory.path().join("audit");
         let log_clock: Arc<dyn Clock> = clock.clone();
-        let audit = Arc::new(Log::open(&path, identity, &options, log_clock).unwrap());
+        let audit = Arc::new(open(&path, identity, &options, log_clock).unwrap());
+        let hsms = Arc::new(hsms::NoHsms::default());
         let control = Arc::new(MemoryControl::begun());
         let vault = Arc::new(TestVault::default());
         let cluster = Arc::new(FakeCluster::new(Arc::clone(&vault), Arc::clone(&control)));
@@ -100,7 +110,7 @@ impl TestNode {
             vault: vault.clone(),
             backends: Backends {
                 software: Arc::new(SoftwareBackend::new().unwrap()),
-                hardware: Arc::new(hsms::NoHsms),
+                hardware: hsms.clone(),
             },
             cluster: cluster.clone(),
             audit: audit.clone(),
@@ -109,8 +119,17 @@ impl TestNode {
             stop: stop.clone(),
         };
         let channel = serve(&Services::new(CLUSTER, ports)).await;
-        let node =
-            Self { control, vault, cluster, audit, clock, stop, channel, _directory: directory };
+        let node = Self {
+            control,
+            vault,
+            cluster,
+            audit,
+            hsms,
+            clock,
+            stop,
+            channel,
+            _directory: directory,
+        };
         node.control.create_instance("main", MAIN, &node.vault);
         for role in ROLES {
             node.bind(role.as_str(), &[Grant { role, scope: Scope::Cluster }]);
