@@ -268,6 +268,7 @@ mod tests {
             thread::spawn(move || writer(&writing));
             until(|| memory() == [0; 6]);
             assert_eq!(left(), [0xa5]);
+            outbox.close();
         }
     }
 

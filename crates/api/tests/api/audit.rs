@@ -1,7 +1,7 @@
 //! The audit record of a call: written before the answer, whatever becomes of the call.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tonic::Code;
 use twinkeep_audit::Log;
@@ -180,7 +180,9 @@ async fn hsm_is_not_asked_until_the_attempt_is_synced() {
     let call =
         tokio::spawn(async move { hsm.set_hsm_seal(v1::SetHsmSealRequest::default()).await });
     let until = async |holds: &dyn Fn() -> bool| {
+        let began = Instant::now();
         while !holds() {
+            assert!(began.elapsed() < Duration::from_secs(30), "the call does not get on");
             assert!(!call.is_finished(), "the call has ended");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
