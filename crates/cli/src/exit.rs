@@ -100,7 +100,8 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
             "is the cluster running and unsealed, with the majority that changes need? `twinkeep cluster status` shows it, and \
-             `twinkeep context show` where it is looked for; one for development starts again with `twinkeep dev up`"
+             `twinkeep context show` where it is looked for; one for development starts again with `twinkeep dev up`. \
+             If it runs, `twinkeep doctor` looks further, at HSMs too"
         }
         (Some(Error::NotFound(_)), _) => {
             "see what there is with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster members` or `twinkeep \
