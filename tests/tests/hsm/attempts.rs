@@ -5,14 +5,21 @@ use aho_corasick::AhoCorasick;
 use super::life::begin_import;
 use super::*;
 
-/// Returns how often the audit logs of all nodes name an operation.
-fn records(site: &Site, operation: &str) -> anyhow::Result<usize> {
+/// A record names its object within so many bytes of its operation. The next record's object is farther away.
+const OBJECT_WITHIN_BYTES: usize = 128;
+
+/// Returns how many records of an operation the audit logs of all nodes hold, on objects whose id begins so.
+fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> {
     let (search, mut count) = (AhoCorasick::new([operation])?, 0);
     for node in site.cluster.data_nodes() {
         for entry in fs::read_dir(site.cluster.data(node).join("audit"))? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with("segment-") {
-                count += search.find_iter(&fs::read(entry.path())?).count();
+                let log = fs::read(entry.path())?;
+                let rests =
+                    search.find_iter(&log).map(|found| &log[found.end()..][..OBJECT_WITHIN_BYTES]);
+                count +=
+                    rests.filter(|rest| String::from_utf8_lossy(rest).contains(object)).count();
             }
         }
     }
@@ -23,11 +30,11 @@ fn records(site: &Site, operation: &str) -> anyhow::Result<usize> {
 ///
 /// That shows the order. The sync is shown by the API's `hsm_is_not_asked_until_the_attempt_is_synced`.
 async fn is_recorded_before(
+    site: &Site,
     function: &str,
-    operation: &str,
-    call: impl AsyncFnOnce(&Site) -> anyhow::Result<()>,
+    records: impl Fn() -> anyhow::Result<usize>,
+    call: impl Future<Output: std::fmt::Debug>,
 ) -> anyhow::Result<()> {
-    let site = Site::start().await?;
     let shims = [site.shim("a")?, site.shim("b")?];
     for shim in &shims {
         shim.set(&format!("{function} 1+ delay 600000"))?;
@@ -38,35 +45,43 @@ async fn is_recorded_before(
         (site.agents("b").await?.len() == 2).then_some(()).context("zone b lacks an agent")
     })
     .await?;
-    let before = records(&site, operation)?;
+    let before = records()?;
     let entered = until(async || {
         ensure!(shims.iter().any(|shim| shim.delays() > 0), "{function} was not entered");
-        records(&site, operation)
+        records()
     });
-    let (ended, found) = tokio::join!(call(&site), entered);
+    let (ended, found) = tokio::join!(call, entered);
     let found = found.with_context(|| format!("the call gave {ended:?}"))?;
-    ensure!(found > before, "{function} was entered without a record of {operation}");
+    ensure!(found > before, "{function} was entered without its record");
     Ok(())
-}
-
-/// The key that it is wrapped to is destroyed when it has failed.
-async fn import_garbage(site: &Site) -> anyhow::Result<()> {
-    Ok(site.app.import_key(begin_import(site).await?).await.map(drop)?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn making_a_key_is_recorded_first() -> anyhow::Result<()> {
-    let create =
-        async |site: &Site| Ok(site.app.create_key(site.cluster.new_key()?).await.map(drop)?);
-    is_recorded_before("C_GenerateKey", "HsmGenerateKey", create).await
+    let site = Site::start().await?;
+    let create = site.app.create_key(site.cluster.new_key()?);
+    is_recorded_before(&site, "C_GenerateKey", || records(&site, "HsmGenerateKey", ""), create)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unwrapping_a_key_is_recorded_first() -> anyhow::Result<()> {
-    is_recorded_before("C_UnwrapKey", "HsmUnwrapKey", import_garbage).await
+    let site = Site::start().await?;
+    let import = site.app.import_key(begin_import(&site).await?);
+    is_recorded_before(&site, "C_UnwrapKey", || records(&site, "HsmUnwrapKey", ""), import).await
 }
 
+/// An import that fails destroys its wrapping key. It also gives up the key that was never made, whose record must not count.
 #[tokio::test(flavor = "multi_thread")]
 async fn destroying_a_key_is_recorded_first() -> anyhow::Result<()> {
-    is_recorded_before("C_DestroyObject", "HsmDestroyObject", import_garbage).await
+    let site = Site::start().await?;
+    let garbage = begin_import(&site).await?;
+    let of_wrapping_key = || records(&site, "HsmDestroyObject", &garbage.import_id);
+    is_recorded_before(
+        &site,
+        "C_DestroyObject",
+        of_wrapping_key,
+        site.app.import_key(garbage.clone()),
+    )
+    .await
 }
