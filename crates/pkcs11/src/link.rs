@@ -67,6 +67,12 @@ struct Shared {
     ended: CancellationToken,
 }
 
+/// An agent's process, which is killed when it hangs or its link has ended.
+struct Process {
+    child: Child,
+    shared: Arc<Shared>,
+}
+
 #[derive(Default)]
 struct Books {
     next_id: u64,
@@ -120,21 +126,21 @@ impl Link {
             .stderr(Stdio::null())
             // A signal to the node's group is for the node, which needs its agents while it drains.
             .process_group(0)
-            .kill_on_drop(true)
             .spawn()?;
+        let process = Process { child, shared: Shared::new(socket, config.hang_limit) };
         let sessions = config.sessions as usize;
         let link = Self {
-            shared: Shared::new(socket, config.hang_limit),
+            shared: Arc::clone(&process.shared),
             lanes: std::array::from_fn(|_| Arc::new(Semaphore::new(sessions * JOBS_PER_SESSION))),
             heavy: Arc::new(Semaphore::new(HEAVY_PERMITS as usize)),
-            pid: child.id().unwrap_or_default(),
+            pid: process.child.id().unwrap_or_default(),
             token: String::new(),
             quirks: config.quirks.clone(),
         };
-        let [reader, writer, watcher] = std::array::from_fn(|_| Arc::clone(&link.shared));
+        let [reader, writer] = std::array::from_fn(|_| Arc::clone(&link.shared));
         thread::Builder::new().name("hsm-read".into()).spawn(move || reader.read(reading))?;
         thread::Builder::new().name("hsm-write".into()).spawn(move || writer.outbox.pump())?;
-        tokio::spawn(watcher.watch(child));
+        tokio::spawn(process.watch());
         Ok(link)
     }
 
@@ -245,15 +251,24 @@ impl Shared {
         self.end(Kind::Device.fault("the agent has ended"));
     }
 
-    async fn watch(self: Arc<Self>, mut child: Child) {
-        while self.ended.run_until_cancelled(sleep(self.tick)).await.is_some() {
-            let hangs = self.books.lock().tick();
+    fn end(&self, why: Fault) {
+        self.books.lock().close(why);
+        self.ended.cancel();
+        self.outbox.close();
+    }
+}
+
+impl Process {
+    async fn watch(mut self) {
+        let Self { child, shared } = &mut self;
+        while shared.ended.run_until_cancelled(sleep(shared.tick)).await.is_some() {
+            let hangs = shared.books.lock().tick();
             if hangs {
-                self.end(Kind::Device.fault("the agent hung, and was killed"));
+                shared.end(Kind::Device.fault("the agent hung, and was killed"));
             }
         }
         // SoftHSM writes its token's file anew in a login. A kill there can leave that empty, which loses all keys.
-        let grace = self.tick * self.books.lock().grace_ticks;
+        let grace = shared.tick * shared.books.lock().grace_ticks;
         if let Ok(Ok(_)) = timeout(grace, child.wait()).await {
             return;
         }
@@ -261,11 +276,16 @@ impl Shared {
             tracing::warn!(%error, "an agent could not be killed");
         }
     }
+}
 
-    fn end(&self, why: Fault) {
-        self.books.lock().close(why);
-        self.ended.cancel();
-        self.outbox.close();
+/// For a node that stops, and drops its tasks. An agent within a login is left to end by itself.
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.shared.end(Kind::Device.fault("the node stops"));
+        if self.shared.books.lock().grace_ticks == 0 {
+            // It may have ended already.
+            let _ = self.child.start_kill();
+        }
     }
 }
 

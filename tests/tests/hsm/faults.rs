@@ -1,5 +1,7 @@
 //! What callers and operators see when HSMs fail.
 
+use std::path::Path;
+
 use futures::future::try_join_all;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -261,4 +263,33 @@ async fn is_serving(cluster: &Cluster, node: &str, service: &str) -> anyhow::Res
     let mut health = HealthClient::new(cluster.channel(cluster.node(node)?).await?);
     let answer = health.check(HealthCheckRequest { service: service.to_owned() }).await?;
     Ok(answer.into_inner().status() == ServingStatus::Serving)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn login_outlives_a_node_that_stops_but_not_for_ever() -> anyhow::Result<()> {
+    let site = Site::start().await?;
+    let (shim, endpoint) = (site.shim("b")?, site.cluster.path("hsm/hsm-b.toml"));
+    fs::write(&endpoint, format!("hang-limit = \"2m\"\n{}", fs::read_to_string(&endpoint)?))?;
+    shim.set("C_Login 1+ delay 600000")?;
+    site.signal_agents("b", Signal::KILL).await?;
+    until(async || (shim.delays() == 2).then_some(()).context("zone b does not log in")).await?;
+    let node = site.cluster.node("b2")?;
+    let parent = site.cluster.pid(node).context("the node has ended")?;
+    let mut processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
+    let agent =
+        processes.find(|one| parent_of(one) == Some(parent.as_raw_pid())).context("no agent")?;
+
+    kill_process(parent, Signal::TERM)?;
+    until(async || site.cluster.pid(node).is_none().then_some(()).context("the node stays"))
+        .await?;
+    ensure!(parent_of(&agent).is_some(), "the agent was killed within its login");
+    until(async || parent_of(&agent).is_none().then_some(()).context("the agent stays")).await
+}
+
+/// Takes the folder of a process (`proc_pid_stat(5)`); returns `None` once that has ended.
+fn parent_of(process: &Path) -> Option<i32> {
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    fields.next().filter(|state| *state != "Z")?;
+    fields.next()?.parse().ok()
 }

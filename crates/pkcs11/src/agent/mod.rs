@@ -27,6 +27,7 @@ mod worker;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::parent_id;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -39,6 +40,10 @@ use crate::frames::Inbox;
 use crate::outbox::{AT_ONCE, Outbox};
 use crate::wire::{Answer, Job, Request};
 
+/// How long a login may go on once the node is gone.
+const ORPHAN_GRACE: Duration = Duration::from_secs(10);
+const PARENT_LOOK_EVERY: Duration = Duration::from_secs(1);
+
 /// Does the jobs that come through the socket which is this process's standard input, until that closes.
 ///
 /// # Errors
@@ -46,6 +51,8 @@ use crate::wire::{Answer, Job, Request};
 pub fn serve() -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.peer_addr()?;
+    let node = parent_id();
+    thread::Builder::new().spawn(move || end_after(node))?;
     let mut inbox = Inbox::new(socket.try_clone()?);
     let outbox = Arc::new(Outbox::new(socket));
     let pumped = Arc::clone(&outbox);
@@ -60,6 +67,16 @@ pub fn serve() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Ends an agent that has lost its node. Within the library, the main thread would not see the socket close, and would keep the PIN
+/// and the HSM's sessions for as long as that hangs.
+fn end_after(node: u32) {
+    while parent_id() == node {
+        thread::sleep(PARENT_LOOK_EVERY);
+    }
+    thread::sleep(ORPHAN_GRACE);
+    twinkeep_sysmem::process::end(1)
 }
 
 fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
