@@ -107,6 +107,11 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "see what there is with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster members` or `twinkeep \
              zone list`"
         }
+        (Some(error @ Error::Invalid(_)), _)
+            if error.to_string().contains("ciphertext does not open") =>
+        {
+            "give the ciphertext whole and unchanged, with the encryption context that it was made with"
+        }
         (Some(Error::Invalid(_)), _) => "`--help` says what the command takes",
         (Some(Error::Aborted(_)), _) => "another change came first; look at it and try again",
         (None, Some(BuildError::Identity(_))) => NEW_CERTIFICATE,
@@ -139,6 +144,12 @@ mod tests {
             assert!(line.contains(part), "{line}");
         }
         assert!(advice(&error).is_some_and(|advice| advice.contains("twinkeep context show")));
+    }
+
+    #[test]
+    fn damaged_ciphertext_is_not_blamed_on_the_flags() {
+        let error = Error::Invalid("the ciphertext does not open under this key".into());
+        assert!(advice(&error.into()).is_some_and(|advice| advice.contains("unchanged")));
     }
 
     #[test]

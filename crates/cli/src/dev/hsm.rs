@@ -69,7 +69,7 @@ pub(super) async fn wait_until_served(layout: &Layout, admin: &Client) -> anyhow
             .is_whole()
     {
         progress(&format!(
-            "the HSM does not serve every node: see `twinkeep instance hsm status {INSTANCE}`"
+            "the HSM is disconnected, or does not serve every node: `twinkeep instance hsm status {INSTANCE}` says which"
         ));
     }
     Ok(())

@@ -99,7 +99,9 @@ pub enum Unavailable {
     #[error("the HSM is busy, or out of sessions or memory; try again later")]
     Throttled,
     /// The holder of the key cannot be reached from this node, or does not work; with what is known of it.
-    #[error("this node's HSM does not serve ({0}); call a node of the other zone")]
+    #[error(
+        "this node's HSM does not serve ({0}); a node of the other zone may still reach its own"
+    )]
     Unreachable(String),
     /// The holder of the key does not find it. Right after creation that passes by itself.
     #[error(
