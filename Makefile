@@ -34,7 +34,7 @@ bench-failover: build ## Loses zones 100 times each way, as root (an hour; it ca
 	@scripts/setup bench
 	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
 
-bench-hsm: build ## Measures keys in SoftHSM beside the token's own rate (5 minutes; up to 15 under steal), writes reports/bench-hsm.json
+bench-hsm: build ## Measures keys in SoftHSM beside the token's own rate (7 minutes; up to 20 under steal), writes reports/bench-hsm.json
 	@scripts/setup hsm
 	@$(BIN)/twinkeep-bench hsm $(BENCH)
 

@@ -14,7 +14,9 @@ pub(super) struct Round {
     pub(super) agent: f64,
     /// Calls a second through raw cryptoki.
     pub(super) raw: f64,
-    /// The best of that and of up to one session for each core: the agent too lets few compute at once (ADRs 26, 28).
+    /// The same with one session, which nothing hinders.
+    pub(super) raw_alone: f64,
+    /// The best of all sessions and of up to one session for each core: the agent too lets few compute at once (ADRs 26, 28).
     pub(super) raw_best: f64,
     /// Calls a second through the whole cluster.
     pub(super) cluster: f64,
@@ -44,6 +46,18 @@ pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
         ("the same, had no round been repeated", unrepeated, "×", Target::None),
         ("the same, to raw at its best session count", to_best, "×", Target::None),
         ("client and node use", mean(&of(|one| one.service_cores)), "cores", Target::None),
+        (
+            "a call costs them",
+            median(of(|one| 1e6 * one.service_cores / one.cluster)),
+            "µs",
+            Target::None,
+        ),
+        (
+            "a call costs the token, with one session",
+            median(of(|one| 1e6 / one.raw_alone)),
+            "µs",
+            Target::None,
+        ),
         ("the hypervisor took", 100.0 * mean(&of(|one| one.steal)), "%", Target::None),
         ("rounds that it spoiled in every try", count(spoiled as u64), "", Target::None),
     ] {
@@ -67,6 +81,7 @@ mod tests {
         let tries = [(0.2, 0.9), (0.05, 0.5), (0.1, 1.0)].map(|(steal, cluster)| Round {
             agent: 1.0,
             raw: 1.0,
+            raw_alone: 1.0,
             raw_best: 1.0,
             cluster,
             service_cores: 0.5,

@@ -51,6 +51,16 @@ const PLACEMENTS: [Placement; 2] = [
     Placement { name: "all on two cores", token: &[SERVER, LOAD], others: &[SERVER, LOAD] },
 ];
 
+const OPERATIONS: [(&str, KeySpec); 2] =
+    [("AES-GCM 1 KiB", KeySpec::Aes256), ("P-256 sign", KeySpec::EcP256)];
+
+/// One operation in one placement.
+struct Row {
+    name: String,
+    placement: &'static Placement,
+    spec: KeySpec,
+}
+
 /// The ways to the token.
 struct Bench {
     backend: Pkcs11Backend,
@@ -71,12 +81,14 @@ struct Keys {
 #[derive(Debug, clap::Args)]
 pub struct HsmOptions {
     /// Length of one turn, in milliseconds.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    ///
+    /// Turns of 100 ms have flattered the cluster on two machines.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
     ms: u64,
     /// Rounds of one turn for each way; an interval needs 8.
     ///
-    /// Many short ones are best: a shared machine changes its speed by half from one second to the next.
-    #[arg(long, default_value_t = 101, value_parser = clap::value_parser!(u16).range(8..))]
+    /// It takes many: a shared machine changes its speed by half from one second to the next.
+    #[arg(long, default_value_t = 21, value_parser = clap::value_parser!(u16).range(8..))]
     rounds: u16,
     /// Calls in flight through backend and cluster.
     ///
@@ -84,6 +96,9 @@ pub struct HsmOptions {
     /// Raw cryptoki always has one for each session.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=256))]
     in_flight: u16,
+    /// Measures only the rows whose name holds this, such as "AES" or "own core".
+    #[arg(long)]
+    only: Option<String>,
     /// Where the report goes.
     #[arg(long, default_value = "reports")]
     reports: PathBuf,
@@ -95,21 +110,44 @@ pub struct HsmOptions {
     sessions: usize,
 }
 
+impl HsmOptions {
+    fn load(&self) -> Load {
+        Load { time: Duration::from_millis(self.ms), in_flight: self.in_flight }
+    }
+
+    fn rows(&self) -> anyhow::Result<Vec<Row>> {
+        let only = self.only.as_deref().unwrap_or_default();
+        let all = PLACEMENTS.iter().flat_map(|placement| {
+            OPERATIONS.map(|(operation, spec)| Row {
+                name: format!("{operation}, {}", placement.name),
+                placement,
+                spec,
+            })
+        });
+        let (wanted, others): (Vec<_>, Vec<_>) = all.partition(|row| row.name.contains(only));
+        let names: Vec<_> = others.iter().map(|row| &row.name).collect();
+        ensure!(
+            !wanted.is_empty(),
+            "--only {only:?} names no row; give a part of one of {names:?}"
+        );
+        Ok(wanted)
+    }
+}
+
 /// Measures, prints and writes the report.
 ///
 /// # Errors
 /// Where the cluster does not start or a call fails; a missed target is printed as such.
 pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
-    let time = Duration::from_millis(options.ms);
     if let Some(spec) = options.raw {
-        print!("{}", raw::rate(spec, options.sessions, time)?);
+        print!("{}", raw::rate(spec, options.sessions, options.load().time)?);
         return Ok(());
     }
     cores::check()?;
     let report = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?
-        .block_on(measure(Load { time, in_flight: options.in_flight }, options.rounds))?;
+        .block_on(measure(options))?;
     for figure in report.figures() {
         let verdict = if figure.holds() { "" } else { "MISSED" };
         println!("{:80} {:10.2} {} {verdict}", figure.name(), figure.value(), figure.unit());
@@ -118,28 +156,24 @@ pub fn run_hsm(options: &HsmOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(load: Load, round_count: u16) -> anyhow::Result<Report> {
+async fn measure(options: &HsmOptions) -> anyhow::Result<Report> {
+    let (load, rows) = (options.load(), options.rows()?);
     let cluster = Cluster::start_with(&["--backend", "hsm"]).await?;
     let client = cluster.client_at("app", cluster.node(NODE)?)?;
     let bench = Bench { backend: connect(&cluster.path("hsm")).await?, client, cluster, load };
     let mut report = Report::new();
     report.add("calls in flight", f64::from(load.in_flight), "", Target::None);
-    report.add("rounds", f64::from(round_count), "", Target::None);
+    report.add("rounds", f64::from(options.rounds), "", Target::None);
     report.add("one turn", load.time.as_secs_f64(), "s", Target::None);
-    for placement in &PLACEMENTS {
+    for Row { name, placement, spec } in rows {
+        println!("measuring {name}");
         bench.place(placement).await?;
-        for (operation, spec) in
-            [("AES-GCM 1 KiB", KeySpec::Aes256), ("P-256 sign", KeySpec::EcP256)]
-        {
-            let what = format!("{operation}, {}", placement.name);
-            println!("measuring {what}");
-            let keys = bench.keys(spec).await?;
-            let mut rounds = Vec::new();
-            for _ in 0..round_count {
-                rounds.push(bench.tries(placement, &keys).await?);
-            }
-            figures::add(&mut report, &what, &rounds);
+        let keys = bench.keys(spec).await?;
+        let mut rounds = Vec::new();
+        for _ in 0..options.rounds {
+            rounds.push(bench.tries(placement, &keys).await?);
         }
+        figures::add(&mut report, &name, &rounds);
     }
     Ok(report)
 }
@@ -188,12 +222,13 @@ impl Bench {
         let (began, used) = (Instant::now(), self.service_time()?);
         let cluster = self.load.rate(async || self.through_cluster(keys).await).await?;
         let service_cores = (self.service_time()? - used).div_duration_f64(began.elapsed());
-        let mut raw_best = raw;
-        for sessions in 1..=placement.token.len() {
+        let raw_alone = self.raw(placement, keys.spec, 1).await?;
+        let mut raw_best = raw.max(raw_alone);
+        for sessions in 2..=placement.token.len() {
             raw_best = raw_best.max(self.raw(placement, keys.spec, sessions).await?);
         }
         let steal = Weather::between(&start, &Reading::take(&[])?).steal;
-        Ok(Round { agent, raw, raw_best, cluster, service_cores, steal })
+        Ok(Round { agent, raw, raw_alone, raw_best, cluster, service_cores, steal })
     }
 
     async fn raw(
