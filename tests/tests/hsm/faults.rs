@@ -282,6 +282,8 @@ async fn login_outlives_a_node_that_stops_but_not_for_ever() -> anyhow::Result<(
     kill_process(parent, Signal::TERM)?;
     until(async || site.cluster.pid(node).is_none().then_some(()).context("the node stays"))
         .await?;
+    // Longer than an agent takes to miss its node, and well within its grace.
+    sleep(Duration::from_secs(2)).await;
     ensure!(parent_of(&agent).is_some(), "the agent was killed within its login");
     until(async || parent_of(&agent).is_none().then_some(()).context("the agent stays")).await
 }

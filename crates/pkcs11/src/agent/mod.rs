@@ -12,7 +12,8 @@
 //! | `objects.rs`    | making, listing and destroying keys                                 |
 //! | `templates.rs`  | the attributes of keys                                              |
 //!
-//! The main thread reads jobs and logs in when it is told to. The agent ends with its socket, so with its node.
+//! The main thread reads jobs and logs in when it is told to. The agent ends with its socket, so with its node;
+//! where that thread is within the library, about [`ORPHAN_GRACE`] after its node at the latest.
 
 mod backlog;
 mod codes;
@@ -32,6 +33,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use socket2::SockRef;
+
 use self::queue::Task;
 use self::token::{Login, Token};
 use self::worker::Pool;
@@ -47,11 +50,13 @@ const PARENT_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Does the jobs that come through the socket which is this process's standard input, until that closes.
 ///
 /// # Errors
-/// Where the input is no socket, or no thread can be started.
+/// Where the input is no open socket, or no thread can be started.
 pub fn serve() -> io::Result<()> {
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.peer_addr()?;
     let node = parent_id();
+    // Fails where the node has ended already, so that the parent is another process.
+    SockRef::from(&socket).send(&[])?;
     thread::Builder::new().spawn(move || end_after(node))?;
     let mut inbox = Inbox::new(socket.try_clone()?);
     let outbox = Arc::new(Outbox::new(socket));
@@ -102,7 +107,7 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
             pool.backlog.push(&mut tasks);
         }
     }
-    // Closing its session could hang, and nobody is left to end this process then.
+    // Closing its session could hang.
     std::mem::forget(login);
     Ok(())
 }
