@@ -110,7 +110,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error @ Error::Invalid(_)), _)
             if error.to_string().contains("ciphertext does not open") =>
         {
-            "give the ciphertext whole and unchanged, with the encryption context that it was made with"
+            "give the ciphertext whole and unchanged, with the key, algorithm and encryption context that it was made with"
         }
         (Some(Error::Invalid(_)), _) => "`--help` says what the command takes",
         (Some(Error::Aborted(_)), _) => "another change came first; look at it and try again",
