@@ -8,7 +8,7 @@ use super::*;
 /// A record names its object within so many bytes of its operation. The next record's object is farther away.
 const OBJECT_WITHIN_BYTES: usize = 128;
 
-/// Returns how many records of an operation the audit logs of all nodes hold, on objects whose id begins so.
+/// Returns how many records of an operation the audit logs of all nodes hold, on one object; on any for an empty id.
 fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> {
     let (search, mut count) = (AhoCorasick::new([operation])?, 0);
     for node in site.cluster.data_nodes() {
@@ -16,8 +16,9 @@ fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> 
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with("segment-") {
                 let log = fs::read(entry.path())?;
-                let rests =
-                    search.find_iter(&log).map(|found| &log[found.end()..][..OBJECT_WITHIN_BYTES]);
+                let rests = search
+                    .find_iter(&log)
+                    .filter_map(|found| log[found.end()..].chunks(OBJECT_WITHIN_BYTES).next());
                 count +=
                     rests.filter(|rest| String::from_utf8_lossy(rest).contains(object)).count();
             }
