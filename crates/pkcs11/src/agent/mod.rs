@@ -13,7 +13,7 @@
 //! | `templates.rs`  | the attributes of keys                                              |
 //!
 //! The main thread reads jobs and logs in when it is told to. The agent ends with its socket, so with its node;
-//! where that thread is within the library, about [`ORPHAN_GRACE`] after its node at the latest.
+//! where that thread is within the library, about [`LOGIN_GRACE`] after its node at the latest.
 
 mod backlog;
 mod codes;
@@ -44,7 +44,7 @@ use crate::outbox::{AT_ONCE, Outbox};
 use crate::wire::{Answer, Job, Request};
 
 /// How long a login may go on once the node is gone.
-const ORPHAN_GRACE: Duration = Duration::from_secs(10);
+const LOGIN_GRACE: Duration = Duration::from_secs(10);
 const PARENT_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Does the jobs that come through the socket which is this process's standard input, until that closes.
@@ -80,7 +80,7 @@ fn end_after(node: u32) {
     while parent_id() == node {
         thread::sleep(PARENT_LOOK_EVERY);
     }
-    thread::sleep(ORPHAN_GRACE);
+    thread::sleep(LOGIN_GRACE);
     twinkeep_sysmem::process::end(1)
 }
 
@@ -107,7 +107,7 @@ fn dispatch(mut inbox: Inbox, pool: &Arc<Pool>) -> io::Result<()> {
             pool.backlog.push(&mut tasks);
         }
     }
-    // Closing its session could hang.
+    // Closing its session could hang, and hold up the end of this process.
     std::mem::forget(login);
     Ok(())
 }
