@@ -100,7 +100,7 @@ pub enum Unavailable {
     Throttled,
     /// The holder of the key cannot be reached from this node, or does not work; with what is known of it.
     #[error(
-        "this node's HSM does not serve ({0}); a node of the other zone may still reach its own"
+        "this node's HSM does not serve ({0}); try a node of the other zone, which may still reach its own"
     )]
     Unreachable(String),
     /// The holder of the key does not find it. Right after creation that passes by itself.
