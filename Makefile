@@ -1,86 +1,106 @@
 # The commands of this project. `make` alone lists them.
 #
-# All of them share one cargo profile and one target folder: RocksDB is compiled once.
+# Development, tests and `make run` use cargo's dev profile; `make build` and benchmarks use release.
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/twinkeep/target
 RUNS ?= 100
 MINUTES ?= 3
 BIN := $(CARGO_TARGET_DIR)/release
+DEV := $(CARGO_TARGET_DIR)/debug
+# twinkeep-features gives the programs the same dependency features as the tests, so both share one build.
+PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-features
+SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
+	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
-.PHONY: help build run down demo bench bench-failover bench-hsm bench-learners flamegraphs test rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix screenshots
+.PHONY: help build programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners flamegraphs \
+	test test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix screenshots
 
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-build: ## Installs what is missing and builds the binaries (about 35 minutes on two cores, once)
-	@scripts/setup
-	@cargo build --release --locked --workspace
-
-run: build ## Starts a two-zone cluster of five processes on this machine, with a first key; BACKEND=hsm keeps that in SoftHSM
+run: programs ## Builds and starts a local five-node cluster with a first key; BACKEND=hsm puts the key in SoftHSM
 	@$(if $(filter hsm,$(BACKEND)),scripts/setup hsm)
-	@$(BIN)/twinkeep dev up $(if $(BACKEND),--backend $(BACKEND))
+	@$(DEV)/twinkeep dev up $(if $(BACKEND),--backend $(BACKEND))
 
-down: ## Stops that cluster; it keeps its keys
-	@$(BIN)/twinkeep dev down
+down: ## Stops the local cluster and keeps its keys
+	@$(DEV)/twinkeep dev down
 
-demo: build ## Kills a zone under load, measures what callers notice, writes reports/demo.json
-	@$(BIN)/twinkeep dev demo
+demo: programs ## Kills a zone under load and reports what callers saw in reports/demo.json
+	@$(DEV)/twinkeep dev demo
 
-bench: build ## Measures a cluster beside its yardsticks (7 minutes), writes reports/bench.json and bench.svg
+test: ## Runs lints, tests with small round counts, a few simulation seeds and one chaos scenario
+	@scripts/test
+
+test-full: ## Runs the same with full round counts, and the slow suites
+	@scripts/test full
+
+test-upgrade: programs ## Builds the previous release, then upgrades and rolls back a cluster under load
+	@scripts/test-upgrade
+
+build: ## Builds release binaries, statically linked with the bundled RocksDB
+	@scripts/setup
+	@rocksdb=$$(scripts/rocksdb bundled) && ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 \
+		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-sim --bins
+
+programs:
+	@scripts/setup
+	@cargo build --locked $(PROGRAMS)
+
+testbed-programs:
+	@scripts/setup testbed
+	@cargo build --locked $(PROGRAMS) -p twinkeep-chaos
+
+bench: build ## Benchmarks a cluster against baselines (7 minutes); writes reports/bench.json and bench.svg
 	@scripts/setup bench
 	@$(BIN)/twinkeep-bench $(BENCH)
 
-bench-failover: build ## Loses zones 100 times each way, as root (an hour; it can be interrupted); RUNS=n for fewer
+bench-failover: build ## Measures 100 zone losses of each kind, as root (an hour, resumable); RUNS=n for fewer
 	@scripts/setup bench
 	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
 
-bench-hsm: build ## Measures keys in SoftHSM beside the token's own rate (7 minutes; up to 20 under steal), writes reports/bench-hsm.json
+bench-hsm: build ## Benchmarks SoftHSM keys against the token's own rate (7 to 20 minutes); writes reports/bench-hsm.json
 	@scripts/setup hsm
 	@$(BIN)/twinkeep-bench hsm $(BENCH)
 
-bench-learners: build ## Measures what 0, 2 and 4 serving learners add, as root (40 minutes; it can be interrupted)
+bench-learners: build ## Measures throughput with 0, 2 and 4 serving learners, as root (40 minutes, resumable)
 	@scripts/setup bench
 	@$(BIN)/twinkeep-learners $(BENCH)
 
-flamegraphs: build ## Draws where the time goes in each benchmark into docs/img (needs perf, as root)
+flamegraphs: build ## Writes a flame graph of each benchmark to docs/img (needs perf and root)
 	@scripts/setup bench
 	@scripts/flamegraphs
 
-test: ## Runs every check and every test
-	@scripts/test
-
-rounds: build ## Repeats the tests of revocation, recovery and old disks 1,258 times, as root (it can be interrupted)
+rounds: build ## Runs 1,258 rounds of the revocation, recovery and old-disk tests on release binaries, as root (resumable)
 	@scripts/setup test
 	@scripts/rounds
 
-sim: ## Runs simulated clusters through trouble: SEEDS=n of them from FIRST=n on, writes reports/sim.json; SEED=n tells of one
+sim: ## Simulates the protocol under faults: SEEDS=n from FIRST=n, or SEED=n in detail; RELEASE=1 for long runs
 	@scripts/setup
-	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test protocol
+	@$(SIM) protocol
 
-sim-nodes: ## The same with whole nodes and the client library, on turmoil; writes reports/sim-nodes.json
+sim-nodes: ## Simulates whole nodes and the client library on turmoil, with the same options
 	@scripts/setup
-	@SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' cargo test --release --locked --workspace --quiet --test nodes
+	@$(SIM) nodes
 
-testbed-up: build ## Starts a cluster in containers, whose zones, links, disks and clocks can be broken by hand
-	@scripts/setup testbed
-	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(BIN)/twinkeep testbed up
+testbed-up: testbed-programs ## Starts a cluster in containers, for injecting zone, link, disk and clock faults by hand
+	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(DEV)/twinkeep testbed up
 
-testbed-down: ## Removes that cluster, with its keys
-	@$(BIN)/twinkeep testbed down
+testbed-down: ## Removes that cluster and its keys
+	@$(DEV)/twinkeep testbed down
 
-chaos: build ## Breaks such a cluster for HOURS=n or MINUTES=n, judges what callers saw, draws it in reports/; SEED=n, ONLY=scenario
-	@scripts/setup testbed
-	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(BIN)/twinkeep testbed chaos \
+chaos: testbed-programs ## Injects random faults for HOURS=n or MINUTES=n and checks the history; SEED=n, ONLY=scenario
+	@image=$$(scripts/testbed-image) && TWINKEEP_IMAGE=$$image $(DEV)/twinkeep testbed chaos \
 		--time $(if $(HOURS),$(HOURS)h,$(MINUTES)m) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
-chaos-negative: build ## Switches guarantees off, one at a time, and sees that noticed, as root; writes reports/chaos-negative.json
+chaos-negative: testbed-programs ## Disables each guarantee in turn and checks that a test fails, as root
 	@scripts/setup test
 	@scripts/chaos-negative
 
-fix: ## Formats and applies what clippy can mend
+fix: ## Formats the code, applies clippy's fixes and regenerates crates/features
 	@scripts/setup
+	@scripts/features.py
 	@cargo fmt --all
-	@cargo clippy --release --workspace --all-targets --fix --allow-dirty
+	@cargo clippy --workspace --all-targets --fix --allow-dirty
 
-screenshots: build ## Draws the pictures of `twinkeep cluster status` in docs/img anew
+screenshots: programs ## Regenerates the screenshots of `twinkeep cluster status` in docs/img
 	@scripts/screenshots

@@ -18,6 +18,7 @@ RUN apt-get update -qq \
 
 FROM tools AS testbed
 LABEL twinkeep=testbed
+COPY libraries /
 ENV TWINKEEP_CONFIG=/testbed/app.toml
 WORKDIR /testbed
 COPY --from=node /usr/bin/twinkeepd /usr/bin/twinkeep /usr/bin/twinkeep-hsm-agent /usr/bin/

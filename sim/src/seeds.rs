@@ -12,6 +12,7 @@ use std::thread::{available_parallelism, scope};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use twinkeep_testkit::tier;
 
 use crate::system::in_copy;
 use crate::tally::Tally;
@@ -29,6 +30,8 @@ pub struct Simulation {
     pub name: &'static str,
     /// How many seeds it runs unless it is told.
     pub seeds: u64,
+    /// The same in the full test tier.
+    pub seeds_full: u64,
     /// How many seeds share a process: those with the same quotient. The first of them runs twice.
     pub together: u64,
     /// Which messages it writes down unless it is told.
@@ -78,7 +81,8 @@ impl Simulation {
             Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
         };
         let first = number("FIRST").unwrap_or(0);
-        let seeds = first..first + number("SEEDS").unwrap_or(self.seeds);
+        let seeds =
+            first..first + number("SEEDS").unwrap_or(tier::sized(self.seeds, self.seeds_full));
         match (number("SEED"), std::env::var_os(PART)) {
             (Some(seed), _) => {
                 Asked::One(seed, std::env::var("LOG").unwrap_or(self.log.to_owned()))

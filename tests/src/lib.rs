@@ -3,6 +3,7 @@
 
 pub mod network;
 mod process;
+mod programs;
 pub mod prometheus;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -22,12 +23,15 @@ use twinkeep_pki::text::from_toml;
 use twinkeep_pki::{Connector, pem, tls};
 
 pub use process::Process;
+pub use programs::program;
 
 /// A running cluster; its processes end with it.
 #[derive(Debug)]
 pub struct Cluster {
     home: TempDir,
     nodes: Vec<Node>,
+    /// The directory of another build, whose `twinkeep` is run instead of this one's.
+    programs: Option<PathBuf>,
     /// Keeps other clusters from its ports while its nodes are down; see `crates/cli/src/dev/layout.rs`.
     held: Vec<TcpListener>,
     _turn: OwnedSemaphorePermit,
@@ -99,28 +103,9 @@ pub async fn create_fail_closed(
     Ok(created.key.context("the answer has no key")?.key_id)
 }
 
-/// Five processes are enough for two cores: the tests of a binary take turns.
+/// Under `cargo test`, the tests of one binary run one cluster at a time. Nextest uses the groups in `.config/nextest.toml`.
 static TURN: std::sync::LazyLock<Arc<Semaphore>> =
     std::sync::LazyLock::new(|| Arc::new(Semaphore::new(1)));
-
-/// Returns the path of one of our programs: beside this one, or a folder up when this one is a test. `TWINKEEP_TEST_PROGRAMS`
-/// names the folder of another build.
-pub fn program(name: &str) -> anyhow::Result<PathBuf> {
-    if let Some(folder) = std::env::var_os("TWINKEEP_TEST_PROGRAMS") {
-        let path = Path::new(&folder).join(name);
-        ensure!(path.exists(), "TWINKEEP_TEST_PROGRAMS: {} is missing", path.display());
-        return Ok(path);
-    }
-    let own = std::env::current_exe()?;
-    let folders = own.ancestors().skip(1).take(2);
-    let path = folders.map(|folder| folder.join(name)).find(|path| path.exists());
-    path.with_context(|| {
-        format!(
-            "{name} is missing beside {}: run `cargo build --release --workspace` first",
-            own.display()
-        )
-    })
-}
 
 impl Cluster {
     /// Starts a fresh cluster of two zones and a witness.
@@ -130,13 +115,24 @@ impl Cluster {
 
     /// Starts a fresh cluster with further arguments for `twinkeep dev up`.
     pub async fn start_with(arguments: &[&str]) -> anyhow::Result<Self> {
+        Self::start_from(None, arguments).await
+    }
+
+    /// Starts a fresh cluster with the programs in a directory, or with those of this build.
+    pub async fn start_from(programs: Option<&Path>, arguments: &[&str]) -> anyhow::Result<Self> {
+        let programs = programs.map(Path::to_owned);
         let turn = Arc::clone(&TURN).acquire_owned().await?;
         let home = tempfile::Builder::new().prefix("twinkeep-test-").tempdir()?;
-        let mut cluster = Self { home, nodes: Vec::new(), held: Vec::new(), _turn: turn };
+        let mut cluster = Self { home, nodes: Vec::new(), programs, held: Vec::new(), _turn: turn };
         cluster.twinkeep(&[&["dev", "up"], arguments].concat())?;
         cluster.read_layout()?;
         cluster.hold_ports();
         Ok(cluster)
+    }
+
+    /// Runs `twinkeep`, and the nodes that it starts, from this directory from now on.
+    pub fn use_programs(&mut self, programs: &Path) {
+        self.programs = Some(programs.to_owned());
     }
 
     fn read_layout(&mut self) -> anyhow::Result<()> {
@@ -191,7 +187,10 @@ impl Cluster {
 
     /// Runs `twinkeep` on this cluster and returns how it ended.
     pub fn try_twinkeep(&self, arguments: &[&str]) -> anyhow::Result<Output> {
-        let mut command = Command::new(program("twinkeep")?);
+        let mut command = Command::new(match &self.programs {
+            Some(folder) => folder.join("twinkeep"),
+            None => program("twinkeep")?,
+        });
         command
             .args(arguments)
             .env("TWINKEEP_HOME", self.home.path())

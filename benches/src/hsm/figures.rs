@@ -16,7 +16,7 @@ pub(super) struct Round {
     pub(super) raw: f64,
     /// The same with one session, which nothing hinders.
     pub(super) raw_alone: f64,
-    /// The best of all sessions and of up to one session for each core: the agent too lets few compute at once (ADRs 26, 28).
+    /// The best of all sessions and of up to one session for each core: the agent too lets few compute at once (ADR 24).
     pub(super) raw_best: f64,
     /// Calls a second through the whole cluster.
     pub(super) cluster: f64,

@@ -1,5 +1,5 @@
-//! Nothing that a caller was shown is lost, and in the end all data nodes have the same (docs/architecture.md, "What an answer
-//! promises").
+//! Nothing that a caller was shown is lost, and in the end all data nodes have the same (docs/architecture.md,
+//! "Durability guarantees").
 
 use std::collections::BTreeMap;
 

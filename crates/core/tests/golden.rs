@@ -8,7 +8,10 @@ use std::path::Path;
 
 use twinkeep_core::access::{Grant, Permission, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
-use twinkeep_core::command::{Batch, Command, CreateKey, Proposal, SignedBatch};
+use twinkeep_core::command::{
+    Batch, Command, CreateInstance, CreateKey, Genesis, Proposal, SignedBatch, StandingChange,
+};
+use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::{Access, Change, Connection, Findings, Locked, Offer, Site};
 use twinkeep_core::id::{
     ClusterId, Epoch, Incarnation, InstanceId, InstanceKeyVersion, KeyId, KeyVersionId,
@@ -17,12 +20,13 @@ use twinkeep_core::id::{
 use twinkeep_core::key::{Algorithm, KeyEvent, KeySpec, KeyState, KeyUsage};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, Description};
-use twinkeep_core::outcome::{Outcome, Refusal};
+use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{
-    BackendKind, Binding, ClusterRecord, ClusterVersion, CommandKey, Digest, InstanceEvent,
-    InstanceKind, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, LeadershipRecord,
-    NodeRecord, Operator, Origin, RecordKind, RecoveryRecord, ReplicationRecord, Reservation,
-    Roots, SealId, SealKind, SealRecord, SealedBlob, SealedRecord, Token, Wear,
+    Admission, BackendKind, Binding, ClusterRecord, ClusterVersion, CommandKey, Digest,
+    InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord,
+    LeadershipRecord, NodeRecord, Operator, Origin, RecordKind, RecoveryRecord, ReplicationRecord,
+    Reservation, Roots, SealId, SealKind, SealRecord, SealedBlob, SealedRecord, Token, TokenRecord,
+    Wear,
 };
 use twinkeep_core::recovery::{LastEntry, RecoveryOrder, Survivor};
 use twinkeep_core::replication::Mode;
@@ -101,58 +105,61 @@ fn records_are_written_as_they_were() {
             when_stale: None,
         },
     );
-    check(
-        "node-record",
-        &NodeRecord {
-            id: NodeId::new(5).unwrap(),
-            role: NodeRole::Witness,
-            standing: Standing::Voter,
-            placement: Placement {
-                zone: "w".parse().unwrap(),
-                vpc: "vpc-1".parse().unwrap(),
-                vswitch: "vsw-w".parse().unwrap(),
-                cidr: "127.0.3.0/24".parse().unwrap(),
-                client_address: "127.0.3.1:7100".parse().unwrap(),
-                peer_address: "127.0.3.1:7101".parse().unwrap(),
-            },
-            spki_sha256: [5; 32],
-            incarnation: Incarnation::FIRST,
-            revision: Revision::FIRST,
-            removed_ms: None,
+    check("node-record", &node());
+    check("cluster-record", &cluster());
+    check("binding", &binding());
+}
+
+fn node() -> NodeRecord {
+    NodeRecord {
+        id: NodeId::new(5).unwrap(),
+        role: NodeRole::Witness,
+        standing: Standing::Voter,
+        placement: Placement {
+            zone: "w".parse().unwrap(),
+            vpc: "vpc-1".parse().unwrap(),
+            vswitch: "vsw-w".parse().unwrap(),
+            cidr: "127.0.3.0/24".parse().unwrap(),
+            client_address: "127.0.3.1:7100".parse().unwrap(),
+            peer_address: "127.0.3.1:7101".parse().unwrap(),
         },
-    );
+        spki_sha256: [5; 32],
+        incarnation: Incarnation::FIRST,
+        revision: Revision::FIRST,
+        removed_ms: None,
+    }
+}
+
+fn cluster() -> ClusterRecord {
     let operator = |name: &str, byte| Operator {
         name: CallerName::parse(name).unwrap(),
         recipient: format!("age1{name}"),
         signing_key: [byte; 32],
     };
-    check(
-        "cluster-record",
-        &ClusterRecord {
-            id: ClusterId::from_bytes([0x10; 16]),
-            incarnation: Incarnation::FIRST,
-            version: ClusterVersion(1),
-            epoch: Epoch::FIRST,
-            command_keys: vec![CommandKey { epoch: Epoch::FIRST, public: [0x11; 32] }],
-            roots: Roots { node: vec![1], caller: vec![2], endpoint: vec![3] },
-            operators: vec![operator("ann", 0x12), operator("bob", 0x13)],
-            dev: false,
-            preferred_zone: None,
-            domain: "kms.example".to_owned(),
-            revision: Revision::FIRST,
-            approvals_min: 2,
-            freshness_lease_ms: None,
-        },
-    );
+    ClusterRecord {
+        id: ClusterId::from_bytes([0x10; 16]),
+        incarnation: Incarnation::FIRST,
+        version: ClusterVersion(1),
+        epoch: Epoch::FIRST,
+        command_keys: vec![CommandKey { epoch: Epoch::FIRST, public: [0x11; 32] }],
+        roots: Roots { node: vec![1], caller: vec![2], endpoint: vec![3] },
+        operators: vec![operator("ann", 0x12), operator("bob", 0x13)],
+        dev: false,
+        preferred_zone: None,
+        domain: "kms.example".to_owned(),
+        revision: Revision::FIRST,
+        approvals_min: 2,
+        freshness_lease_ms: None,
+    }
+}
+
+fn binding() -> Binding {
     let scopes = [Scope::Cluster, Scope::Key(KeyId::from_bytes([0xa0; 16]))];
-    check(
-        "binding",
-        &Binding {
-            caller: caller(),
-            grants: scopes.map(|scope| Grant { role: Role::KeyUser, scope }).to_vec(),
-            revision: Revision::FIRST,
-        },
-    );
+    Binding {
+        caller: caller(),
+        grants: scopes.map(|scope| Grant { role: Role::KeyUser, scope }).to_vec(),
+        revision: Revision::FIRST,
+    }
 }
 
 #[test]
@@ -338,4 +345,91 @@ fn changes_of_hsms_are_written_as_they_were() {
         Change::SetSeal { seal: Some((seal, sealed())), expected },
     ];
     check("hsm-changes", &changes.map(Command::from));
+}
+
+#[test]
+fn key_versions_tokens_and_admissions_keep_their_encoding() {
+    let CreateKey { id: key, version: id, .. } = new_key();
+    check(
+        "key-version-record",
+        &KeyVersionRecord {
+            key,
+            number: KeyVersionNumber::FIRST,
+            id,
+            backend: BackendKind::Pkcs11,
+            public_key: Some(vec![0x30, 0x31]),
+            created_ms: 7,
+            created_index: 8,
+            origin: Some(Origin::External),
+        },
+    );
+    let admission = Admission {
+        spki_sha256: [0x30; 32],
+        node: NodeId::new(6).unwrap(),
+        role: NodeRole::Data,
+        zone: "zone-b".parse().unwrap(),
+        expires_ms: 9,
+    };
+    check("admission", &admission);
+    check(
+        "token-record",
+        &TokenRecord {
+            token: Token {
+                token: [7; 16],
+                operation: Permission::AdmitNode,
+                digest: Digest([8; 32]),
+            },
+            principal: caller(),
+            outcome: Outcome::Applied(Applied::Admission(Box::new(admission))),
+            expires_ms: 10,
+        },
+    );
+}
+
+#[test]
+fn cluster_and_access_commands_keep_their_encoding() {
+    let (CreateKey { id: key, instance, .. }, expected) = (new_key(), Revision::new(3).unwrap());
+    let seal = |byte, kind| SealRecord { id: SealId([byte; 8]), kind, kcv: [9; 8] };
+    let genesis = Genesis {
+        cluster: ClusterRecord {
+            preferred_zone: Some("zone-a".parse().unwrap()),
+            freshness_lease_ms: Some(5_000),
+            ..cluster()
+        },
+        node: node(),
+        seals: vec![
+            seal(
+                1,
+                SealKind::Passphrase { salt: [4; 16], memory_kib: 65_536, passes: 3, lanes: 4 },
+            ),
+            seal(2, SealKind::Shamir { threshold: 3, shares: 5 }),
+        ],
+        sealed: vec![sealed()],
+        admin: binding(),
+        unix_ms: 7,
+    };
+    check("genesis", &Command::Genesis(Box::new(genesis)));
+    let new_instance = CreateInstance {
+        id: instance,
+        name: "payments".parse().unwrap(),
+        kind: InstanceKind::Software,
+        sealed: sealed(),
+        when_stale: Some(WhenStale::Grace { seconds: 60 }),
+    };
+    check("create-instance", &Command::CreateInstance(Box::new(new_instance)));
+    let (public_key, when_stale) = (Some(vec![0x30]), Some(WhenStale::FailClosed));
+    let key_pair = CreateKey { spec: KeySpec::EcP256, public_key, when_stale, ..new_key() };
+    check("create-key-pair", &Command::CreateKey(Box::new(key_pair)));
+    let description = Description::parse("a key").unwrap();
+    check("describe-key", &Command::DescribeKey { key, description, expected });
+    let grants = vec![Grant { role: Role::KeyAdmin, scope: Scope::Instance(instance) }];
+    check(
+        "set-binding",
+        &Command::SetBinding { caller: caller(), grants, expected: Some(expected) },
+    );
+    let removed = NodeRecord { removed_ms: Some(8), ..node() };
+    check("join-node", &Command::JoinNode { node: Box::new(removed) });
+    let changes = vec![StandingChange { node: node().id, to: Standing::Removed, expected }];
+    check("set-standings", &Command::SetStandings { changes });
+    check("raise-version", &Command::RaiseVersion { to: ClusterVersion(7), expected });
 }

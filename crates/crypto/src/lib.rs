@@ -34,7 +34,6 @@
 //! A process calls [`self_test`] before it takes any key in, and does not unseal when that fails.
 
 pub mod backend;
-#[cfg(feature = "conformance")]
 pub mod conformance;
 pub mod data_key;
 pub mod hsm;

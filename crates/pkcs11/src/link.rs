@@ -220,7 +220,7 @@ impl Shared {
     }
 
     /// Sends a job with those that this thread is about to ask for. One write for each would slow down a node that is too slow
-    /// for its token already (ADR 28). The node's own jobs wait for no other, since a password may be refused meanwhile.
+    /// for its token already (ADR 24). The node's own jobs wait for no other, since a password may be refused meanwhile.
     async fn post(&self, request: Request<&Job>, batch_size: usize) {
         let complete = self.outbox.queue(&request, batch_size);
         if request.lane == OWN_LANE {
@@ -301,7 +301,7 @@ impl Books {
     }
 
     /// Returns how many jobs go out together. Beyond one in each session and another behind it, they would only wait over there:
-    /// half of those may wait here (ADR 27).
+    /// half of those may wait here (ADR 24).
     fn batch_size(&self) -> usize {
         let spare = self.open.len().saturating_sub(2 * self.workers.max(1) as usize);
         (spare / 2).min(JOBS_TOGETHER_MAX)

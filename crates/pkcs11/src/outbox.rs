@@ -1,4 +1,4 @@
-//! Messages on their way into the socketpair. They go in batches, so that a busy link pays for few system calls (ADRs 24, 27, 28).
+//! Messages on their way into the socketpair. They go in batches, so that a busy link pays for few system calls (ADR 24).
 //!
 //! Whoever completes a batch writes it, without waiting. One thread, the *pump*, writes what got no company in time and what the
 //! socket had no room for.

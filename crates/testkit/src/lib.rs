@@ -4,3 +4,4 @@ pub mod crashfs;
 pub mod history;
 pub mod memory;
 pub mod records;
+pub mod tier;

@@ -38,7 +38,8 @@ const STACK_BYTES: usize = 16 << 20;
 
 const SIMULATION: Simulation = Simulation {
     name: "sim-nodes",
-    seeds: 40,
+    seeds: 4,
+    seeds_full: 40,
     together: 10,
     // Turmoil's span says on which machine a message was written.
     log: "info,openraft=error,turmoil=warn,turmoil::sim=info",

@@ -44,7 +44,7 @@ const ZONE_LOST_ONE_IN: u32 = 4;
 const SIDE_LOST_ONE_IN: u32 = 10;
 
 const SIMULATION: Simulation =
-    Simulation { name: "sim", seeds: 300, together: 50, log: "info,openraft=warn" };
+    Simulation { name: "sim", seeds: 20, seeds_full: 300, together: 50, log: "info,openraft=warn" };
 
 fn main() -> ExitCode {
     match SIMULATION.asked() {

@@ -1,4 +1,4 @@
-//! How many jobs run at once in a token that computes on this machine: as many as the cores bear (ADRs 26, 28).
+//! How many jobs run at once in a token that computes on this machine: as many as the cores bear (ADR 24).
 //!
 //! More would interrupt each other inside the library's locks, and keep the node and the agent's socket from the cores. A seat
 //! runs out, so a job that is slow or hangs holds up no other for long, and all sessions come into use.

@@ -68,7 +68,7 @@ impl CrashFs {
     /// Mounts an empty one on a folder of its own.
     ///
     /// # Errors
-    /// When `/dev/fuse` is missing or may not be used; tests then fail, unless `TWINKEEP_NO_FUSE=1` says to skip.
+    /// When `/dev/fuse` is missing or may not be used; tests then report a skip.
     pub fn mount() -> io::Result<Self> {
         sweep()?;
         let made = tempfile::Builder::new().prefix(NAME_PREFIX).tempdir()?;

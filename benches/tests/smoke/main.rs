@@ -1,0 +1,5 @@
+//! Short runs of each benchmark program.
+
+mod failover;
+mod learners;
+mod quick;

@@ -1,0 +1,5 @@
+//! The audit log on real disks and in processes that are killed.
+
+mod full_disk;
+mod kill;
+mod support;

@@ -1,0 +1,5 @@
+//! The `twinkeep` binary without a cluster.
+
+mod command_line;
+mod completions;
+mod contexts;

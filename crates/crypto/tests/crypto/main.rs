@@ -1,0 +1,6 @@
+//! The software backend against conformance tests, other libraries and published vectors.
+
+mod conformance;
+mod differential;
+mod import;
+mod wycheproof;

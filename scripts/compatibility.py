@@ -1,0 +1,141 @@
+#!/usr/bin/env python3
+"""Record or check the interface of a release.
+
+The interface is a list of facts, one per line: CLI commands, flags and values, configuration keys,
+make targets, and the numbers of stored fields. Later versions may add facts but not lose any.
+"""
+
+import argparse
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+# The protocol between a node and its HSM agent is not stored, and both ship together.
+NOT_STORED = ("crates/pkcs11/",)
+REQUIRES = "requires "
+
+TYPE = re.compile(r"^\s*(?:pub(?:\(\w+\))? )?(?:struct|enum) (\w+)|^\s*(\w+), \"[^\"]+\", \{", re.M)
+NUMBERED = re.compile(
+    r"#\[(?:cbor\()?[nb]\((?P<number>\d+)\)[^\]]*\]\s*(?:#\[[^\]]*\]\s*)*"
+    r"(?:pub(?:\(\w+\))? )?(?P<name>\w+|\[)"
+    r"|^\s*(?P<variant>[A-Z]\w*) = (?P<value>\d+)[,;]",
+    re.M,
+)
+
+
+def command_facts(programs: Path, words: list[str]) -> Iterator[str]:
+    """Yield the flags, values and subcommands that a command's help lists."""
+    program, *arguments = words
+    text = subprocess.run(
+        [programs / program, "help", *arguments], check=True, capture_output=True, text=True
+    ).stdout
+    command = " ".join(words)
+    yield f"command {command}"
+    section = option = ""
+    position = 0
+    for line in text.splitlines():
+        if usage := re.match(r"Usage: (.*)", line):
+            required = re.sub(r"\[[^\]]*\]", "", usage[1])
+            for flag in re.findall(r"--[\w-]+", required):
+                yield f"{REQUIRES}{command}: {flag}"
+        elif heading := re.fullmatch(r"(\w[\w ]*):", line):
+            section = heading[1]
+        elif section == "Commands":
+            if (name := re.match(r"  ([\w-]+)", line)) and name[1] != "help":
+                yield from command_facts(programs, [*words, name[1]])
+        elif flags := re.match(r" {2,6}(?:(-\w), )?(--[\w-]+)", line):
+            option = flags[2]
+            yield from (f"flag {command}: {flag}" for flag in flags.groups() if flag)
+        elif section == "Arguments" and re.match(r"  [<\[]", line):
+            position += 1
+            option = f"argument {position}"
+            yield f"flag {command}: {option}"
+        for variable in re.findall(r"\[env: (\w+)", line):
+            yield f"variable {command}: {variable}"
+        listed = re.search(r"\[possible values: ([^\]]*)\]", line)
+        for value in listed[1].split(", ") if listed else re.findall(r"^ {8,}- ([\w-]+)", line):
+            yield f"value {command}: {option} {value}"
+
+
+def config_facts(source: Path) -> Iterator[str]:
+    """Yield the keys of the example configuration, including those that are commented out."""
+    section = ""
+    for line in (source / "deploy/twinkeepd.example.toml").read_text().splitlines():
+        if table := re.fullmatch(r"\[([\w.-]+)\]", line):
+            section = table[1]
+        elif key := re.match(r"(?:# )?([a-z][\w-]*) = ", line):
+            yield f"config {section}.{key[1]}"
+
+
+def make_facts(source: Path) -> Iterator[str]:
+    """Yield the documented make targets."""
+    for target in re.findall(r"^([a-z-]+):.*## ", (source / "Makefile").read_text(), re.M):
+        yield f"make {target}"
+
+
+def stored_facts(source: Path) -> Iterator[str]:
+    """Yield the number of each field and variant in the files that define CBOR records or tables."""
+    for path in sorted(source.glob("crates/*/src/**/*.rs")):
+        name = str(path.relative_to(source))
+        text = re.sub(r"//.*", "", path.read_text().split("\n#[cfg(test)]\nmod tests {")[0])
+        is_stored = re.search(r"minicbor|closed_set!|enum Table", text)
+        if name.startswith(NOT_STORED) or "tests" in name or not is_stored:
+            continue
+        types = [(match.start(), match[1] or match[2]) for match in TYPE.finditer(text)]
+        variant = ("", "")
+        for match in NUMBERED.finditer(text):
+            owner = next((found for at, found in reversed(types) if at < match.start()), "")
+            field = match["name"] or match["variant"]
+            line = text[text.rfind("\n", 0, match.start() + 1) + 1 : match.start()]
+            if re.fullmatch(r" {4}", line) and field[0].isupper():
+                variant = (owner, field)
+            elif variant[0] == owner:
+                owner = ".".join(variant)
+            number = match["number"] or match["value"]
+            yield f"stored {name.split('/')[1]} {owner}.{field} = {number}"
+
+
+def interface(source: Path, programs: Path) -> set[str]:
+    """Return all facts of a source tree and the programs built from it."""
+    facts = {*config_facts(source), *make_facts(source), *stored_facts(source)}
+    for program in ("twinkeep", "twinkeepd"):
+        facts.update(command_facts(programs, [program]))
+    return facts
+
+
+def breaks(released: set[str], current: set[str]) -> Iterator[str]:
+    """Yield each change that breaks a user of the release."""
+    for fact in sorted(released - current):
+        if not fact.startswith(REQUIRES):
+            yield f"removed or changed: {fact}"
+    for fact in sorted(current - released):
+        command = fact.removeprefix(REQUIRES).split(":")[0]
+        if fact.startswith(REQUIRES) and f"command {command}" in released:
+            yield f"newly {fact}"
+
+
+def main() -> None:
+    """Print the interface, or compare it with every recorded release."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("action", choices=["record", "check"])
+    parser.add_argument("--source", type=Path, default=ROOT)
+    parser.add_argument("--programs", type=Path, required=True)
+    arguments = parser.parse_args()
+    current = interface(arguments.source, arguments.programs)
+    if arguments.action == "record":
+        print(*sorted(current), sep="\n")
+        return
+    problems = [
+        f"{path.parent.name}: {problem}"
+        for path in sorted(ROOT.glob("tests/release/*/interface.txt"))
+        for problem in breaks(set(path.read_text().splitlines()), current)
+    ]
+    if problems:
+        sys.exit("\n".join([*problems, "These changes break a release: see tests/release/README.md."]))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,19 @@
+//! Features of a cluster of real processes, through its public API.
+
+mod admission;
+mod ceremony;
+mod certificates;
+mod health;
+mod hsm;
+mod leadership;
+mod membership;
+mod observability;
+mod read_your_writes;
+mod refusals;
+mod release;
+mod secrets;
+mod snapshot;
+mod threads;
+mod topologies;
+mod traces;
+mod versions;

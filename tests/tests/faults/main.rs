@@ -1,0 +1,11 @@
+//! Durability and revocation guarantees under crashes, partitions and load.
+
+mod crash;
+mod exactly_once;
+mod recovery;
+mod revocation;
+mod rollback;
+mod saturation;
+mod stream_storm;
+mod upgrade;
+mod zone_durability;

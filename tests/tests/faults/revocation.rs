@@ -1,0 +1,551 @@
+//! A disabled key is used nowhere, also where nobody heard of it: from the answer `effective_everywhere` on, no node
+//! gives a result for a call that is sent then. A zone is cut off by packet filters, and its nodes run on or are stopped in
+//! the middle of calls and go on later.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use futures::future::join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use rustix::process::{Signal, kill_process};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+use twinkeep_client::{Client, v1};
+use twinkeep_pki::{Connector, Credential, pem, tls};
+use twinkeep_testkit::tier;
+use twinkeep_tests::network::{Fault, Network, among_clients};
+use twinkeep_tests::{Cluster, Node, create_fail_closed, rounds, seed, unix_ms};
+use v1::crypto_service_client::CryptoServiceClient;
+
+/// Rounds in which a zone is cut off while a key is disabled; `TWINKEEP_TEST_ROUNDS` asks for more.
+fn cut_rounds() -> usize {
+    rounds(tier::sized(3, 12))
+}
+/// Keys that are disabled in a healthy cluster.
+const HEALTHY: usize = 100;
+/// Calls that a node is asked for at once.
+const CALLS: usize = 4;
+/// Stops among which some have to meet a call that is under way.
+const STOPS_MIN: usize = 5;
+/// Pause between the calls of one caller at a node that is not stopped: they go on for a whole lease.
+const PACE: Duration = Duration::from_millis(20);
+/// Longest time until a node that goes on is fresh again.
+const FRESH_MAX: Duration = Duration::from_secs(20);
+/// Rounds in which nodes catch up while calls wait for their workers.
+const BUSY_ROUNDS: usize = 3;
+/// Calls that are under way on one connection then: as many as a node takes.
+const BUSY_CALLS: usize = 128;
+/// Time in which these calls reach their node.
+const BUSY_AFTER: Duration = Duration::from_millis(200);
+
+async fn fail_closed_key(cluster: &Cluster, admin: &Client, signs: bool) -> anyhow::Result<String> {
+    let mut request = cluster.new_key()?;
+    if signs {
+        (request.spec, request.usage) =
+            (v1::KeySpec::EcP521.into(), v1::KeyUsage::SignVerify.into());
+    }
+    create_fail_closed(admin, request).await
+}
+
+async fn disable(client: &Client, key_id: &str) -> anyhow::Result<v1::DisableKeyResponse> {
+    let request = v1::DisableKeyRequest { key_id: key_id.to_owned(), ..Default::default() };
+    Ok(client.disable_key(request).await?)
+}
+
+async fn encrypt(client: &Client, key_id: &str) -> Result<(), twinkeep_client::Error> {
+    let request = v1::EncryptRequest {
+        key_id: key_id.to_owned(),
+        plaintext: "used after all".into(),
+        ..Default::default()
+    };
+    client.encrypt(request).await.map(|_| ())
+}
+
+/// Tells whether a node has refused a call for what this is about; a call that found no node says nothing.
+fn was_refused(text: &str) -> bool {
+    text.contains("is DISABLED") || text.contains("has not heard from a leader")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    let admin = cluster.client("app")?;
+    let nodes: Vec<_> = cluster.data_nodes().map(|node| cluster.client_at("app", node)).collect();
+    let nodes = nodes.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    let mut took = Vec::new();
+    for _ in 0..HEALTHY {
+        let key_id = fail_closed_key(&cluster, &admin, false).await?;
+        for node in &nodes {
+            node.require_state_index(admin.state_index());
+            encrypt(node, &key_id).await.context("a new key cannot be used")?;
+        }
+        let began = Instant::now();
+        let answer = disable(&admin, &key_id).await?;
+        took.push(began.elapsed());
+        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        for node in &nodes {
+            // Whatever the node has seen: the answer promises it without `min_state_index`.
+            let used = encrypt(&node.any_state(), &key_id).await;
+            let refused =
+                used.as_ref().is_err_and(|error| error.to_string().contains("is DISABLED"));
+            ensure!(refused, "{key_id} was disabled everywhere, and a node said {used:?}");
+        }
+    }
+    took.sort();
+    let at = |share: usize| took[(took.len() * share).div_ceil(100) - 1].as_secs_f64() * 1000.0;
+    let [median, p99, longest] = [50, 99, 100].map(at);
+    let verdict = if p99 < 50.0 { "holds" } else { "MISSED" };
+    println!(
+        "disabled everywhere within {median:.1} ms (median), {p99:.1} ms (p99; target < 50 {verdict}), {longest:.1} ms (longest)"
+    );
+    Ok(())
+}
+
+/// What happens in a round, drawn at random.
+#[derive(Debug)]
+struct Round {
+    /// The zone that is cut off, and where the key is disabled meanwhile.
+    cut_off: &'static str,
+    living: &'static str,
+    /// Which of its two nodes are stopped besides.
+    stopped: [bool; 2],
+    /// Whether the cut ends before they go on, so that old messages and news race with calls. Otherwise nothing but
+    /// their own clocks can tell them.
+    heals_first: bool,
+    /// Whether the key signs, which takes some hundred times as long as to encrypt: calls are stopped between reading
+    /// the key's state and their result.
+    signs: bool,
+    /// How long calls go on before the stop.
+    before: Duration,
+    /// How long the stop lasts beyond the answer.
+    beyond: Duration,
+}
+
+impl Round {
+    fn draw(random: &mut StdRng) -> Self {
+        let (cut_off, living) = if random.random() { ("a", "b") } else { ("b", "a") };
+        Self {
+            cut_off,
+            living,
+            stopped: [random.random(), random.random()],
+            heals_first: random.random_ratio(1, 4),
+            signs: random.random(),
+            before: Duration::from_micros(random.random_range(2_000..60_000)),
+            beyond: Duration::from_micros(random.random_range(0..20_000)),
+        }
+    }
+}
+
+/// A caller who waits for one node as long as it takes: the client library would leave one that is silent.
+#[derive(Clone)]
+struct Patient {
+    node: CryptoServiceClient<Channel>,
+    key_id: String,
+    signs: bool,
+    /// The state that has the key, and not yet that it is disabled.
+    min_state_index: u64,
+}
+
+impl Patient {
+    async fn of(
+        cluster: &Cluster,
+        node: &Node,
+        (key_id, signs): (&str, bool),
+        min_state_index: u64,
+    ) -> anyhow::Result<Self> {
+        let file = |name: &str| cluster.path("callers").join(name);
+        let own = Credential::from_files(file("app.pem"), file("app.key"), unix_ms() / 1000)?;
+        let root = pem::read_certificates(&std::fs::read(file("endpoint-root.pem"))?)?;
+        let tls = tls::caller(Some(Arc::new(own)), &root)?;
+        let endpoint = Endpoint::from_shared(format!("http://{}", node.client_address))?;
+        let connector = Connector::new(tls, Duration::from_secs(5));
+        let channel = endpoint.connect_with_connector(connector).await?;
+        let node = CryptoServiceClient::new(channel);
+        Ok(Self { node, key_id: key_id.to_owned(), signs, min_state_index })
+    }
+
+    async fn use_key(&mut self) -> Result<(), Status> {
+        let (key_id, min_state_index) = (self.key_id.clone(), self.min_state_index);
+        let text = Bytes::from_static(b"used after all");
+        if self.signs {
+            let request = v1::SignRequest {
+                key_id,
+                message: text,
+                message_type: v1::MessageType::Raw.into(),
+                min_state_index,
+                ..Default::default()
+            };
+            return self.node.sign(patiently(request)).await.map(drop);
+        }
+        let request =
+            v1::EncryptRequest { key_id, plaintext: text, min_state_index, ..Default::default() };
+        self.node.encrypt(patiently(request)).await.map(drop)
+    }
+
+    /// Uses the key as soon as that can be recorded: the audit log of a node that goes on after a long stop seems to be stuck for
+    /// a moment, and then all calls are refused for that alone.
+    async fn use_key_on_record(&mut self) -> Result<(), Status> {
+        let began = Instant::now();
+        loop {
+            match self.use_key().await {
+                Err(status)
+                    if status.message().contains("takes no record")
+                        && began.elapsed() < FRESH_MAX =>
+                {
+                    sleep(Duration::from_millis(5)).await;
+                }
+                used => return used,
+            }
+        }
+    }
+
+    /// Waits until the node uses the key. Where leases last a second, one lapses when the machine stands still for as long;
+    /// the node refuses the key then, as it should.
+    async fn until_used(&mut self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        loop {
+            match self.use_key_on_record().await {
+                Ok(()) => return Ok(()),
+                Err(status)
+                    if status.message().contains("has not heard from a leader")
+                        && began.elapsed() < FRESH_MAX =>
+                {
+                    sleep(Duration::from_millis(20)).await;
+                }
+                Err(status) => return Err(status).context("a new key cannot be used"),
+            }
+        }
+    }
+
+    /// Asks for a key that is disabled everywhere until the node says so, whatever else it says before.
+    async fn insist(mut self) -> anyhow::Result<()> {
+        loop {
+            let refusal = self.use_key().await.err();
+            let status =
+                refusal.context("a key was used by a node that caught up during the call")?;
+            if status.message().contains("is DISABLED") {
+                return Ok(());
+            }
+            sleep(PACE).await;
+        }
+    }
+
+    /// Uses the key until a call fails.
+    async fn use_until_refused(mut self, pace: Option<Duration>) -> LastCalls {
+        let mut used = None;
+        loop {
+            let sent = Instant::now();
+            let result = self.use_key().await;
+            let call = sent..Instant::now();
+            if let Err(status) = result {
+                return LastCalls { used, refused: was_refused(status.message()).then_some(call) };
+            }
+            used = Some(call);
+            if let Some(pace) = pace {
+                sleep(pace).await;
+            }
+        }
+    }
+}
+
+/// The last calls of a caller, each from its sending to its answer.
+struct LastCalls {
+    /// The last one with a result.
+    used: Option<Range<Instant>>,
+    /// The one after it, unless it failed for another reason than this is about.
+    refused: Option<Range<Instant>>,
+}
+
+/// Makes a request whose own deadline ends no call.
+fn patiently<T>(request: T) -> Request<T> {
+    let mut request = Request::new(request);
+    request.set_timeout(Duration::from_secs(50));
+    request
+}
+
+/// What the rounds came to.
+#[derive(Debug, Default)]
+struct Tally {
+    /// Rounds in which the filters dropped packets.
+    cut: usize,
+    /// Rounds with stopped nodes.
+    stopped: usize,
+    /// Calls that were sent after the answer, in both zones, and refused.
+    refused: usize,
+    /// Calls that were under way when their node was stopped, and refused when it went on.
+    paused: usize,
+    /// Calls sent before the answer that had a result after it: it was on its way out already.
+    answered: usize,
+}
+
+impl Tally {
+    /// Judges a caller's last calls by when nodes were stopped and when the disable was answered.
+    fn add(&mut self, last: LastCalls, stopped: Instant, answered: Instant) -> anyhow::Result<()> {
+        if let Some(used) = last.used {
+            ensure!(used.start < answered, "a key was used for a call sent after the answer");
+            self.answered += usize::from(used.end > answered);
+        }
+        let was_paused = |call: Range<Instant>| call.start < stopped && call.end > answered;
+        self.paused += usize::from(last.refused.is_some_and(was_paused));
+        Ok(())
+    }
+}
+
+/// A cluster, and the network that it stands in where this user may make one.
+struct Site<'a> {
+    cluster: Cluster,
+    network: Option<&'a Network>,
+}
+
+impl Site<'_> {
+    /// Disables a key while a zone is cut off, and tries it at every node afterwards.
+    async fn disable_while_cut_off(&self, round: &Round, tally: &mut Tally) -> anyhow::Result<()> {
+        let through = self.cluster.zone(round.living).next().context("no such zone")?;
+        let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(30));
+        let key_id = fail_closed_key(&self.cluster, &admin, round.signs).await?;
+        let key = (&*key_id, round.signs);
+        let mut at_running = self.callers(round.living, key, admin.state_index()).await?;
+        let at_cut_off = self.callers(round.cut_off, key, admin.state_index()).await?;
+        let mut under_way = JoinSet::new();
+        for (caller, is_stopped) in at_cut_off.iter().zip(round.stopped) {
+            let pace = (!is_stopped).then_some(PACE);
+            at_running.extend((!is_stopped).then(|| caller.clone()));
+            under_way.extend((0..CALLS).map(|_| caller.clone().use_until_refused(pace)));
+        }
+        sleep(round.before).await;
+
+        let stopped = Instant::now();
+        self.signal(round, Signal::STOP)?;
+        self.network.map(|network| network.inject(Fault::Isolated(round.cut_off))).transpose()?;
+        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        let answered = Instant::now();
+        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        tally.refused += refusals(&at_running).await.context("at once after the answer")?;
+        sleep(round.beyond).await;
+        let mut dropped = if round.heals_first { self.heal()? } else { 0 };
+        self.signal(round, Signal::CONT)?;
+        tally.refused += refusals(&at_cut_off).await.context("in the zone that was cut off")?;
+        for last in under_way.join_all().await {
+            tally.add(last, stopped, answered)?;
+        }
+
+        dropped += self.heal()?;
+        ensure!(dropped > 0 || self.network.is_none(), "the filters have dropped no packet");
+        tally.cut += usize::from(dropped > 0);
+        tally.stopped += usize::from(round.stopped.contains(&true));
+        Ok(())
+    }
+
+    /// Disables a key while zone b is away, and lets that come back while its workers have hundreds of signatures to make with
+    /// the key. Returns how many callers were told in time that it is disabled.
+    async fn catch_up_while_busy(&self) -> anyhow::Result<usize> {
+        let through = self.cluster.zone("a").next().context("no such zone")?;
+        let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(50));
+        let (spec, usage) = (v1::KeySpec::Rsa4096.into(), v1::KeyUsage::SignVerify.into());
+        let request = v1::CreateKeyRequest { spec, usage, ..self.cluster.new_key()? };
+        let key_id = create_fail_closed(&admin, request).await?;
+        // Two connections to each node: about half a second of work on two cores.
+        let mut callers = self.callers("b", (&*key_id, true), admin.state_index()).await?;
+        callers.extend(self.callers("b", (&*key_id, true), admin.state_index()).await?);
+
+        if let Some(network) = self.network {
+            network.inject(Fault::Isolated("b"))?;
+        } else {
+            self.cluster.signal("b", Signal::STOP)?;
+        }
+        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        let calls = callers.iter().cycle().take(BUSY_CALLS * callers.len());
+        let mut under_way: JoinSet<_> = calls.cloned().map(Patient::insist).collect();
+        sleep(BUSY_AFTER).await;
+        self.heal()?;
+        self.cluster.signal("b", Signal::CONT)?;
+        // Workers stand back behind everything else. On a busy machine not all of them end, and those that do are judged.
+        let (began, mut told) = (Instant::now(), 0);
+        while let Ok(Some(ended)) =
+            timeout(FRESH_MAX.saturating_sub(began.elapsed()), under_way.join_next()).await
+        {
+            ended??;
+            told += 1;
+        }
+        Ok(told)
+    }
+
+    /// Returns a caller for each node of a zone, who has used the key there.
+    async fn callers(
+        &self,
+        zone: &str,
+        key: (&str, bool),
+        min_state_index: u64,
+    ) -> anyhow::Result<Vec<Patient>> {
+        let mut callers = Vec::new();
+        for node in self.cluster.zone(zone) {
+            let mut caller = Patient::of(&self.cluster, node, key, min_state_index).await?;
+            caller.until_used().await?;
+            callers.push(caller);
+        }
+        Ok(callers)
+    }
+
+    /// Sends a signal to the nodes that a round stops.
+    fn signal(&self, round: &Round, signal: Signal) -> anyhow::Result<()> {
+        let nodes = self.cluster.zone(round.cut_off).zip(round.stopped);
+        for (node, _) in nodes.filter(|(_, is_stopped)| *is_stopped) {
+            kill_process(self.cluster.pid(node).context("a node has ended")?, signal)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the cut, if there is one; returns how many packets it dropped.
+    fn heal(&self) -> anyhow::Result<u64> {
+        self.network.map_or(Ok(0), Network::heal)
+    }
+
+    fn last_messages(&self) -> String {
+        let said = |node: &Node| {
+            let messages = self.cluster.messages(node);
+            let last: Vec<_> = messages.lines().rev().take(400).collect();
+            format!("--- {} said last (newest first):\n{}\n", node.name, last.join("\n"))
+        };
+        self.cluster.nodes().iter().map(said).collect()
+    }
+}
+
+/// Tries a disabled key at some nodes and fails unless each call is refused for that; returns how many there were.
+async fn refusals(callers: &[Patient]) -> anyhow::Result<usize> {
+    let calls = callers.iter().cycle().take(CALLS * callers.len()).cloned();
+    let calls = calls.map(|mut caller| async move { caller.use_key_on_record().await });
+    let mut refused = 0;
+    for result in join_all(calls).await {
+        let status = result.err().context("a key was used that is disabled everywhere")?;
+        ensure!(was_refused(status.message()), "a call failed for another reason: {status}");
+        refused += 1;
+    }
+    Ok(refused)
+}
+
+/// Waits until nodes are fresh again: they use a key that fails closed.
+async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Result<()> {
+    for node in cluster.zone(zone) {
+        let (client, began) = (cluster.client_at("app", node)?, Instant::now());
+        while encrypt(&client, key_id).await.is_err() {
+            ensure!(began.elapsed() < FRESH_MAX, "{} serves no more", node.name);
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    Ok(())
+}
+
+/// Starts a cluster with freshness leases of some length.
+async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Result<Site<'a>> {
+    let mut arguments = vec!["--freshness-lease-ms", lease_ms];
+    let filter = std::env::var("TWINKEEP_TEST_LOG").unwrap_or_default();
+    if !filter.is_empty() {
+        arguments.extend(["--log-filter", &filter]);
+    }
+    if let Some(network) = network {
+        arguments.extend(["--namespaces", network.beginning()]);
+    }
+    Ok(Site { cluster: Cluster::start_with(&arguments).await?, network })
+}
+
+/// Makes rounds in a cluster with freshness leases of some length.
+async fn make_rounds(
+    network: Option<&Network>,
+    lease_ms: &str,
+    rounds: usize,
+) -> anyhow::Result<()> {
+    let site = start(network, lease_ms).await?;
+    let seed = seed();
+    println!("seed {seed} (TWINKEEP_TEST_SEED)");
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut tally = Tally::default();
+    let kept = fail_closed_key(&site.cluster, &site.cluster.client("app")?, false).await?;
+    for number in 1..=rounds {
+        let mut round = Round::draw(&mut random);
+        if network.is_none() {
+            // Nothing else keeps the news from a node then.
+            round.stopped = [true; 2];
+        }
+        let went = site.disable_while_cut_off(&round, &mut tally).await;
+        went.with_context(|| format!("round {number} of seed {seed}: {round:?}"))?;
+        until_fresh(&site.cluster, round.cut_off, &kept).await?;
+    }
+    let Tally { cut, stopped, refused, paused, answered } = tally;
+    ensure!(
+        paused > 0 || stopped < STOPS_MIN,
+        "none of {stopped} stops was in the middle of a call"
+    );
+    println!(
+        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} with stopped nodes: all \
+         {refused} calls after the answer were refused; of earlier ones {paused} were paused and then refused, and \
+         {answered} had their result on its way out already"
+    );
+    Ok(())
+}
+
+#[test]
+fn node_that_was_cut_off_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Result<()> {
+    among_clients(async |network| make_rounds(network, "1000", cut_rounds()).await)
+}
+
+#[test]
+fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()> {
+    among_clients(async |network| make_rounds(network, "5000", rounds(1)).await)
+}
+
+/// Such a call finds the key enabled when it begins, and the lease good when it ends: nothing but the second look at the key's
+/// revision keeps its result back. `make chaos-negative` runs this with nodes that lack it.
+#[test]
+fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let site = start(network, "1000").await?;
+        let kept = fail_closed_key(&site.cluster, &site.cluster.client("app")?, false).await?;
+        let mut told = 0;
+        for number in 1..=BUSY_ROUNDS {
+            told += site.catch_up_while_busy().await.with_context(|| format!("round {number}"))?;
+            until_fresh(&site.cluster, "b", &kept).await?;
+        }
+        ensure!(told > 0, "no caller was told that the key is disabled");
+        println!(
+            "{told} callers insisted on a disabled key while their node caught up, and got no result"
+        );
+        Ok(())
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disable_that_cannot_wait_says_where_and_until_when_the_key_may_be_used()
+-> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    let through = cluster.zone("a").next().context("no such zone")?;
+    let admin = cluster.client_at("app", through)?;
+    let key_id = fail_closed_key(&cluster, &admin, false).await?;
+    cluster.signal("b", Signal::STOP)?;
+    let stopped_ms = unix_ms();
+    // Time for an election and for giving the zone up, and less than a lease of five seconds.
+    let answer = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
+    ensure!(!answer.effective_everywhere, "nobody could know that");
+    let [pending] = answer.pending_in.as_slice() else {
+        anyhow::bail!("zone b alone is silent, not {:?}", answer.pending_in)
+    };
+    let wait_ms = pending.until_unix_ms.saturating_sub(stopped_ms);
+    ensure!(pending.zone == "b" && wait_ms < 7_500, "{pending:?}, {wait_ms} ms after the stop");
+    // Who has the time is told when it is over, and the zone's nodes know it as well.
+    let answer = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
+    ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+    ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first answer was too careful");
+    cluster.signal("b", Signal::CONT)?;
+    for node in cluster.zone("b") {
+        let client = cluster.client_at("app", node)?.any_state();
+        let used = encrypt(&client.with_deadline(Duration::from_secs(5)), &key_id).await;
+        ensure!(used.is_err(), "{} used the key", node.name);
+    }
+    Ok(())
+}
