@@ -105,9 +105,9 @@ impl Fixture {
     }
 
     fn check_lists(&self) -> anyhow::Result<()> {
-        for list in ["key", "instance", "access"] {
-            let released: Value = serde_json::from_str(&self.sample(&format!("{list}.json"))?)?;
-            let current = self.twinkeep(&format!("--as admin {list} list --output json"))?;
+        for (number, list) in self.sample("lists")?.lines().enumerate() {
+            let released = serde_json::from_str(&self.sample(&format!("list-{number}.json"))?)?;
+            let current = self.twinkeep(list)?;
             check_contains(&serde_json::from_str(&current)?, &released, list)?;
         }
         Ok(())
