@@ -1,5 +1,4 @@
 //! A real file system that runs full, in a mount namespace of its own.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop there")]
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,7 @@
 //! What the tests with processes of their own share.
 
+#![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
 use std::time::{Duration, Instant};
 
 use twinkeep_audit::call::{Decision, Principal, PrincipalKind, Resources, Surface};
