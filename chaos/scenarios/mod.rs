@@ -5,6 +5,7 @@
 
 mod bad_link_changes_no_answer;
 mod busy_node_checks_again;
+mod connected_majority_writes;
 mod crash_loop_loses_nothing;
 mod cut_off_zone_uses_no_disabled_key;
 mod dead_zone_fails_no_call;
@@ -74,6 +75,7 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     one_way_cut_splits_no_history, Passing, "one-way cut";
     parted_zones_split_no_history, Passing, "a and b apart";
     cut_off_zone_uses_no_disabled_key, Solo, "zone cut off";
+    connected_majority_writes, Solo, "a and b apart, node lost";
     flapping_link_loses_nothing, Passing, "flapping link";
     bad_link_changes_no_answer, Passing, "bad link";
     slow_disk_counts_for_what_it_has, Passing, "slow disk";

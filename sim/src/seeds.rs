@@ -92,6 +92,14 @@ impl Simulation {
         }
     }
 
+    /// Tells whether the environment selects no seeds.
+    #[must_use]
+    pub fn has_default_seeds(&self) -> bool {
+        ["SEED", "SEEDS", "FIRST"]
+            .iter()
+            .all(|name| std::env::var_os(name).is_none_or(|value| value.is_empty()))
+    }
+
     /// Runs a seed and prints a line with what became of it: seed, faults, calls, and the rule that it broke, if any. The first of
     /// those that share a process runs twice: it has to give the same history. Returns `false` when nobody listens.
     pub fn look(&self, seed: u64, mut live: impl FnMut() -> Told) -> bool {

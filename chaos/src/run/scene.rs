@@ -89,6 +89,11 @@ impl<'a> Scene<'a> {
         self.stage.trial.leader().filter(|_| wants_leader).unwrap_or(drawn)
     }
 
+    /// Returns the data node that last reported itself as the leader.
+    pub(crate) fn leader(&self) -> Option<Node> {
+        self.stage.trial.leader()
+    }
+
     /// Draws a zone with data.
     pub(crate) fn zone(&mut self) -> Zone {
         self.one_of(&Zone::DATA)

@@ -89,6 +89,10 @@ impl Config {
             // Nobody stands for election before its boot handshake; afterwards a data node may, and the
             // watchdog decides when the witness does.
             enable_elect: false,
+            // A leader without a quorum pauses its heartbeats. Otherwise a voter that still hears it, such as the witness
+            // during a partition between the zones, keeps its lease and refuses to vote for the connected majority. The
+            // pause outlasts the lease, an election, and the witness's wait before it calls one itself.
+            quorum_loss_probe_interval: Some(6 * millis(self.election_max)),
             // A node that is back gets what it lacks within a tenth of a second. Heartbeats ask it as often.
             backoff: "50ms 100ms ..100ms".to_owned(),
             ..openraft::Config::default()

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::name::ZoneName;
 
 use crate::boot::Boot;
 use crate::config::Config;
@@ -32,6 +33,9 @@ use crate::types::TypeConfig;
 
 /// How long a refusal of a shorter log counts.
 const REFUSAL_LIFE: Duration = Duration::from_secs(2);
+
+/// Longest wait for a successor whose zone forms a majority with the witness, while such a zone responds.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// What the watchdog knows besides Raft's own state: whom this node refused for a shorter log.
 #[derive(Default)]
@@ -134,8 +138,9 @@ impl Watchdog {
     /// Brings a data node up to date and hands it the lead.
     async fn hand_over(&self) {
         let mut metrics = self.raft.metrics();
+        let elected = Instant::now();
         while leads(&self.raft) {
-            if let Some(successor) = self.up_to_date() {
+            if let Some(successor) = self.successor(elected.elapsed()) {
                 tracing::info!(successor, "the witness hands over the lead");
                 if self.raft.trigger().transfer_leader(successor).await.is_err() {
                     return;
@@ -159,21 +164,58 @@ impl Watchdog {
         while leads(&self.raft) && metrics.changed().await.is_ok() {}
     }
 
-    /// Returns a voting data node that holds this node's whole log.
-    fn up_to_date(&self) -> Option<u64> {
+    /// Returns the data node to transfer leadership to, after leading for `led_for`.
+    fn successor(&self, led_for: Duration) -> Option<u64> {
+        let records = self.roster.records();
         observe(&self.raft, |metrics| {
-            let matched = metrics.replication.as_ref()?;
-            let holds_all = |node: &u64| {
-                let log_id = matched.get(node).copied().flatten();
-                log_id.map(|id| id.index) >= metrics.last_log_index
+            let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+            let voter = |node: u64| {
+                let record = records.get(&node).filter(|_| self.roster.is_data(node))?;
+                let log_id = matched.get(&node).copied().flatten();
+                let heard_at = heard.get(&node).copied().flatten();
+                Some(DataVoter {
+                    node,
+                    zone: &record.placement.zone,
+                    has_whole_log: log_id.map(|id| id.index) >= metrics.last_log_index,
+                    responds: heard_at.is_some_and(|at| at.elapsed() <= self.lease),
+                })
             };
-            metrics
-                .membership_config
-                .voter_ids()
-                .filter(|node| *node != metrics.id && self.roster.is_data(*node))
-                .find(holds_all)
+            let voters: Vec<_> = metrics.membership_config.voter_ids().filter_map(voter).collect();
+            let majority = metrics.membership_config.voter_ids().count() / 2 + 1;
+            choose(&voters, majority, led_for, self.lease)
         })
     }
+}
+
+/// A voting data node, as the witness sees it while it leads.
+struct DataVoter<'a> {
+    node: u64,
+    zone: &'a ZoneName,
+    has_whole_log: bool,
+    responds: bool,
+}
+
+/// Chooses a successor that has the whole log.
+///
+/// The witness cannot see whether the zones reach each other. A node whose zone forms a majority with the witness wins its
+/// election either way, so such a node is preferred. Any other is chosen once all voters have had time to respond.
+fn choose(
+    voters: &[DataVoter<'_>],
+    majority: usize,
+    led_for: Duration,
+    lease: Duration,
+) -> Option<u64> {
+    let can_win = |candidate: &DataVoter<'_>| {
+        let neighbours =
+            voters.iter().filter(|voter| voter.responds && voter.zone == candidate.zone);
+        neighbours.count() + 1 >= majority
+    };
+    let mut ready = voters.iter().filter(|voter| voter.has_whole_log && voter.responds);
+    if let Some(preferred) = ready.clone().find(|voter| can_win(voter)) {
+        return Some(preferred.node);
+    }
+    let wait = if voters.iter().any(can_win) { CATCH_UP_MAX } else { lease / 2 };
+    ready.next().filter(|_| led_for >= wait).map(|voter| voter.node)
 }
 
 /// Returns when the witness may ask for votes.
@@ -215,6 +257,29 @@ mod tests {
         let now = Instant::now();
         assert!(refusals.is_fresh(now + Duration::from_millis(1_900)));
         assert!(!refusals.is_fresh(now + Duration::from_millis(2_100)));
+    }
+
+    #[test]
+    fn leadership_goes_to_the_zone_that_forms_a_majority_with_the_witness() {
+        let (a, b): (ZoneName, ZoneName) = ("a".parse().unwrap(), "b".parse().unwrap());
+        let lease = Duration::from_millis(300);
+        let chosen = |states: [(bool, bool); 4], led_ms| {
+            let voters = (1..).zip([&a, &a, &b, &b]).zip(states);
+            let voters = voters.map(|((node, zone), (responds, has_whole_log))| DataVoter {
+                node,
+                zone,
+                has_whole_log,
+                responds,
+            });
+            choose(&voters.collect::<Vec<_>>(), 3, Duration::from_millis(led_ms), lease)
+        };
+        let (ready, behind, down) = ((true, true), (true, false), (false, false));
+        assert_eq!(chosen([ready, down, behind, ready], 0), Some(4));
+        assert_eq!(chosen([ready, down, behind, behind], 500), None);
+        assert_eq!(chosen([ready, down, behind, behind], 1_000), Some(1));
+        // One node is left in each zone: they can only win together.
+        assert_eq!(chosen([ready, down, ready, down], 0), None);
+        assert_eq!(chosen([ready, down, ready, down], 150), Some(1));
     }
 
     #[test]

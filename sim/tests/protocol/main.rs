@@ -12,6 +12,7 @@ mod invariants;
 mod load;
 mod lost_side;
 mod net;
+mod partitions;
 mod world;
 mod zone_loss;
 
@@ -30,6 +31,7 @@ use twinkeep_testkit::records::{INSTANCE, create_instance};
 use crate::faults::Faults;
 use crate::invariants::{Broken, Invariants};
 use crate::load::Load;
+use crate::partitions::Case;
 use crate::world::{DATA, NODES, World};
 
 /// How long things go wrong.
@@ -60,7 +62,14 @@ fn main() -> ExitCode {
             begun.end();
             ExitCode::SUCCESS
         }
-        Asked::Many(seeds) => SIMULATION.run(seeds),
+        Asked::Many(seeds) => {
+            if SIMULATION.has_default_seeds()
+                && SIMULATION.run(partitions::seeds()) != ExitCode::SUCCESS
+            {
+                return ExitCode::FAILURE;
+            }
+            SIMULATION.run(seeds)
+        }
     }
 }
 
@@ -95,7 +104,12 @@ impl Begun {
         let mut faults = Faults::new(world.now);
         let (load, invariants) = (Load::new(world.now), Invariants::default());
         let mut life = Life { world, load, invariants, diary };
-        let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| live(&mut life, &mut faults)));
+        let ended = panic::catch_unwind(panic::AssertUnwindSafe(|| match Case::of(seed) {
+            Some(case) => case
+                .run(&mut life)
+                .and_then(|()| life.invariants.look_at_end(life.world, &life.load)),
+            None => live(&mut life, &mut faults),
+        }));
         let (faults, calls) = (faults.count, life.load.answered);
         let broken = match ended {
             Ok(ended) => ended.err(),

@@ -23,7 +23,7 @@ const APART_MAX_MS: u64 = 1_500;
 const PATIENCE: Duration = Duration::from_millis(250);
 /// The keys that are created while the zones are apart, and after the loss. Callers have neither.
 const WHILE_APART: u8 = 253;
-const AFTER_LOSS: u8 = 254;
+pub(crate) const AFTER_LOSS: u8 = 254;
 /// What the network and the diary call this fault. Those before it count from 1.
 pub(crate) const FAULT: u64 = 0;
 
@@ -67,28 +67,39 @@ fn leave_a_zone_behind(life: &mut Life<'_>) -> Result<(), Broken> {
 
 /// Sends a change through a node until it is acknowledged, or the time for that is over.
 pub(crate) fn is_changed_in_time(life: &mut Life<'_>, through: u64) -> Result<bool, Broken> {
+    is_changed_within(life, &[through], WITHOUT_CHANGES_MAX)
+}
+
+/// Sends a change through several nodes until one of them acknowledges it, or `limit` has passed.
+pub(crate) fn is_changed_within(
+    life: &mut Life<'_>,
+    through: &[u64],
+    limit: Duration,
+) -> Result<bool, Broken> {
     let lost = life.world.now;
-    let send = |world: &World| world.propose(through, vec![create_key(AFTER_LOSS)], PATIENCE);
-    let mut asked = send(life.world);
-    while life.world.now < lost + WITHOUT_CHANGES_MAX {
+    let send = |world: &World, node| world.propose(node, vec![create_key(AFTER_LOSS)], PATIENCE);
+    let mut pending: Vec<_> = through.iter().map(|node| (*node, send(life.world, *node))).collect();
+    while life.world.now < lost + limit {
         life.step(true)?;
-        match asked.try_recv() {
-            Ok(Ok(done)) => {
-                // An attempt that was given up may have created it.
-                let ([Outcome::Applied(_)] | [Outcome::Refused(Refusal::KeyExists(_))]) =
-                    done.outcomes.as_slice()
-                else {
-                    return Err(format!(
-                        "a key is not created without a zone: {:?}",
-                        done.outcomes
-                    ));
-                };
-                let took = life.world.now - lost;
-                life.world.note(format_args!("changes go on after {took:?}"));
-                return Ok(true);
+        for (node, asked) in &mut pending {
+            match asked.try_recv() {
+                Ok(Ok(done)) => {
+                    // An attempt that was given up may have created it.
+                    let ([Outcome::Applied(_)] | [Outcome::Refused(Refusal::KeyExists(_))]) =
+                        done.outcomes.as_slice()
+                    else {
+                        return Err(format!(
+                            "a key is not created without a zone: {:?}",
+                            done.outcomes
+                        ));
+                    };
+                    let took = life.world.now - lost;
+                    life.world.note(format_args!("changes go on after {took:?}"));
+                    return Ok(true);
+                }
+                Ok(Err(_)) | Err(TryRecvError::Closed) => *asked = send(life.world, *node),
+                Err(TryRecvError::Empty) => {}
             }
-            Ok(Err(_)) | Err(TryRecvError::Closed) => asked = send(life.world),
-            Err(TryRecvError::Empty) => {}
         }
     }
     Ok(false)

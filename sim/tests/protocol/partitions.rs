@@ -1,0 +1,190 @@
+//! While faults are still in force, a stable, mutually connected majority accepts a write.
+//!
+//! The random faults of [`crate::faults`] end within two seconds, so a cluster that waits for them to end breaks no other
+//! invariant. The cases here are enumerated: each set of cuts between the three zones, with each node drained, killed or paused
+//! (or none), and each data node as the leader. The seed selects the case, and decides the order and timing of its faults.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::RngExt;
+use tokio::time::Instant;
+use twinkeep_raft::Part;
+
+use crate::invariants::{Broken, look_on_every_node};
+use crate::world::{DATA, NODES, World};
+use crate::zone_loss::{AFTER_LOSS, FAULT, is_changed_within};
+use crate::{Life, faults, standing};
+
+/// The seed of the first case. Random runs stay far below it.
+const FIRST_SEED: u64 = 1_000_000_000_000;
+/// The links between zones; a case cuts a subset.
+const LINKS: [(&str, &str); 3] = [("a", "b"), ("a", "w"), ("b", "w")];
+/// All subsets of [`LINKS`] as bit masks. The quick tier runs the first, the only one with two overlapping majorities.
+const CUT_SETS: [u8; 8] = [0b001, 0b000, 0b010, 0b100, 0b011, 0b101, 0b110, 0b111];
+const FAILURES: [Failure; 3] = [Failure::Drained, Failure::Killed, Failure::Paused];
+const CASES_PER_CUT_SET: usize = (1 + NODES.len() * FAILURES.len()) * DATA.len();
+
+/// Longest time from the last fault until a write is acknowledged.
+const WRITE_MAX: Duration = Duration::from_secs(5);
+/// Longest time between the two faults of a case.
+const BETWEEN_MAX_MS: u64 = 1_500;
+/// How long a drained node tries to transfer leadership before it exits.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    /// SIGTERM.
+    Drained,
+    /// SIGKILL or power loss.
+    Killed,
+    /// SIGSTOP.
+    Paused,
+}
+
+/// One combination of faults.
+#[derive(Debug)]
+pub(crate) struct Case {
+    cuts: Vec<(&'static str, &'static str)>,
+    failed: Option<(u64, Failure)>,
+    leader: u64,
+}
+
+/// Returns the seeds of the cases in this test tier.
+pub(crate) fn seeds() -> Range<u64> {
+    let cases = twinkeep_testkit::tier::sized(1, CUT_SETS.len()) * CASES_PER_CUT_SET;
+    FIRST_SEED..FIRST_SEED + cases as u64
+}
+
+impl Case {
+    /// Returns the case of a seed, or `None` for a seed of random faults. Seeds past the last case start over.
+    pub(crate) fn of(seed: u64) -> Option<Self> {
+        let number = usize::try_from(seed.checked_sub(FIRST_SEED)?).ok()?;
+        let mask = CUT_SETS[number / CASES_PER_CUT_SET % CUT_SETS.len()];
+        let cuts = (0..).zip(LINKS).filter(|(bit, _)| mask >> bit & 1 == 1);
+        let failed = (number % CASES_PER_CUT_SET / DATA.len()).checked_sub(1);
+        Some(Self {
+            cuts: cuts.map(|(_, link)| link).collect(),
+            failed: failed.map(|n| (NODES[n / FAILURES.len()].0, FAILURES[n % FAILURES.len()])),
+            leader: DATA[number % DATA.len()],
+        })
+    }
+
+    /// Injects the faults, requires a write if a majority is left, then ends the faults and waits for recovery.
+    pub(crate) fn run(&self, life: &mut Life<'_>) -> Result<(), Broken> {
+        life.world.note(format_args!("{self:?}"));
+        self.elect(life)?;
+        let between = Duration::from_millis(life.world.random.random_range(0..BETWEEN_MAX_MS));
+        if life.world.random.random() {
+            self.cut(life.world);
+            pass(life, between)?;
+            self.fail(life)?;
+        } else {
+            self.fail(life)?;
+            pass(life, between)?;
+            self.cut(life.world);
+        }
+        let writers: Vec<_> = DATA.into_iter().filter(|node| self.is_in_majority(*node)).collect();
+        if writers.is_empty() {
+            pass(life, between)?;
+        } else if !is_changed_within(life, &writers, WRITE_MAX)? {
+            let standing = standing(life.world);
+            return Err(format!(
+                "a connected majority accepts no write within {WRITE_MAX:?} of {self:?}: {standing}"
+            ));
+        }
+        life.world.net.mend(FAULT);
+        match self.failed {
+            Some((node, Failure::Paused)) => life.world.resume(node),
+            Some((node, _)) => life.world.start(node),
+            None => {}
+        }
+        life.until_whole()?;
+        if writers.is_empty() { Ok(()) } else { look_on_every_node(life.world, AFTER_LOSS) }
+    }
+
+    /// Makes the case's node the leader: the present one steps down while it reaches no other data node.
+    fn elect(&self, life: &mut Life<'_>) -> Result<(), Broken> {
+        let leader =
+            |world: &World| DATA.into_iter().find(|node| world.status(*node).part == Part::Leader);
+        let Some(present) = leader(life.world).filter(|node| *node != self.leader) else {
+            return Ok(());
+        };
+        life.world.net.part(
+            FAULT,
+            &[present],
+            &DATA
+                .into_iter()
+                .filter(|node| ![present, self.leader].contains(node))
+                .collect::<Vec<_>>(),
+        );
+        pass(life, Duration::from_millis(600))?;
+        drop(life.world.ask(present, |node| async move { node.step_down("simulation").await }));
+        pass(life, Duration::from_millis(200))?;
+        life.world.net.mend(FAULT);
+        life.until_whole()?;
+        match leader(life.world) {
+            Some(elected) if elected == self.leader => Ok(()),
+            other => Err(format!("leadership went to {other:?} instead of node {}", self.leader)),
+        }
+    }
+
+    fn cut(&self, world: &World) {
+        for (one, other) in &self.cuts {
+            world.note(format_args!("cut {one} from {other}"));
+            world.net.part(FAULT, &nodes_of(one), &nodes_of(other));
+        }
+    }
+
+    fn fail(&self, life: &mut Life<'_>) -> Result<(), Broken> {
+        let Some((node, failure)) = self.failed else { return Ok(()) };
+        life.world.note(format_args!("node {node} is {failure:?}"));
+        match failure {
+            Failure::Drained => {
+                let mut drained = life.world.ask(node, |node| async move {
+                    node.prepare_successor().await;
+                    node.drain(Instant::now() + DRAIN_MAX).await
+                });
+                while drained.try_recv().is_err() {
+                    life.step(true)?;
+                }
+                life.world.kill(node);
+            }
+            Failure::Killed => faults::kill(life.world, FAULT, &[node]),
+            Failure::Paused => {
+                life.world.stop(node);
+                life.world.net.part(FAULT, &[node], &faults::all_but(&[node]));
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells whether a node belongs to three running voters that all reach each other.
+    fn is_in_majority(&self, node: u64) -> bool {
+        let is_up = |node: u64| self.failed.is_none_or(|(failed, _)| failed != node);
+        let connected = |one: u64, other: u64| {
+            let link = (zone_of(one.min(other)), zone_of(one.max(other)));
+            one != other && is_up(one) && is_up(other) && !self.cuts.contains(&link)
+        };
+        let peers =
+            || NODES.into_iter().map(|(peer, _)| peer).filter(|peer| connected(node, *peer));
+        peers().any(|one| peers().any(|other| connected(one, other)))
+    }
+}
+
+/// Lets time pass under load.
+fn pass(life: &mut Life<'_>, time: Duration) -> Result<(), Broken> {
+    let end = life.world.now + time;
+    while life.world.now < end {
+        life.step(true)?;
+    }
+    Ok(())
+}
+
+fn nodes_of(zone: &str) -> Vec<u64> {
+    NODES.into_iter().filter(|(_, of)| *of == zone).map(|(node, _)| node).collect()
+}
+
+fn zone_of(node: u64) -> &'static str {
+    NODES.into_iter().find(|(number, _)| *number == node).expect("nodes come from this list").1
+}
