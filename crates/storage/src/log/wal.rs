@@ -31,6 +31,8 @@ use crate::disk::{self, At, DiskError};
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
+/// Sequence number and row count.
+const BATCH_HEAD_BYTES: usize = 12;
 const WHOLE: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
@@ -68,7 +70,7 @@ fn find(wal: &[u8], recovered: u64) -> Option<(usize, u64)> {
             offset += 1;
             continue;
         };
-        if let Some(batch) = fragment.batch()
+        if let Some(batch) = fragment.batch(wal, offset)
             && (batch.sequence > next || (batch.sequence == next && batch.is_whole))
         {
             return Some((offset, batch.sequence));
@@ -104,8 +106,16 @@ impl<'a> Fragment<'a> {
     }
 
     /// Returns the head of the write batch that begins with this fragment, if one does.
-    fn batch(&self) -> Option<BatchHead> {
-        let (sequence, rest) = self.payload.split_first_chunk::<8>()?;
+    ///
+    /// A first fragment at the end of a block can be shorter than the head, which then continues in the next fragment.
+    fn batch(&self, wal: &[u8], offset: usize) -> Option<BatchHead> {
+        let mut head = self.payload[..self.payload.len().min(BATCH_HEAD_BYTES)].to_vec();
+        if self.kind == FIRST && head.len() < BATCH_HEAD_BYTES {
+            let next = Fragment::at(wal, offset + HEADER_BYTES + head.len())
+                .filter(|next| next.kind > FIRST)?;
+            head.extend(next.payload.iter().take(BATCH_HEAD_BYTES));
+        }
+        let (sequence, rest) = head.split_first_chunk::<8>()?;
         let count = rest.first_chunk::<4>()?;
         let is_empty = u32::from_le_bytes(*count) == 0;
         matches!(self.kind, WHOLE | FIRST).then_some(BatchHead {
@@ -184,6 +194,18 @@ mod tests {
         let empty = fragment(WHOLE, &[&8u64.to_le_bytes()[..], &[0; 4]].concat());
         assert_eq!(find(&empty, 7), None);
         assert_eq!(find(&empty, 6), Some((0, 8)));
+    }
+
+    #[test]
+    fn record_whose_head_is_split_between_two_blocks_is_stranded() {
+        let record = [&9u64.to_le_bytes()[..], &[1, 0, 0, 0], &[0xab; 40]].concat();
+        for first_len in 0..BATCH_HEAD_BYTES {
+            let offset = BLOCK_BYTES - HEADER_BYTES - first_len;
+            let (first, last) = record.split_at(first_len);
+            let wal = [vec![0xff; offset], fragment(FIRST, first), fragment(LAST, last)].concat();
+            assert_eq!(find(&wal, 1), Some((offset, 9)), "{first_len} bytes in the first fragment");
+            assert_eq!(find(&wal[..BLOCK_BYTES], 8), None, "a torn tail");
+        }
     }
 
     #[test]
