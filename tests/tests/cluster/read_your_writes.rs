@@ -5,7 +5,9 @@ use twinkeep_client::v1;
 use twinkeep_tests::Cluster;
 
 /// Keys that are created, each used at once through the three other nodes.
-const KEYS: usize = 1000;
+fn keys() -> usize {
+    twinkeep_testkit::tier::sized(100, 1000)
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_created_through_one_node_is_used_at_once_through_each_other() -> anyhow::Result<()> {
@@ -13,7 +15,7 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
     let nodes: Vec<_> = cluster.data_nodes().cloned().collect();
     let mut first = None;
     let mut last_index = 0;
-    for i in 0..KEYS {
+    for i in 0..keys() {
         let at = i % nodes.len();
         // Clients that know one node each: none can learn from another what the state is.
         let creator = cluster.client_at("app", &nodes[at])?;
@@ -45,7 +47,7 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
         }
         first.get_or_insert((nodes[at].clone(), key_id));
     }
-    println!("{KEYS} keys were used at once through each other node");
+    println!("{} keys were used at once through each other node", keys());
     let (node, key_id) = first.context("no key was created")?;
     let request =
         v1::EncryptRequest { key_id, plaintext: "later".into(), ..v1::EncryptRequest::default() };

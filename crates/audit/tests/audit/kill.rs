@@ -1,6 +1,4 @@
 //! A process killed in the middle of its commits loses nothing that it was promised.
-//!
-//! Alone in its file: a process that is being started holds its parent's locks for an instant.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop there")]
 
 use std::collections::HashSet;
