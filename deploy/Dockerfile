@@ -5,9 +5,10 @@ ARG BASE=debian:bookworm-slim
 
 # A node: `docker build --target node`. It wants its configuration in /etc/twinkeep and a volume on /var/lib/twinkeep.
 FROM ${BASE} AS node
-RUN useradd --system --home /var/lib/twinkeep twinkeep && install -d -m 0700 -o twinkeep /var/lib/twinkeep
+# A numeric user, so that Kubernetes can verify `runAsNonRoot`.
+RUN groupadd --gid 10001 twinkeep && useradd --uid 10001 --gid 10001 --home /var/lib/twinkeep twinkeep && install -d -m 0700 -o twinkeep /var/lib/twinkeep
 COPY twinkeepd twinkeep twinkeep-hsm-agent /usr/bin/
-USER twinkeep
+USER 10001:10001
 CMD ["twinkeepd", "run"]
 
 # What breaks a node, for deploy/testbed alone. Apart from the programs, which change more often.

@@ -5,6 +5,7 @@ pub mod network;
 mod process;
 mod programs;
 pub mod prometheus;
+mod shell;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -24,6 +25,7 @@ use twinkeep_pki::{Connector, pem, tls};
 
 pub use process::Process;
 pub use programs::program;
+pub use shell::{Ran, eventually, faketime};
 
 /// A running cluster; its processes end with it.
 #[derive(Debug)]

@@ -199,7 +199,14 @@ impl Access {
     /// Returns those grants of a caller that lie in the reach of the one who asks.
     fn shown<O: Operation>(&self, call: &Entered<O>, mut binding: Binding) -> v1::RoleBinding {
         if !call.sees(Resource::Cluster) {
-            binding.grants.retain(|grant| self.reach(call, grant.scope).is_ok());
+            binding.grants.retain(|grant| match grant.scope {
+                Scope::Cluster => false,
+                Scope::Instance(instance) => call.sees(Resource::Instance(instance)),
+                Scope::Key(id) => {
+                    let key = call.records().key(id).ok().flatten();
+                    key.is_some_and(|key| call.sees(Resource::Key(key.instance, id)))
+                }
+            });
         }
         convert::binding(&binding)
     }

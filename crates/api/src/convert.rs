@@ -173,6 +173,7 @@ pub(crate) const fn permission(declared: v1::Permission) -> core_access::Permiss
         D::Diagnose => P::Diagnose,
         D::SaveSnapshot => P::SaveSnapshot,
         D::RaiseClusterVersion => P::RaiseClusterVersion,
+        D::SetClusterClock => P::SetClusterClock,
         D::CreateInstance => P::CreateInstance,
         D::DescribeInstance => P::DescribeInstance,
         D::ListInstances => P::ListInstances,

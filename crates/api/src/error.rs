@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twinkeep_audit::{AppendError, Outage, TailError};
 use twinkeep_core::access::{Permission, Role};
-use twinkeep_core::id::{KeyId, KeyVersionNumber};
+use twinkeep_core::id::{KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::key::{KeyState, KeyUsage};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::state::Fault;
@@ -108,6 +108,16 @@ pub enum CallError {
          to another one first, who then takes yours"
     )]
     OwnAdmin,
+    /// Data nodes disagree about the time, so none of their clocks can replace the replicated one.
+    #[error(
+        "the clock of node {node} differs from this node's by {seconds} s; correct the clocks of all data nodes first"
+    )]
+    ClocksDisagree {
+        /// The other node.
+        node: NodeId,
+        /// The difference.
+        seconds: u64,
+    },
     /// The ciphertext does not open, for whatever cause.
     #[error("the ciphertext does not open under this key and encryption context")]
     InvalidCiphertext,

@@ -38,6 +38,16 @@ const SERVICES: &[(&str, bool)] = &[
     ("", true),
 ];
 
+/// The health name that is `SERVING` only while the node serves keys and holds a freshness lease. Clients of keys that fail closed
+/// watch it instead of `CryptoService`.
+pub const FRESH: &str = "twinkeep.fresh";
+
+/// Reports whether the node serves keys from fresh state.
+pub async fn report_fresh(reporter: &HealthReporter, is_fresh: bool) {
+    let status = if is_fresh { ServingStatus::Serving } else { ServingStatus::NotServing };
+    reporter.set_service_status(FRESH, status).await;
+}
+
 /// Reports a node's condition for every service.
 pub async fn report(reporter: &HealthReporter, condition: Condition) {
     for (service, needs_key) in SERVICES {

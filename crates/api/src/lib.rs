@@ -42,6 +42,7 @@ mod stream;
 mod trace;
 mod turns;
 
+pub use crate::status::name as code_name;
 pub use authorize::Peer;
 pub use error::{CallError, Invalid, OverLimit, Unauthenticated};
 pub use services::{Services, reflection};

@@ -151,6 +151,7 @@ operations! {
     PreferZone, PREFER_ZONE, PreferZoneRequest => PreferZoneResponse, Synced;
     RaiseClusterVersion, RAISE_CLUSTER_VERSION,
         RaiseClusterVersionRequest => RaiseClusterVersionResponse, Synced;
+    SetClusterClock, SET_CLUSTER_CLOCK, SetClusterClockRequest => SetClusterClockResponse, Synced;
     SaveSnapshot, SAVE_SNAPSHOT, SaveSnapshotRequest => SaveSnapshotResponse, Synced;
 
     ConnectHsm, CONNECT_HSM, ConnectHsmRequest => ConnectHsmResponse, Synced;

@@ -53,6 +53,7 @@ impl Coded for CallError {
             Self::NotFound { .. } => Code::NotFound,
             Self::KeyUnusable { .. }
             | Self::OwnAdmin
+            | Self::ClocksDisagree { .. }
             | Self::NotConnected(_)
             | Self::ImportSpent(_) => Code::FailedPrecondition,
             Self::GroundMoved => Code::Aborted,
@@ -88,7 +89,9 @@ impl Coded for Refusal {
             | Self::MarkerAhead { .. }
             | Self::NoActor => Code::Internal,
             Self::Expired { .. } => Code::Unavailable,
-            Self::RevisionMismatch { .. } | Self::NodeIdTaken(_) => Code::Aborted,
+            Self::RevisionMismatch { .. } | Self::NodeIdTaken(_) | Self::ClockMoved => {
+                Code::Aborted
+            }
             Self::NoKey(_) | Self::NoInstance(_) | Self::NoNode(_) | Self::NoDataZone(_) => {
                 Code::NotFound
             }
@@ -207,7 +210,8 @@ impl Coded for IssueError {
 }
 
 /// Returns a code's name as the protocol writes it.
-pub(crate) const fn name(code: Code) -> &'static str {
+#[must_use]
+pub const fn name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
         Code::Cancelled => "CANCELLED",
@@ -254,11 +258,25 @@ pub(crate) fn status(
     if let Some(after) = retry_after(error) {
         let value = MetadataValue::from(after.as_millis() as u64);
         status.metadata_mut().insert(metadata::PUSHBACK_MS, value);
+    } else if is_permanent_limit(error) {
+        // A negative pushback stops gRPC's built-in retries (gRFC A6), which otherwise repeat RESOURCE_EXHAUSTED.
+        status.metadata_mut().insert(metadata::PUSHBACK_MS, MetadataValue::from_static("-1"));
     }
     if never_proposed(error) {
         status.metadata_mut().insert(metadata::NOT_DONE, MetadataValue::from_static("1"));
     }
     status
+}
+
+/// Tells whether the same request would exceed the same limit again.
+fn is_permanent_limit(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::OverLimit(_)
+            | CallError::Refused(Refusal::LimitReached { .. })
+            | CallError::Cluster(ClusterError::Refused(Refusal::LimitReached { .. }))
+            | CallError::Backend(BackendError::InvalidInput(InvalidInput::TooLong { .. }))
+    )
 }
 
 /// Tells whether a change was refused before it was proposed, as [`ControlError`] says of each variant. Calls

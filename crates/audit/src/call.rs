@@ -12,8 +12,10 @@ use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId, RequestId};
 
 use crate::text::Text;
 
-/// Most resources that one record names; further ones are counted.
-pub const RESOURCES_MAX: usize = 32;
+/// Most resources that one record names; further ones are counted. Enough for a caller and all 256 grants of one request.
+pub const RESOURCES_MAX: usize = 288;
+/// Most encoded bytes of the resources that one record names.
+const RESOURCE_BYTES_MAX: usize = 16 * 1024;
 /// Largest encryption context that a record holds, in bytes of keys and values and 4 for each pair:
 /// as much as the API accepts. Further pairs are counted.
 pub const CONTEXT_BYTES_MAX: usize = 8 * 1024;
@@ -101,7 +103,7 @@ pub struct Principal {
     /// The name, unique in its kind; empty for [`PrincipalKind::Nobody`].
     #[n(1)]
     pub name: Text<128>,
-    /// SHA-256 of the credential's public part, for a certificate that of its DER bytes.
+    /// SHA-256 of the certificate's public key (SPKI DER). It stays the same when the key gets a new certificate.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub credential: Option<[u8; 32]>,
 }
@@ -152,7 +154,7 @@ pub enum Decision {
     /// The principal may do this. The call may have failed for another reason.
     #[n(1)]
     Allow,
-    /// The principal may not, or was gone before it was known: nothing was done.
+    /// The principal may not, or the call ended before its roles were checked: nothing was done.
     #[n(2)]
     Deny,
 }
@@ -207,11 +209,21 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Lists the first [`RESOURCES_MAX`] and counts the rest.
+    /// Lists the first [`RESOURCES_MAX`], as far as they fit into 16 KiB, and counts the rest.
     pub fn new(resources: impl IntoIterator<Item = Resource>) -> Self {
-        let mut rest = resources.into_iter();
-        let listed = rest.by_ref().take(RESOURCES_MAX).collect();
-        Self { listed, omitted: rest.fold(0, |count, _| count + 1) }
+        let mut listed: Vec<_> = resources.into_iter().collect();
+        let mut bytes = 0;
+        let fits = |resource: &&Resource| {
+            bytes += match resource {
+                Resource::Named { kind, name } => 8 + kind.as_str().len() + name.as_str().len(),
+                Resource::Key { .. } | Resource::Instance { .. } | Resource::Node { .. } => 32,
+            };
+            bytes <= RESOURCE_BYTES_MAX
+        };
+        let count = listed.iter().take(RESOURCES_MAX).take_while(fits).count();
+        let omitted = (listed.len() - count) as u64;
+        listed.truncate(count);
+        Self { listed, omitted }
     }
 
     /// Returns those that are listed, in the call's order.
@@ -318,7 +330,7 @@ mod tests {
     #[test]
     fn resources_over_the_limit_are_counted() {
         let key = |n: u8| Resource::Key { id: KeyId::from_bytes([n; 16]), version: None };
-        let resources = Resources::new((0..40).map(key));
+        let resources = Resources::new((0..=255).cycle().take(RESOURCES_MAX + 8).map(key));
         assert_eq!((resources.listed().len(), resources.omitted()), (RESOURCES_MAX, 8));
         assert_eq!(resources.listed()[31], key(31));
     }

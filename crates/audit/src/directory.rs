@@ -116,6 +116,16 @@ impl Directory {
         self.file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
     }
 
+    /// Tells whether a name still leads to an open file, and that has at least `bytes_min` bytes.
+    pub(crate) fn holds(&self, name: &str, file: &File, bytes_min: u64) -> io::Result<bool> {
+        match rustix::fs::statat(&self.fd, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(named) => Ok(named.st_ino == rustix::fs::fstat(file)?.st_ino
+                && named.st_size.cast_unsigned() >= bytes_min),
+            Err(Errno::NOENT) => Ok(false),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
     fn file(&self, name: &str, flags: OFlags) -> io::Result<File> {
         // Without NONBLOCK a planted pipe would hold the node's start for ever.
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;

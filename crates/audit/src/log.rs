@@ -104,6 +104,8 @@ pub struct Status {
     /// Segments that the reserve lacks. Above zero the disk is full: make room, or calls will be
     /// refused when the spare ones are used up.
     pub spare_segments_missing: usize,
+    /// How often the open segment was deleted or replaced.
+    pub segments_lost: u64,
 }
 
 /// What the log, its permits, tickets and tails share.
@@ -277,6 +279,7 @@ impl Log {
             bytes: counters.bytes.load(Ordering::Relaxed),
             spare_segments: counters.spares.load(Ordering::Relaxed),
             spare_segments_missing: counters.spares_missing.load(Ordering::Relaxed),
+            segments_lost: counters.segments_lost.load(Ordering::Relaxed),
         }
     }
 

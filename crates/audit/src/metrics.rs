@@ -12,6 +12,8 @@ pub const RECORDS_TOTAL: &str = "twinkeep_audit_records_total";
 pub const BYTES_TOTAL: &str = "twinkeep_audit_bytes_total";
 /// Commits since the log was opened.
 pub const COMMITS_TOTAL: &str = "twinkeep_audit_commits_total";
+/// Open segments that were deleted or replaced.
+pub const LOST_SEGMENTS_TOTAL: &str = "twinkeep_audit_lost_segments_total";
 /// Time of one commit.
 pub const SYNC_SECONDS: &str = "twinkeep_audit_sync_seconds";
 /// Records that are not on the disk yet.
@@ -28,6 +30,10 @@ pub fn describe() {
     describe_counter!(RECORDS_TOTAL, "Audit records on the disk since the log was opened");
     describe_counter!(BYTES_TOTAL, "Bytes of audit log on the disk since it was opened");
     describe_counter!(COMMITS_TOTAL, "Commits of the audit log, each one sync");
+    describe_counter!(
+        LOST_SEGMENTS_TOTAL,
+        "Open audit segments that were deleted or replaced while the node ran"
+    );
     describe_histogram!(SYNC_SECONDS, "Time of one commit of the audit log, its sync included");
     describe_gauge!(WAITING_RECORDS, "Audit records that are not on the disk yet");
     describe_gauge!(IS_OUT, "1 while the audit log takes no records and calls are refused");
@@ -42,6 +48,7 @@ pub fn sample(log: &Log) {
     counter!(RECORDS_TOTAL).absolute(status.records);
     counter!(BYTES_TOTAL).absolute(status.bytes);
     counter!(COMMITS_TOTAL).absolute(status.commits);
+    counter!(LOST_SEGMENTS_TOTAL).absolute(status.segments_lost);
     gauge!(WAITING_RECORDS).set(status.waiting_records as f64);
     gauge!(IS_OUT).set(f64::from(u8::from(status.outage.is_some())));
     gauge!(SPARE_SEGMENTS).set(status.spare_segments as f64);

@@ -56,11 +56,16 @@ pub(crate) struct Progress {
     pub(crate) outage: Option<Outage>,
 }
 
+/// How often an idle writer checks that its segment still exists.
+const IDLE: Duration = Duration::from_secs(1);
+
 /// What the writer is to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     /// Write the batch.
     Commit,
+    /// Nothing was queued for [`IDLE`].
+    Idle,
     /// Everything is written: end, after a mark that says so if the log was closed.
     End {
         /// Whether it was closed rather than dropped.
@@ -248,7 +253,9 @@ impl Queue {
             if let Some(closed) = state.ending {
                 return Work::End { closed };
             }
-            self.work.wait(&mut state);
+            if self.work.wait_for(&mut state, IDLE).timed_out() && state.pending.is_empty() {
+                return Work::Idle;
+            }
         }
         self.gather(&mut state);
         state.hand_over(batch);

@@ -86,7 +86,11 @@ pub(crate) fn find_end(
         }
         // A log of one segment without a frame never was open: nothing can be missing.
         None if before.is_empty() => closed |= newest.next_sequence == 1,
-        None => return Err(OpenError::Unlinked { segment: number }),
+        // Refusing would keep the node down and bring nothing back. The gap stays visible to `verify`.
+        None => tracing::error!(
+            segment = number - 1,
+            "an audit segment is missing; `twinkeep audit verify` shows the gap"
+        ),
     }
     let name = segment::file_name(number);
     let file = directory.write(&name).map_err(io_error("open", number))?;

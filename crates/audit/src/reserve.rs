@@ -97,6 +97,11 @@ impl Reserve {
     ///
     /// The header is synced before the file gets its name: a segment always has one.
     pub(crate) fn take(&mut self, header: &Header) -> io::Result<File> {
+        // Spares may have been deleted along with the open segment.
+        let is_gone = |name: &str| {
+            self.directory.read(name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        };
+        self.spares = self.spares.iter().filter(|name| !is_gone(name)).cloned().collect();
         if self.spares.is_empty() {
             // One is enough here; what else is missing is made after the commit, not before it.
             let wanted = std::mem::replace(&mut self.wanted, 1);

@@ -162,9 +162,8 @@ impl Tail {
     }
 
     /// Finds the segment that holds the next record: the last one that does not begin behind it.
-    fn find_segment(&self) -> Result<Place, TailError> {
-        let list = self.shared.directory.list();
-        let segments = list.map_err(|source| TailError::Io { segment: 0, source })?.segments;
+    fn find_segment(&mut self) -> Result<Place, TailError> {
+        let segments = self.segments()?;
         let mut low = 0;
         let mut high = segments.len();
         while high - low > 1 {
@@ -173,19 +172,30 @@ impl Tail {
             if header.first_sequence <= self.next_sequence { low = middle } else { high = middle }
         }
         let segment = *segments.get(low).ok_or_else(|| self.damaged())?;
-        self.at_beginning(segment)
+        self.at_beginning(segment, low == 0 && segment > 1)
     }
 
-    fn next_segment(&self, place: &Place) -> Result<Place, TailError> {
-        self.at_beginning(place.segment + 1)
+    fn next_segment(&mut self, place: &Place) -> Result<Place, TailError> {
+        let later = self.segments()?.into_iter().find(|segment| *segment > place.segment);
+        let segment = later.unwrap_or(place.segment + 1);
+        self.at_beginning(segment, segment > place.segment + 1)
     }
 
-    fn at_beginning(&self, segment: u64) -> Result<Place, TailError> {
+    /// Opens a segment. After deleted segments, reading continues here, and the reader sees the sequence numbers jump.
+    fn at_beginning(&mut self, segment: u64, follows_gap: bool) -> Result<Place, TailError> {
         let (file, header) = self.open(segment)?;
         if header.first_sequence > self.next_sequence {
-            return Err(self.damaged());
+            if !follows_gap {
+                return Err(self.damaged());
+            }
+            self.next_sequence = header.first_sequence;
         }
         Ok(Place { file, segment, offset: segment::HEADER_BYTES as u64 })
+    }
+
+    fn segments(&self) -> Result<Vec<u64>, TailError> {
+        let list = self.shared.directory.list();
+        Ok(list.map_err(|source| TailError::Io { segment: 0, source })?.segments)
     }
 
     fn open(&self, segment: u64) -> Result<(File, Header), TailError> {

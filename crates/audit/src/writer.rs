@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 use twinkeep_core::clock::Clock;
 
 use crate::device::{Device, ZEROS};
@@ -38,6 +38,7 @@ pub(crate) struct Counters {
     pub(crate) bytes: AtomicU64,
     pub(crate) spares: AtomicUsize,
     pub(crate) spares_missing: AtomicUsize,
+    pub(crate) segments_lost: AtomicU64,
 }
 
 /// The open segment.
@@ -52,7 +53,8 @@ pub(crate) struct Open {
 
 /// Writes the segments of a log.
 pub(crate) struct Writer {
-    _lock: Arc<Directory>,
+    /// Also holds the lock.
+    directory: Arc<Directory>,
     identity: Identity,
     device: Arc<dyn Device>,
     reserve: Reserve,
@@ -85,7 +87,7 @@ pub(crate) struct Parts {
 impl Writer {
     pub(crate) fn new(parts: Parts) -> Self {
         Self {
-            _lock: parts.lock,
+            directory: parts.lock,
             identity: parts.identity,
             device: parts.device,
             reserve: parts.reserve,
@@ -122,6 +124,14 @@ impl Writer {
         loop {
             match queue.take(&mut batch) {
                 Work::Commit => {}
+                Work::Idle => match self.replace_lost_segment() {
+                    Err(outage) if !outage.passes() => {
+                        queue.fail(outage);
+                        return outage;
+                    }
+                    // A full disk is reported by the next commit, which tries again.
+                    Ok(()) | Err(_) => {}
+                },
                 Work::End { closed: false } => return Outage::Closed,
                 Work::End { closed: true } => return self.close(queue),
             }
@@ -161,6 +171,7 @@ impl Writer {
     /// Writes and syncs as many records as the segment takes, and takes them out of the batch. After
     /// an error nothing is taken out, and the next try writes the same bytes at the same place.
     pub(crate) fn commit(&mut self, batch: &mut VecDeque<Pending>) -> Result<usize, Outage> {
+        self.replace_lost_segment()?;
         let (mut records, mut head) = self.gather(batch);
         if records == 0 {
             self.rotate()?;
@@ -185,6 +196,25 @@ impl Writer {
         self.counters.records.fetch_add(records as u64, Ordering::Relaxed);
         self.counters.bytes.fetch_add(self.frames.len() as u64, Ordering::Relaxed);
         Ok(records)
+    }
+
+    /// Opens the next segment if the open one was deleted, replaced or truncated: records written to it would be lost unnoticed. The new
+    /// segment continues the numbering and the chain, so `verify` reports the gap.
+    fn replace_lost_segment(&mut self) -> Result<(), Outage> {
+        let Some(open) = &self.open else { return Ok(()) };
+        let segment = open.number;
+        let is_there = self.directory.holds(&segment::file_name(segment), &open.file, open.offset);
+        if is_there.map_err(|error| Outage::of_write("look for the open audit segment", &error))? {
+            return Ok(());
+        }
+        error!(
+            segment,
+            "the open audit segment was deleted, replaced or truncated, and its records are lost; opening a new one"
+        );
+        self.rotate()?;
+        self.counters.segments_lost.fetch_add(1, Ordering::Relaxed);
+        // Opening a log checks its two newest segments, in earlier releases too. The lost one must not be among them.
+        self.rotate()
     }
 
     /// Frames what fits into the open segment; returns how many records that are, and the head with

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use serde::Serialize;
-use twinkeep_client::{Client, v1};
-use twinkeep_pki::{PrivateKey, pem};
+use twinkeep_client::{Client, Error, v1};
+use twinkeep_pki::{PrivateKey, input, pem};
 
 use crate::context::Context;
 use crate::effect::{Effect, durable};
@@ -21,8 +21,8 @@ pub(crate) enum Access {
     IssueCertificate(Issue),
     /// Gives a role to a caller.
     Grant(Change),
-    /// Takes a role from a caller.
-    Revoke(Change),
+    /// Takes a role from a caller. Fails if the caller holds it only in another scope.
+    Revoke(Revoke),
     /// Lists who holds which roles.
     List,
 }
@@ -51,12 +51,42 @@ pub(crate) struct Change {
     /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR; may be given several times.
     #[arg(long = "role", value_parser = v1::Role::parse, required = true)]
     roles: Vec<v1::Role>,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+/// Which roles to revoke, from whom and where.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Revoke {
+    /// The caller's name.
+    caller: String,
+    /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR; may be given several times.
+    #[arg(long = "role", value_parser = v1::Role::parse, required_unless_present = "all")]
+    roles: Vec<v1::Role>,
+    #[command(flatten)]
+    scope: Scope,
+    /// Revokes the roles in every scope; without --role, every role. Needs a cluster-wide admin.
+    #[arg(long, conflicts_with_all = ["instance", "key"])]
+    all: bool,
+}
+
+/// Where roles apply; the whole cluster without an option.
+#[derive(Debug, clap::Args)]
+struct Scope {
     /// Limits the roles to an instance, given by id or name.
-    #[arg(long, default_value = "", hide_default_value = true, conflicts_with = "key")]
-    instance: String,
+    #[arg(long, value_parser = not_empty, conflicts_with = "key")]
+    instance: Option<String>,
     /// Limits the roles to a key.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    key: String,
+    #[arg(long, value_parser = not_empty)]
+    key: Option<String>,
+}
+
+/// An unset shell variable must not widen a grant to the whole cluster.
+fn not_empty(text: &str) -> Result<String, &'static str> {
+    match text.trim() {
+        "" => Err("the value is empty; for the whole cluster, leave the option out"),
+        text => Ok(text.to_owned()),
+    }
 }
 
 impl Access {
@@ -69,15 +99,14 @@ impl Access {
                 return show(context.format(), &issue.run(&client, context.options()).await?);
             }
             Self::Grant(change) => {
-                let (caller, grants) = change.grants(&client).await?;
+                let (caller, grants) =
+                    (change.caller, change.scope.grants(&client, &change.roles).await?);
                 let request = v1::GrantRolesRequest { caller, grants, ..Default::default() };
                 let answer = client.grant_roles(request).await?;
                 durability = Some(v1::Durability::name(answer.durability));
                 answer.binding.into_iter().collect()
             }
-            Self::Revoke(change) => {
-                return show(context.format(), &change.revoke(&client).await?);
-            }
+            Self::Revoke(revoke) => return revoke.run(context, &client).await,
             Self::List => all(&client).await?,
         };
         let bindings = bindings.iter().map(Binding::of).collect();
@@ -85,33 +114,114 @@ impl Access {
     }
 }
 
-impl Change {
-    async fn grants(self, client: &Client) -> anyhow::Result<(String, Vec<v1::Grant>)> {
-        let instance_id = crate::instance::id(client, &self.instance).await?;
-        let grant = |role: v1::Role| v1::Grant {
-            role: role.into(),
+impl Scope {
+    async fn grants(&self, client: &Client, roles: &[v1::Role]) -> anyhow::Result<Vec<v1::Grant>> {
+        let instance_id =
+            crate::instance::id(client, self.instance.as_deref().unwrap_or_default()).await?;
+        let grant = |role: &v1::Role| v1::Grant {
+            role: (*role).into(),
             instance_id: instance_id.clone(),
-            key_id: self.key.clone(),
+            key_id: self.key.clone().unwrap_or_default(),
         };
-        let grants = self.roles.iter().copied().map(grant).collect();
-        Ok((self.caller, grants))
+        Ok(roles.iter().map(grant).collect())
+    }
+}
+
+impl Revoke {
+    async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
+        let (before, grants) = match self.all {
+            true => {
+                let held = held(client, &self.caller).await?;
+                if held.revision == 0 {
+                    let text = format!(
+                        "{} has never had a role; check the name with `twinkeep access list`",
+                        self.caller
+                    );
+                    return Err(Error::Precondition(text).into());
+                }
+                let mut grants: Vec<_> =
+                    held.grants.iter().filter(|grant| self.names(grant.role)).cloned().collect();
+                if grants.is_empty() {
+                    // Takes nothing, and returns the binding as the leader has it.
+                    grants.push(v1::Grant {
+                        role: self.roles.first().copied().unwrap_or(v1::Role::KeyUser).into(),
+                        ..Default::default()
+                    });
+                }
+                (Some(held), grants)
+            }
+            // An administrator of one instance cannot list bindings.
+            false => (
+                held(client, &self.caller).await.ok(),
+                self.scope.grants(client, &self.roles).await?,
+            ),
+        };
+        let before = before.as_ref().map(Binding::of);
+        let request = v1::RevokeRolesRequest {
+            caller: self.caller.clone(),
+            grants: grants.clone(),
+            ..Default::default()
+        };
+        let answer = client.revoke_roles(request).await?;
+        let left = answer.binding.iter().flat_map(|binding| &binding.grants);
+        let left: Vec<_> = left.filter(|grant| self.names(grant.role)).map(Grant::of).collect();
+        let after = answer.binding.as_ref().map(Binding::of);
+        let taken =
+            before.as_ref().zip(after.as_ref()).and_then(|(before, after)| before.lost(after));
+        let revoked = Some(Revoked {
+            taken,
+            effect: Effect::of(answer.effective_everywhere, answer.pending_in),
+        });
+        let durability = Some(v1::Durability::name(answer.durability));
+        show(
+            context.format(),
+            &Bindings { bindings: after.into_iter().collect(), durability, revoked },
+        )?;
+        self.check(before.as_ref(), &grants, &left)
     }
 
-    async fn revoke(self, client: &Client) -> anyhow::Result<Bindings> {
-        let (caller, grants) = self.grants(client).await?;
-        let before = seen(client, &caller).await;
-        let missing = before.as_ref().and_then(|before| before.missing(&grants));
-        let request = v1::RevokeRolesRequest { caller, grants, ..Default::default() };
-        let answer = client.revoke_roles(request).await?;
-        if let Some(missing) = missing {
+    fn names(&self, role: i32) -> bool {
+        self.roles.is_empty() || self.roles.iter().any(|named| i32::from(*named) == role)
+    }
+
+    /// Fails if the caller keeps a role because it was revoked in the wrong scope. `left` are its grants of the named roles.
+    fn check(
+        &self,
+        before: Option<&Binding>,
+        asked: &[v1::Grant],
+        left: &[Grant],
+    ) -> anyhow::Result<()> {
+        let caller = &self.caller;
+        let kept = left.iter().map(Grant::in_words).collect::<Vec<_>>().join(", ");
+        if self.all && !left.is_empty() {
+            return Err(Error::Aborted(format!(
+                "{caller} was granted {kept} meanwhile; run the command again"
+            ))
+            .into());
+        }
+        let is_wrong_scope = |grant: &Grant| {
+            let mut same_role = left.iter().filter(|kept| kept.role == grant.role);
+            match before {
+                Some(before) => !before.grants.contains(grant) && same_role.next().is_some(),
+                // What was held is unknown. A key was named where the grant is on an instance, or the other way round.
+                None => same_role.any(|kept| kept.key_id.is_empty() != grant.key_id.is_empty()),
+            }
+        };
+        if let Some(grant) = asked.iter().map(Grant::of).find(is_wrong_scope) {
+            let text = format!(
+                "{caller} does not have {}, but still has {kept}; name that scope with --key or --instance, or pass --all",
+                grant.in_words()
+            );
+            return Err(Error::Precondition(text).into());
+        }
+        if !left.is_empty() {
+            eprintln!("twinkeep: {caller} still has {kept}");
+        } else if let Some(missing) =
+            before.filter(|_| !self.all).and_then(|before| before.missing(asked))
+        {
             eprintln!("twinkeep: {missing}");
         }
-        let durability = Some(v1::Durability::name(answer.durability));
-        let after = answer.binding.as_ref().map(Binding::of);
-        let taken = before.zip(after.as_ref()).and_then(|(before, after)| before.lost(after));
-        let effect = Effect::of(answer.effective_everywhere, answer.pending_in);
-        let revoked = Some(Revoked { taken, effect });
-        Ok(Bindings { bindings: after.into_iter().collect(), durability, revoked })
+        Ok(())
     }
 }
 
@@ -126,7 +236,7 @@ impl Issue {
         }
         let (csr_pem, private_key) = match &self.csr {
             Some(path) => {
-                let read = std::fs::read_to_string(path);
+                let read = input::text(path);
                 (read.with_context(|| format!("cannot read {}", path.display()))?, None)
             }
             None => {
@@ -189,13 +299,10 @@ impl Show for Issued {
     }
 }
 
-/// Returns what a caller holds, as far as the node that is asked knows. `None` for an administrator of one instance, who sees
-/// no list.
-async fn seen(client: &Client, caller: &str) -> Option<Binding> {
-    let bindings = all(client).await.ok()?;
-    let found = bindings.iter().find(|binding| binding.caller == caller).map(Binding::of);
-    let none = || Binding { caller: caller.to_owned(), revision: 0, grants: Vec::new() };
-    Some(found.unwrap_or_else(none))
+/// Returns what a caller holds, as far as the node that is asked knows.
+async fn held(client: &Client, caller: &str) -> anyhow::Result<v1::RoleBinding> {
+    let found = all(client).await?.into_iter().find(|binding| binding.caller == caller);
+    Ok(found.unwrap_or_else(|| v1::RoleBinding { caller: caller.to_owned(), ..Default::default() }))
 }
 
 async fn all(client: &Client) -> anyhow::Result<Vec<v1::RoleBinding>> {

@@ -16,6 +16,7 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::Admission;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::OrderFile;
+use twinkeep_pki::input;
 use twinkeep_pki::order::requested_key;
 
 use crate::output::{Format, Sink, document, time};
@@ -56,7 +57,7 @@ impl Order {
     /// Writes the order.
     pub(crate) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         self.sink.check_new("operators may have it to approve")?;
-        let csr_pem = std::fs::read_to_string(&self.csr)
+        let csr_pem = input::text(&self.csr)
             .with_context(|| format!("cannot read {}", self.csr.display()))?;
         if !stands_in(client, &self.zone).await? {
             eprintln!(
@@ -102,7 +103,7 @@ impl Admit {
     pub(crate) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         // The time to join begins with the admission.
         self.sink.check_folder()?;
-        let text = std::fs::read_to_string(&self.order)
+        let text = input::text(&self.order)
             .with_context(|| format!("cannot read {}", self.order.display()))?;
         let order = OrderFile::parse(&text)
             .with_context(|| format!("{} is not understood", self.order.display()))?;
@@ -244,7 +245,7 @@ pub(crate) fn approvals_of(argument: &str) -> anyhow::Result<Vec<Approval>> {
     if let Ok(approval) = argument.parse() {
         return Ok(vec![approval]);
     }
-    let text = std::fs::read_to_string(argument).with_context(|| {
+    let text = input::text(argument).with_context(|| {
         format!("`{argument}` is no approval, and no file with one that can be read")
     })?;
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -8,7 +8,7 @@ use twinkeep_client::v1;
 
 use crate::context::Context;
 use crate::offline;
-use crate::output::{Format, line, plain, time};
+use crate::output::{Format, line, plain, safe_json, time};
 use crate::yaml;
 
 /// Reads and checks audit logs.
@@ -69,7 +69,7 @@ impl Tail {
         while let Some(answer) = answers.next().await? {
             let record = answer.record.context("the answer holds no record")?;
             match context.format() {
-                Format::Json => line(&record.json)?,
+                Format::Json => line(&safe_json(&record.json))?,
                 Format::Yaml => line(format!("---\n{}", yaml(&record)?).trim_end())?,
                 Format::Table => line(&row(&record))?,
             }

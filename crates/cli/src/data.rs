@@ -7,6 +7,7 @@
 use twinkeep_client::v1;
 
 use crate::context::Context;
+use crate::crypto::input::pair;
 use crate::file::{self, Places, raw};
 
 /// Encrypts files of any size.
@@ -55,15 +56,6 @@ pub(crate) struct Decrypt {
     base64: bool,
 }
 
-fn pair(text: &str) -> Result<v1::ContextPair, String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => {
-            Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
-        }
-        _ => Err("write KEY=VALUE, for example --encryption-context table=customers".to_owned()),
-    }
-}
-
 impl Encrypt {
     /// Encrypts and writes what came of it.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
@@ -83,19 +75,5 @@ impl Decrypt {
             return raw::decrypt_text(context, key, pairs, &places).await;
         }
         file::decrypt(context, &key, &pairs, places).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn context_pairs_are_split_at_the_first_sign() {
-        let read = pair("table=a=b").unwrap();
-        assert_eq!((read.key.as_str(), read.value.as_str()), ("table", "a=b"));
-        assert_eq!(pair("empty=").unwrap().value, "");
-        assert!(pair("=value").is_err());
-        assert!(pair("word").is_err());
     }
 }

@@ -8,7 +8,7 @@ use twinkeep_client::{BuildError, Error, Outcome};
 
 /// How a caller gets a certificate.
 pub(crate) const NEW_CERTIFICATE: &str = "an admin issues a new one with `twinkeep access issue-certificate`; in a \
-                                          development cluster add `--as admin`";
+                                          development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order --help`";
 
 /// What went wrong, with a way out that its place alone knows: context of an error.
 #[derive(Debug, Clone, Copy)]
@@ -37,18 +37,22 @@ impl fmt::Display for Usage {
 
 /// Prints an error, what to do about it, and returns the exit code; see the table in `main.rs`.
 pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
-    // Whoever reads our output has seen enough.
+    // The reader of a stream has seen enough. Results that decide the exit code ignore a closed pipe instead (`output::show`).
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
-    eprintln!("twinkeep: {error:#}");
+    eprintln!("twinkeep: {}", crate::output::plain_lines(&format!("{error:#}")));
     if let Some(advice) = advice(error) {
         eprintln!("{advice}");
     }
     ExitCode::from(code(error))
 }
 
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
+pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    // A connection that broke is not a reader that left.
+    if error.chain().any(|cause| cause.is::<Error>() || cause.is::<tonic::transport::Error>()) {
+        return false;
+    }
     let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
     causes.any(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::net::UnixStream;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
+use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_pki::{PrivateKey, pem};
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 use twinkeep_proto::local::v1::{
@@ -256,7 +257,10 @@ pub(crate) async fn connect(socket: &Path) -> anyhow::Result<Channel> {
         .connect_timeout(Duration::from_secs(5))
         .connect_with_connector(tower::service_fn(move |_| {
             let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
+            async move {
+                let short = SocketPath::new(&path)?;
+                UnixStream::connect(short.as_path()).await.map(TokioIo::new)
+            }
         }))
         .await
         .with_context(|| {

@@ -15,6 +15,15 @@
 //! | 6         | no answer, or one that does not tell, and it may have happened: look before trying again |
 //! | 128 + n   | ended by signal n, such as Ctrl-C; no file is left unfinished          |
 
+/// Replaces the standard macro, which panics when standard error is closed: the work and its exit code matter more than a message.
+macro_rules! eprintln {
+    () => { eprintln!("") };
+    ($($argument:tt)+) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stderr(), $($argument)+);
+    }};
+}
+
 mod access;
 mod admission;
 mod audit;
@@ -91,7 +100,7 @@ enum Command {
     Heal(heal::Heal),
     /// Gives nodes a share of the unseal key, or the passphrase.
     Unseal(seal::Unseal),
-    /// Has nodes forget every key.
+    /// Seals nodes: clears keys from memory until they are unsealed.
     Seal(seal::Seal),
     /// Reads and checks audit logs.
     #[command(subcommand)]
@@ -104,7 +113,7 @@ enum Command {
     /// Works on recovery bundles.
     #[command(subcommand)]
     Recovery(offline::Recovery),
-    /// Begins a new life of a cluster that has lost its quorum for good.
+    /// Recovers a cluster after permanent quorum loss, or admin access after losing every admin certificate.
     #[command(subcommand)]
     Recover(recover::Recover),
     /// Makes operators' keys and approves orders with them.

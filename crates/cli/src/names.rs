@@ -2,6 +2,18 @@
 
 use twinkeep_client::v1;
 
+/// Names that AWS KMS and Alibaba Cloud KMS use for the same thing: the enum's prefix, their name, ours.
+const ALIASES: [(&str, &str, &str); 8] = [
+    ("KEY_SPEC_", "SYMMETRIC_DEFAULT", "AES_256"),
+    ("KEY_SPEC_", "ALIYUN_AES_256", "AES_256"),
+    ("KEY_SPEC_", "ECC_NIST_P256", "EC_P256"),
+    ("KEY_SPEC_", "ECC_NIST_P384", "EC_P384"),
+    ("KEY_SPEC_", "ECC_NIST_P521", "EC_P521"),
+    ("KEY_SPEC_", "ECC_SECG_P256K1", "EC_P256K1"),
+    ("KEY_SPEC_", "EC_P256K", "EC_P256K1"),
+    ("KEY_SPEC_", "ECC_NIST_EDWARDS25519", "ED25519"),
+];
+
 /// An enum of the protocol with its prefix.
 pub(crate) trait Named: Sized + Copy + TryFrom<i32> + 'static {
     /// What the protocol's names open with.
@@ -28,7 +40,10 @@ pub(crate) trait Named: Sized + Copy + TryFrom<i32> + 'static {
 
     /// Reads a name in any case, with `-` or `_`. The error lists all names.
     fn parse(text: &str) -> Result<Self, String> {
-        let name = text.to_uppercase().replace('-', "_");
+        let name = text.trim().to_uppercase().replace(['-', '/'], "_");
+        let alias =
+            ALIASES.iter().find(|(prefix, alias, _)| *prefix == Self::PREFIX && *alias == name);
+        let name = alias.map_or(name.as_str(), |(_, _, own)| own);
         Self::of_protocol(&format!("{}{name}", Self::PREFIX))
             .filter(|_| name != "UNSPECIFIED")
             .ok_or_else(|| format!("`{text}` is no {}; there are {}", Self::WHAT, Self::all()))
@@ -86,6 +101,17 @@ mod tests {
         assert_eq!(v1::Role::parse("key-admin"), Ok(v1::Role::KeyAdmin));
         assert_eq!(v1::KeySpec::name(1), "AES_256");
         assert_eq!(v1::KeySpec::name(999), "UNKNOWN");
+    }
+
+    #[test]
+    fn aws_and_alibaba_spellings_are_accepted() {
+        assert_eq!(v1::KeySpec::parse("Aliyun_AES_256"), Ok(v1::KeySpec::Aes256));
+        assert_eq!(v1::KeyUsage::parse("ENCRYPT/DECRYPT"), Ok(v1::KeyUsage::EncryptDecrypt));
+        assert_eq!(v1::KeyUsage::parse("SIGN/VERIFY"), Ok(v1::KeyUsage::SignVerify));
+        assert_eq!(v1::Algorithm::parse("SYMMETRIC_DEFAULT"), Ok(v1::Algorithm::SymmetricDefault));
+        for (_, alias, own) in ALIASES {
+            assert_eq!(v1::KeySpec::parse(alias).unwrap().short(), own);
+        }
     }
 
     #[test]

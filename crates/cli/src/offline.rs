@@ -47,7 +47,7 @@ pub(crate) enum Operator {
         #[arg(long, value_name = "FILE", conflicts_with = "out")]
         public: Option<PathBuf>,
     },
-    /// Shows the order to admit a node or to recover the cluster, signs it, and prints the approval.
+    /// Shows an order to admit a node, recover the cluster or recover admin access, signs it, and prints the approval.
     Approve {
         /// The operator's key file.
         #[arg(long, value_name = "FILE")]
@@ -55,7 +55,7 @@ pub(crate) enum Operator {
         /// The operator's name, as the cluster has it.
         #[arg(long)]
         name: String,
-        /// The order, as `twinkeep cluster order` or `twinkeep recover plan` wrote it.
+        /// The order, from `twinkeep cluster order`, `recover plan` or `recover admin-order`.
         order: PathBuf,
     },
 }

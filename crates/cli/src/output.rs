@@ -9,6 +9,8 @@ use anyhow::{Context, bail};
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use twinkeep_pki::text::is_unsafe;
+pub(crate) use twinkeep_pki::text::plain;
 use twinkeep_report::Report;
 
 use crate::yaml;
@@ -34,43 +36,86 @@ impl Format {
 
 /// Something that can be shown to people.
 pub(crate) trait Show: Serialize {
+    /// Whether [`Self::table`] writes colours. It then has to escape what it shows by itself.
+    const STYLED: bool = false;
+
     /// Writes it for people.
     fn table(&self, out: &mut dyn Write) -> io::Result<()>;
 }
 
-/// Prints a result.
+/// Prints a result. A closed pipe is no error, so the command goes on to its own exit code.
 pub(crate) fn show(format: Format, result: &impl Show) -> anyhow::Result<()> {
-    let mut out = io::stdout().lock();
     match format {
-        Format::Table => result.table(&mut out)?,
-        _ => out.write_all(encoded(format, result)?.as_bytes())?,
+        Format::Table => unless_closed(print(table(result)?.as_bytes())),
+        _ => document(format, result),
     }
-    Ok(out.flush()?)
 }
 
 /// Prints a result for programs, where people get something else, such as a file's bytes.
 pub(crate) fn document(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
-    let mut out = io::stdout().lock();
-    out.write_all(encoded(format, result)?.as_bytes())?;
-    Ok(out.flush()?)
+    let text = match format {
+        Format::Yaml => yaml::document(&serde_json::to_value(result)?),
+        _ => safe_json(&serde_json::to_string_pretty(result)?) + "\n",
+    };
+    unless_closed(print(text.as_bytes()))
 }
 
-fn encoded(format: Format, result: &impl Serialize) -> anyhow::Result<String> {
+/// Prints one result of many, as they come. A closed pipe is an error, which ends the stream.
+pub(crate) fn show_next(format: Format, result: &impl Show) -> anyhow::Result<()> {
+    let text = match format {
+        Format::Table => table(result)?,
+        _ => streamed(format, result)?,
+    };
+    Ok(print(text.as_bytes())?)
+}
+
+/// Prints the document for one step of work that has to go on if nobody reads it. Prints nothing for people.
+pub(crate) fn step_done(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
+    match format {
+        Format::Table => Ok(()),
+        _ => unless_closed(print(streamed(format, result)?.as_bytes())),
+    }
+}
+
+fn streamed(format: Format, result: &impl Serialize) -> anyhow::Result<String> {
     Ok(match format {
-        Format::Yaml => yaml::document(&serde_json::to_value(result)?),
-        _ => serde_json::to_string_pretty(result)? + "\n",
+        Format::Yaml => format!("---\n{}", yaml::document(&serde_json::to_value(result)?)),
+        _ => safe_json(&serde_json::to_string(result)?) + "\n",
     })
 }
 
-/// Prints one result of many, as they come.
-pub(crate) fn show_next(format: Format, result: &impl Show) -> anyhow::Result<()> {
+fn table<S: Show>(result: &S) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    result.table(&mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(if S::STYLED { text.into_owned() } else { plain_lines(&text) })
+}
+
+/// Writes to standard output.
+pub(crate) fn print(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    match format {
-        Format::Table => result.table(&mut out)?,
-        Format::Json => writeln!(out, "{}", serde_json::to_string(result)?)?,
-        Format::Yaml => write!(out, "---\n{}", yaml::document(&serde_json::to_value(result)?))?,
+    out.write_all(bytes)?;
+    out.flush()
+}
+
+/// Ignores that the reader of standard output has gone.
+pub(crate) fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
+    match printed {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        printed => Ok(printed?),
     }
-    Ok(out.flush()?)
+}
+
+/// Escapes the characters that JSON allows in strings and a terminal would act on. The value stays the same.
+pub(crate) fn safe_json(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for c in json.chars() {
+        match c != '\n' && is_unsafe(c) {
+            true => out += &format!("\\u{:04x}", u32::from(c)),
+            false => out.push(c),
+        }
+    }
+    out
 }
 
 /// What a command did, in words, where there is nothing else to say.
@@ -111,13 +156,14 @@ pub(crate) fn columns<const N: usize>(
     rows: &[[String; N]],
 ) -> io::Result<()> {
     let head = head.map(str::to_owned);
+    let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| plain(cell))).collect();
     let mut widths = [0; N];
-    for row in std::iter::once(&head).chain(rows) {
+    for row in std::iter::once(&head).chain(&rows) {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
     }
-    for row in std::iter::once(&head).chain(rows) {
+    for row in std::iter::once(&head).chain(&rows) {
         let mut text = String::new();
         for (width, cell) in widths.iter().zip(row) {
             let pad = width - cell.chars().count();
@@ -129,9 +175,19 @@ pub(crate) fn columns<const N: usize>(
     Ok(())
 }
 
-/// Makes free text safe for a terminal: what others wrote must not move its cursor.
-pub(crate) fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+/// Escapes a text as [`plain`] does, but keeps its line breaks.
+pub(crate) fn plain_lines(text: &str) -> String {
+    text.split('\n').map(plain).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns a path with its control characters escaped.
+pub(crate) fn shown(path: &Path) -> String {
+    plain(&path.to_string_lossy())
+}
+
+/// Returns the file that an output option names; `None` for standard output, which `-` stands for.
+pub(crate) fn named_file(option: Option<&Path>) -> Option<&Path> {
+    option.filter(|path| path.as_os_str() != "-")
 }
 
 /// Writes milliseconds since 1970 as RFC 3339 in UTC.
@@ -145,22 +201,26 @@ pub(crate) fn time(unix_ms: u64) -> String {
 /// Where bytes go.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Sink {
-    /// File to write instead of standard output. It is replaced as a whole.
+    /// File to write instead of standard output (`-`). It is replaced as a whole.
     #[arg(short = 'o', long = "out", value_name = "FILE")]
     path: Option<std::path::PathBuf>,
 }
 
 impl Sink {
+    fn path(&self) -> Option<&Path> {
+        named_file(self.path.as_deref())
+    }
+
     /// Whether bytes go to a file.
     pub(crate) fn is_file(&self) -> bool {
-        self.path.is_some()
+        self.path().is_some()
     }
 
     /// Refuses a file that is there; `why` it is not to be lost.
     pub(crate) fn check_new(&self, why: &str) -> anyhow::Result<()> {
-        match &self.path {
+        match self.path() {
             Some(path) if path.is_file() => {
-                bail!("{} exists, and {why}: name another file, or delete it", path.display())
+                bail!("{} exists, and {why}: name another file, or delete it", shown(path))
             }
             _ => self.check_folder(),
         }
@@ -168,7 +228,7 @@ impl Sink {
 
     /// Refuses a file in a folder that is not there, before there is anything to lose.
     pub(crate) fn check_folder(&self) -> anyhow::Result<()> {
-        let folder = self.path.as_deref().and_then(Path::parent);
+        let folder = self.path().and_then(Path::parent);
         match folder.filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
             Some(folder) => bail!("there is no folder {}: make it first", folder.display()),
             None => Ok(()),
@@ -177,13 +237,9 @@ impl Sink {
 
     /// Writes bytes; a new file can be read by its owner alone if it is `private`.
     pub(crate) fn write(&self, bytes: &[u8], private: bool) -> anyhow::Result<()> {
-        match &self.path {
+        match self.path() {
             Some(path) => replace(path, bytes, if private { 0o600 } else { 0o644 }),
-            None => {
-                let mut out = io::stdout().lock();
-                out.write_all(bytes)?;
-                Ok(out.flush()?)
-            }
+            None => Ok(print(bytes)?),
         }
     }
 }
@@ -198,9 +254,9 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()
     if is_stream(path) {
         let written =
             OpenOptions::new().write(true).open(path).and_then(|mut to| to.write_all(bytes));
-        return written.with_context(|| format!("cannot write to {}", path.display()));
+        return written.with_context(|| format!("cannot write to {}", shown(path)));
     }
-    let Some(name) = path.file_name() else { bail!("{} is not a file", path.display()) };
+    let Some(name) = path.file_name() else { bail!("{} is not a file", shown(path)) };
     let mut draft_name = name.to_owned();
     draft_name.push(format!(".{}.tmp", std::process::id()));
     let draft = path.with_file_name(draft_name);
@@ -215,7 +271,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()
         // It may never have been made; what counts is the first error.
         fs::remove_file(&draft).ok();
     }
-    written.with_context(|| format!("cannot write {}", path.display()))
+    written.with_context(|| format!("cannot write {}", shown(path)))
 }
 
 #[cfg(test)]
@@ -241,7 +297,15 @@ mod tests {
 
     #[test]
     fn text_of_others_moves_no_cursor() {
-        assert_eq!(plain("a\u{1b}[2Jb\nc\u{9b}d"), "a [2Jb c d");
+        let hostile = "a\u{1b}[2Jb\nc\u{9b}d\u{202e}e";
+        let mut out = Vec::new();
+        columns(&mut out, ["NAME"], &[[hostile.to_owned()]]).unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), "NAME\na\\u{1b}[2Jb\\nc\\u{9b}d\\u{202e}e\n");
+        let json = streamed(Format::Json, &hostile).unwrap();
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), hostile);
+        for text in [json, streamed(Format::Yaml, &hostile).unwrap()] {
+            assert!(!text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{text:?}");
+        }
     }
 
     #[test]

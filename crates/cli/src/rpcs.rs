@@ -56,6 +56,7 @@ const WAYS: &[(&str, Way)] = &[
     ("UndrainZone", Command("zone undrain")),
     ("PreferZone", Command("zone prefer")),
     ("RaiseClusterVersion", Command("cluster raise-version")),
+    ("SetClusterClock", Command("cluster set-clock")),
     ("SaveSnapshot", Command("cluster snapshot save")),
     ("Unseal", Command("unseal")),
     ("Seal", Command("seal")),

@@ -1,7 +1,7 @@
 //! `twinkeep unseal` and `twinkeep seal`. Shares and passphrases are read without echo or from a file.
 
 use std::fs::File;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -9,6 +9,7 @@ use futures::future::join_all;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
+use twinkeep_pki::input::{self, secret_line};
 use twinkeep_proto::local::v1::{self as local, unseal_request};
 use zeroize::Zeroizing;
 
@@ -16,11 +17,6 @@ use crate::context::Context;
 use crate::exit::Advice;
 use crate::init;
 use crate::output::{Show, columns, plain, said, show};
-
-/// Longest share or passphrase, in bytes.
-const SECRET_MAX: usize = 4096;
-/// What the text of a share opens with.
-const SHARE_PREFIX: &str = "tkshare1";
 
 /// Unseals.
 #[derive(Debug, clap::Args)]
@@ -46,7 +42,7 @@ pub(crate) struct Seal {
     /// Nodes to seal, `address:port`.
     #[arg(required_unless_present = "all", value_parser = address)]
     nodes: Vec<String>,
-    /// Seals every configured node: the cluster then serves nobody.
+    /// Finds and seals every data node: the cluster then serves nobody. Fails unless all are sealed.
     #[arg(long, conflicts_with = "nodes", requires = "yes")]
     all: bool,
     /// Says that `--all` is meant.
@@ -55,7 +51,7 @@ pub(crate) struct Seal {
 }
 
 fn address(text: &str) -> Result<String, &'static str> {
-    let port = text.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
+    let port = text.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port.parse::<u16>());
     if matches!(port, Some(Ok(_))) { Ok(text.to_owned()) } else { Err("write ADDRESS:PORT") }
 }
 
@@ -70,9 +66,9 @@ impl Unseal {
             v1::UnsealRequest { forget_shares: true, ..Default::default() }
         } else {
             let secret = read_secret(self.from)?;
-            match secret.starts_with(SHARE_PREFIX) {
-                true => v1::UnsealRequest { share: secret.to_string(), ..Default::default() },
-                false => v1::UnsealRequest { passphrase: secret.to_string(), ..Default::default() },
+            match input::as_share(&secret) {
+                Some(share) => v1::UnsealRequest { share: share.to_owned(), ..Default::default() },
+                None => v1::UnsealRequest { passphrase: secret.to_string(), ..Default::default() },
             }
         };
         let nodes = if self.nodes.is_empty() { configured } else { self.nodes };
@@ -117,9 +113,9 @@ async fn unseal_at(
     socket: &Path,
     text: Zeroizing<String>,
 ) -> anyhow::Result<()> {
-    let secret = match text.starts_with(SHARE_PREFIX) {
-        true => unseal_request::Secret::Share(text.to_string()),
-        false => unseal_request::Secret::Passphrase(text.to_string()),
+    let secret = match input::as_share(&text) {
+        Some(share) => unseal_request::Secret::Share(share.to_owned()),
+        None => unseal_request::Secret::Passphrase(text.to_string()),
     };
     let channel = init::connect(socket).await?;
     let request = local::UnsealRequest { secret: Some(secret) };
@@ -139,14 +135,37 @@ impl Seal {
     /// Seals each node.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, configured) = context.connect()?;
-        let nodes = if self.all { configured } else { self.nodes };
+        let mut nodes = if self.all { configured } else { self.nodes };
+        let mut listed = Ok(());
+        if self.all {
+            // The configured nodes are sealed even if the others cannot be found.
+            listed = data_nodes(&client).await.map(|members| {
+                let others: Vec<_> =
+                    members.into_iter().filter(|address| !nodes.contains(address)).collect();
+                nodes.extend(others);
+            });
+        }
         let call = async |node: Client| {
             node.seal(v1::SealRequest::default()).await?;
             Ok("sealed".to_owned())
         };
         let sealed = each(context, &client, &nodes, call).await;
-        advise(sealed, is_unreached, MAY_GO_ON)
+        advise(sealed, is_unreached, MAY_GO_ON)?;
+        listed.context("the members could not be listed, so nodes that are not configured may still be unsealed")
     }
+}
+
+/// Returns the client addresses of all data nodes.
+async fn data_nodes(client: &Client) -> Result<Vec<String>, twinkeep_client::Error> {
+    let members = client.list_members(v1::ListMembersRequest::default()).await?.members;
+    let is_data = |member: &v1::Member| {
+        member.role() == v1::NodeRole::Data && member.standing() != v1::Standing::Removed
+    };
+    Ok(members
+        .into_iter()
+        .filter(is_data)
+        .filter_map(|member| Some(member.placement?.client_address))
+        .collect())
 }
 
 /// What to do about a node that could not be told to seal itself.
@@ -231,22 +250,23 @@ pub(crate) fn read_line(path: Option<PathBuf>, what: &str) -> anyhow::Result<Zer
     let secret = match path {
         Some(path) => {
             let file = File::open(&path);
-            first_line(io::BufReader::new(
+            secret_line(io::BufReader::new(
                 file.with_context(|| format!("cannot read {}", path.display()))?,
             ))
         }
         None if io::stdin().is_terminal() => ask(what),
-        None => first_line(io::stdin().lock()),
+        None => secret_line(io::stdin().lock()),
     };
     secret.with_context(|| format!("cannot read the {what}"))
 }
 
 fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
     let secret = read_line(path, "share or passphrase")?;
-    if secret.is_empty() {
+    let visible = input::without_bom(&secret).trim_start();
+    if visible.is_empty() {
         bail!("no share and no passphrase was given");
     }
-    if OTHERS.iter().any(|beginning| secret.starts_with(beginning)) {
+    if OTHERS.iter().any(|beginning| visible.starts_with(beginning)) {
         bail!(
             "that is a key, a certificate or a recovery bundle, and opens no seal: give a share, which begins with \
              `tkshare1`, or the passphrase"
@@ -259,7 +279,7 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
 fn ask(what: &str) -> io::Result<Zeroizing<String>> {
     eprint!("{what}: ");
     let quiet = Quiet::begin()?;
-    let line = first_line(io::stdin().lock());
+    let line = secret_line(io::stdin().lock());
     drop(quiet);
     eprintln!();
     line
@@ -287,27 +307,15 @@ impl Drop for Quiet {
     }
 }
 
-/// Reads up to the end of the line, into a buffer that never grows.
-fn first_line(source: impl BufRead) -> io::Result<Zeroizing<String>> {
-    let mut line = Zeroizing::new(String::with_capacity(SECRET_MAX + 1));
-    source.take(SECRET_MAX as u64 + 1).read_line(&mut line)?;
-    if line.len() > SECRET_MAX {
-        return Err(io::Error::other(format!("the line is longer than {SECRET_MAX} bytes")));
-    }
-    let len = line.trim_end().len();
-    line.truncate(len);
-    Ok(line)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn secret_is_the_first_line_without_its_end() {
-        assert_eq!(*first_line(&b"tkshare1abc\r\nmore"[..]).unwrap(), "tkshare1abc");
-        assert_eq!(*first_line(&b"pass phrase"[..]).unwrap(), "pass phrase");
-        assert!(first_line(&[b'x'; SECRET_MAX + 1][..]).is_err());
+        assert_eq!(*secret_line(&b"tkshare1abc\r\nmore"[..]).unwrap(), "tkshare1abc");
+        assert_eq!(*secret_line(&b"pass phrase"[..]).unwrap(), "pass phrase");
+        assert!(secret_line(&[b'x'; input::LINE_BYTES_MAX + 1][..]).is_err());
     }
 
     fn refused(message: &str) -> anyhow::Error {

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tonic::transport::Endpoint;
 use tonic::transport::Uri;
 use twinkeep_pki::credential::CredentialError;
+use twinkeep_pki::input;
 use twinkeep_pki::pem::{self, NotPem};
 use twinkeep_pki::tls::{self, ConfigError};
 use twinkeep_pki::{Connector, Credential};
@@ -124,7 +125,7 @@ impl fmt::Debug for Builder {
 }
 
 impl Builder {
-    /// Adds a node by its `address:port` or `name:port`.
+    /// Adds a node by its `address:port` or `name:port`, with or without `https://`.
     #[must_use]
     pub fn endpoint(mut self, address: impl Into<String>) -> Self {
         self.endpoints.push((address.into(), None));
@@ -256,7 +257,7 @@ impl Builder {
     ///
     /// # Panics
     /// Outside a Tokio runtime.
-    pub fn build(self) -> Result<Client, BuildError> {
+    pub fn build(mut self) -> Result<Client, BuildError> {
         let roots = self.read_roots()?;
         let own = self.read_identity()?.map(Arc::new);
         let memory = Arc::new(self.read_memory()?);
@@ -265,7 +266,8 @@ impl Builder {
         if self.endpoints.is_empty() {
             return Err(BuildError::NoEndpoint);
         }
-        for (address, _) in &self.endpoints {
+        for (address, _) in &mut self.endpoints {
+            *address = host_and_port(address).to_owned();
             check_endpoint(address)?;
         }
         let dialler = Dialler::new(connector, self.connect_limit);
@@ -309,7 +311,8 @@ impl Builder {
         let text = match self.roots.as_ref().ok_or(BuildError::NoRoot)? {
             Roots::Pem(text) => text.clone(),
             Roots::File(path) => {
-                fs::read(path).map_err(|source| BuildError::Read { path: path.clone(), source })?
+                let read = input::pem(path, input::TEXT_BYTES_MAX);
+                read.map_err(|source| BuildError::Read { path: path.clone(), source })?.to_vec()
             }
         };
         Ok(pem::read_certificates(&text)?)
@@ -341,6 +344,17 @@ fn dial(dialler: Dialler, keep_alive: Duration) -> Dial {
     })
 }
 
+/// Removes the `https://` and trailing slash of an endpoint that is written as a URL.
+pub(crate) fn host_and_port(endpoint: &str) -> &str {
+    let endpoint = endpoint.trim();
+    match endpoint.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => {
+            rest.strip_suffix('/').unwrap_or(rest)
+        }
+        _ => endpoint,
+    }
+}
+
 fn check_endpoint(address: &str) -> Result<(), BuildError> {
     let refused = || BuildError::Endpoint(address.to_owned());
     let uri: Uri = format!("http://{address}").parse().map_err(|_| refused())?;
@@ -367,6 +381,8 @@ mod tests {
     fn endpoint_is_a_host_and_a_port_and_nothing_else() {
         for good in ["127.0.1.11:7101", "[::1]:7101", "kms.example:443"] {
             check_endpoint(good).unwrap();
+            assert_eq!(host_and_port(&format!("HTTPS://{good}/")), good);
+            assert!(check_endpoint(host_and_port(&format!("http://{good}"))).is_err());
         }
         for bad in
             ["", "host", "host:", "host:0", "host:x", "https://host:1", "host:1/x", "u@host:1"]

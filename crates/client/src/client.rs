@@ -158,7 +158,7 @@ impl Client {
     /// answering node, such as [`Self::unseal`]. `None` if the address is none.
     #[must_use]
     pub fn at(&self, address: &str) -> Option<Self> {
-        let node = self.shared.pool.at(address)?;
+        let node = self.shared.pool.at(crate::builder::host_and_port(address))?;
         Some(Self { only: Some(node), ..self.clone() })
     }
 
@@ -368,6 +368,8 @@ calls! { ClusterServiceClient:
     /// Lets the cluster behave as newer software does; what it has reached already does no harm.
     raise_cluster_version(RaiseClusterVersionRequest) -> RaiseClusterVersionResponse:
         |_| Safety::Repeatable;
+    /// Sets the replicated clock back to the nodes' time, if it is ahead.
+    set_cluster_clock(SetClusterClockRequest) -> SetClusterClockResponse: |_| Safety::Repeatable;
     /// Gives the answering node a share or the passphrase; see [`Self::at`].
     unseal(UnsealRequest) -> UnsealResponse: |_| Safety::Once;
     /// Seals the answering node; see [`Self::at`].

@@ -140,6 +140,7 @@ common! {
     UndrainZoneRequest => UndrainZoneResponse;
     PreferZoneRequest => PreferZoneResponse;
     RaiseClusterVersionRequest => RaiseClusterVersionResponse;
+    SetClusterClockRequest => SetClusterClockResponse;
     SaveSnapshotRequest => SaveSnapshotResponse;
     UnsealRequest => UnsealResponse;
     SealRequest => SealResponse;

@@ -76,6 +76,8 @@ closed_set! {
         SaveSnapshot = 44, "SAVE_SNAPSHOT";
         /// `ClusterService.RaiseClusterVersion`.
         RaiseClusterVersion = 45, "RAISE_CLUSTER_VERSION";
+        /// `ClusterService.SetClusterClock`.
+        SetClusterClock = 46, "SET_CLUSTER_CLOCK";
         /// `InstanceService.CreateInstance`.
         CreateInstance = 48, "CREATE_INSTANCE";
         /// `InstanceService.DescribeInstance`.
@@ -169,6 +171,7 @@ impl Role {
                     | P::PreferZone
                     | P::SaveSnapshot
                     | P::RaiseClusterVersion
+                    | P::SetClusterClock
                     | P::ListInstances
                     | P::DescribeHsm
                     | P::ListHsmOrphans

@@ -152,7 +152,7 @@ impl SignedBatch {
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Batch {
     /// Refused as a whole once the replicated clock is past this, so that nobody can hold a batch back
-    /// for later: the proposer's clock and [`Batch::LIFE_MS`].
+    /// for later: see [`Batch::expiry`].
     #[n(0)]
     pub not_after_ms: UnixMs,
     /// The commands.
@@ -167,6 +167,13 @@ impl Batch {
     pub const COMMANDS_MAX: usize = 256;
     /// Most bytes of an encoded batch; a larger one is refused by every node.
     pub const BYTES_MAX: usize = 1 << 20;
+
+    /// Returns the expiry of a batch that is signed now. It counts from the replicated clock while that is ahead of the wall clock,
+    /// so that writes go on after a wrong time has been corrected.
+    #[must_use]
+    pub fn expiry(wall_ms: UnixMs, replicated_ms: UnixMs) -> UnixMs {
+        wall_ms.max(replicated_ms).saturating_add(Self::LIFE_MS)
+    }
 
     /// Returns the bytes to sign.
     #[must_use]
@@ -349,6 +356,16 @@ pub enum Command {
     /// A change that has to do with an HSM.
     #[n(15)]
     Hsm(#[n(0)] Box<crate::hsm::Change>),
+    /// Sets the replicated clock back, after wrong wall clocks moved it into the future.
+    #[n(16)]
+    SetClock {
+        /// The new time.
+        #[n(0)]
+        unix_ms: UnixMs,
+        /// The replicated time that the proposer saw. At any other, the command changes nothing.
+        #[n(1)]
+        expected_ms: UnixMs,
+    },
 }
 
 impl Command {
@@ -358,6 +375,7 @@ impl Command {
         match self {
             Self::Genesis(_) => ("begin the cluster", None),
             Self::Clock { .. } => ("move the clock", None),
+            Self::SetClock { unix_ms, .. } => ("set the clock back", Some(unix_ms.to_string())),
             Self::CreateInstance(new) => ("create an instance", Some(new.id.to_string())),
             Self::CreateKey(new) => ("create a key", Some(new.id.to_string())),
             Self::MoveKey { key, event, .. } => (event.as_str(), Some(key.to_string())),

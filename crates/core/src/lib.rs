@@ -10,6 +10,7 @@
 //! reused; `tests/golden.rs` holds the bytes.
 
 pub mod access;
+pub mod admin_recovery;
 pub mod admission;
 pub mod apply;
 pub mod clock;

@@ -61,7 +61,9 @@ pub enum Refusal {
     #[n(2)]
     Unsigned,
     /// It was held back too long.
-    #[error("the batch was good until {not_after_ms}, and it is {now_ms}")]
+    #[error(
+        "the change expired before it was applied: it was valid until {not_after_ms}, and the cluster time is {now_ms} (unix ms); retry, and check the clocks with `twinkeep doctor`"
+    )]
     #[n(3)]
     Expired {
         /// How long it was good.
@@ -344,6 +346,10 @@ pub enum Refusal {
         #[from]
         crate::hsm::Refusal,
     ),
+    /// The replicated clock changed after the command to set it back was signed.
+    #[error("the replicated clock changed meanwhile; try again")]
+    #[n(39)]
+    ClockMoved,
 }
 
 /// Returns how much later the one is, in seconds rounded up.

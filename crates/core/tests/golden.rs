@@ -432,4 +432,20 @@ fn cluster_and_access_commands_keep_their_encoding() {
     let changes = vec![StandingChange { node: node().id, to: Standing::Removed, expected }];
     check("set-standings", &Command::SetStandings { changes });
     check("raise-version", &Command::RaiseVersion { to: ClusterVersion(7), expected });
+    check(
+        "set-clock",
+        &Command::SetClock { unix_ms: 1_800_000_000_000, expected_ms: 1_900_000_000_000 },
+    );
+}
+
+#[test]
+fn admin_order_is_signed_as_documented() {
+    let order = twinkeep_core::admin_recovery::AdminOrder {
+        cluster: ClusterId::from_bytes([0x10; 16]),
+        incarnation: Incarnation::FIRST,
+        caller: caller(),
+        spki_sha256: [0x20; 32],
+        expires_ms: 1_800_000_000_000,
+    };
+    check_bytes("admin-order", &order.message());
 }

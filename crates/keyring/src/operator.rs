@@ -12,6 +12,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use twinkeep_core::admin_recovery::AdminOrder;
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
@@ -88,6 +89,12 @@ impl Identity {
     /// Approves an order to recover the cluster in an operator's name.
     #[must_use]
     pub fn approve_recovery(&self, operator: CallerName, order: &RecoveryOrder) -> Approval {
+        self.approve_message(operator, &order.message())
+    }
+
+    /// Approves an order to recover admin access in an operator's name.
+    #[must_use]
+    pub fn approve_admin(&self, operator: CallerName, order: &AdminOrder) -> Approval {
         self.approve_message(operator, &order.message())
     }
 

@@ -137,7 +137,7 @@ impl EndpointConfig {
 }
 
 fn read(path: &Path) -> Result<String, Fault> {
-    std::fs::read_to_string(path).map_err(|error| unfit(path, error))
+    twinkeep_pki::input::text(path).map_err(|error| unfit(path, error))
 }
 
 fn unfit(path: &Path, problem: impl Display) -> Fault {

@@ -24,9 +24,10 @@ use crate::authority::Hosts;
 use crate::certificate::{Facts, InvalidCertificate, parse as parse_certificate};
 use crate::identity::Identity;
 use crate::key::{PrivateKey, PublicKey};
+use crate::{input, pem};
 
 /// Longest certificate or key file that is read, in bytes.
-const FILE_BYTES_MAX: u64 = 64 << 10;
+const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// Why a certificate and key cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +53,12 @@ pub enum CredentialError {
     /// There is no private key of a known kind in the PEM text.
     #[error("no usable private key in the PEM text")]
     NoKey,
+    /// The private key is password-protected.
+    #[error(
+        "the private key is encrypted: write a decrypted copy with `openssl pkey -in KEY -out PLAIN.key`, and keep that \
+         at mode 0600"
+    )]
+    EncryptedKey,
     /// The first certificate is not one of ours.
     #[error("the certificate")]
     Certificate(#[from] InvalidCertificate),
@@ -119,8 +126,20 @@ impl Credential {
         now_unix: u64,
     ) -> Result<Self, CredentialError> {
         let files = Files { chain: chain.into(), key: key.into() };
-        let current = ArcSwap::from_pointee(read(&files, now_unix)?);
+        let current = ArcSwap::from_pointee(read(&files, Some(now_unix))?);
         Ok(Self { current, files: Some(files) })
+    }
+
+    /// As [`Self::from_files`], but accepts a certificate that is expired or not yet valid, for a holder that can replace it.
+    ///
+    /// # Errors
+    /// [`CredentialError`] with the first thing that is wrong.
+    pub fn from_files_at_any_time(
+        chain: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Self, CredentialError> {
+        let files = Files { chain: chain.into(), key: key.into() };
+        Ok(Self { current: ArcSwap::from_pointee(read(&files, None)?), files: Some(files) })
     }
 
     /// Takes PEM texts of the chain and of the private key.
@@ -128,7 +147,7 @@ impl Credential {
     /// # Errors
     /// [`CredentialError`] with the first thing that is wrong.
     pub fn from_pem(chain: &[u8], key: &[u8], now_unix: u64) -> Result<Self, CredentialError> {
-        let current = ArcSwap::from_pointee(parse(chain, key, now_unix)?);
+        let current = ArcSwap::from_pointee(parse(chain, key, Some(now_unix))?);
         Ok(Self { current, files: None })
     }
 
@@ -142,7 +161,7 @@ impl Credential {
         now_unix: u64,
     ) -> Result<Self, CredentialError> {
         let der = PrivatePkcs8KeyDer::from(key.danger_pkcs8()).into();
-        let current = ArcSwap::from_pointee(check(chain, &der, now_unix)?);
+        let current = ArcSwap::from_pointee(check(chain, &der, Some(now_unix))?);
         Ok(Self { current, files: None })
     }
 
@@ -153,7 +172,7 @@ impl Credential {
     /// [`CredentialError::OtherIdentity`] when they are for somebody else.
     pub fn reload(&self, now_unix: u64) -> Result<Facts, CredentialError> {
         let files = self.files.as_ref().ok_or(CredentialError::NoFiles)?;
-        let new = read(files, now_unix)?;
+        let new = read(files, Some(now_unix))?;
         let expected = self.facts().identity;
         if new.facts.identity != expected {
             return Err(CredentialError::OtherIdentity {
@@ -211,7 +230,7 @@ impl ResolvesClientCert for Credential {
     }
 }
 
-fn read(files: &Files, now_unix: u64) -> Result<Current, CredentialError> {
+fn read(files: &Files, now_unix: Option<u64>) -> Result<Current, CredentialError> {
     let key = read_key(&files.key)?;
     parse(&read_file(&files.chain)?, &key, now_unix)
 }
@@ -223,34 +242,31 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
     if metadata.permissions().mode() & OTHERS != 0 {
         return Err(CredentialError::KeyExposed { path: path.to_owned() });
     }
-    read_file(path).map(Zeroizing::new)
+    read_file(path)
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, CredentialError> {
-    let read_error = |source| CredentialError::Read { path: path.to_owned(), source };
-    let len = fs::metadata(path).map_err(read_error)?.len();
-    if len > FILE_BYTES_MAX {
-        let why = format!("{len} bytes are over the limit of {FILE_BYTES_MAX}");
-        return Err(read_error(io::Error::other(why)));
+fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
+    input::pem(path, FILE_BYTES_MAX)
+        .map_err(|source| CredentialError::Read { path: path.to_owned(), source })
+}
+
+fn parse(chain: &[u8], key: &[u8], now_unix: Option<u64>) -> Result<Current, CredentialError> {
+    let chain = pem::read_certificates(chain).map_err(|_| CredentialError::NoCertificate)?;
+    if pem::is_encrypted_key(key) {
+        return Err(CredentialError::EncryptedKey);
     }
-    fs::read(path).map_err(read_error)
-}
-
-fn parse(chain: &[u8], key: &[u8], now_unix: u64) -> Result<Current, CredentialError> {
-    let chain = CertificateDer::pem_slice_iter(chain)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|_| CredentialError::NoCertificate)?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| CredentialError::NoKey)?;
+    let key =
+        PrivateKeyDer::from_pem_slice(&pem::normalized(key)).map_err(|_| CredentialError::NoKey)?;
     check(chain, &Zeroizing::new(key), now_unix)
 }
 
 fn check(
     chain: Vec<CertificateDer<'static>>,
     key: &PrivateKeyDer<'_>,
-    now_unix: u64,
+    now_unix: Option<u64>,
 ) -> Result<Current, CredentialError> {
     let facts = Facts::of(chain.first().ok_or(CredentialError::NoCertificate)?)?;
-    if !facts.valid_at(now_unix) {
+    if let Some(now_unix) = now_unix.filter(|now| !facts.valid_at(*now)) {
         return Err(CredentialError::Validity {
             not_before_unix: facts.not_before_unix,
             not_after_unix: facts.not_after_unix,

@@ -13,6 +13,7 @@
 //! The crate reads no clock but the one inside rustls: times of validity are unix seconds given by the
 //! caller.
 
+mod admin_order;
 mod ahead;
 pub mod authority;
 pub mod certificate;
@@ -23,16 +24,19 @@ mod domain;
 mod door;
 mod gather;
 pub mod identity;
+pub mod input;
 pub mod key;
 pub mod net;
 pub mod order;
 pub mod pem;
 mod recovery_order;
 pub mod server;
+pub mod socket_path;
 pub mod text;
 pub mod tls;
 pub mod verify;
 
+pub use admin_order::AdminOrderFile;
 pub use authority::{Authority, Callers, Endpoints, Nodes, Validity};
 pub use certificate::Facts;
 pub use connect::Connector;

@@ -33,7 +33,7 @@ pub fn danger_private_key(key: &PrivateKey) -> Zeroizing<String> {
 /// # Errors
 /// [`NotPem`] when the text is damaged or holds no certificate.
 pub fn read_certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, NotPem> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalized(text)).collect();
     read.ok().filter(|chain| !chain.is_empty()).ok_or(NotPem)
 }
 
@@ -42,7 +42,9 @@ pub fn read_certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, No
 /// # Errors
 /// [`NotPem`] when the text is damaged or holds no request.
 pub fn read_certificate_request(text: &[u8]) -> Result<Vec<u8>, NotPem> {
-    CertificateSigningRequestDer::from_pem_slice(text).map(|der| der.to_vec()).map_err(|_| NotPem)
+    CertificateSigningRequestDer::from_pem_slice(&normalized(text))
+        .map(|der| der.to_vec())
+        .map_err(|_| NotPem)
 }
 
 /// Reads a private key (PKCS#8).
@@ -50,8 +52,27 @@ pub fn read_certificate_request(text: &[u8]) -> Result<Vec<u8>, NotPem> {
 /// # Errors
 /// [`NotPem`] when the text is damaged or holds no key of a kind that is used here.
 pub fn read_private_key(text: &[u8]) -> Result<PrivateKey, NotPem> {
-    let der = Zeroizing::new(PrivatePkcs8KeyDer::from_pem_slice(text).map_err(|_| NotPem)?);
+    let der =
+        Zeroizing::new(PrivatePkcs8KeyDer::from_pem_slice(&normalized(text)).map_err(|_| NotPem)?);
     PrivateKey::from_pkcs8(der.secret_pkcs8_der()).map_err(|_| NotPem)
+}
+
+/// Removes byte order marks and white space from both ends of each line. A mark can begin any line of concatenated files.
+pub(crate) fn normalized(text: &[u8]) -> Zeroizing<Vec<u8>> {
+    let mut out = Zeroizing::new(Vec::with_capacity(text.len() + 1));
+    for line in text.split(|byte| *byte == b'\n') {
+        out.extend_from_slice(
+            line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii(),
+        );
+        out.push(b'\n');
+    }
+    out
+}
+
+/// Tells whether a text holds a password-protected private key, in PKCS#8 or in OpenSSL's older format.
+pub(crate) fn is_encrypted_key(text: &[u8]) -> bool {
+    let markers: [&[u8]; 2] = [b"-----BEGIN ENCRYPTED PRIVATE KEY-----", b"Proc-Type: 4,ENCRYPTED"];
+    normalized(text).split(|byte| *byte == b'\n').any(|line| markers.contains(&line))
 }
 
 /// Why a text is not what it was taken for.
@@ -98,6 +119,27 @@ mod tests {
             let chain = [CertificateDer::from(vec![7; len]), CertificateDer::from(vec![8; len])];
             let text = certificates(&chain);
             assert_eq!(read_certificates(text.as_bytes()).unwrap(), chain, "{len} bytes");
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
+
+        #[test]
+        fn marks_indentation_and_line_endings_change_nothing(
+            der in proptest::collection::vec(0u8.., 1..200),
+            mark in "\u{feff}?",
+            indent in "[ \t]{0,6}",
+            end in " ?\r?\n",
+        ) {
+            let one = CertificateDer::from(der);
+            let lines = certificates(std::slice::from_ref(&one));
+            let file: String = lines.lines().flat_map(|line| [indent.as_str(), line, end.as_str()]).collect();
+            let chain = format!("{mark}{file}{mark}{file}");
+            proptest::prop_assert_eq!(read_certificates(chain.as_bytes()), Ok(vec![one.clone(), one]));
         }
     }
 

@@ -39,10 +39,21 @@ fn without_value(message: &str) -> &str {
     }
 }
 
-/// Makes text safe for a terminal: whoever wrote it must not move the operator's cursor.
+/// Tells whether a character can move a terminal's cursor, break a line or reorder the text around it.
+#[must_use]
+pub fn is_unsafe(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Escapes [unsafe](is_unsafe) characters as `\n` or `\u{1b}`. Text that is already escaped does not change.
 #[must_use]
 pub fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_unsafe(c) { out.extend(c.escape_default()) } else { out.push(c) }
+    }
+    out
 }
 
 #[cfg(test)]
@@ -50,6 +61,13 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+
+    #[test]
+    fn control_and_bidirectional_characters_are_escaped() {
+        let escaped = plain("a\u{1b}[2Jb\nc\u{9b}d\u{202e}fdp.exe ä \u{200d}");
+        assert_eq!(escaped, "a\\u{1b}[2Jb\\nc\\u{9b}d\\u{202e}fdp.exe ä \u{200d}");
+        assert_eq!(plain(&escaped), escaped);
+    }
 
     #[test]
     fn error_names_the_line_and_shows_nothing_of_it() {

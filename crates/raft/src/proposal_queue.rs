@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
-use twinkeep_core::clock::Clock;
+use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::command::{Batch, Proposal};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::Durability;
@@ -39,11 +39,18 @@ pub trait Proposer: Send + Sync + 'static {
         batch: Bytes,
         deadline: Instant,
     ) -> impl Future<Output = Result<Proposed, ProposeError>> + Send;
+
+    /// Returns the replicated clock, as far as this node has applied it.
+    fn replicated_ms(&self) -> UnixMs;
 }
 
 impl Proposer for Node {
     async fn propose(&self, batch: Bytes, deadline: Instant) -> Result<Proposed, ProposeError> {
         Node::propose(self, batch, deadline).await
+    }
+
+    fn replicated_ms(&self) -> UnixMs {
+        Node::replicated_ms(self)
     }
 }
 
@@ -193,7 +200,7 @@ impl<P: Proposer> Drain<P> {
         answer_all(late, &QueueError::Busy);
         let deadline = batch.iter().map(|waiting| waiting.deadline).max()?;
         let commands = batch.iter().map(|waiting| waiting.proposal.clone()).collect();
-        let not_after_ms = self.clock.unix_ms().saturating_add(Batch::LIFE_MS);
+        let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.proposer.replicated_ms());
         match sign_batch(self.me, &*self.signer, &Batch { not_after_ms, commands }) {
             Some(signed) => Some((signed.to_bytes().into(), batch, deadline)),
             None => {

@@ -16,8 +16,10 @@ use twinkeep_core::apply::Trust;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::NodeRole;
+use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 use twinkeep_raft::Pin;
+use zeroize::Zeroizing;
 
 /// Who the node is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -176,7 +178,7 @@ impl Pass {
 
     /// Reads a pass.
     pub(crate) fn load(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(path)
+        let text = input::text(path)
             .with_context(|| format!("cannot read the pass {}", path.display()))?;
         from_toml(&text).with_context(|| {
             format!("{} is no pass; get one with `twinkeep cluster admit`", path.display())
@@ -326,6 +328,23 @@ pub(crate) fn check_private(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Reads a file with a secret, unless other users can open it.
+///
+/// Group read access is allowed if the group is root or this process's own: Kubernetes (`fsGroup`) and systemd
+/// (`LoadCredential`) deliver secrets that way, on mounts where the mode cannot be changed.
+pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+    let cannot = || format!("cannot read {}", path.display());
+    let metadata = std::fs::metadata(path).with_context(cannot)?;
+    let mut groups = rustix::process::getgroups()?;
+    groups.push(rustix::process::getegid());
+    let is_own_group =
+        metadata.gid() == 0 || groups.iter().any(|gid| gid.as_raw() == metadata.gid());
+    if !(is_own_group && metadata.mode() & 0o037 == 0) {
+        check_private(path)?;
+    }
+    input::secret(path).with_context(cannot)
+}
+
 /// Writes a new file that its owner alone may open, durably; never over another one.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let mut options = std::fs::OpenOptions::new();
@@ -341,6 +360,19 @@ pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secret_may_be_readable_by_the_process_group_and_nobody_else() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (mode, is_read) in
+            [(0o400, true), (0o440, true), (0o640, true), (0o660, false), (0o444, false)]
+        {
+            std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(mode)).unwrap();
+            assert_eq!(read_secret(file.path()).is_ok(), is_read, "{mode:o}");
+        }
+    }
 
     fn trust() -> Trust {
         Trust { cluster: ClusterId::from_bytes([7; 16]), genesis_key: [9; 32] }

@@ -12,6 +12,7 @@ mod node;
 mod offline;
 mod ports;
 mod program;
+mod resource_limits;
 mod telemetry;
 
 use std::path::Path;

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::{Parser, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
+use twinkeep_pki::text::plain;
 use twinkeep_sysmem::turns;
 
 use crate::config::{self, Config};
 use crate::host::{Host, System};
 use crate::telemetry::Telemetry;
-use crate::{metrics, node, offline};
+use crate::{metrics, node, offline, resource_limits};
 
 /// A node of a Twinkeep cluster.
 #[derive(Debug, Parser)]
@@ -43,7 +45,7 @@ enum Command {
     MetricsTable,
     /// Makes an operator's key, for the recovery bundle and for approvals, and prints its public half.
     OperatorKey(offline::operator::OperatorKey),
-    /// Signs an order to admit a node with an operator's key.
+    /// Signs an order with an operator's key.
     OperatorApprove(offline::operator::OperatorApprove),
     /// Opens a recovery bundle with operators' keys and compares the root key's check value.
     RecoveryVerify(offline::recovery::RecoveryVerify),
@@ -76,12 +78,22 @@ pub fn main() -> ExitCode {
         eprintln!("twinkeepd: cannot protect the process: {error}");
         return ExitCode::FAILURE;
     }
-    let done = act(Arguments::parse().command).and_then(|()| Ok(io::stdout().flush()?));
+    let done = act(Arguments::parse().command).and_then(|()| unless_closed(io::stdout().flush()));
     if let Err(error) = &done {
-        eprintln!("twinkeepd: {error:#}");
+        let lines: Vec<_> = format!("{error:#}").split('\n').map(plain).collect();
+        // With standard error closed, the exit code is all that is left to tell.
+        let _ = writeln!(io::stderr(), "twinkeepd: {}", lines.join("\n"));
     }
     // A node that must not go on has waited for none of its threads, and one that was told to stop only for a second.
     twinkeep_sysmem::process::end(done.is_err().into())
+}
+
+/// Ignores that the reader of standard output has gone, so that the result decides the exit code.
+pub(crate) fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
+    match printed {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        printed => Ok(printed?),
+    }
 }
 
 fn act(command: Command) -> anyhow::Result<()> {
@@ -121,6 +133,7 @@ fn run(config: &std::path::Path) -> anyhow::Result<()> {
     if cfg!(twinkeep_controls) {
         tracing::warn!("this build is for tests: TWINKEEP_WITHOUT switches guarantees off");
     }
+    resource_limits::prepare(&config)?;
     self_test()?;
     // Heartbeats, control work and logs are done in a moment, and a flood of calls must not keep them waiting. All threads
     // have this from here, but those that choose other turns: callers' and workers'. Failing costs fairness, not
@@ -134,7 +147,11 @@ fn run(config: &std::path::Path) -> anyhow::Result<()> {
         .build()
         .context("cannot start the runtime")?;
     let host: Arc<dyn Host> = Arc::new(System);
-    let ended = runtime.block_on(node::run(config, &host, &telemetry.scrape));
+    let ended = runtime.block_on(async {
+        // From here on SIGHUP does not end the process, whatever the node's role and state.
+        let _hangup = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
+        node::run(config, &host, &telemetry.scrape).await
+    });
     // Blocking work that hangs on a dead disk must not keep the process.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     telemetry.end();

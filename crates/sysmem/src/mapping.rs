@@ -37,7 +37,9 @@ impl fmt::Display for Protection {
 #[derive(Debug, thiserror::Error)]
 pub enum MapError {
     /// A system call failed; `call` says which.
-    #[error("`{call}` failed for {len} bytes of protected memory")]
+    #[error(
+        "`{call}` failed for {len} bytes of protected memory; check the locked-memory limit (`ulimit -l`, RLIMIT_MEMLOCK)"
+    )]
     Call {
         /// The call, by its name in the manual.
         call: &'static str,
@@ -83,6 +85,7 @@ impl Mapping {
         }
         mapping.back_with(libc::MAP_SHARED, fd.as_raw_fd())?;
         mapping.advise(libc::MADV_DONTFORK)?;
+        mapping.fault_in()?;
         // The mapping keeps the memory alive; closing the descriptor leaves no second way in.
         Ok(mapping)
     }
@@ -139,6 +142,22 @@ impl Mapping {
         let got = unsafe { libc::mmap(middle, self.len, access, flags | libc::MAP_FIXED, fd, 0) };
         if got == libc::MAP_FAILED {
             return Err(self.failed("mmap", io::Error::last_os_error()));
+        }
+        Ok(())
+    }
+
+    /// Allocates every page now. Some kernels charge secret pages to the locked-memory limit on first use, and answer a store over
+    /// the limit with SIGBUS. A system call that makes the store returns an error instead.
+    fn fault_in(&self) -> Result<(), MapError> {
+        for offset in (0..self.len).step_by(self.page) {
+            // SAFETY: `offset` is within the usable middle of this mapping.
+            let byte = unsafe { self.start().add(offset) };
+            // SAFETY: the byte is mapped writable, and nobody else knows the mapping yet.
+            if unsafe { libc::getrandom(byte.as_ptr().cast(), 1, 0) } != 1 {
+                return Err(self.failed("getrandom", io::Error::last_os_error()));
+            }
+            // SAFETY: as above. A new mapping reads as zeros.
+            unsafe { byte.write(0) };
         }
         Ok(())
     }

@@ -8,3 +8,4 @@ mod examples;
 mod files;
 mod operations;
 mod other_languages;
+mod pitfalls;

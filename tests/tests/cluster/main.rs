@@ -1,9 +1,12 @@
 //! Features of a cluster of real processes, through its public API.
 
+mod admin_recovery;
 mod admission;
 mod ceremony;
 mod certificates;
+mod clocks;
 mod health;
+mod hosts;
 mod hsm;
 mod leadership;
 mod membership;

@@ -195,3 +195,20 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
     ensure!(!said.contains(&created) && !said.contains(&key_id), "a span names the key");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resource_attributes_come_from_the_environment() -> anyhow::Result<()> {
+    const TRACE: &str = "2cf7651916cd43dd8448eb211c80319e";
+    let collector = Collector::default();
+    let endpoint = format!("http://{}", collector.start().await?);
+    let cluster = Cluster::start_with(&["--otlp-endpoint", &endpoint]).await?;
+    let b2 = cluster.node("b2")?;
+    cluster.restart_after(
+        b2,
+        "export OTEL_RESOURCE_ATTRIBUTES=service.instance.id=from-the-environment",
+    )?;
+    cluster.start_all()?;
+    let client = cluster.client_at("app", b2)?.with_traceparent(&parent(TRACE, "01"));
+    client.encrypt(encrypt(&cluster.first_key()?)).await?;
+    collector.wait(TRACE, |sent| sent.by == "from-the-environment").await.map(drop)
+}

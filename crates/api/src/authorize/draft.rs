@@ -221,7 +221,7 @@ impl Draft {
     ) -> Result<(), CallError> {
         let code = error.map_or(Code::Ok, |error| error.code());
         let now = self.clock.elapsed();
-        let (permit, wait) = {
+        let (permit, wait, admitted) = {
             let mut inner = self.inner.lock();
             let wait = match self.class {
                 AuditClass::Synced => Wait::Durable,
@@ -229,11 +229,11 @@ impl Draft {
                 AuditClass::Queued | AuditClass::Attempted => Wait::Queued,
             };
             inner.end = End::Answered(code, now);
-            (inner.permit.take(), wait)
+            (inner.permit.take(), wait, inner.admitted)
         };
         let Some(permit) = permit else { return Ok(()) };
         let denied = matches!(error, Some(CallError::Unauthenticated(_) | CallError::Denied(_)));
-        let decision = if denied { Decision::Deny } else { Decision::Allow };
+        let decision = if denied || !admitted { Decision::Deny } else { Decision::Allow };
         // Queued before the first await, so that the call does not carry its record along.
         let record = self.record(status::name(code), decision, output_bytes, now);
         let queued = permit.append_at(&record, now);

@@ -104,8 +104,8 @@ impl<O: Operation> Entered<O> {
         let Some(instance) = self.records.instance(id)? else {
             return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
         };
-        self.require(Resource::Instance(id))?;
         self.draft.tell(|about| about.instance = Some(id));
+        self.require(Resource::Instance(id))?;
         self.draft.works_on(instance.kind);
         Ok(Authorized { entered: self, resource: instance })
     }
@@ -119,8 +119,8 @@ impl<O: Operation> Entered<O> {
         let Some(key) = self.records.key(id)? else {
             return Err(self.missing("key", id.to_string(), Permission::ListKeys));
         };
-        self.require(Resource::Key(key.instance, id))?;
         self.draft.tell(|about| about.instance = Some(key.instance));
+        self.require(Resource::Key(key.instance, id))?;
         Ok(Authorized { entered: self, resource: key })
     }
 

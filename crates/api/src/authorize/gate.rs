@@ -313,7 +313,13 @@ impl Gate {
         let admitted = self.admit::<O>(&draft, deadline, min_state_index).await;
         let Admitted { caller, place, state_index } = match admitted {
             Ok(admitted) => admitted,
-            Err(error) => return Err((draft, error)),
+            Err(error) => {
+                // An overloaded node refuses without reading its state.
+                if !matches!(error, CallError::Overloaded | CallError::Busy) {
+                    self.tell_instance(&draft);
+                }
+                return Err((draft, error));
+            }
         };
         Ok(Entered {
             draft,
@@ -327,6 +333,14 @@ impl Gate {
             budget: None,
             operation: PhantomData,
         })
+    }
+
+    /// Records the instance of the key that a refused call names.
+    fn tell_instance(&self, draft: &Draft) {
+        draft.tell(|about| {
+            let key = about.first_key().and_then(|id| self.records.key(id).ok().flatten());
+            about.instance = about.instance.or(key.map(|key| key.instance));
+        });
     }
 
     async fn admit<O: Guarded>(
@@ -396,6 +410,9 @@ impl Gate {
         result: Result<O::Answer, CallError>,
     ) -> Result<O::Answer, CallError> {
         let output_bytes = result.as_ref().map_or(0, |answer| answer.output_bytes());
+        if let Ok(answer) = &result {
+            entered.draft.tell(|about| answer.tell(about));
+        }
         entered.draft.answered(result.as_ref().err(), output_bytes).await?;
         let mut answer = result?;
         let state_index = answer.state_index();

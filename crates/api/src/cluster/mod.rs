@@ -1,5 +1,6 @@
 //! The cluster: `twinkeep.v1.ClusterService`.
 
+mod clock;
 mod diagnose;
 mod members;
 mod seal;
@@ -12,6 +13,7 @@ mod zones;
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use twinkeep_audit::Log;
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::cluster_service_server::ClusterService;
 
@@ -28,6 +30,7 @@ pub(crate) struct Cluster {
     handles: Arc<Handles>,
     cluster: Arc<dyn ClusterControl>,
     backends: Backends,
+    audit: Arc<Log>,
 }
 
 impl Cluster {
@@ -39,6 +42,7 @@ impl Cluster {
             handles,
             cluster,
             backends: ports.backends.clone(),
+            audit: Arc::clone(&ports.audit),
         }
     }
 }
@@ -130,6 +134,13 @@ impl ClusterService for Cluster {
         request: Request<v1::PreferZoneRequest>,
     ) -> Result<Response<v1::PreferZoneResponse>, Status> {
         self.gate.unary::<op::PreferZone, _>(self, request).await
+    }
+
+    async fn set_cluster_clock(
+        &self,
+        request: Request<v1::SetClusterClockRequest>,
+    ) -> Result<Response<v1::SetClusterClockResponse>, Status> {
+        self.gate.unary::<op::SetClusterClock, _>(self, request).await
     }
 
     async fn raise_cluster_version(

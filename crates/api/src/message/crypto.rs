@@ -11,7 +11,7 @@ request!(EncryptRequest, |m, a| {
 product!(EncryptResponse, |m| m.ciphertext.len());
 
 request!(DecryptRequest, |m, a| {
-    a.key(&m.key_id);
+    a.key_of(&m.key_id, &m.ciphertext);
     a.context(&m.encryption_context, &m.aad);
     a.algorithm(m.algorithm);
     a.input_bytes = m.ciphertext.len();
@@ -20,7 +20,7 @@ product!(DecryptResponse, |m| m.plaintext.len());
 
 // Of the two contexts the record has the old one, which says what was opened.
 request!(ReEncryptRequest, |m, a| {
-    a.key(&m.source_key_id);
+    a.key_of(&m.source_key_id, &m.ciphertext);
     a.key(&m.destination_key_id);
     a.context(&m.source_encryption_context, &m.source_aad);
     a.algorithm(m.source_algorithm);

@@ -2,6 +2,7 @@
 
 mod control;
 mod crypto;
+mod details;
 
 use std::ops::Deref;
 
@@ -60,6 +61,9 @@ pub(crate) trait AnswerMessage: Send + 'static {
     fn state_age_ms(&mut self) -> Option<&mut u64> {
         None
     }
+
+    /// Adds to the audit record what only the response knows, such as the id of something new.
+    fn tell(&self, _about: &mut About) {}
 
     /// Returns the size of the payload.
     fn output_bytes(&self) -> usize {
@@ -124,15 +128,32 @@ impl About {
         }
     }
 
-    /// Notes which version of a key is used.
-    pub(crate) fn version(&mut self, key: KeyId, number: KeyVersionNumber) {
-        let named = self.resources.iter_mut().find_map(|resource| match resource {
-            Resource::Key { id, version } if *id == key => Some(version),
+    /// Names the key of a ciphertext: the one given, or else the one in its header.
+    fn key_of(&mut self, id: &str, ciphertext: &[u8]) {
+        match Header::parse(ciphertext) {
+            Ok(header) if id.is_empty() => {
+                self.resources.push(Resource::Key { id: header.key(), version: None })
+            }
+            _ => self.key(id),
+        }
+    }
+
+    /// Returns the first key that the call names.
+    pub(crate) fn first_key(&self) -> Option<KeyId> {
+        self.resources.iter().find_map(|resource| match resource {
+            Resource::Key { id, .. } => Some(*id),
             _ => None,
-        });
-        match named {
-            Some(version) => *version = Some(number),
-            None => self.resources.push(Resource::Key { id: key, version: Some(number) }),
+        })
+    }
+
+    /// Notes which version of a key is used. A key that is named twice, as in ReEncrypt, gets its versions in that order.
+    pub(crate) fn version(&mut self, key: KeyId, number: KeyVersionNumber) {
+        let used = Resource::Key { id: key, version: Some(number) };
+        let named = Resource::Key { id: key, version: None };
+        if let Some(resource) = self.resources.iter_mut().find(|resource| **resource == named) {
+            *resource = used;
+        } else if !self.resources.contains(&used) {
+            self.resources.push(used);
         }
     }
 }
@@ -168,11 +189,16 @@ macro_rules! tokened {
 }
 
 macro_rules! answer {
-    ($name:ident) => {
+    ($name:ident $(, |$message:ident, $about:ident| $tell:expr)?) => {
         impl super::AnswerMessage for twinkeep_proto::v1::$name {
             fn state_index(&mut self) -> &mut u64 {
                 &mut self.state_index
             }
+
+            $(fn tell(&self, $about: &mut super::About) {
+                let $message = self;
+                $tell
+            })?
         }
     };
 }
@@ -200,6 +226,7 @@ macro_rules! product {
     };
 }
 
+use twinkeep_envelope::ciphertext::Header;
 use {answer, product, request, tokened};
 
 #[cfg(test)]

@@ -150,3 +150,14 @@ async fn call_whose_deadline_passed_in_the_queue_is_not_worked_on() {
     let records = node.recorded();
     assert_eq!(records.last().unwrap().outcome.as_str(), "DEADLINE_EXCEEDED");
 }
+
+#[tokio::test]
+async fn oversized_input_tells_grpc_not_to_retry() {
+    let node = TestNode::start().await;
+    let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
+    let request =
+        v1::EncryptRequest { key_id, plaintext: vec![0; 65 << 10].into(), ..Default::default() };
+    let status = node.crypto("key-user").encrypt(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted);
+    assert_eq!(status.metadata().get("grpc-retry-pushback-ms").unwrap(), "-1");
+}

@@ -4,6 +4,7 @@
 
 mod access;
 mod audit;
+mod audit_changes;
 mod batch;
 mod cluster;
 mod crypto;

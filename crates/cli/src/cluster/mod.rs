@@ -1,5 +1,6 @@
 //! `twinkeep cluster …`.
 
+mod clock;
 mod doctor;
 mod health;
 mod members;
@@ -59,6 +60,8 @@ pub(crate) enum Online {
     },
     /// Lets the cluster behave as newer software does, once every node runs it. There is no way back.
     RaiseVersion(version::RaiseVersion),
+    /// Sets the cluster time back to the nodes' time, after wrong clocks moved it into the future.
+    SetClock(clock::SetClock),
     /// Lets an HSM unseal nodes when they start, or ends that.
     #[command(subcommand)]
     HsmSeal(crate::hsm::Seal),
@@ -104,6 +107,7 @@ impl Online {
                 show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::HsmSeal(seal) => seal.run(context, &client).await,
+            Self::SetClock(set) => set.run(&client, format).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node: node_id, .. } => {
                 // Afterwards nobody lists it any more.

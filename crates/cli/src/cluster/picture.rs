@@ -15,6 +15,8 @@ const FRAME: usize = 4;
 type Line = (String, Paint);
 
 impl Show for Status {
+    const STYLED: bool = true;
+
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         for line in self.draw(Screen::of_stdout()) {
             writeln!(out, "{line}")?;

@@ -29,6 +29,7 @@ pub(crate) enum Snapshot {
     /// Copies the whole cluster, as it is at one moment, into a file that only the recovery bundle opens.
     Save {
         /// Where it goes; an existing file is not touched.
+        #[arg(value_parser = clap::builder::TypedValueParser::try_map(clap::builder::PathBufValueParser::new(), not_stdout))]
         file: PathBuf,
     },
     /// Opens a saved snapshot with the recovery bundle, to its end, and writes nothing.
@@ -48,6 +49,14 @@ pub(crate) struct Opening {
     /// An operator's key file; as many as the bundle needs.
     #[arg(long = "identity", required = true, value_name = "FILE")]
     identities: Vec<PathBuf>,
+}
+
+fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
+    if file.as_os_str() == "-" {
+        Err("a snapshot is saved to a file, not to standard output")
+    } else {
+        Ok(file)
+    }
 }
 
 /// What is restored, where, and as what.

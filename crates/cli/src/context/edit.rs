@@ -1,10 +1,10 @@
 //! Changes of the configuration file. What a person wrote there, comments too, stays as it is.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value, value};
+use twinkeep_pki::input;
 
 use super::file::{Config, DEFAULT, Endpoint, File};
 use crate::output::replace;
@@ -25,7 +25,7 @@ impl Edit {
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         // Read as every command reads it, so that nothing is changed in a file that is not understood.
         let named = File::read_if_there(path)?.unnamed;
-        let text = if path.exists() { fs::read_to_string(path)? } else { String::new() };
+        let text = if path.exists() { input::text(path)? } else { String::new() };
         // The cause would quote the text.
         let document = text.parse::<DocumentMut>().ok();
         let mut document =
@@ -120,6 +120,8 @@ fn inline(endpoint: &Endpoint) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -25,12 +25,12 @@
 //! A file of the first form counts as one context, called `default`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 use twinkeep_client::{Builder, Client};
+use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
 /// What the one cluster of a file without names is called.
@@ -88,10 +88,10 @@ struct Text {
 impl File {
     /// Reads a file; its paths are taken as relative to where it lies.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let text =
-            fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let file =
-            Self::parse(&text).with_context(|| format!("{} is not understood", path.display()))?;
+        let text = input::text(path)
+            .with_context(|| format!("cannot read {}", crate::output::shown(path)))?;
+        let file = Self::parse(&text)
+            .with_context(|| format!("{} is not understood", crate::output::shown(path)))?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let contexts =
             file.contexts.into_iter().map(|(name, config)| (name, config.beside(folder)));
@@ -202,6 +202,8 @@ impl Endpoint {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Returns an example of the manual above.

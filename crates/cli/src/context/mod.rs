@@ -287,7 +287,7 @@ impl Context {
         let caller = self.caller.as_deref().unwrap_or(DEV_CALLER);
         let callers = layout.path("callers");
         let certificate = callers.join(format!("{caller}.pem"));
-        if !certificate.exists() {
+        if self.certificate.is_none() && !certificate.exists() {
             bail!(
                 "the development cluster has no caller `{caller}`: {} is missing",
                 certificate.display()

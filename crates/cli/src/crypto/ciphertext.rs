@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use twinkeep_client::v1;
 
-use super::input::{self, CIPHERTEXT_MAX, Input, MESSAGE_MAX, pair};
+use super::input::{self, Input, pair};
 use super::item::by_input;
 use super::product::{Facts, Kind, Out, Product};
 use crate::context::Context;
@@ -86,7 +86,11 @@ pub(super) const fn ciphertexts(base64: bool) -> Kind {
 const PLAINTEXTS: Kind =
     Kind { what: "plaintext", ending: "plain", secret: true, text: true, base64: false };
 
+/// Returns the names of the inputs; `-` for standard input.
 pub(super) fn names(files: &[PathBuf]) -> Vec<&Path> {
+    if files.is_empty() {
+        return vec![Path::new("-")];
+    }
     files.iter().map(PathBuf::as_path).collect()
 }
 
@@ -95,7 +99,7 @@ impl Encrypt {
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let kind = ciphertexts(self.base64);
         self.out.check(context, kind, &names(&self.files))?;
-        let inputs = input::all(self.files, MESSAGE_MAX, false)?;
+        let inputs = input::messages(self.files)?;
         let request = |input: &Input| {
             Ok(v1::EncryptRequest {
                 key_id: self.key.clone(),
@@ -120,7 +124,7 @@ impl Decrypt {
         // Several plaintexts in one pipe could not be told apart.
         let kind = Kind { text: self.files.len() < 2, ..PLAINTEXTS };
         self.out.check(context, kind, &names(&self.files))?;
-        let inputs = input::all(self.files, CIPHERTEXT_MAX, self.base64)?;
+        let inputs = input::ciphertexts(self.files, self.base64)?;
         let request = |input: &Input| {
             Ok(v1::DecryptRequest {
                 key_id: self.key.clone(),
@@ -144,7 +148,7 @@ impl ReEncrypt {
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let kind = ciphertexts(self.base64);
         self.out.check(context, kind, &names(&self.files))?;
-        let inputs = input::all(self.files, CIPHERTEXT_MAX, self.base64)?;
+        let inputs = input::ciphertexts(self.files, self.base64)?;
         let request = |input: &Input| {
             Ok(v1::ReEncryptRequest {
                 ciphertext: input.bytes.clone(),

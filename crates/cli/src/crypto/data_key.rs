@@ -10,6 +10,7 @@ use super::input::{beside, pair};
 use super::item::each;
 use super::product::{Clear, Facts, Kind, Out, Product, absent};
 use crate::context::Context;
+use crate::exit::Usage;
 
 /// Most data keys of one command.
 const COUNT_MAX: u16 = 1000;
@@ -59,13 +60,16 @@ impl DataKey {
 
     /// Refuses to replace files, since nothing makes a data key a second time, and one file for both forms.
     fn check_files(&self, kind: Kind, names: &[PathBuf]) -> anyhow::Result<()> {
+        if self.plaintext_out.as_deref().is_some_and(|path| path.as_os_str() == "-") {
+            return Err(Usage("--plaintext-out needs a file or folder, not `-`".to_owned()).into());
+        }
         let encrypted = names.iter().filter_map(|name| self.out.file(name, kind, names.len()));
-        let encrypted: Vec<_> = encrypted.collect();
+        let encrypted: Vec<_> = encrypted.map(|file| resolved(&file)).collect();
         let clear = self.plaintext_out.iter();
         let clear = clear.flat_map(|path| names.iter().map(|name| self.clear_file(path, name)));
         let clear: Vec<_> = clear.collect();
         ensure!(
-            !clear.iter().any(|file| encrypted.contains(file)),
+            !clear.iter().any(|file| encrypted.contains(&resolved(file))),
             "--out and --plaintext-out name the same file; the encrypted form needs one of its own"
         );
         if self.out.force { Ok(()) } else { absent(&clear) }
@@ -115,5 +119,15 @@ impl DataKey {
         };
         let answers = answers.into_iter().zip(names);
         Ok(answers.map(|(answer, name)| answer.map(|answer| product(answer, name))).collect())
+    }
+}
+
+/// Returns the same path for every spelling of one directory entry.
+fn resolved(file: &Path) -> PathBuf {
+    let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    let folder = absolute.parent().and_then(|folder| folder.canonicalize().ok());
+    match folder.zip(absolute.file_name()) {
+        Some((folder, name)) => folder.join(name),
+        None => absolute,
     }
 }

@@ -4,19 +4,22 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use anyhow::{Context as _, bail, ensure};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 use bytes::Bytes;
+use twinkeep_client::file::begins_file;
 use twinkeep_client::v1;
 use zeroize::Zeroizing;
 
+use crate::output::{plain, shown};
+
 /// Largest message or plaintext, in bytes.
-pub(super) const MESSAGE_MAX: usize = 64 << 10;
+const MESSAGE_MAX: usize = 64 << 10;
 /// Largest ciphertext, in bytes: that of the largest plaintext, in base64, and then some.
-pub(super) const CIPHERTEXT_MAX: usize = 128 << 10;
+const CIPHERTEXT_MAX: usize = 128 << 10;
 /// Largest signature or code, in bytes, in base64.
-pub(super) const SIGNATURE_MAX: usize = 2 << 10;
+const SIGNATURE_MAX: usize = 2 << 10;
 
 /// One input.
 pub(super) struct Input {
@@ -25,43 +28,85 @@ pub(super) struct Input {
     pub(super) bytes: Bytes,
 }
 
-/// Reads each file, or standard input if there is none.
-pub(super) fn all(files: Vec<PathBuf>, max: usize, base64: bool) -> anyhow::Result<Vec<Input>> {
+/// Reads each file as a message or plaintext, or standard input if there is none.
+pub(super) fn messages(files: Vec<PathBuf>) -> anyhow::Result<Vec<Input>> {
+    all(files, |path| {
+        let bytes = read(path, MESSAGE_MAX)?;
+        ensure!(
+            bytes.len() <= MESSAGE_MAX,
+            "{} holds more than {} KiB; for larger files there are `twinkeep encrypt`, and `--digest` to sign",
+            name(path),
+            MESSAGE_MAX >> 10
+        );
+        Ok(Bytes::from_owner(bytes))
+    })
+}
+
+/// Reads each file as a ciphertext, or standard input if there is none.
+pub(super) fn ciphertexts(files: Vec<PathBuf>, base64: bool) -> anyhow::Result<Vec<Input>> {
+    all(files, |path| {
+        let bytes = read(path, CIPHERTEXT_MAX)?;
+        ensure!(
+            !bytes.first_chunk::<8>().is_some_and(|head| begins_file(head)),
+            "{} is a file that `twinkeep encrypt` wrote, not a bare ciphertext: use `twinkeep decrypt`",
+            name(path)
+        );
+        binary(path, &bytes, "ciphertext", CIPHERTEXT_MAX, base64)
+    })
+}
+
+/// Reads a signature or a MAC.
+pub(super) fn signature(path: &Path, what: &str, base64: bool) -> anyhow::Result<Bytes> {
+    binary(path, &read(path, SIGNATURE_MAX)?, what, SIGNATURE_MAX, base64)
+}
+
+fn all(
+    files: Vec<PathBuf>,
+    read: impl Fn(&Path) -> anyhow::Result<Bytes>,
+) -> anyhow::Result<Vec<Input>> {
     let files = if files.is_empty() { vec![PathBuf::from("-")] } else { files };
     if files.iter().filter(|file| is_stdin(file)).count() > 1 {
         bail!("standard input, `-`, can be read once");
     }
-    let read = |name: PathBuf| {
-        let bytes = one(&name, max, base64)?;
-        Ok(Input { name, bytes })
-    };
-    files.into_iter().map(read).collect()
+    files.into_iter().map(|name| Ok(Input { bytes: read(&name)?, name })).collect()
 }
 
-/// Reads one file, or standard input for `-`. The buffer never grows, so that no copy of a secret is left
-/// behind, and is wiped.
-pub(super) fn one(path: &Path, max: usize, base64: bool) -> anyhow::Result<Bytes> {
-    let (name, source): (_, Box<dyn Read>) = match is_stdin(path) {
-        true => ("standard input".to_owned(), Box::new(io::stdin().lock())),
-        false => {
-            let file =
-                File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-            (path.display().to_string(), Box::new(file))
-        }
-    };
+/// Reads up to one byte more than `max` from a file, or from standard input for `-`. The buffer never grows, so that no copy
+/// of a secret is left behind, and is wiped.
+fn read(path: &Path, max: usize) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(vec![0; max + 1]);
-    let len = fill(source, &mut bytes).with_context(|| format!("cannot read {name}"))?;
-    if len > max {
-        bail!(
-            "{name} holds more than {} KiB; for larger files there are `twinkeep encrypt`, and `--digest` to sign",
-            max >> 10
-        );
+    let len = match is_stdin(path) {
+        true => fill(io::stdin().lock(), &mut bytes),
+        false => File::open(path).and_then(|file| fill(file, &mut bytes)),
+    };
+    bytes.truncate(len.with_context(|| format!("cannot read {}", name(path)))?);
+    Ok(bytes)
+}
+
+/// Decodes random-looking bytes if they are said to be base64, and refuses them if they are base64 and not said to be.
+fn binary(
+    path: &Path,
+    bytes: &[u8],
+    what: &str,
+    max: usize,
+    base64: bool,
+) -> anyhow::Result<Bytes> {
+    /// Shorter binary input could be base64 by chance.
+    const TELLING_LEN: usize = 32;
+    let name = name(path);
+    ensure!(bytes.len() <= max, "{name} holds more than {} KiB, too much for a {what}", max >> 10);
+    if base64 {
+        return decode(bytes).with_context(|| format!("{name} is not base64")).map(Bytes::from);
     }
-    bytes.truncate(len);
-    match base64 {
-        true => decode(&bytes).with_context(|| format!("{name} is not base64")).map(Bytes::from),
-        false => Ok(Bytes::from_owner(bytes)),
-    }
+    ensure!(
+        bytes.len() < TELLING_LEN || decode(bytes).is_err(),
+        "{name} is text, not a binary {what}: if it is base64, add `--base64`"
+    );
+    Ok(Bytes::copy_from_slice(bytes))
+}
+
+fn name(path: &Path) -> String {
+    if is_stdin(path) { "standard input".to_owned() } else { shown(path) }
 }
 
 fn is_stdin(path: &Path) -> bool {
@@ -81,9 +126,20 @@ fn fill(mut source: impl Read, bytes: &mut [u8]) -> io::Result<usize> {
     Ok(len)
 }
 
-fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let digits: Vec<u8> = text.iter().copied().filter(|c| !c.is_ascii_whitespace()).collect();
-    STANDARD.decode(digits).context("leave `--base64` out for binary input")
+/// Decodes base64 in the standard or the URL-safe alphabet, with or without padding, line breaks and a byte order mark.
+pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
+    const ANY_PADDING: GeneralPurpose = GeneralPurpose::new(
+        &alphabet::STANDARD,
+        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+    );
+    twinkeep_pki::input::refuse_utf16(text)?;
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let digits = text.iter().filter(|c| !c.is_ascii_whitespace()).map(|c| match c {
+        b'-' => b'+',
+        b'_' => b'/',
+        c => *c,
+    });
+    ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("leave `--base64` out for binary input")
 }
 
 /// Returns a file's name with one more ending: `report.pdf` has its signature in `report.pdf.sig`.
@@ -95,13 +151,18 @@ pub(super) fn beside(file: &Path, ending: &str) -> PathBuf {
 }
 
 /// Reads a pair of an encryption context.
-pub(super) fn pair(text: &str) -> Result<v1::ContextPair, String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => {
-            Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
-        }
-        _ => Err("write KEY=VALUE, for example table=customers".to_owned()),
+pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
+    let Some((key, value)) = text.split_once('=').filter(|(key, _)| !key.is_empty()) else {
+        return Err("write KEY=VALUE, for example --encryption-context table=customers".to_owned());
+    };
+    if value.split_once(',').is_some_and(|(_, rest)| rest.contains('=')) {
+        eprintln!(
+            "twinkeep: warning: the encryption context has one pair, `{}` with the value `{}`; for several pairs, repeat the flag",
+            plain(key),
+            plain(value)
+        );
     }
+    Ok(v1::ContextPair { key: key.to_owned(), value: value.to_owned() })
 }
 
 #[cfg(test)]
@@ -113,9 +174,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("input");
         std::fs::write(&path, vec![7; MESSAGE_MAX]).unwrap();
-        assert_eq!(one(&path, MESSAGE_MAX, false).unwrap().len(), MESSAGE_MAX);
+        assert_eq!(messages(vec![path.clone()]).unwrap()[0].bytes.len(), MESSAGE_MAX);
         std::fs::write(&path, vec![7; MESSAGE_MAX + 1]).unwrap();
-        let error = one(&path, MESSAGE_MAX, false).unwrap_err().to_string();
+        let error = messages(vec![path]).map(drop).unwrap_err().to_string();
         assert!(error.contains("more than 64 KiB") && error.contains("--digest"), "{error}");
     }
 
@@ -123,23 +184,26 @@ mod tests {
     fn base64_is_read_across_lines_and_binary_is_told_apart() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("input");
-        std::fs::write(&path, "aGVs\nbG8=\n").unwrap();
-        assert_eq!(one(&path, 100, true).unwrap(), "hello");
+        for text in ["aGVs\nbG8=\n", "\u{feff}aGVs\r\n  bG8"] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(signature(&path, "MAC", true).unwrap(), "hello");
+        }
+        assert_eq!(decode(b"-_-_").unwrap(), decode(b"+/+/").unwrap());
         std::fs::write(&path, [0xce, 1, 1]).unwrap();
-        let error = format!("{:#}", one(&path, 100, true).unwrap_err());
+        let error = format!("{:#}", signature(&path, "MAC", true).unwrap_err());
         assert!(error.contains("input is not base64: leave `--base64` out"), "{error}");
     }
 
     #[test]
     fn standard_input_is_read_once() {
-        let twice = vec![PathBuf::from("-"), PathBuf::from("-")];
-        assert!(all(twice, 10, false).is_err());
+        assert!(messages(vec![PathBuf::from("-"), PathBuf::from("-")]).is_err());
     }
 
     #[test]
     fn pairs_are_split_at_the_first_sign_and_need_a_key() {
         let read = pair("table=a=b").unwrap();
         assert_eq!((read.key.as_str(), read.value.as_str()), ("table", "a=b"));
+        assert_eq!(pair("empty=").unwrap().value, "");
         assert!(pair("=value").is_err() && pair("word").is_err());
         assert_eq!(beside(Path::new("a/b.pdf"), "sig"), Path::new("a/b.pdf.sig"));
     }

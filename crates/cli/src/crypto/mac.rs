@@ -6,7 +6,7 @@ use anyhow::bail;
 use twinkeep_client::v1;
 
 use super::ciphertext::names;
-use super::input::{self, Input, MESSAGE_MAX, SIGNATURE_MAX, beside};
+use super::input::{self, Input, beside};
 use super::item::by_input;
 use super::product::{Facts, Kind, Out, Product, verdicts};
 use crate::context::Context;
@@ -59,7 +59,7 @@ impl Mac {
         let kind =
             Kind { what: "code", ending: ENDING, secret: false, text: false, base64: self.base64 };
         self.out.check(context, kind, &names(&self.files))?;
-        let inputs = input::all(self.files, MESSAGE_MAX, false)?;
+        let inputs = input::messages(self.files)?;
         let request = |input: &Input| {
             Ok(v1::GenerateMacRequest {
                 key_id: self.key.clone(),
@@ -85,13 +85,13 @@ impl VerifyMac {
         if self.mac.is_some() && self.files.len() > 1 {
             bail!("one code is of one file: leave `--mac` out, and FILE.mac is read for each");
         }
-        let inputs = input::all(self.files, MESSAGE_MAX, false)?;
+        let inputs = input::messages(self.files)?;
         let request = |input: &Input| {
             let mac = self.mac.clone().unwrap_or_else(|| beside(&input.name, ENDING));
             Ok(v1::VerifyMacRequest {
                 key_id: self.key.clone(),
                 message: input.bytes.clone(),
-                mac: input::one(&mac, SIGNATURE_MAX, self.base64)?,
+                mac: input::signature(&mac, "MAC", self.base64)?,
                 key_version_id: self.version.clone(),
                 ..Default::default()
             })

@@ -5,7 +5,7 @@
 
 mod ciphertext;
 mod data_key;
-mod input;
+pub(crate) mod input;
 mod item;
 mod mac;
 mod product;

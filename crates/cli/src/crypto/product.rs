@@ -14,13 +14,14 @@ use twinkeep_client::{Error, v1, wipe};
 
 use super::input::beside;
 use crate::context::Context;
+use crate::exit::is_broken_pipe;
 use crate::names::Named;
-use crate::output::{Show, columns, is_stream, replace, show};
+use crate::output::{Show, columns, is_stream, named_file, plain, print, replace, show, shown};
 
 /// Where bytes go.
 #[derive(Debug, clap::Args)]
 pub(super) struct Out {
-    /// File to write instead of standard output; for several results a folder.
+    /// File to write instead of standard output (`-`); for several results a folder.
     #[arg(short = 'o', long = "out", value_name = "FILE|FOLDER")]
     path: Option<PathBuf>,
     /// Replaces files that are there already.
@@ -149,7 +150,7 @@ impl Show for Rows {
             let result = match (row.facts.valid, &row.error) {
                 (Some(true), _) => "valid".to_owned(),
                 (Some(false), _) => "WRONG".to_owned(),
-                (None, Some(error)) => crate::output::plain(error),
+                (None, Some(error)) => error.clone(),
                 (None, None) => "done".to_owned(),
             };
             [row.input.display().to_string(), result]
@@ -159,6 +160,10 @@ impl Show for Rows {
 }
 
 impl Out {
+    fn path(&self) -> Option<&Path> {
+        named_file(self.path.as_deref())
+    }
+
     /// Refuses what cannot be delivered, before anything is called.
     pub(super) fn check(
         &self,
@@ -166,7 +171,7 @@ impl Out {
         kind: Kind,
         inputs: &[&Path],
     ) -> anyhow::Result<()> {
-        if self.path.is_some() {
+        if self.path().is_some() {
             let names: HashSet<_> = inputs.iter().map(|input| input.file_name()).collect();
             if names.len() < inputs.len() {
                 bail!("several inputs have the same name; call for each, with a folder of its own");
@@ -195,7 +200,7 @@ impl Out {
         results: Vec<(PathBuf, Result<Product, Error>)>,
     ) -> anyhow::Result<()> {
         let count = results.len();
-        if let Some(folder) = self.path.as_ref().filter(|_| count > 1) {
+        if let Some(folder) = self.path().filter(|_| count > 1) {
             std::fs::create_dir_all(folder)
                 .with_context(|| format!("cannot make {}", folder.display()))?;
         }
@@ -214,14 +219,23 @@ impl Out {
                     if kind.secret {
                         wipe(bytes);
                     }
-                    written?;
-                    // Alone it would encrypt what nobody opens again.
+                    match written {
+                        // Alone, the plaintext key would encrypt data that nobody can decrypt again.
+                        Err(error) if is_broken_pipe(&error) && clear.is_some() => {
+                            bail!(
+                                "standard output was closed before the encrypted data key was written"
+                            )
+                        }
+                        // Later results may still be failures.
+                        Err(error) if is_broken_pipe(&error) => {}
+                        written => written?,
+                    }
                     clear.map_or(Ok(()), |clear| clear.write())?;
                 }
                 Err(error) => {
                     row.error = Some(error.to_string());
                     if count > 1 {
-                        eprintln!("twinkeep: {}: {error}", row.input.display());
+                        eprintln!("twinkeep: {}: {}", shown(&row.input), plain(&error.to_string()));
                     }
                     failed.push(error);
                 }
@@ -244,10 +258,10 @@ impl Out {
 
     /// Returns where the bytes of an input go; `None` is standard output.
     pub(super) fn file(&self, input: &Path, kind: Kind, count: usize) -> Option<PathBuf> {
-        let path = self.path.as_ref()?;
+        let path = self.path()?;
         let name = input.file_name().unwrap_or(input.as_os_str());
         Some(match count {
-            1 => path.clone(),
+            1 => path.to_owned(),
             _ => path.join(beside(Path::new(name), kind.ending)),
         })
     }
@@ -264,11 +278,7 @@ impl Out {
         match &row.file {
             Some(path) => replace(path, bytes, if kind.secret { 0o600 } else { 0o644 }),
             None if document => Ok(()),
-            None => {
-                let mut out = io::stdout().lock();
-                out.write_all(bytes)?;
-                Ok(out.flush()?)
-            }
+            None => Ok(print(bytes)?),
         }
     }
 }
@@ -278,7 +288,7 @@ pub(super) fn absent(files: &[PathBuf]) -> anyhow::Result<()> {
     match files.iter().find(|file| file.symlink_metadata().is_ok() && !is_stream(file)) {
         Some(file) => bail!(
             "{} is there already, and whatever it is for is lost with it: name another file, or add --force",
-            file.display()
+            shown(file)
         ),
         None => Ok(()),
     }

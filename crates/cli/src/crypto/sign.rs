@@ -6,7 +6,7 @@ use anyhow::bail;
 use twinkeep_client::v1;
 
 use super::ciphertext::names;
-use super::input::{self, Input, MESSAGE_MAX, SIGNATURE_MAX, beside};
+use super::input::{self, Input, beside};
 use super::item::by_input;
 use super::product::{Facts, Kind, Out, Product, verdicts};
 use crate::context::Context;
@@ -83,7 +83,7 @@ impl Sign {
             base64: self.base64,
         };
         self.out.check(context, kind, &names(&self.files))?;
-        let inputs = input::all(self.files, MESSAGE_MAX, false)?;
+        let inputs = input::messages(self.files)?;
         let request = |input: &Input| {
             Ok(v1::SignRequest {
                 key_id: self.how.key.clone(),
@@ -113,14 +113,14 @@ impl Verify {
                 "one signature is of one file: leave `--signature` out, and FILE.sig is read for each"
             );
         }
-        let inputs = input::all(self.files, MESSAGE_MAX, false)?;
+        let inputs = input::messages(self.files)?;
         let request = |input: &Input| {
             let signature = self.signature.clone().unwrap_or_else(|| beside(&input.name, ENDING));
             Ok(v1::VerifyRequest {
                 key_id: self.how.key.clone(),
                 message: input.bytes.clone(),
                 message_type: self.how.message_type().into(),
-                signature: input::one(&signature, SIGNATURE_MAX, self.base64)?,
+                signature: input::signature(&signature, "signature", self.base64)?,
                 algorithm: self.how.algorithm.unwrap_or_default().into(),
                 key_version_id: self.version.clone(),
                 ..Default::default()

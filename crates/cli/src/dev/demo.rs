@@ -71,6 +71,7 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
         ("zone b", failed(&calls_b)),
         ("creating keys", failed_write),
     ];
+    let has_failed = all.iter().any(|(_, error)| error.is_some());
     for (what, error) in all {
         if let Some(error) = error {
             eprintln!("  first failure, {what}: {error}");
@@ -78,13 +79,27 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
     }
     let written = report.write(Path::new("reports"), "demo").context("cannot write the report")?;
     eprintln!("written to {}", written.display());
+    let made: Vec<_> = writes.iter().filter_map(|write| write.made.as_ref().ok()).collect();
+    let lost = crate::drill::keys::lost(&layout, &made).await?;
     match load::clean_up(&b, &instance_id, DESCRIPTION).await {
         Ok(left) => eprintln!("the {left} keys that were created are disabled again"),
         Err(error) => {
             eprintln!("the keys that were created stay, until the next demonstration: {error:#}");
         }
     }
-    ensure!(report.holds(), "a target was missed; see above");
+    ensure!(!has_failed, "a call failed; see above");
+    ensure!(
+        lost.is_empty(),
+        "keys that were created without zone a were lost: {}",
+        lost.join("; ")
+    );
+    if !report.holds() {
+        eprintln!(
+            "no call failed and no key was lost, but a timing target was missed. All five nodes share this machine's cores \
+             and disk. Calls wait when the audit log syncs slowly, for example while the kernel writes out a fresh build. Run \
+             the demo again when the machine is idle."
+        );
+    }
     Ok(())
 }
 

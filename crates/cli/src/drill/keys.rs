@@ -30,7 +30,7 @@ pub(super) struct Disabled {
 }
 
 /// Uses every key that was acknowledged on every data node; returns those that do not work, with the reason.
-pub(super) async fn lost(layout: &Layout, keys: &[&Made]) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn lost(layout: &Layout, keys: &[&Made]) -> anyhow::Result<Vec<String>> {
     let mut lost = Vec::new();
     for (node, client) in each_node(layout)? {
         let client = client.with_deadline(LOOK_MAX);

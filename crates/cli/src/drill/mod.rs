@@ -2,7 +2,7 @@
 
 mod check;
 mod figures;
-mod keys;
+pub(crate) mod keys;
 mod marks;
 mod picture;
 mod story;

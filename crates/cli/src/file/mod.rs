@@ -22,10 +22,10 @@ mod walk;
 
 use anyhow::bail;
 use serde::Serialize;
-use twinkeep_client::v1;
+use twinkeep_client::{Error, v1};
 
 use crate::context::Context;
-use crate::output::{Format, line};
+use crate::output::{Format, plain, step_done};
 use names::Direction;
 pub(crate) use places::Places;
 use places::{Source, Target};
@@ -80,15 +80,13 @@ async fn each(
     direction: Direction,
     one: impl AsyncFn(Source, Target, bool) -> anyhow::Result<Done>,
 ) -> anyhow::Result<()> {
-    let json = context.format() == Format::Json;
-    let report = |done: Done| match json {
-        true => line(&serde_json::to_string(&done)?),
-        false => Ok(()),
-    };
+    let format = context.format();
     if let Some((source, target)) = places.only(direction)? {
-        target.check(direction, json)?;
-        return report(interrupt::until(one(source, target, places.force())).await?);
+        target.check(direction, format == Format::Json)?;
+        let format = target.report_format(format);
+        return step_done(format, &interrupt::until(one(source, target, places.force())).await?);
     }
+    let report = |done: Done| step_done(format, &done);
     interrupt::until(all(&places, direction, one, report)).await
 }
 
@@ -99,6 +97,7 @@ async fn all(
     report: impl Fn(Done) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let (mut taken, mut failed) = (0_u64, 0_u64);
+    let mut refusal = None;
     for found in Walk::new(places, direction) {
         taken += 1;
         let result = match found {
@@ -117,10 +116,13 @@ async fn all(
         match result {
             Ok(done) => report(done)?,
             // The next file would fare no better.
-            Err(error) if called(&error) => return Err(error),
+            Err(error) if called(&error).is_some_and(|error| stops(direction, error)) => {
+                return Err(error);
+            }
             Err(error) => {
-                eprintln!("twinkeep: {error:#}");
+                eprintln!("twinkeep: {}", plain(&format!("{error:#}")));
                 failed += 1;
+                refusal = refusal.or_else(|| called(&error).cloned());
             }
         }
     }
@@ -128,14 +130,27 @@ async fn all(
     match (taken, failed) {
         (0, _) => bail!("nothing was {done}: {}", direction.expects()),
         (_, 0) => Ok(()),
-        (taken, failed) => bail!("{failed} of {taken} files were not {done}"),
+        (taken, failed) => {
+            let summary = format!("{failed} of {taken} files were not {done}");
+            // The service's first refusal decides the exit code.
+            Err(match refusal {
+                Some(refusal) => anyhow::Error::new(refusal).context(summary),
+                None => anyhow::Error::msg(summary),
+            })
+        }
     }
 }
 
-/// Tells whether the service refused, or could not be reached.
-fn called(error: &anyhow::Error) -> bool {
-    use twinkeep_client::Error;
+/// Returns the service's refusal or unavailability behind an error.
+fn called(error: &anyhow::Error) -> Option<&Error> {
     let refused = error.chain().find_map(|cause| cause.downcast_ref::<Error>());
     // `Invalid` is about this very file: its data key is damaged, or bound to other words.
-    refused.is_some_and(|error| !matches!(error, Error::Invalid(_)))
+    refused.filter(|error| !matches!(error, Error::Invalid(_)))
+}
+
+/// Tells whether the remaining files would fail in the same way. Files that are decrypted may each have another key.
+fn stops(direction: Direction, error: &Error) -> bool {
+    let is_about_the_key =
+        matches!(error, Error::Precondition(_) | Error::NotFound(_) | Error::Denied(_));
+    direction == Direction::Encrypt || !is_about_the_key
 }

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::output::plain;
+pub(super) use crate::output::shown;
 
 /// What an encrypted file's name ends in.
 const SUFFIX: &[u8] = b".twinkeep";
@@ -67,11 +67,6 @@ impl Direction {
 /// What is left of a name must be one: not nothing, and neither `.` nor `..`.
 fn is_name(rest: &[u8]) -> bool {
     !rest.is_empty() && rest != b"." && rest != b".."
-}
-
-/// A path as it can be shown on a terminal.
-pub(super) fn shown(path: &Path) -> String {
-    plain(&path.to_string_lossy())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 
 use super::names::{Direction, shown};
+use crate::output::Format;
 
 /// Files and folders, and where their outputs go.
 #[derive(Debug, clap::Args)]
@@ -65,6 +66,11 @@ impl Target {
             Self::Stdout => "standard output".to_owned(),
             Self::File(path) => shown(path),
         }
+    }
+
+    /// Returns how to report on the work. No YAML is added to content that goes to standard output.
+    pub(super) fn report_format(&self, format: Format) -> Format {
+        if format == Format::Yaml && *self == Self::Stdout { Format::Table } else { format }
     }
 
     /// Refuses what cannot go to standard output, before anything is read.

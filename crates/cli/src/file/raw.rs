@@ -16,7 +16,7 @@ use super::places::{Places, Source, Target};
 use super::stream::{Input, Output};
 use super::{Direction, attributes, interrupt};
 use crate::context::Context;
-use crate::output::{Format, line};
+use crate::output::{Format, step_done};
 
 /// Largest plaintext, in bytes.
 const PLAINTEXT_BYTES_MAX: usize = 64 << 10;
@@ -75,7 +75,7 @@ pub(crate) async fn encrypt(
         })
     };
     let done: anyhow::Result<_> = interrupt::until(work).await;
-    report(json, &done?)
+    step_done(target.report_format(context.format()), &done?)
 }
 
 /// Decrypts a ciphertext that is written as base64 text.
@@ -104,11 +104,7 @@ pub(crate) async fn decrypt_text(
         Ok(Decrypted { key_id: opened.key_id, key_version_id: opened.key_version_id })
     };
     let done: anyhow::Result<_> = interrupt::until(work).await;
-    report(json, &done?)
-}
-
-fn report(json: bool, done: &impl Serialize) -> anyhow::Result<()> {
-    if json { line(&serde_json::to_string(done)?) } else { Ok(()) }
+    step_done(target.report_format(context.format()), &done?)
 }
 
 async fn plaintext(source: &Source) -> anyhow::Result<Zeroizing<Vec<u8>>> {
@@ -195,10 +191,7 @@ async fn put(target: &Target, force: bool, ciphertext: &[u8]) -> anyhow::Result<
 }
 
 fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let digits: Vec<u8> = text.iter().copied().filter(|c| !c.is_ascii_whitespace()).collect();
-    STANDARD
-        .decode(digits)
-        .context("the input is not base64; leave `--base64` out for binary input")
+    crate::crypto::input::decode(text).context("the input is not base64")
 }
 
 #[cfg(test)]
@@ -217,6 +210,6 @@ mod tests {
     #[test]
     fn base64_is_read_across_lines_and_binary_is_told_apart() {
         assert_eq!(decode(b"aGVs\nbG8=\n").unwrap(), b"hello");
-        assert!(decode(&[0xce, 1, 1]).unwrap_err().to_string().contains("--base64"));
+        assert!(format!("{:#}", decode(&[0xce, 1, 1]).unwrap_err()).contains("--base64"));
     }
 }

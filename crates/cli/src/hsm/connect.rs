@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::{Client, v1};
+use twinkeep_pki::input;
 
 use super::{Status, Which, patient};
 use crate::context::Context;
@@ -36,15 +37,18 @@ impl Connect {
     pub(super) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
         let instance_id = self.instance.id(client).await?;
         let read = |path: PathBuf| {
-            std::fs::read_to_string(&path)
-                .with_context(|| format!("cannot read {} as PEM", path.display()))
+            input::text(&path).with_context(|| format!("cannot read {} as PEM", path.display()))
         };
         let request = v1::ConnectHsmRequest {
             instance_id: instance_id.clone(),
             zones: self.via,
             user: self.user.unwrap_or_default(),
             security_domain_pem: self.security_domain.map(read).transpose()?.unwrap_or_default(),
-            password: read_line(self.password_file, "password of the HSM's user")?.to_string(),
+            password: input::without_bom(&read_line(
+                self.password_file,
+                "password of the HSM's user",
+            )?)
+            .to_owned(),
             rotate_after: self.rotate_after.unwrap_or_default(),
             min_state_index: 0,
         };

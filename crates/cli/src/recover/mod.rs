@@ -3,6 +3,7 @@
 //! [`plan`] asks what is left and writes the order, operators approve it (`twinkeep operator approve`), and
 //! `twinkeepd` applies it offline on each node that goes on.
 
+mod admin;
 mod plan;
 mod statement;
 
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
+use twinkeep_pki::input;
 use twinkeep_proto::local::v1::GoAloneRequest;
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 
@@ -20,7 +22,7 @@ use crate::init;
 use crate::offline::twinkeepd;
 use crate::output::said;
 
-/// Begins a new life of a cluster that has lost its quorum for good.
+/// Recovers a cluster after permanent quorum loss, or admin access after losing every admin certificate.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Recover {
     /// Says what would be kept and what may be lost if a zone went on alone, and writes the order for the operators.
@@ -34,6 +36,10 @@ pub(crate) enum Recover {
     Override(Override),
     /// Lists the changes in the log of a lost node that the recovered cluster does not have, a line of JSON for each.
     Export(Export),
+    /// Writes an order to recover admin access, when no administrator certificate is left. Run it on a data node.
+    AdminOrder(admin::Order),
+    /// Issues an administrator's certificate by an order that the operators have approved. Run it on a data node.
+    Admin(admin::Apply),
 }
 
 /// By which order, and approved by whom.
@@ -101,6 +107,10 @@ impl Recover {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         match self {
             Self::Plan(plan) => plan.run(context).await.map(|()| ExitCode::SUCCESS),
+            Self::AdminOrder(order) => {
+                order.run(context.format()).await.map(|()| ExitCode::SUCCESS)
+            }
+            Self::Admin(apply) => apply.run(context.format()).await.map(|()| ExitCode::SUCCESS),
             Self::Apply(apply) => apply.run(context),
             Self::Undo(undo) => {
                 let mut arguments: Vec<OsString> = vec!["recover-undo".into()];
@@ -141,7 +151,7 @@ impl Apply {
 /// Reads an argument: a receipt itself, or a file with one.
 fn receipt_of(argument: &str) -> anyhow::Result<String> {
     // A file goes first: `node:digits` could be any text, and what is none is refused where it is compared.
-    let text = match std::fs::read_to_string(argument) {
+    let text = match input::text(argument) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound && argument.contains(':') => {
             argument.to_owned()

@@ -595,6 +595,7 @@ service! { ClusterService:
         undrain_zone UndrainZoneRequest UndrainZoneResponse
         prefer_zone PreferZoneRequest PreferZoneResponse
         raise_cluster_version RaiseClusterVersionRequest RaiseClusterVersionResponse
+        set_cluster_clock SetClusterClockRequest SetClusterClockResponse
         unseal UnsealRequest UnsealResponse
         seal SealRequest SealResponse
     }

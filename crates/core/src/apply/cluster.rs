@@ -5,13 +5,17 @@ use crate::clock::UnixMs;
 use crate::command::Genesis;
 use crate::id::Revision;
 use crate::outcome::{Applied, Refusal};
-use crate::record::{ClusterRecord, ClusterVersion, NodeRecord, Record, TokenRecord};
+use crate::record::{
+    Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation, TokenRecord,
+};
 use crate::replication::set_usable_up_to;
 use crate::state::{Fault, Table, Write};
 use crate::topology::{NodeRole, Standing, check_join};
 
 /// Most lapsed tokens that one tick of the clock removes, so that no tick takes long.
 const TOKENS_PER_TICK: usize = 512;
+/// Longest time that an HSM reservation has left after the clock is set back.
+const RESERVATION_MS_MAX: u64 = 24 * 3600 * 1000;
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn genesis(&mut self, genesis: Genesis) -> Done {
@@ -39,6 +43,42 @@ impl<S: Write> Apply<'_, S> {
         let now = now_ms(self.state)?.max(unix_ms);
         self.state.put(Table::Cluster, CLOCK_ROW, now.to_be_bytes().to_vec());
         self.drop_lapsed_tokens(now)?;
+        Ok(Ok(Applied::Cluster))
+    }
+
+    /// Sets the clock back, along with the times that would otherwise outlast the correction.
+    pub(super) fn set_clock(
+        &mut self,
+        unix_ms: UnixMs,
+        expected_ms: UnixMs,
+        cluster: &ClusterRecord,
+    ) -> Done {
+        if let Err(refusal) = super::needs_version(cluster, ClusterVersion::SET_CLOCK) {
+            return refuse(refusal);
+        }
+        if now_ms(self.state)? != expected_ms || unix_ms >= expected_ms || unix_ms == 0 {
+            return refuse(Refusal::ClockMoved);
+        }
+        self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
+        // Revocations are reported as pending until the grace period after each removal has passed.
+        for node in NodeRecord::all(self.state)? {
+            if node.removed_ms.is_some_and(|removed_ms| removed_ms > unix_ms) {
+                let revision = super::following(node.revision)?;
+                NodeRecord { removed_ms: Some(unix_ms), revision, ..node }.store(self.state);
+            }
+        }
+        for admission in Admission::all(self.state)? {
+            if admission.expires_ms > unix_ms.saturating_add(Admission::LIFE_MAX_MS) {
+                self.state.delete(Admission::TABLE, &admission.own_row());
+            }
+        }
+        // An HSM object that is reserved for longer than an import's day would not be cleaned up in time.
+        let latest_ms = unix_ms.saturating_add(RESERVATION_MS_MAX);
+        for reservation in Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)? {
+            if reservation.expires_ms > latest_ms {
+                Reservation { expires_ms: latest_ms, ..reservation }.store(self.state);
+            }
+        }
         Ok(Ok(Applied::Cluster))
     }
 

@@ -150,6 +150,9 @@ impl<S: Write> Apply<'_, S> {
             (Command::Genesis(_), Some(_)) => refuse(Refusal::AlreadyBegun),
             (_, None) => refuse(Refusal::Unsigned),
             (Command::Clock { unix_ms }, Some(_)) => self.clock(unix_ms),
+            (Command::SetClock { unix_ms, expected_ms }, Some(cluster)) => {
+                self.set_clock(unix_ms, expected_ms, &cluster)
+            }
             (Command::CreateInstance(new), Some(cluster)) => {
                 self.create_instance(*new, actor, &cluster)
             }

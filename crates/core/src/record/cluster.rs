@@ -21,7 +21,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::HARDWARE;
+    pub const NEWEST: Self = Self::SET_CLOCK;
     /// From here on the cluster has a replication mode, and key versions wait for their marker
     /// ([`crate::replication`]).
     pub const ZONE_GUARANTEES: Self = Self(2);
@@ -38,6 +38,8 @@ impl ClusterVersion {
     pub const SIGNED_REMOVALS: Self = Self(6);
     /// From here on there are hardware instances and seals by an HSM ([`crate::hsm`]).
     pub const HARDWARE: Self = Self(7);
+    /// Adds the command that sets the replicated clock back.
+    pub const SET_CLOCK: Self = Self(8);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

@@ -617,6 +617,49 @@ fn removal_is_no_earlier_than_its_signature_where_the_clock_stands_still() {
 }
 
 #[test]
+fn clock_is_set_back_once_and_takes_removals_with_it() {
+    let mut cluster = Node::begun();
+    let (ahead_ms, right_ms) = (START_MS + 365 * 86_400_000, START_MS + 1_000);
+    let set_back = || Command::SetClock { unix_ms: right_ms, expected_ms: ahead_ms };
+    let too_early = cluster.apply_one(set_back());
+    assert!(matches!(too_early, Outcome::Refused(Refusal::VersionTooLow { .. })), "{too_early:?}");
+    cluster.apply_one(Command::RaiseVersion {
+        to: ClusterVersion::SET_CLOCK,
+        expected: Revision::FIRST,
+    });
+    let learner = record(2, NodeRole::Data, "b", 1, Standing::Learner);
+    admitted_and_joined(&mut cluster, &learner);
+    cluster.wall_ms = ahead_ms;
+    cluster.apply_one(Command::Clock { unix_ms: ahead_ms });
+    let change =
+        StandingChange { node: learner.id, to: Standing::Removed, expected: Revision::FIRST };
+    cluster.apply_one(Command::SetStandings { changes: vec![change] });
+
+    let reserved = twinkeep_core::record::Reservation {
+        instance: twinkeep_core::id::InstanceId::from_bytes([1; 16]),
+        key: twinkeep_core::id::KeyId::from_bytes([2; 16]),
+        version: twinkeep_core::id::KeyVersionId::from_random([3; 16]),
+        expires_ms: ahead_ms + 60_000,
+        index: 1,
+    };
+    reserved.store(&mut cluster.state);
+
+    assert_eq!(cluster.apply_one(set_back()), Outcome::Applied(Applied::Cluster));
+    let reserved = twinkeep_core::record::Reservation::load(&cluster.state, &reserved.version);
+    assert_eq!(reserved.unwrap().unwrap().expires_ms, right_ms + 86_400_000);
+    assert_eq!(twinkeep_core::apply::now_ms(&cluster.state).unwrap(), right_ms);
+    let removed = NodeRecord::load(&cluster.state, &learner.id).unwrap().unwrap();
+    assert_eq!(removed.removed_ms, Some(right_ms));
+
+    cluster.apply_one(Command::Clock { unix_ms: right_ms + 5_000 });
+    assert!(
+        matches!(cluster.apply_one(set_back()), Outcome::Refused(_)),
+        "a replay changes nothing"
+    );
+    assert_eq!(twinkeep_core::apply::now_ms(&cluster.state).unwrap(), right_ms + 5_000);
+}
+
+#[test]
 fn last_voter_cannot_be_removed() {
     let mut cluster = Node::begun();
     let changes = vec![StandingChange {

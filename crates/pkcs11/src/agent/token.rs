@@ -13,6 +13,7 @@ use cryptoki::slot::{Limit, Slot};
 use cryptoki::types::RawAuthPin;
 use parking_lot::{Mutex, RwLock};
 use twinkeep_core::id::KeyVersionId;
+use twinkeep_pki::text::plain;
 
 use super::codes;
 use crate::fault::{Fault, Kind};
@@ -47,11 +48,17 @@ impl Token {
         let slots = library.get_slots_with_token().map_err(fault)?;
         let tokens =
             slots.into_iter().filter_map(|slot| Some((slot, library.get_token_info(slot).ok()?)));
-        let labelled: Vec<_> = tokens.filter(|(_, info)| info.label() == token_label).collect();
+        let (labelled, others): (Vec<_>, Vec<_>) =
+            tokens.partition(|(_, info)| info.label() == token_label);
         let [(slot, info)] = &labelled[..] else {
             let count = labelled.len();
+            let labels =
+                others.iter().map(|(_, info)| info.label()).filter(|label| !label.is_empty());
+            let labels: Vec<_> =
+                labels.take(8).map(|label| format!("`{}`", plain(label))).collect();
+            let labels = if labels.is_empty() { "none".to_owned() } else { labels.join(", ") };
             return Err(Kind::Device.fault(format!(
-                "the library shows {count} tokens with the label `{token_label}`"
+                "the library shows {count} tokens with the label `{token_label}`; other labels: {labels}"
             )));
         };
         let workers = match info.max_rw_session_count() {

@@ -323,6 +323,13 @@ async fn token_of_another_cluster_with_the_same_label_is_refused() {
 }
 
 #[tokio::test]
+async fn unknown_token_label_is_answered_with_the_labels_seen() {
+    let rig = Rig::softhsm().with("token-label = \"test\"", "token-label = \"tset\"");
+    let error = rig.survey(PIN, None).await.unwrap_err().to_string();
+    assert!(error.contains("`tset`; other labels: `test`"), "{error}");
+}
+
+#[tokio::test]
 async fn slow_key_in_the_only_session_does_not_get_the_agent_killed() {
     let scarce = format!("C_OpenSession 3+ fail {CKR_SESSION_COUNT}");
     let bench = Bench::on(Rig::softhsm().with("\"2m\"", "\"2s\""), &scarce).await;

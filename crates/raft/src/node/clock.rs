@@ -2,8 +2,8 @@
 //!
 //! A leader cannot stamp batches that others signed, so time is a command of its own. It is proposed
 //! only while the leader's clock agrees with another data node of each living zone, its own included,
-//! and with one at all: the replicated clock never goes back, so one wrong clock would refuse every
-//! batch of the others until real time has caught up. Without a stamp time stands still and writes go
+//! and with one at all: only an operator sets the replicated clock back, so one wrong clock would stop
+//! expiry until real time has caught up. Without a stamp time stands still and writes go
 //! on. A cluster of one data node has nobody to ask and stamps alone.
 
 use std::collections::BTreeMap;
@@ -47,6 +47,13 @@ enum Discord {
     Unheard,
 }
 
+impl super::Node {
+    /// Returns the replicated clock, as far as this node has applied it.
+    pub(crate) fn replicated_ms(&self) -> UnixMs {
+        self.shared.replicated_ms()
+    }
+}
+
 impl Shared {
     /// Proposes a signed batch on this node, behind this node's time where the replicated clock is stale.
     ///
@@ -62,13 +69,17 @@ impl Shared {
         results.pop().expect("each entry has a result").map_err(RaftError::APIError)
     }
 
+    /// Returns the replicated clock, or zero if it cannot be read.
+    pub(super) fn replicated_ms(&self) -> UnixMs {
+        let replicated = self.state.view(|state| now_ms(state));
+        replicated
+            .inspect_err(|error| tracing::error!(%error, "the replicated clock cannot be read"))
+            .unwrap_or(0)
+    }
+
     /// Returns this node's time, signed, if it leads, is unsealed, and the replicated clock is stale.
     fn due_time(&self) -> Option<SignedBytes> {
-        let now = self.clock.unix_ms();
-        let replicated = self.state.view(|state| now_ms(state));
-        let replicated = replicated
-            .inspect_err(|error| tracing::error!(%error, "the replicated clock cannot be read"))
-            .ok()?;
+        let (now, replicated) = (self.clock.unix_ms(), self.replicated_ms());
         if !is_stale(replicated, now) || self.led_term().is_none() {
             return None;
         }

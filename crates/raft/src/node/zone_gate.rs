@@ -339,7 +339,7 @@ impl Shared {
     /// was not, so that it can be tried again.
     async fn propose_for_the_group(&self, command: Command) -> bool {
         let proposal = Proposal { actor: None, token: None, command };
-        let not_after_ms = self.clock.unix_ms() + Batch::LIFE_MS;
+        let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.replicated_ms());
         let batch = Batch { not_after_ms, commands: vec![proposal] };
         let Some(signed) = sign_batch(self.me, &*self.signer, &batch) else {
             // A sealed leader can promise nothing. One that can takes over, if there is one.

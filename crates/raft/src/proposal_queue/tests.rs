@@ -43,6 +43,10 @@ struct Leader {
 }
 
 impl Proposer for Arc<Leader> {
+    fn replicated_ms(&self) -> UnixMs {
+        0
+    }
+
     async fn propose(&self, batch: Bytes, _: Instant) -> Result<Proposed, ProposeError> {
         let batch = SignedBatch::from_bytes(&batch).unwrap().batch;
         let batch = Batch::from_bytes(&batch).unwrap();

@@ -108,6 +108,8 @@ pub struct Reading {
     /// How far the peer's wall clock is ahead of ours, in milliseconds; half the round trip is taken
     /// off.
     pub clock_ahead_ms: i64,
+    /// Our wall clock when the answer came.
+    pub own_unix_ms: u64,
     /// The last entry that it has applied.
     pub applied_index: Option<u64>,
     /// The newest snapshot that it can hand on.
@@ -120,6 +122,21 @@ pub struct Reading {
     pub cluster_version_max: ClusterVersion,
     /// How its machine is, if it tells.
     pub machine: Option<Machine>,
+}
+
+impl Reading {
+    /// Accounts for a step of our wall clock since the reading. Otherwise a clock that has just jumped would seem confirmed by
+    /// its peers until they are read again.
+    fn adjusted(mut self, now_ms: u64) -> Self {
+        const STEP_MS_MIN: u64 = 1_000;
+        let elapsed_ms = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let step_ms =
+            now_ms.wrapping_sub(self.own_unix_ms.saturating_add(elapsed_ms)).cast_signed();
+        if step_ms.unsigned_abs() >= STEP_MS_MIN {
+            self.clock_ahead_ms = self.clock_ahead_ms.saturating_sub(step_ms);
+        }
+        self
+    }
 }
 
 /// All peers that this node speaks to.
@@ -207,10 +224,10 @@ impl Links {
 
     /// Returns what each peer said last.
     pub(crate) fn readings(&self) -> BTreeMap<u64, Reading> {
-        let peers = self.peers.lock();
+        let (peers, now_ms) = (self.peers.lock(), self.clock.unix_ms());
         peers
             .iter()
-            .filter_map(|(node, peer)| Some((*node, peer.reading.lock().clone()?)))
+            .filter_map(|(node, peer)| Some((*node, peer.reading.lock().clone()?.adjusted(now_ms))))
             .collect()
     }
 
@@ -513,6 +530,7 @@ impl Peer {
             at,
             round_trip: at - sent,
             clock_ahead_ms: theirs.cast_signed().saturating_sub(now_ms.cast_signed()),
+            own_unix_ms: now_ms,
             applied_index: answer.applied_index,
             snapshot: answer.snapshot.map(wire::log_id_in).transpose()?,
             version: answer.version,

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::{EndpointName, VpcName, VswitchName, ZoneName};
 use twinkeep_core::topology::{NodeRole, Placement};
+use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
 pub(crate) use example::example;
@@ -171,7 +172,7 @@ pub(crate) struct ApiConfig {
     pub(crate) dns_names: Vec<String>,
     /// Lets clients list the services by gRPC reflection. Default `false`.
     pub(crate) reflection: bool,
-    /// Most open connections of callers. Default 4096.
+    /// Most open connections of callers; lowered if the open-file limit would leave storage too few. Default 4096.
     pub(crate) connections_max: usize,
     /// Threads that serve callers. Default 0: one for each core that the process may use.
     pub(crate) threads: usize,
@@ -198,7 +199,7 @@ impl Default for ApiConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct CertificatesConfig {
-    /// A certificate that is good for less than this is replaced. Default `30days`.
+    /// Certificates are renewed at half their lifetime, or this long before they expire if that is earlier. Default `30days`.
     #[serde(with = "humantime_serde")]
     #[schemars(with = "String")]
     pub(crate) renew_before: Duration,
@@ -353,7 +354,7 @@ pub(crate) enum LogFormat {
 impl Config {
     /// Reads and checks a configuration file.
     pub(crate) fn load(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(path)
+        let text = input::text(path)
             .with_context(|| format!("cannot read the configuration {}", path.display()))?;
         let config: Self = from_toml(&text)
             .with_context(|| format!("the configuration {} is not valid", path.display()))?;

@@ -1,6 +1,6 @@
 //! Puts a node together: databases, Raft, the peer port, and what signs and opens.
 
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -24,13 +24,14 @@ use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 use super::fence::FenceDesk;
 use super::join_desk::JoinDesk;
 use super::possession::Possession;
-use crate::config::Config;
+use crate::config::{Config, Role};
 use crate::host::Host;
 use crate::identity::{DataDir, Identity, Pass};
 use crate::ports::control::Control;
 use crate::ports::issuer::Issuer;
 use crate::ports::unseal::Unsealer;
 use crate::ports::vault::NodeVault;
+use crate::resource_limits::Connections;
 use crate::telemetry::{Begin, TraceCalls};
 
 /// How often a node that waits for its keys looks for them.
@@ -60,6 +61,8 @@ pub(crate) struct Assembly {
     pub(crate) removed: CancellationToken,
     /// Cancelled when the peer port has closed: without it nobody may count on this node.
     pub(crate) peer_port_closed: CancellationToken,
+    /// A data node's audit log, once it is open.
+    pub(crate) audit: OnceLock<Arc<twinkeep_audit::Log>>,
     started: Once,
 }
 
@@ -93,7 +96,10 @@ pub(crate) async fn assemble(
     let (cluster, incarnation, id) =
         (identity.cluster()?, identity.incarnation()?, identity.node()?);
     let me = Me { cluster, incarnation, node: id };
-    let credential = credential(data, identity, &*clock)?;
+    super::renewal::restore_previous(data, clock.unix_ms() / 1000)?;
+    // A data node replaces an expired certificate once it is unsealed. A witness cannot.
+    let valid_by = (config.node.role == Role::Witness).then_some(&*clock);
+    let credential = credential(data, identity, valid_by)?;
     let owner = twinkeep_storage::Identity { cluster, node: id };
     // First: it removes what a crash has left of one, which may have filled the disk. This process has the folder for itself.
     let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
@@ -158,21 +164,26 @@ pub(crate) async fn assemble(
         fenced: CancellationToken::new(),
         removed: CancellationToken::new(),
         peer_port_closed: CancellationToken::new(),
+        audit: OnceLock::new(),
         started: Once::new(),
     };
     serve_peers(config, data, &assembly, &tls).await?;
     Ok(assembly)
 }
 
-/// Reads the node's certificate and key. No peer would speak to a node with somebody else's.
+/// Reads the node's certificate and key. No peer would speak to a node with somebody else's. With a clock, the certificate
+/// must be valid now.
 pub(crate) fn credential(
     data: &DataDir,
     identity: &Identity,
-    clock: &dyn Clock,
+    valid_by: Option<&dyn Clock>,
 ) -> anyhow::Result<Arc<Credential>> {
-    let (chain, now_unix) = (data.path("node.pem"), clock.unix_ms() / 1000);
-    let credential = Credential::from_files(&chain, data.path("node.key"), now_unix)
-        .context("the node's certificate cannot be used")?;
+    let (chain, key) = (data.path("node.pem"), data.path("node.key"));
+    let credential = match valid_by {
+        Some(clock) => Credential::from_files(&chain, key, clock.unix_ms() / 1000),
+        None => Credential::from_files_at_any_time(&chain, key),
+    };
+    let credential = credential.context("the node's certificate cannot be used")?;
     let own = twinkeep_pki::Identity::Node {
         cluster: identity.cluster()?,
         node: identity.node()?,
@@ -245,7 +256,11 @@ async fn serve_peers(
         .await
         .with_context(|| format!("node.peer-address {address} cannot be listened on"))?;
     // Peers give up after a second themselves. Silent connections must not keep them out for longer than need be.
-    let limits = Limits { handshake: Duration::from_secs(2), ..Limits::default() };
+    let limits = Limits {
+        handshake: Duration::from_secs(2),
+        connections_max: Connections::allowed(config).peers,
+        ..Limits::default()
+    };
     let connections = incoming(listener, tls.server()?, limits);
     let server = Server::builder()
         .tcp_nodelay(true)

@@ -32,7 +32,8 @@ use twinkeep_pki::net::network;
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
-    GoAloneRequest, GoAloneResponse, InitRequest, InitResponse, UnsealRequest, UnsealResponse,
+    DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
+    InitResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest, UnsealResponse,
     init_request,
 };
 use twinkeep_raft::Contact;
@@ -62,7 +63,7 @@ pub(crate) async fn begin(
 ) -> anyhow::Result<Option<Assembly>> {
     check_addresses(config).await?;
     let listener = super::own_socket(data)?;
-    let socket = listener.local_addr()?;
+    let socket = data.path("admin.sock");
     match &config.join.pass_file {
         Some(pass) => tracing::warn!(
             ?socket,
@@ -158,6 +159,20 @@ impl LocalService for BeginDesk {
     ) -> Result<Response<GoAloneResponse>, Status> {
         Err(no_cluster())
     }
+
+    async fn describe_cluster(
+        &self,
+        _: Request<DescribeClusterRequest>,
+    ) -> Result<Response<DescribeClusterResponse>, Status> {
+        Err(no_cluster())
+    }
+
+    async fn recover_admin(
+        &self,
+        _: Request<RecoverAdminRequest>,
+    ) -> Result<Response<RecoverAdminResponse>, Status> {
+        Err(no_cluster())
+    }
 }
 
 /// Refuses `init` on a node of a cluster.
@@ -168,7 +183,7 @@ pub(super) fn begun_already() -> Status {
     )
 }
 
-fn no_cluster() -> Status {
+pub(super) fn no_cluster() -> Status {
     Status::failed_precondition("there is no cluster yet; begin it with `twinkeep init`")
 }
 

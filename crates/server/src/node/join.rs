@@ -45,7 +45,7 @@ pub(crate) async fn join(
     data.write("node.pem", pass.certificate.as_bytes())?;
     data.write("node-root.pem", pass.node_root.as_bytes())?;
     data.write("pass.toml", pass.to_toml()?.as_bytes())?;
-    let credential = assembly::credential(data, &pass.identity, clock)
+    let credential = assembly::credential(data, &pass.identity, Some(clock))
         .context("the pass was written for another key; admit this node's own signing request")?;
     let pins = pass.peers.iter().map(PinnedPeer::pin).collect::<anyhow::Result<Vec<_>>>()?;
     let roster = Roster::new(pass.identity.genesis_node()?, pins);

@@ -6,26 +6,28 @@ use std::sync::Arc;
 use anyhow::Context;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::Server;
+use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Response, Status};
 use twinkeep_api::ports::{UnsealProgress, UnsealSecret};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
-    GoAloneRequest, GoAloneResponse, InitRequest, InitResponse, UnsealRequest, UnsealResponse,
+    DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
+    InitResponse, RecoverAdminRequest, RecoverAdminResponse, UnsealRequest, UnsealResponse,
     unseal_request,
 };
-use twinkeep_raft::Node;
 use zeroize::Zeroizing;
 
+use super::admin_recovery;
 use super::assembly::Assembly;
 use crate::config::Role;
 use crate::identity::DataDir;
 use crate::ports::unseal::Unsealer;
 
 /// Answers on the socket for as long as the process lives.
-pub(crate) fn open(data: &DataDir, assembly: &Assembly, role: Role) -> anyhow::Result<()> {
+pub(crate) fn open(data: &DataDir, assembly: &Arc<Assembly>, role: Role) -> anyhow::Result<()> {
     let listener = super::own_socket(data)?;
     let unsealer = (role == Role::Data).then(|| Arc::clone(&assembly.unsealer));
-    let desk = LocalDesk { node: assembly.node().clone(), unsealer };
+    let desk = LocalDesk { assembly: Arc::clone(assembly), unsealer };
     let server = Server::builder().add_service(LocalServiceServer::new(desk));
     tokio::spawn(async move {
         let served = server.serve_with_incoming(UnixListenerStream::new(listener)).await;
@@ -41,7 +43,7 @@ pub(crate) fn open(data: &DataDir, assembly: &Assembly, role: Role) -> anyhow::R
 
 /// Answers `LocalService`.
 struct LocalDesk {
-    node: Node,
+    assembly: Arc<Assembly>,
     /// `None` on a witness, which has no keys.
     unsealer: Option<Arc<Unsealer>>,
 }
@@ -75,10 +77,43 @@ impl LocalService for LocalDesk {
         &self,
         _: Request<GoAloneRequest>,
     ) -> Result<Response<GoAloneResponse>, Status> {
-        let took_part = self.node.takes_part();
+        let took_part = self.assembly.node().takes_part();
         if !took_part {
-            self.node.go_alone();
+            self.assembly.node().go_alone();
         }
         Ok(Response::new(GoAloneResponse { took_part }))
+    }
+
+    async fn describe_cluster(
+        &self,
+        _: Request<DescribeClusterRequest>,
+    ) -> Result<Response<DescribeClusterResponse>, Status> {
+        let cluster = admin_recovery::cluster(&self.assembly)?;
+        Ok(Response::new(DescribeClusterResponse {
+            cluster_id: cluster.id.to_string(),
+            incarnation: cluster.incarnation.get(),
+            approvals_min: cluster.approvals_min.into(),
+        }))
+    }
+
+    async fn recover_admin(
+        &self,
+        request: Request<RecoverAdminRequest>,
+    ) -> Result<Response<RecoverAdminResponse>, Status> {
+        if self.unsealer.is_none() {
+            return Err(Status::failed_precondition(
+                "a witness holds no keys; use the socket of a data node",
+            ));
+        }
+        let peer = request.extensions().get::<UdsConnectInfo>().and_then(|info| info.peer_cred);
+        // A task of its own: the audit record is written even if the caller disconnects.
+        let recovery = admin_recovery::recover(
+            Arc::clone(&self.assembly),
+            peer.map(|peer| peer.uid()),
+            request.into_inner(),
+        );
+        let recovered =
+            tokio::spawn(recovery).await.map_err(|_| Status::internal("the recovery panicked"))?;
+        recovered.map(Response::new)
     }
 }

@@ -7,6 +7,7 @@
 //!            restarted ────────────┘
 //! ```
 
+mod admin_recovery;
 pub(crate) mod assembly;
 mod begin;
 pub(crate) mod caller_threads;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::UnixListener;
+use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_pki::{PrivateKey, pem};
 
 use crate::config::{Config, Role};
@@ -97,7 +99,8 @@ fn own_socket(data: &DataDir) -> anyhow::Result<UnixListener> {
         }
         _ => {}
     }
-    let listener = UnixListener::bind(&path)
+    let listener = SocketPath::new(&path)
+        .and_then(|short| UnixListener::bind(short.as_path()))
         .with_context(|| format!("cannot listen on {}", path.display()))?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))
         .with_context(|| format!("cannot protect {}", path.display()))?;

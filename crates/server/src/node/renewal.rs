@@ -1,4 +1,4 @@
-//! Replaces the node's certificates before they end: its own, which other nodes see, and its endpoint's.
+//! Replaces the node's certificates at half their lifetime, or when they are not valid: its own, which other nodes see, and its endpoint's.
 //!
 //! An unsealed data node issues both for itself. A witness and a sealed node ask the data nodes in turn for
 //! their own. The key stays the same, since the node's record names it.
@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use tokio::time::interval;
+use tokio::time::{Instant, sleep};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::NodeRole;
-use twinkeep_pki::{Credential, pem};
+use twinkeep_pki::{Credential, Facts, Validity, input, pem};
 use twinkeep_proto::peer::v1::RenewCertificateRequest;
 
 use super::assembly::Assembly;
@@ -19,15 +19,50 @@ use super::{endpoint, node_key};
 use crate::config::Config;
 use crate::identity::DataDir;
 
-/// How often the remaining time is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_secs(3600);
+/// How often a certificate is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Pause between attempts to renew a certificate that is still valid.
+const RETRY_VALID: Duration = Duration::from_secs(3600);
+/// Pause between attempts to replace one that is not.
+const RETRY_INVALID: Duration = Duration::from_secs(5);
+/// A clock that differs from every peer's by more than this is taken to be wrong. Certificates are backdated by as much.
+const CLOCK_APART_MAX: Duration = Validity::CLOCK_SKEW;
+/// An older reading of a peer's clock is ignored.
+const READING_MAX: Duration = Duration::from_secs(10);
+/// The node certificate before the last renewal.
+const PREVIOUS: &str = "node-previous.pem";
 /// Longest wait for one data node.
 const PEER_MAX: Duration = Duration::from_secs(5);
 
-/// Tells whether a certificate is to be replaced now.
+/// Tells whether a certificate is to be replaced now: it is not yet valid, past half its lifetime, or within `renew-before` of expiry.
 pub(crate) fn is_due(config: &Config, credential: &Credential, now_unix: u64) -> bool {
+    let Facts { not_before_unix, not_after_unix, .. } = credential.facts();
+    let half_life = not_before_unix..not_before_unix.midpoint(not_after_unix);
     let before_s = config.certificates.renew_before.as_secs();
-    credential.facts().not_after_unix < now_unix.saturating_add(before_s)
+    !half_life.contains(&now_unix) || not_after_unix < now_unix.saturating_add(before_s)
+}
+
+/// Goes back to the previous node certificate if that is valid and the present one is not, and tells whether it did.
+///
+/// A certificate that was issued while all clocks were ahead is not yet valid once they are corrected. Peers then refuse the
+/// connection on which a witness or a sealed node would ask for another.
+pub(crate) fn restore_previous(data: &DataDir, now_unix: u64) -> anyhow::Result<bool> {
+    let facts = |name| {
+        Credential::from_files_at_any_time(data.path(name), data.path("node.key"))
+            .map(|read| read.facts())
+    };
+    let (Ok(present), Ok(previous)) = (facts("node.pem"), facts(PREVIOUS)) else {
+        return Ok(false);
+    };
+    if present.valid_at(now_unix)
+        || !previous.valid_at(now_unix)
+        || present.identity != previous.identity
+    {
+        return Ok(false);
+    }
+    tracing::warn!("the node certificate is not valid now; going back to the previous one");
+    data.write("node.pem", input::text(data.path(PREVIOUS))?.as_bytes())?;
+    Ok(true)
 }
 
 /// What the renewal works on.
@@ -40,12 +75,10 @@ pub(crate) struct Renewal {
 impl Renewal {
     /// Renews the certificate that other nodes see, for as long as the process lives.
     pub(crate) async fn of_node(self) {
-        let mut tick = interval(LOOK_INTERVAL);
+        let mut last_attempt = None;
         loop {
-            tick.tick().await;
-            if self.is_due(&self.assembly.credential) {
-                told("node", self.renew_node().await);
-            }
+            self.until_due(&self.assembly.credential, &mut last_attempt, || false).await;
+            told("node", self.renew_node().await);
         }
     }
 
@@ -58,13 +91,44 @@ impl Renewal {
             self.assembly.until_unsealed().await;
             told("endpoint", self.renew_endpoint(&credential));
         }
-        let mut tick = interval(LOOK_INTERVAL);
+        let mut last_attempt = None;
         loop {
-            tick.tick().await;
-            if self.is_due(&credential) || endpoint::is_outdated(&self.config, &credential) {
-                told("endpoint", self.renew_endpoint(&credential));
+            let is_outdated = || endpoint::is_outdated(&self.config, &credential);
+            self.until_due(&credential, &mut last_attempt, is_outdated).await;
+            told("endpoint", self.renew_endpoint(&credential));
+        }
+    }
+
+    /// Waits until the next attempt to renew a certificate, and notes its time.
+    async fn until_due(
+        &self,
+        credential: &Credential,
+        last_attempt: &mut Option<Instant>,
+        is_outdated: impl Fn() -> bool,
+    ) {
+        loop {
+            // Also before the first check, so that peers have been heard and the node may have unsealed itself.
+            sleep(CHECK_INTERVAL).await;
+            let pause = if credential.facts().valid_at(self.now_unix()) {
+                RETRY_VALID
+            } else {
+                RETRY_INVALID
+            };
+            let may_try = last_attempt.is_none_or(|at| at.elapsed() >= pause);
+            if may_try && (self.is_due(credential) || is_outdated()) && !self.is_clock_wrong() {
+                *last_attempt = Some(Instant::now());
+                return;
             }
         }
+    }
+
+    /// Tells whether every peer that was heard lately has another time. They would refuse a certificate dated by this clock.
+    fn is_clock_wrong(&self) -> bool {
+        let node = self.assembly.node();
+        let peers = node.status().members.into_iter().filter(|member| member.node != node.id());
+        let heard = peers.filter(|peer| peer.read.is_some_and(|read| read.ago <= READING_MAX));
+        let nearest_ms = heard.filter_map(|peer| peer.clock_ahead_ms).map(i64::unsigned_abs).min();
+        nearest_ms.is_some_and(|ms| Duration::from_millis(ms) > CLOCK_APART_MAX)
     }
 
     fn now_unix(&self) -> u64 {
@@ -83,6 +147,11 @@ impl Renewal {
     }
 
     async fn renew_node(&self) -> anyhow::Result<()> {
+        if restore_previous(&self.data, self.now_unix())? {
+            self.assembly.credential.reload(self.now_unix())?;
+            self.assembly.node().redial();
+            return Ok(());
+        }
         let chain = if self.assembly.unsealer.is_sealed() {
             self.ask().await?
         } else {
@@ -90,14 +159,15 @@ impl Renewal {
             let key = node_key(&self.data)?.public_key();
             self.assembly.issuer.certify_node(&view, &key, node)?
         };
-        let ended = self.assembly.credential.facts().not_after_unix;
+        let former = self.assembly.credential.facts();
+        self.data.write(PREVIOUS, input::text(self.data.path("node.pem"))?.as_bytes())?;
         self.data.write("node.pem", chain.as_bytes())?;
         self.assembly.credential.reload(self.now_unix())?;
-        ensure!(
-            self.assembly.credential.facts().not_after_unix > ended,
-            "its authority ends then too, and no certificate outlives that"
-        );
         self.assembly.node().redial();
+        ensure!(
+            self.assembly.credential.facts().not_after_unix != former.not_after_unix,
+            "the node CA expires at the same time, and no certificate outlives it"
+        );
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use tonic::transport::Server;
 use tower::util::option_layer;
 use twinkeep_api::arrival::Arrivals;
 use twinkeep_api::health::{self, Condition};
-use twinkeep_api::ports::{Backends, Ports, UnsealSecret};
+use twinkeep_api::ports::{Backends, Ports};
 use twinkeep_api::{Services, reflection, trace_streams};
 use twinkeep_audit::Log;
 use twinkeep_core::record::{ClusterRecord, Record};
@@ -20,14 +20,14 @@ use twinkeep_crypto::SoftwareBackend;
 use twinkeep_envelope::OpenKey;
 use twinkeep_pki::net::network;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
-use zeroize::Zeroizing;
+use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
 use super::{damage, endpoint, fence, local_desk};
 use crate::config::{Config, Role};
 use crate::host::Serving;
-use crate::identity::{DataDir, check_private};
+use crate::identity::DataDir;
 use crate::lives;
 use crate::metrics;
 use crate::ports::cluster::{Cluster, watch_topology};
@@ -35,6 +35,8 @@ use crate::ports::diagnosis::{Diagnostics, tell_of_machine};
 use crate::ports::hsm_seal::HsmSeal;
 use crate::ports::hsms::{NodeHsms, installation};
 use crate::ports::saving::Saving;
+use crate::ports::unseal::secret_in;
+use crate::resource_limits::Connections;
 use crate::telemetry::{Begin, Disk, Scrape, TraceCalls};
 
 /// Longest time for handing leadership over; nobody takes it while the whole cluster is being stopped.
@@ -65,6 +67,7 @@ pub(crate) async fn serve(
     assembly.run();
     local_desk::open(data, &assembly, config.node.role)?;
     tokio::spawn(renewal(config, data, &assembly).of_node());
+    tokio::spawn(reload_on_hangup(Arc::clone(&assembly), "node", Arc::clone(&assembly.credential)));
     tokio::spawn(fence::tell_the_lost(Arc::clone(&assembly)));
     let node = assembly.node().clone();
     let stop = Stop::default();
@@ -204,6 +207,7 @@ async fn serve_callers(
     }
     let credential = endpoint::credential(config, data, assembly)?;
     let audit = open_audit(config, data, assembly)?;
+    assembly.audit.get_or_init(|| Arc::clone(&audit));
     metrics::of_callers(scrape, assembly, &audit, &credential);
     let saving = Saving::new(
         assembly.node().clone(),
@@ -259,7 +263,7 @@ async fn serve_callers(
     let watched = (Arc::clone(assembly), Arc::clone(&audit));
     tokio::spawn(report_health(watched, leaving.clone(), reporter));
     tokio::spawn(renewal(config, data, assembly).of_endpoint(Arc::clone(&credential)));
-    tokio::spawn(reload_on_hangup(Arc::clone(assembly), Arc::clone(&credential)));
+    tokio::spawn(reload_on_hangup(Arc::clone(assembly), "endpoint", Arc::clone(&credential)));
     let address = config.node.client_address;
     let listener = network()
         .listen(address)
@@ -267,7 +271,8 @@ async fn serve_callers(
         .with_context(|| format!("node.client-address {address} cannot be listened on"))?;
     let caller_roots = [cluster.roots.caller.clone().into()];
     let tls = tls::endpoint(credential, &caller_roots, cluster.id)?;
-    let limits = Limits { connections_max: config.api.connections_max, ..Limits::default() };
+    let limits =
+        Limits { connections_max: Connections::allowed(config).callers, ..Limits::default() };
     let traced = TraceCalls::of(config, Begin::Sampled);
     if let Some(traced) = traced {
         trace_streams(Box::new(move |parent, name| traced.on_stream(parent, name)));
@@ -345,12 +350,7 @@ async fn unseal(
         }
         return Ok(());
     };
-    check_private(path).context("unseal.passphrase-file")?;
-    let text = std::fs::read_to_string(path)
-        .map(Zeroizing::new)
-        .with_context(|| format!("unseal.passphrase-file {} cannot be read", path.display()))?;
-    let words = Zeroizing::new(text.trim_end_matches('\n').to_owned());
-    let offered = assembly.unsealer.offer_aside(UnsealSecret::Passphrase(words));
+    let offered = assembly.unsealer.offer_aside(secret_in(path).context("unseal.passphrase-file")?);
     offered.await.context("unseal.passphrase-file does not unseal this node")?;
     Ok(())
 }
@@ -381,7 +381,7 @@ async fn report_health(
     leaving: CancellationToken,
     reporter: tonic_health::server::HealthReporter,
 ) {
-    let mut reported = None;
+    let (mut reported, mut reported_fresh) = (None, None);
     while !leaving.is_cancelled() {
         let condition = if audit.status().outage.is_some() {
             // No call is answered without its record, so callers are better served elsewhere.
@@ -397,25 +397,34 @@ async fn report_health(
             health::report(&reporter, condition).await;
             reported = Some(condition);
         }
+        let is_fresh =
+            condition == Condition::Serving && assembly.node().freshness() == Freshness::Fresh;
+        if reported_fresh.replace(is_fresh) != Some(is_fresh) {
+            health::report_fresh(&reporter, is_fresh).await;
+        }
         leaving.run_until_cancelled(sleep(HEALTH_INTERVAL)).await;
     }
     health::report(&reporter, Condition::Down).await;
+    health::report_fresh(&reporter, false).await;
 }
 
-/// Reads the certificates again on SIGHUP.
-async fn reload_on_hangup(assembly: Arc<Assembly>, endpoint: Arc<Credential>) {
+/// Reloads a certificate on SIGHUP.
+async fn reload_on_hangup(
+    assembly: Arc<Assembly>,
+    what: &'static str,
+    credential: Arc<Credential>,
+) {
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
     while hangup.recv().await.is_some() {
-        let now_unix = assembly.clock.unix_ms() / 1000;
-        for (what, credential) in [("endpoint", &endpoint), ("node", &assembly.credential)] {
-            match credential.reload(now_unix) {
-                Ok(_) => tracing::info!(what, "the certificate was read again"),
-                Err(error) => {
-                    let error = format!("{:#}", anyhow::Error::from(error));
-                    tracing::error!(what, error, "the old certificate stays in use");
-                }
+        match credential.reload(assembly.clock.unix_ms() / 1000) {
+            Ok(_) => tracing::info!(what, "the certificate was read again"),
+            Err(error) => {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::error!(what, error, "the old certificate stays in use");
             }
         }
-        assembly.node().redial();
+        if Arc::ptr_eq(&credential, &assembly.credential) {
+            assembly.node().redial();
+        }
     }
 }

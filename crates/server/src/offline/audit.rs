@@ -1,9 +1,11 @@
 //! `twinkeepd audit-verify`: checks a node's audit log from its files alone.
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use anyhow::Context;
 use twinkeep_audit::Head;
+use twinkeep_pki::text::plain;
 
 /// Checks the audit log in a folder.
 #[derive(Debug, clap::Args)]
@@ -19,9 +21,10 @@ pub(crate) struct AuditVerify {
 impl AuditVerify {
     /// Checks the log and prints what is wrong with it.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let report = twinkeep_audit::verify(&self.folder, self.head)
-            .with_context(|| format!("{} cannot be checked", self.folder.display()))?;
-        println!("{report}");
+        let report = twinkeep_audit::verify(&self.folder, self.head).with_context(|| {
+            format!("{} cannot be checked", plain(&self.folder.to_string_lossy()))
+        })?;
+        crate::program::unless_closed(writeln!(io::stdout(), "{report}"))?;
         anyhow::ensure!(report.is_intact(), "the audit log is not intact");
         Ok(())
     }

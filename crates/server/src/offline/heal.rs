@@ -13,6 +13,7 @@ use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::json;
 use twinkeep_core::id::NodeId;
+use twinkeep_pki::input;
 use twinkeep_pki::pem;
 use twinkeep_pki::text::from_toml;
 
@@ -64,7 +65,7 @@ impl Damaged {
     /// Makes the folder that of the successor, whose pass is read from standard input, and prints where the old files are.
     pub(crate) fn switch(self) -> anyhow::Result<()> {
         let (_, data) = self.open()?;
-        let text = io::read_to_string(io::stdin()).context("cannot read the pass")?;
+        let text = input::text_from(io::stdin()).context("cannot read the pass")?;
         let pass = from_toml(&text).context("standard input holds no pass")?;
         println!("{}", switch(&data, &pass)?.display());
         Ok(())

@@ -9,14 +9,10 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::name::CallerName;
 use twinkeep_keyring::recovery::Identity;
 use twinkeep_pki::order::is_recovery;
-use twinkeep_pki::{OrderFile, RecoveryOrderFile};
-use zeroize::Zeroizing;
+use twinkeep_pki::{AdminOrderFile, OrderFile, RecoveryOrderFile, input};
 
 use crate::clock::SystemClock;
 use crate::identity::write_private;
-
-/// Longest identity file, in bytes.
-const KEY_FILE_BYTES_MAX: u64 = 4096;
 
 /// Makes an operator's key, or reads one, and prints its public half. The key file is an ordinary age
 /// identity.
@@ -58,13 +54,16 @@ fn make(path: &Path) -> anyhow::Result<Identity> {
 
 /// Reads an operator's key file.
 pub(super) fn identity(path: &Path) -> anyhow::Result<Identity> {
-    let text = read(path, KEY_FILE_BYTES_MAX).map(Zeroizing::new)?;
-    let line = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
+    let text = input::secret(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let line = input::without_bom(&text)
+        .lines()
+        .map(str::trim)
+        .find(|line| !line.is_empty() && !line.starts_with('#'));
     line.and_then(Identity::parse)
         .with_context(|| format!("{} holds no key of an operator", path.display()))
 }
 
-/// Approves the admission of a node or the recovery of a cluster: shows the order and signs it.
+/// Shows an order and signs it: to admit a node, to recover the cluster, or to recover admin access.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperatorApprove {
     /// The operator's key file.
@@ -73,16 +72,32 @@ pub(crate) struct OperatorApprove {
     /// The operator's name, as the cluster has it.
     #[arg(long)]
     name: CallerName,
-    /// The order, as `twinkeep cluster order` or `twinkeep recover plan` wrote it.
+    /// The order, from `twinkeep cluster order`, `recover plan` or `recover admin-order`.
     order: PathBuf,
 }
 
 impl OperatorApprove {
     /// Shows on standard error what is signed, and prints the approval.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let text = read(&self.order, RecoveryOrderFile::BYTES_MAX as u64)?;
+        let text = input::text(&self.order)
+            .with_context(|| format!("cannot read {}", self.order.display()))?;
         let refused = || format!("{} is not approved", self.order.display());
         let identity = identity(&self.key)?;
+        if AdminOrderFile::is_one(&text) {
+            let file = AdminOrderFile::parse(&text).with_context(refused)?;
+            check_life(
+                file.order().expires_ms,
+                SystemClock.unix_ms(),
+                "twinkeep recover admin-order",
+            )?;
+            eprintln!(
+                "operator {} approves that the holder of this key becomes an administrator, with access to every \
+                 key:\n{file}",
+                self.name
+            );
+            println!("{}", identity.approve_admin(self.name, file.order()));
+            return Ok(());
+        }
         if is_recovery(&text) {
             let file = RecoveryOrderFile::parse(&text).with_context(refused)?;
             let order = file.order();
@@ -117,19 +132,6 @@ fn approve(
 ) -> anyhow::Result<Approval> {
     check_life(file.order().expires_ms, now_ms, "twinkeep cluster order")?;
     Ok(identity.approve(name, file.order()))
-}
-
-/// Reads a small text file; a longer one is not what it is taken for.
-fn read(path: &Path, bytes_max: u64) -> anyhow::Result<String> {
-    use std::io::Read;
-
-    let cannot = || format!("cannot read {}", path.display());
-    // One buffer for all of it: a growing one would leave copies of a key.
-    let mut text = String::with_capacity(usize::try_from(bytes_max)? + 1);
-    let file = std::fs::File::open(path).with_context(cannot)?;
-    file.take(bytes_max + 1).read_to_string(&mut text).with_context(cannot)?;
-    anyhow::ensure!(text.len() as u64 <= bytes_max, "{} is too long", path.display());
-    Ok(text)
 }
 
 #[cfg(test)]
@@ -171,8 +173,8 @@ mod tests {
         let wrong = folder.path().join("wrong");
         std::fs::write(&wrong, made.public_key().to_string()).unwrap();
         assert!(identity(&wrong).unwrap_err().to_string().ends_with("holds no key of an operator"));
-        std::fs::write(&wrong, "#".repeat(5000)).unwrap();
-        assert!(identity(&wrong).unwrap_err().to_string().ends_with("is too long"));
+        std::fs::write(&wrong, "#".repeat(input::SECRET_BYTES_MAX + 1)).unwrap();
+        assert!(format!("{:#}", identity(&wrong).unwrap_err()).contains("over the limit"));
     }
 
     #[test]

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use ring::digest::{SHA256, digest};
-use twinkeep_api::ports::UnsealSecret;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
@@ -22,19 +21,20 @@ use twinkeep_core::record::{ClusterRecord, NodeRecord, Record};
 use twinkeep_core::recovery::{RecoveryOrder, Survivor};
 use twinkeep_core::topology::Standing;
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 use twinkeep_pki::{RecoveryOrderFile, pem};
 use twinkeep_raft::rebirth::{Former, Reborn};
 use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
-use zeroize::Zeroizing;
 
 use crate::clock::SystemClock;
 use crate::config::Config;
-use crate::identity::{DataDir, Identity, Pass, PinnedPeer, check_private};
+use crate::identity::{DataDir, Identity, Pass, PinnedPeer};
 use crate::lives::{Ended, NEXT, Progress, RECOVERY_PASS, clear_next};
 use crate::node::node_key;
 use crate::ports::issuer::Issuer;
 use crate::ports::unseal::Unsealer;
+use crate::ports::unseal::secret_in;
 use crate::ports::vault::NodeVault;
 
 /// How long a node that should be powered off is given to answer.
@@ -252,14 +252,8 @@ impl RecoverApply {
             self.unseal_from.iter().collect()
         };
         for path in files {
-            check_private(path).context("--unseal-from")?;
-            let text = fs::read_to_string(path).map(Zeroizing::new);
-            let text = text.with_context(|| format!("cannot read {}", path.display()))?;
-            let text = Zeroizing::new(text.trim_end_matches('\n').to_owned());
-            let secret = match text.starts_with("tkshare1") {
-                true => UnsealSecret::Share(text),
-                false => UnsealSecret::Passphrase(text),
-            };
+            let secret =
+                secret_in(path).with_context(|| format!("--unseal-from {}", path.display()))?;
             let offered = unsealer.offer(secret);
             offered.with_context(|| format!("{} does not unseal", path.display()))?;
         }
@@ -290,8 +284,7 @@ pub(super) fn certify_first(
 
 /// Reads an order as `twinkeep recover plan` wrote it.
 pub(super) fn read_order(path: &Path) -> anyhow::Result<RecoveryOrderFile> {
-    let text =
-        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = input::text(path).with_context(|| format!("cannot read {}", path.display()))?;
     RecoveryOrderFile::parse(&text).with_context(|| format!("{} is no order", path.display()))
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use twinkeep_keyring::Bundle;
+use twinkeep_pki::input;
 
 use super::operator::identity;
 
@@ -21,7 +22,7 @@ pub(crate) struct RecoveryVerify {
 impl RecoveryVerify {
     /// Opens the bundle and says whose keys did it.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let text = std::fs::read_to_string(&self.bundle)
+        let text = input::text(&self.bundle)
             .with_context(|| format!("cannot read {}", self.bundle.display()))?;
         let bundle = Bundle::parse(&text).context("this is no recovery bundle")?;
         let identities = self

@@ -21,6 +21,8 @@ use twinkeep_core::topology::Standing;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::saved::{Saved, SavedFile, SavedReader};
 use twinkeep_keyring::{Bundle, CommandVerifier, Keyring, NewSeal, Quorum, Resealed, reseal};
+use twinkeep_pki::input;
+use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_raft::Me;
 use twinkeep_raft::rebirth::{Reborn, check_saved, open_saved};
 use twinkeep_storage::{SnapshotStore, StateDb};
@@ -59,7 +61,7 @@ struct Opened {
 
 impl Opening {
     fn open(&self) -> anyhow::Result<Opened> {
-        let text = fs::read_to_string(&self.bundle)
+        let text = input::text(&self.bundle)
             .with_context(|| format!("cannot read {}", self.bundle.display()))?;
         let bundle = Bundle::parse(&text)
             .with_context(|| format!("{} is no recovery bundle", self.bundle.display()))?;
@@ -225,7 +227,10 @@ impl SnapshotRestore {
         if is_used(data) {
             bail!("{folder} is the folder of a node already; give this one an empty data folder");
         }
-        if UnixStream::connect(data.path("admin.sock")).is_ok() {
+        if SocketPath::new(&data.path("admin.sock"))
+            .and_then(|short| UnixStream::connect(short.as_path()))
+            .is_ok()
+        {
             bail!("a node runs in {folder} and waits for its cluster: stop it first");
         }
         if config.node.role != Role::Data {

@@ -11,12 +11,12 @@ use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::seal;
 use twinkeep_pkcs11::seal::Guard;
 use twinkeep_pkcs11::{Credential, Installation};
-use zeroize::Zeroizing;
+use twinkeep_pki::input;
 
 use super::unseal::Unsealer;
 use super::vault::NodeVault;
 use crate::config::HsmConfig;
-use crate::identity::check_private;
+use crate::identity::read_secret;
 
 /// Time between two attempts to unseal: after a power cut the HSM may be slower to come back than the node.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
@@ -96,9 +96,9 @@ impl HsmSeal {
 
     fn password(&self) -> anyhow::Result<SecretBytes> {
         let path = self.config.seal_password_file.as_ref().context(UNCONFIGURED)?;
-        check_private(path)?;
-        let text = Zeroizing::new(std::fs::read_to_string(path)?);
-        let line = text.lines().next().filter(|line| !line.is_empty()).context("it is empty")?;
+        let text = read_secret(path)?;
+        let line = input::without_bom(&text).lines().next();
+        let line = line.filter(|line| !line.is_empty()).context("it is empty")?;
         Ok(SecretBytes::copy_of(line.as_bytes()))
     }
 }

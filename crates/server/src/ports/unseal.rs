@@ -1,5 +1,6 @@
 //! Opening the node's keyring: by shares, by a passphrase, or with the root key that a peer sent.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,10 +9,13 @@ use twinkeep_api::ports::{ClusterError, UnsealProgress, UnsealSecret};
 use twinkeep_core::record::{Record, SealKind, SealRecord};
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, SealKey, Step, UnsealError, UnsealProgress as Shares, seal};
+use twinkeep_pki::input;
 use twinkeep_storage::StateDb;
 use twinkeep_sysmem::Arena;
+use zeroize::Zeroizing;
 
 use super::vault::NodeVault;
+use crate::identity::read_secret;
 
 /// Unseals and seals one node.
 pub(crate) struct Unsealer {
@@ -34,12 +38,15 @@ impl Unsealer {
             return Ok(self.progress());
         }
         match secret {
-            UnsealSecret::Share(text) => self.offer_share(&text)?,
+            UnsealSecret::Share(text) => self.offer_share(input::without_bom(&text))?,
             UnsealSecret::Passphrase(text) => {
-                let words = SecretBytes::copy_of(text.as_bytes());
                 let seal = self
                     .seal_of(|kind| matches!(kind, SealKind::Passphrase { .. }), "a passphrase")?;
-                let key = seal::passphrase::open(&seal, &words)
+                let open = |words: &str| {
+                    seal::passphrase::open(&seal, &SecretBytes::copy_of(words.as_bytes()))
+                };
+                let key = open(&text)
+                    .or_else(|error| input::passphrases(&text).nth(1).map_or(Err(error), open))
                     .map_err(|error| ClusterError::BadUnsealSecret(error.to_string()))?;
                 self.open(&key)?;
             }
@@ -148,6 +155,15 @@ impl Unsealer {
             shares_needed: threshold().filter(|_| sealed).unwrap_or(0),
         }
     }
+}
+
+/// Reads a share or a passphrase from a private file.
+pub(crate) fn secret_in(path: &Path) -> anyhow::Result<UnsealSecret> {
+    let text = read_secret(path)?;
+    Ok(match input::as_share(&text) {
+        Some(share) => UnsealSecret::Share(Zeroizing::new(share.to_owned())),
+        None => UnsealSecret::Passphrase(Zeroizing::new(text.trim_end_matches('\n').to_owned())),
+    })
 }
 
 fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {

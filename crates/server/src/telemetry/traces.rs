@@ -12,6 +12,7 @@ use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::resource::EnvResourceDetector;
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use tracing::{Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -46,17 +47,22 @@ pub(super) fn provider(config: &Config) -> anyhow::Result<Option<SdkTracerProvid
     Ok(Some(provider.build()))
 }
 
-/// Says who sends the spans.
+/// Says who sends the spans. `OTEL_RESOURCE_ATTRIBUTES` overrides the defaults, and `OTEL_SERVICE_NAME` overrides both.
 fn resource(config: &Config) -> Resource {
     let node = &config.node;
-    Resource::builder_empty()
+    let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
+    let resource = Resource::builder_empty()
         .with_service_name("twinkeepd")
         .with_attributes([
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
             KeyValue::new("service.instance.id", node.client_address.to_string()),
             KeyValue::new("cloud.availability_zone", node.zone.clone()),
         ])
-        .build()
+        .with_detector(Box::new(EnvResourceDetector::new()));
+    match name {
+        Some(name) => resource.with_service_name(name).build(),
+        None => resource.build(),
+    }
 }
 
 /// Returns the layer that makes spans into traces.

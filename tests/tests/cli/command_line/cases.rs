@@ -117,6 +117,7 @@ pub(crate) const CASES: &[Case] = &[
     one("recovery verify", "{bundle} --identity {operator-key} --identity {other-operator-key}")
         .refuses("{message} --identity {operator-key}", 1, "no recovery bundle"),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
+    one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
     other("cluster snapshot save").refuses("{message}", 1, "exists already"),
     other("cluster snapshot verify").refuses(
         "{message} --bundle {bundle} --identity {operator-key} --identity {other-operator-key}",
@@ -133,6 +134,8 @@ pub(crate) const CASES: &[Case] = &[
     other("recover apply").refuses("{message} --approval x", 1, "is no approval"),
     other("recover undo").refuses("--config {folder}/none {message}", 1, "No such file"),
     other("recover override").refuses("--socket {folder}/none", 1, "--yes"),
+    other("recover admin-order").refuses("ann --socket {folder}/none --out {folder}/ann", 1, "is twinkeepd running"),
+    other("recover admin").refuses("{message} --socket {folder}/none --approval x", 1, "recover admin-order"),
     other("recover export").refuses("--config {folder}/none {message}", 1, "No such file"),
     one("context set", "test-{n} --endpoint 127.0.0.1:1").refuses("dev --endpoint 127.0.0.1:1", 1, "another name"),
     one("context list", "").refuses("--config {folder}/none", 1, "No such file"),

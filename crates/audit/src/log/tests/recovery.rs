@@ -218,10 +218,6 @@ fn rotated() -> (tempfile::TempDir, Vec<PathBuf>) {
 fn newest_segment_that_does_not_continue_the_one_before_is_refused() {
     let (directory, segments) = rotated();
     let whole = fs::read(&segments[1]).unwrap();
-    fs::remove_file(&segments[1]).unwrap();
-    let refused = open(directory.path()).map(drop).unwrap_err();
-    assert!(matches!(refused, OpenError::Unlinked { segment: 3 }), "{refused}");
-
     let last = *starts(&whole).iter().rev().nth(1).unwrap();
     fs::write(&segments[1], &whole[..last]).unwrap();
     let refused = open(directory.path()).map(drop).unwrap_err();
@@ -229,6 +225,41 @@ fn newest_segment_that_does_not_continue_the_one_before_is_refused() {
 
     fs::write(&segments[1], &whole).unwrap();
     open(directory.path()).unwrap();
+}
+
+/// The node wrote on into the deleted file, and after a restart `verify` found the log intact.
+#[test]
+fn deleted_open_segment_is_replaced_and_the_gap_is_reported() {
+    for (is_idle, deletes_spares) in [(false, false), (false, true), (true, false)] {
+        let (directory, segments) = rotated();
+        let log = open(directory.path()).unwrap();
+        let kept = read_all(&log).len();
+        fs::remove_file(&segments[2]).unwrap();
+        for entry in fs::read_dir(directory.path()).unwrap().map(Result::unwrap) {
+            if deletes_spares && entry.file_name().to_string_lossy().starts_with("spare-") {
+                fs::remove_file(entry.path()).unwrap();
+            }
+        }
+        let began = Instant::now();
+        while is_idle && log.status().segments_lost == 0 {
+            assert!(began.elapsed() < Duration::from_secs(30), "an idle log does not notice");
+            thread::sleep(Duration::from_millis(10));
+        }
+        append_durably(&log, call(777));
+        assert_eq!(log.status().segments_lost, 1);
+        close(log);
+
+        let log = open(directory.path()).unwrap();
+        let records = read_all(&log);
+        assert_eq!(records.iter().filter_map(number).next_back(), Some(777));
+        assert!(records.last().unwrap().stamp.sequence > kept as u64);
+        close(log);
+        let findings = verify(directory.path(), None).unwrap().findings;
+        assert!(
+            matches!(findings[..], [crate::verify::Finding::MissingSegments { from: 3, to: 3 }]),
+            "{findings:?}"
+        );
+    }
 }
 
 #[test]
@@ -305,4 +336,21 @@ fn spare_file_that_a_crash_left_with_a_header_is_made_anew() {
     close(log);
     let report = verify(directory.path(), None).unwrap();
     assert!(report.is_intact(), "{:?}", report.findings);
+}
+
+/// As logrotate's `copytruncate` does it. Later records went behind a hole, and the log did not open again.
+#[test]
+fn truncated_open_segment_is_replaced_and_reported() {
+    let (directory, segments) = rotated();
+    let log = open(directory.path()).unwrap();
+    fs::write(&segments[2], "").unwrap();
+    append_durably(&log, call(777));
+    assert_eq!(log.status().segments_lost, 1);
+    close(log);
+    close(open(directory.path()).unwrap());
+    let findings = verify(directory.path(), None).unwrap().findings;
+    assert!(
+        matches!(findings[..], [crate::verify::Finding::Header { segment: 3, .. }]),
+        "{findings:?}"
+    );
 }

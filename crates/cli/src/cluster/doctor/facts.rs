@@ -79,6 +79,11 @@ pub(super) struct Own {
     pub(super) cluster_version_max: u32,
     /// Whether a hypervisor may pause it without its clocks knowing.
     pub(super) may_be_paused: bool,
+    /// How far the replicated clock is ahead of its wall clock.
+    pub(super) cluster_clock_ahead_ms: u64,
+    /// Why its audit log accepts no records; empty while it works.
+    pub(super) audit_problem: String,
+    pub(super) audit_segments_lost: u64,
     pub(super) heartbeat_ms: u64,
     pub(super) election_min_ms: u64,
     pub(super) machine: Machine,

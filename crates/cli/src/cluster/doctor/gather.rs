@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
+use twinkeep_pki::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
@@ -106,6 +107,9 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         version: answer.software_version.clone(),
         cluster_version_max: answer.cluster_version_max,
         may_be_paused: answer.pauses_unknown,
+        cluster_clock_ahead_ms: answer.cluster_time_unix_ms.saturating_sub(answer.unix_ms),
+        audit_problem: answer.audit_problem.clone(),
+        audit_segments_lost: answer.audit_segments_lost,
         heartbeat_ms: answer.heartbeat_ms.into(),
         election_min_ms: answer.election_min_ms.into(),
         machine: Machine {
@@ -188,7 +192,8 @@ fn authority(certificate: &v1::CertificateEnd) -> Certificate {
 
 /// Reads the end of the caller's own certificate.
 fn callers(path: &Path) -> anyhow::Result<Certificate> {
-    let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = input::pem(path, input::TEXT_BYTES_MAX)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     let chain = pem::read_certificates(&text)
         .with_context(|| format!("{} holds no certificate", path.display()))?;
     let own = chain.first().with_context(|| format!("{} holds no certificate", path.display()))?;

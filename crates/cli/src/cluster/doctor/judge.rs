@@ -69,6 +69,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(leadership(facts));
     all.extend(topology(facts));
     all.extend(clocks(facts));
+    all.extend(cluster_clock(facts));
     all.extend(links(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
@@ -196,6 +197,24 @@ fn of_state(id: u64, own: &Own) -> Vec<Finding> {
         let way_out = "start the other zone; if that is lost and nobody has recovered the cluster without this node, on its \
                        machine `twinkeep recover override`, see operations.md, a zone and the witness";
         found.push(warning("takes-no-part", text, way_out));
+    }
+    if !own.audit_problem.is_empty() {
+        let text = format!(
+            "node {id} refuses calls because its audit log accepts no records: {}",
+            own.audit_problem
+        );
+        found.push(warning(
+            "audit-out",
+            text,
+            "free or repair the node's disk, and restart the node if it does not resume",
+        ));
+    }
+    if own.audit_segments_lost > 0 {
+        let text = format!(
+            "the open audit segment of node {id} was deleted or replaced while it ran, and its records are lost"
+        );
+        let remedy = "find out who did it; `twinkeep audit verify` on the node shows the gap. A restart clears this warning";
+        found.push(warning("audit-gap", text, remedy));
     }
     if !own.is_fresh {
         let text = format!(
@@ -402,6 +421,24 @@ fn clocks(facts: &Facts) -> Vec<Finding> {
         found.push(note("pauses-unknown", text, way_out));
     }
     found
+}
+
+/// Reports a replicated clock that is ahead of every data node's wall clock.
+fn cluster_clock(facts: &Facts) -> Option<Finding> {
+    let current =
+        facts.nodes.iter().filter_map(|node| node.own.as_ref()).filter(|own| own.is_fresh);
+    let ahead_ms =
+        current.map(|own| own.cluster_clock_ahead_ms).min().filter(|ms| *ms > CLOCK_BOUND_MS)?;
+    let text = format!(
+        "the cluster time is {} s ahead of the nodes' clocks, which must have been stepped back. Writes succeed, but are \
+         dated in the future; nothing expires, and admissions may be refused",
+        ahead_ms / 1000
+    );
+    Some(warning(
+        "cluster-clock-ahead",
+        text,
+        "if the nodes' clocks are correct now, `twinkeep cluster set-clock --yes`",
+    ))
 }
 
 fn links(facts: &Facts) -> Vec<Finding> {

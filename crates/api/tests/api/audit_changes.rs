@@ -1,0 +1,202 @@
+//! The audit record of every mutating RPC says what changed, and that of a refused call says what was refused.
+
+use tonic::Request;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic_prost::ProstCodec;
+use twinkeep_audit::call::{Call, Decision, Resource};
+use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_core::id::KeyId;
+use twinkeep_proto::v1::{self, KeySpec, method};
+
+use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
+
+/// RPCs outside `CryptoService` that change nothing. Every other one needs a row in the table below.
+const READS: [&str; 13] = [
+    "DescribeKey",
+    "ListKeys",
+    "DescribeInstance",
+    "ListInstances",
+    "ListRoleBindings",
+    "GetStatus",
+    "Diagnose",
+    "ListMembers",
+    "WatchTopology",
+    "SaveSnapshot",
+    "TailAudit",
+    "DescribeHsm",
+    "ListHsmOrphans",
+];
+
+fn resources(record: &Call) -> Vec<String> {
+    let shown = |resource: &Resource| match resource {
+        Resource::Key { id, version: Some(version) } => format!("{id}/{version}"),
+        Resource::Key { id, version: None } => id.to_string(),
+        Resource::Instance { id } => id.to_string(),
+        Resource::Node { id } => format!("node-{id}"),
+        Resource::Named { kind, name } => format!("{kind}/{name}"),
+    };
+    record.resources.listed().iter().map(shown).collect()
+}
+
+/// Calls an RPC by its name and returns its record, whatever the outcome.
+async fn record_of<M: prost::Message + 'static>(
+    node: &TestNode,
+    caller: &str,
+    name: &str,
+    request: M,
+) -> Call {
+    let method = method::ALL.iter().find(|method| method.name == name).unwrap();
+    let mut grpc = Grpc::new(node.channel_as(caller));
+    grpc.ready().await.unwrap();
+    let codec = ProstCodec::<M, ()>::default();
+    drop(grpc.unary(Request::new(request), PathAndQuery::from_static(method.path), codec).await);
+    let record = node.recorded().pop().unwrap();
+    assert_eq!(record.operation.as_str(), name);
+    record
+}
+
+#[tokio::test]
+async fn record_of_every_mutating_rpc_says_what_changed() {
+    let node = TestNode::start().await;
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    let main = MAIN.to_string();
+    node.bind("almighty", &ROLES.map(|role| Grant { role, scope: Scope::Cluster }));
+    let grants = vec![
+        v1::Grant { role: v1::Role::Admin.into(), ..Default::default() },
+        v1::Grant { role: v1::Role::KeyUser.into(), key_id: key.clone(), ..Default::default() },
+        v1::Grant {
+            role: v1::Role::Auditor.into(),
+            instance_id: main.clone(),
+            ..Default::default()
+        },
+    ];
+    let granted =
+        format!("caller/eve grant/ADMIN@cluster grant/KEY_USER@{key} grant/AUDITOR@{main}");
+    let mut covered = Vec::new();
+    // `*` in an expected resource stands for the rest of it.
+    macro_rules! rows {
+        ($($name:literal $request:ident { $($field:ident: $value:expr),* } => $expected:expr;)*) => {$(
+            let request = v1::$request { $($field: $value.into(),)* ..Default::default() };
+            let listed = resources(&record_of(&node, "almighty", $name, request).await);
+            let expected = $expected.to_string();
+            let expected: Vec<_> = expected.split(' ').collect();
+            let fits = |(got, wanted): (&String, &&str)| wanted.strip_suffix('*').map_or(got == wanted, |start| got.starts_with(start));
+            assert!(listed.len() == expected.len() && listed.iter().zip(&expected).all(fits), "{}: {listed:?}", $name);
+            covered.push($name);
+        )*};
+    }
+    let approval = v1::Approval { operator: "ann".to_owned(), ..Default::default() };
+    let site = v1::HsmZone {
+        zone: "a".to_owned(),
+        endpoints: vec!["hsm-a".to_owned()],
+        ..Default::default()
+    };
+    rows! {
+        "CreateKey" CreateKeyRequest { instance_id: main.clone(), spec: KeySpec::EcP256, usage: v1::KeyUsage::SignVerify }
+            => format!("{main} spec/EC_P256 usage/SIGN_VERIFY key-*");
+        "DisableKey" DisableKeyRequest { key_id: key.clone() } => key;
+        "EnableKey" EnableKeyRequest { key_id: key.clone() } => key;
+        "UpdateKeyDescription" UpdateKeyDescriptionRequest { key_id: key.clone(), description: "payroll" }
+            => format!("{key} description/payroll");
+        "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }
+            => format!("name/billing type/SOFTWARE {}*", &main[..4]);
+        "IssueCallerCertificate" IssueCallerCertificateRequest { caller: "eve", csr_pem: "-----BEGIN CERTIFICATE REQUEST-----" }
+            => "caller/eve not-after-unix-ms/*";
+        "GrantRoles" GrantRolesRequest { caller: "eve", grants: grants.clone() } => granted;
+        "RevokeRoles" RevokeRolesRequest { caller: "eve", grants: grants.clone() } => granted;
+        "AdmitNode" AdmitNodeRequest { role: v1::NodeRole::Witness, zone: "w", approvals: vec![approval] }
+            => "role/WITNESS zone/w operator/ann";
+        "PromoteNodes" PromoteNodesRequest { node_ids: vec![2, 3] } => "node-2 node-3";
+        "RemoveNode" RemoveNodeRequest { node_id: 2_u64 } => "node-2";
+        "DrainZone" DrainZoneRequest { zone: "zone-a" } => "zone/zone-a";
+        "UndrainZone" UndrainZoneRequest { zone: "zone-a" } => "zone/zone-a";
+        "PreferZone" PreferZoneRequest { zone: "zone-b" } => "zone/zone-b";
+        "PreferZone" PreferZoneRequest {} => "action/prefer-none";
+        "RaiseClusterVersion" RaiseClusterVersionRequest { to: 7_u32 } => "from-version/1 to-version/7";
+        "SetClusterClock" SetClusterClockRequest {} => "from-unix-ms/1* to-unix-ms/1*";
+        "ConnectHsm" ConnectHsmRequest { instance_id: main.clone(), zones: vec![site], user: "kmsuser", password: "canary" }
+            => format!("{main} zone/a endpoint/hsm-a hsm-user/kmsuser");
+        "DisconnectHsm" DisconnectHsmRequest { instance_id: main.clone() } => main;
+        "DestroyHsmOrphan" DestroyHsmOrphanRequest { instance_id: main.clone(), object_id: "ver-01" }
+            => format!("{main} hsm-object/ver-01");
+        "BeginImport" BeginImportRequest { instance_id: main.clone() } => main;
+        "ImportKey" ImportKeyRequest { instance_id: main.clone(), import_id: "ver-02", spec: KeySpec::Aes256 }
+            => format!("{main} import/ver-02 spec/AES_256");
+        "SetHsmSeal" SetHsmSealRequest { remove: true } => "action/remove";
+        "Seal" SealRequest {} => "state/sealed";
+        "Unseal" UnsealRequest { forget_shares: true } => "action/forget-shares state/sealed";
+    }
+    for method in method::ALL.iter().filter(|method| method.service != "CryptoService") {
+        assert!(
+            READS.contains(&method.name) != covered.contains(&method.name),
+            "{} needs a row",
+            method.name
+        );
+    }
+}
+
+#[tokio::test]
+async fn admin_grant_cannot_be_hidden_behind_many_others() {
+    let node = TestNode::start().await;
+    let on_key = |n| v1::Grant {
+        role: v1::Role::KeyAdmin.into(),
+        key_id: KeyId::from_bytes([n; 16]).to_string(),
+        ..Default::default()
+    };
+    let admin = v1::Grant { role: v1::Role::Admin.into(), ..Default::default() };
+    let grants = (0..255).map(on_key).chain([admin]).collect();
+    let request = v1::GrantRolesRequest { caller: "e".repeat(64), grants, ..Default::default() };
+    let record = record_of(&node, "admin", "GrantRoles", request).await;
+    assert_eq!(
+        (resources(&record).last().unwrap().as_str(), record.resources.omitted()),
+        ("grant/ADMIN@cluster", 0)
+    );
+}
+
+#[tokio::test]
+async fn refused_decrypt_names_the_key_and_instance_of_its_ciphertext() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let encrypt =
+        v1::EncryptRequest { key_id: key_id.clone(), plaintext: "x".into(), ..Default::default() };
+    let ciphertext =
+        node.crypto("key-user").encrypt(encrypt).await.unwrap().into_inner().ciphertext;
+
+    let request = v1::ReEncryptRequest {
+        ciphertext: ciphertext.clone(),
+        destination_key_id: key_id.clone(),
+        ..Default::default()
+    };
+    let record = record_of(&node, "key-user", "ReEncrypt", request).await;
+    assert_eq!(
+        resources(&record),
+        [format!("{key_id}/1"), format!("{key_id}/1")],
+        "source and destination"
+    );
+
+    node.bind("elsewhere", &[on_instance(Role::KeyUser, OTHER)]);
+    node.disable(&key_id).await;
+    for (caller, decision) in
+        [("stranger", Decision::Deny), ("elsewhere", Decision::Deny), ("key-user", Decision::Allow)]
+    {
+        let request = v1::DecryptRequest { ciphertext: ciphertext.clone(), ..Default::default() };
+        let record = record_of(&node, caller, "Decrypt", request).await;
+        assert_eq!(
+            (resources(&record), record.instance, record.decision),
+            (vec![key_id.clone()], MAIN, decision),
+            "{caller}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn call_that_is_shed_before_its_role_check_is_not_recorded_as_allowed() {
+    let node = TestNode::start().await;
+    let mut request =
+        Request::new(v1::GenerateRandomRequest { length_bytes: 8, ..Default::default() });
+    request.metadata_mut().insert(WAITS, "260".parse().unwrap());
+    node.crypto("stranger").generate_random(request).await.unwrap_err();
+    let record = node.recorded().pop().unwrap();
+    assert_eq!((record.outcome.as_str(), record.decision), ("RESOURCE_EXHAUSTED", Decision::Deny));
+}

@@ -1,0 +1,153 @@
+//! Recovery of admin access on the node's own socket, by the operators' approval.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tonic::{Code, Status};
+use twinkeep_api::ports::{CallerIssuer as _, ControlPlane as _};
+use twinkeep_audit::call::{
+    Call, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
+};
+use twinkeep_audit::{Text, Wait};
+use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_core::admission::{AdmissionOrder, Approval};
+use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::id::{InstanceId, RequestId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::Outcome;
+use twinkeep_core::record::{Binding, ClusterRecord, Record as _};
+use twinkeep_keyring::CommandVerifier;
+use twinkeep_pki::AdminOrderFile;
+use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
+
+use super::assembly::Assembly;
+
+/// Lifetime of the recovered certificate. Its holder can issue longer ones.
+const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Longest wait for the cluster to commit the grant.
+const GRANT_MAX: Duration = Duration::from_secs(10);
+
+/// Returns the cluster record.
+pub(super) fn cluster(assembly: &Assembly) -> Result<ClusterRecord, Status> {
+    let cluster = ClusterRecord::load(&assembly.state.latest(), &()).map_err(internal)?;
+    cluster.ok_or_else(super::begin::no_cluster)
+}
+
+/// Carries out an approved order for the local user `uid`. No certificate is returned before its audit record is on disk.
+pub(super) async fn recover(
+    assembly: Arc<Assembly>,
+    uid: Option<u32>,
+    request: RecoverAdminRequest,
+) -> Result<RecoverAdminResponse, Status> {
+    let began = Instant::now();
+    let file = AdminOrderFile::parse(&request.order);
+    let file =
+        file.map_err(|error| Status::invalid_argument(format!("{:#}", anyhow::Error::new(error))))?;
+    if request.approvals.len() > AdmissionOrder::APPROVALS_MAX {
+        return Err(Status::invalid_argument("approvals: give at most 16"));
+    }
+    let approvals: Result<Vec<Approval>, _> =
+        request.approvals.iter().map(|text| text.parse()).collect();
+    let approvals = approvals.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let audit = assembly.audit.get().filter(|_| !assembly.unsealer.is_sealed()).ok_or_else(|| {
+        Status::unavailable("this node is sealed or still starting; unseal it with `twinkeep unseal --socket`, then retry")
+    })?;
+    let permit = audit.permit().map_err(unaudited)?;
+    let id = RequestId::from_bytes(super::random().map_err(internal)?);
+
+    let order = file.order();
+    let approved =
+        order.check(&approvals, &cluster(&assembly)?, assembly.clock.unix_ms(), &CommandVerifier);
+    let (decision, result) = match approved {
+        Ok(()) => (Decision::Allow, make_admin(&assembly, &file).await),
+        Err(error) => (Decision::Deny, Err(Status::permission_denied(error.to_string()))),
+    };
+
+    let named = |kind: &'static str, name: String| Resource::Named {
+        kind: Text::new(kind),
+        name: Text::new(name),
+    };
+    let subject = [
+        named("caller", order.caller.to_string()),
+        named("grant", "ADMIN@cluster".to_owned()),
+        named("credential", hex::encode(order.spki_sha256)),
+    ];
+    let operators =
+        approvals.iter().map(|approval| named("operator", approval.operator.to_string()));
+    let outcome = twinkeep_api::code_name(result.as_ref().err().map_or(Code::Ok, Status::code));
+    let record = Call {
+        time_unix_ns: assembly.clock.unix_ms().saturating_mul(1_000_000),
+        request: id,
+        client_trace: None,
+        instance: InstanceId::CLUSTER,
+        principal: Principal {
+            kind: PrincipalKind::Local,
+            name: Text::new(uid.map(|uid| format!("uid-{uid}")).unwrap_or_default()),
+            credential: None,
+        },
+        source: None,
+        surface: Surface::Local,
+        operation: Text::new("RecoverAdmin"),
+        resources: Resources::new(subject.into_iter().chain(operators)),
+        algorithm: None,
+        context: None,
+        input_bytes: 0,
+        output_bytes: 0,
+        decision,
+        outcome: Text::new(outcome),
+        backend: None,
+        latency_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
+        retries: 0,
+        state_age_ms: None,
+    };
+    tracing::warn!(caller = %order.caller, outcome, "recovery of admin access was requested");
+    permit.append(&record).map_err(unaudited)?.wait(Wait::Durable).await.map_err(unaudited)?;
+    result
+}
+
+async fn make_admin(
+    assembly: &Assembly,
+    file: &AdminOrderFile,
+) -> Result<RecoverAdminResponse, Status> {
+    let caller = &file.order().caller;
+    let issued = assembly.issuer.issue(&assembly.state.latest(), caller, file.csr_pem(), LIFETIME);
+    let issued = issued
+        .map_err(|error| Status::failed_precondition(format!("{:#}", anyhow::Error::new(error))))?;
+    grant_admin(assembly, caller).await?;
+    Ok(RecoverAdminResponse {
+        certificate_chain_pem: issued.certificate_chain_pem,
+        endpoint_root_pem: issued.endpoint_trust_pem,
+        not_after_unix_ms: issued.not_after_unix_ms,
+    })
+}
+
+/// Adds the cluster-wide admin role. A caller that has it needs no write, so access can be recovered without a quorum.
+async fn grant_admin(assembly: &Assembly, caller: &CallerName) -> Result<(), Status> {
+    let admin = Grant { role: Role::Admin, scope: Scope::Cluster };
+    let held = Binding::load(&assembly.state.latest(), caller).map_err(internal)?;
+    let expected = held.as_ref().map(|held| held.revision);
+    let mut grants = held.map(|held| held.grants).unwrap_or_default();
+    if grants.contains(&admin) {
+        return Ok(());
+    }
+    grants.push(admin);
+    let command = Command::SetBinding { caller: caller.clone(), grants, expected };
+    let proposal = Proposal { actor: Some(caller.clone()), token: None, command };
+    let deadline = Instant::now() + GRANT_MAX;
+    let not_granted = |why: &dyn Display| format!("the admin role was not confirmed: {why}");
+    let committed = assembly.control.propose(proposal, deadline).await;
+    let committed = committed.map_err(|error| Status::unavailable(not_granted(&error)))?;
+    match committed.outcome {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::Refused(refusal) => Err(Status::aborted(not_granted(&refusal))),
+    }
+}
+
+fn unaudited(error: impl Display) -> Status {
+    Status::unavailable(format!("the audit log accepts no record ({error}); use another node"))
+}
+
+fn internal(error: impl Display) -> Status {
+    Status::internal(error.to_string())
+}

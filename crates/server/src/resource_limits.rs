@@ -1,0 +1,74 @@
+//! The process's limits on open files and locked memory.
+
+use anyhow::Context as _;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use twinkeep_keyring::Keyring;
+use twinkeep_pki::Limits;
+use twinkeep_sysmem::Arena;
+
+use crate::config::{Config, Role};
+
+/// Files kept free for the databases, snapshots, the audit log, HSM agents, and outgoing connections.
+const FILES_RESERVED: u64 = 384;
+/// Fewest connections that a port accepts, however low the limit is.
+const CONNECTIONS_MIN: usize = 16;
+
+/// How many connections each port accepts.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Connections {
+    pub(crate) callers: usize,
+    pub(crate) peers: usize,
+}
+
+impl Connections {
+    /// Returns the configured limits, lowered until connections cannot take the files that storage needs.
+    pub(crate) fn allowed(config: &Config) -> Self {
+        Self::within(
+            getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            config.api.connections_max,
+        )
+    }
+
+    fn within(files_max: u64, configured: usize) -> Self {
+        let free = usize::try_from(files_max.saturating_sub(FILES_RESERVED)).unwrap_or(usize::MAX);
+        let peers = (free / 5).clamp(CONNECTIONS_MIN, Limits::default().connections_max);
+        Self { callers: configured.min(free.saturating_sub(peers).max(CONNECTIONS_MIN)), peers }
+    }
+}
+
+/// Raises the soft limits to the hard ones, and fails if a data node could not lock the memory for its keys.
+pub(crate) fn prepare(config: &Config) -> anyhow::Result<()> {
+    for resource in [Resource::Nofile, Resource::Memlock] {
+        let maximum = getrlimit(resource).maximum;
+        if let Err(error) = setrlimit(resource, Rlimit { current: maximum, maximum }) {
+            tracing::warn!(?resource, %error, "the soft limit cannot be raised");
+        }
+    }
+    if config.node.role == Role::Witness {
+        return Ok(());
+    }
+    let (allowed, configured) = (Connections::allowed(config).callers, config.api.connections_max);
+    if allowed < configured {
+        tracing::warn!(
+            allowed,
+            configured,
+            "the open-file limit is too low for api.connections-max; raise `ulimit -Hn` or LimitNOFILE"
+        );
+    }
+    Arena::new(Keyring::SLOTS).map(drop).context(
+        "cannot lock memory for keys: raise the limit to at least 1 MiB (`ulimit -l 1024`, or LimitMEMLOCK in the unit)",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_leave_files_for_storage() {
+        assert_eq!(Connections::within(1024, 4096), Connections { callers: 512, peers: 128 });
+        assert_eq!(Connections::within(16_384, 4096), Connections { callers: 4096, peers: 3200 });
+        assert_eq!(Connections::within(u64::MAX, 2), Connections { callers: 2, peers: 4096 });
+        assert_eq!(Connections::within(256, 4096), Connections { callers: 16, peers: 16 });
+    }
+}

@@ -1,0 +1,16 @@
+//! The readers of files that people supply: text, secrets, PEM and orders.
+
+#![no_main]
+
+use twinkeep_pki::{AdminOrderFile, OrderFile, RecoveryOrderFile, input, pem, text};
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let _ = (input::secret_line(bytes), pem::read_certificates(bytes), pem::read_private_key(bytes));
+    let Ok(read) = input::text_from(bytes) else { return };
+    assert!(!text::plain(&read).contains(text::is_unsafe));
+    assert_eq!(input::passphrases(&read).next(), Some(read.as_str()));
+    let _ = (input::as_share(&read), OrderFile::parse(&read), RecoveryOrderFile::parse(&read));
+    if let Ok(order) = AdminOrderFile::parse(&read) {
+        assert_eq!(AdminOrderFile::parse(&order.to_text()).ok(), Some(order));
+    }
+});

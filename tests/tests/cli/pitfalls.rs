@@ -1,0 +1,179 @@
+//! Command lines that once reported success after doing the wrong thing, and files that were once refused or misread.
+
+use anyhow::ensure;
+use twinkeep_tests::Cluster;
+
+/// Bash: `new_key ARGS` prints the id of a new key; `closed COMMAND` runs a command whose standard output has no reader.
+const TOOLS: &str = r#"
+new_key() { twinkeep key create "$@" --output json | grep -o 'key-[0-9a-f]*' | sed -n 1p; }
+closed() { mkfifo pipe; exec 3<>pipe 4>pipe 3<&-; rm pipe; "$@" >&4; }
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crypto_commands_report_what_happened() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    let ok = |script: &str| cluster.succeeds(&format!("{TOOLS}{script}"));
+    let fails = |script: &str, code, words| cluster.fails(&format!("{TOOLS}{script}"), code, words);
+    ok("new_key --spec ECC_NIST_P256 --usage SIGN/VERIFY >signer
+        echo one >m; echo two >other
+        twinkeep crypto sign --key $(<signer) m -o m.sig
+        twinkeep crypto encrypt --key $KEY m -o c")?;
+
+    fails("closed twinkeep crypto verify --key $(<signer) other --signature m.sig", 1, "wrong")?;
+    fails(
+        r#"closed bash -c "twinkeep crypto verify --key $(<signer) other --signature m.sig 2>&1""#,
+        1,
+        "",
+    )?;
+    ok("closed twinkeep audit verify a1/data/audit")?;
+    ok("closed twinkeep crypto verify --key $(<signer) m")?;
+    ok("closed twinkeep crypto decrypt c")?;
+    fails("closed twinkeep crypto data-key --key $KEY --plaintext-out alone", 1, "closed")?;
+    fails("twinkeep crypto data-key --key $KEY -o dk --plaintext-out ./dk", 1, "same file")?;
+    fails(
+        "ln -s . here; twinkeep crypto data-key --key $KEY -o dk --plaintext-out here/dk --force",
+        1,
+        "same file",
+    )?;
+    fails("echo x | twinkeep crypto encrypt --key $KEY -o other", 1, "--force")?;
+    fails("echo x | twinkeep crypto sign --key $(<signer) -o other", 1, "--force")?;
+    ensure!(ok("twinkeep crypto decrypt c -o -; cat other")? == "one\ntwo\n");
+    ensure!(ok("twinkeep crypto random 16 -o - | wc -c")?.trim() == "16");
+    ok("test ! -e dk -a ! -e alone -a ! -e ./-")?;
+
+    let pair = "--encryption-context a=1,b=2";
+    fails(&format!("twinkeep encrypt --key $KEY {pair} m -o paired"), 0, "repeat the flag")?;
+    ensure!(ok(&format!("twinkeep decrypt {pair} paired"))? == "one\n");
+    ensure!(ok("twinkeep --output yaml encrypt --key $KEY m")?.contains("output: m.twinkeep"));
+    ensure!(
+        ok("twinkeep --output yaml encrypt --key $KEY --raw m -o raw")?.contains("key_id: key-")
+    );
+
+    ok(
+        "base64 m.sig | tr -d = >text.sig; twinkeep crypto verify --key $(<signer) m --signature text.sig --base64",
+    )?;
+    fails("twinkeep crypto verify --key $(<signer) m --signature text.sig", 1, "add `--base64`")?;
+    fails("twinkeep crypto decrypt m.twinkeep", 1, "use `twinkeep decrypt`")?;
+
+    // One file of a folder is under a disabled key, and comes first.
+    ok("mkdir docs; off=$(new_key)
+        twinkeep encrypt --key $off m -o docs/a.twinkeep
+        for name in b c; do twinkeep encrypt --key $KEY m -o docs/$name.twinkeep; done
+        twinkeep key disable $off")?;
+    let ran =
+        fails("closed twinkeep decrypt docs --output json", 4, "1 of 3 files were not decrypted")?;
+    ensure!(ran.err.contains("docs/a.twinkeep"), "{ran:?}");
+    ok("cmp m docs/b; cmp m docs/c; test ! -e docs/a")?;
+
+    let hostile = r"IFS=; name=$'a\e[2J\nb\xe2\x80\xaec'; cp m $name";
+    for command in [
+        "twinkeep crypto verify --key $(<signer) $name --signature m.sig",
+        "twinkeep crypto verify --key $(<signer) $name --signature m.sig --output json",
+        "twinkeep crypto verify --key $(<signer) $name --signature m.sig --output yaml",
+        "twinkeep crypto decrypt $name.missing",
+        "twinkeep --config $name.missing key list",
+        "twinkeep audit verify $name",
+        "twinkeep crypto encrypt --key $KEY m -o $name",
+        "twinkeep encrypt --key $KEY $name --force --output json",
+        r"twinkeep key create --description $'b\xe2\x80\xaec'",
+        "twinkeep key list",
+        "twinkeep key list --output json",
+    ] {
+        let ran = cluster.shell(&format!("set -f; {hostile}\n{command}"))?;
+        let said = ran.out + &ran.err;
+        ensure!(said.contains("202e"), "`{command}` does not show the name: {said:?}");
+        ensure!(
+            !said.contains(['\u{1b}', '\u{202e}']) && !said.contains("\nb"),
+            "`{command}`: {said:?}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn access_and_seal_commands_do_all_that_they_say_or_fail() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    let access = "twinkeep --as admin access";
+    for scope in ["--key ''", "--instance ' '"] {
+        cluster.fails(&format!("{access} grant billing --role KEY_USER {scope}"), 2, "empty")?;
+    }
+    ensure!(!cluster.succeeds(&format!("{access} list"))?.contains("billing"));
+
+    let grant = format!("{access} grant billing --role KEY_USER --role AUDITOR --key $KEY");
+    cluster.succeeds(&grant)?;
+    cluster.until_caught_up().await?;
+    cluster.fails(
+        &format!("{access} revoke billing --role KEY_USER"),
+        4,
+        &format!("KEY_USER in {}", cluster.first_key()?),
+    )?;
+    cluster.until_caught_up().await?;
+    let instance = cluster.first_instance()?;
+    cluster.succeeds(&format!("{access} issue-certificate owner --out callers; {access} grant owner --role ADMIN --instance {instance}"))?;
+    cluster.until_caught_up().await?;
+    cluster.fails(
+        &format!("twinkeep --as owner access revoke billing --role KEY_USER --instance {instance}"),
+        4,
+        "still has",
+    )?;
+    cluster.fails(&format!("{access} revoke biling --all"), 4, "check the name")?;
+    let left = cluster.succeeds(&format!("{access} revoke billing --role KEY_USER --all"))?;
+    ensure!(left.contains("AUDITOR") && !left.contains("KEY_USER"), "{left}");
+    // Repeating a revocation succeeds.
+    cluster.succeeds(&format!("{access} revoke billing --role KEY_USER --key $KEY; {grant}"))?;
+    cluster.until_caught_up().await?;
+    ensure!(cluster.succeeds(&format!("{access} revoke billing --all"))?.contains("none"));
+
+    let a1 = cluster.node("a1")?.client_address;
+    let seal = format!("twinkeep --endpoint {a1} seal --all --yes");
+    ensure!(cluster.succeeds(&seal)?.matches("sealed").count() == 4);
+    cluster.kill([cluster.node("b2")?])?;
+    cluster.fails(&format!("{seal} --timeout 2"), 5, "not every node")?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_are_read_as_people_save_them_or_the_cause_is_named() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.succeeds(
+        r"umask 077
+          for file in callers/{app.pem,app.key,endpoint-root.pem,recovery-bundle} operator-1.age; do
+              (printf '\xef\xbb\xbf'; sed 's/^/  /; s/$/\r/' $file) >edited-${file##*/}
+              iconv -t UTF-16 $file >wide-${file##*/}
+          done
+          sed 's/PRIVATE KEY/ENCRYPTED PRIVATE KEY/' callers/app.key >locked.key
+          truncate -s 1G huge",
+    )?;
+    let a1 = cluster.node("a1")?.client_address;
+    let list = |root: &str, certificate: &str, key: &str| {
+        format!(
+            "twinkeep --endpoint https://{a1}/ --root {root} --certificate {certificate} --private-key {key} key list"
+        )
+    };
+    let (root, certificate, key) = ("edited-endpoint-root.pem", "edited-app.pem", "edited-app.key");
+    cluster.succeeds(&list(root, certificate, key))?;
+    cluster.fails(&list("wide-endpoint-root.pem", certificate, key), 1, "UTF-16")?;
+    cluster.fails(&list(root, certificate, "wide-app.key"), 1, "UTF-16")?;
+    cluster.fails(&list(root, certificate, "locked.key"), 1, "private key is encrypted")?;
+    cluster.fails(&list("huge", certificate, key), 1, "over the limit")?;
+
+    let verify = |bundle: &str| {
+        format!(
+            "twinkeep recovery verify {bundle} --identity edited-operator-1.age --identity operator-2.age"
+        )
+    };
+    cluster.succeeds(&verify("edited-recovery-bundle"))?;
+    cluster.fails(&verify("wide-recovery-bundle"), 1, "UTF-16")?;
+    for command in [
+        "twinkeep --config huge key list",
+        "twinkeepd run --config huge",
+        "twinkeep cluster admit huge --approval x",
+        &verify("/dev/zero"),
+    ] {
+        cluster.fails(command, 1, "over the limit")?;
+    }
+
+    cluster.succeeds(&format!(r#"twinkeep seal https://{a1}; printf '\xef\xbb\xbf%s\r\n' "$(<passphrase)" | twinkeep unseal {a1}"#))?;
+    cluster.fails("iconv -t UTF-16 passphrase | twinkeep unseal", 1, "UTF-16")?;
+    Ok(())
+}
