@@ -80,9 +80,10 @@ pub fn main() -> ExitCode {
     }
     let done = act(Arguments::parse().command).and_then(|()| unless_closed(io::stdout().flush()));
     if let Err(error) = &done {
+        // Further lines are indented, so that a file name with a line break cannot pass for a message of its own.
         let lines: Vec<_> = format!("{error:#}").split('\n').map(plain).collect();
         // With standard error closed, the exit code is all that is left to tell.
-        let _ = writeln!(io::stderr(), "twinkeepd: {}", lines.join("\n"));
+        let _ = writeln!(io::stderr(), "twinkeepd: {}", lines.join("\n  "));
     }
     // A node that must not go on has waited for none of its threads, and one that was told to stop only for a second.
     twinkeep_sysmem::process::end(done.is_err().into())
