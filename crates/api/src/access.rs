@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::{Request, Response, Status};
 use twinkeep_core::access::{Grant, Resource, Role, Scope};
 use twinkeep_core::command::Command;
 use twinkeep_core::freshness::WhenStale;
@@ -18,6 +17,7 @@ use crate::change::{Changes, Done, Effect, strange};
 use crate::convert::{self, Wire as _};
 use crate::error::{CallError, Invalid};
 use crate::field;
+use crate::grpc::forward;
 use crate::limits::{
     CERTIFICATE_LIFE_DEFAULT, CERTIFICATE_LIFE_MAX, CHANGE_ATTEMPTS_MAX, CSR_BYTES_MAX, check,
 };
@@ -257,33 +257,4 @@ impl Handle<op::ListRoleBindings> for Access {
     }
 }
 
-#[tonic::async_trait]
-impl AccessService for Access {
-    async fn issue_caller_certificate(
-        &self,
-        request: Request<v1::IssueCallerCertificateRequest>,
-    ) -> Result<Response<v1::IssueCallerCertificateResponse>, Status> {
-        self.gate.unary::<op::IssueCallerCertificate, _>(self, request).await
-    }
-
-    async fn grant_roles(
-        &self,
-        request: Request<v1::GrantRolesRequest>,
-    ) -> Result<Response<v1::GrantRolesResponse>, Status> {
-        self.gate.unary::<op::GrantRoles, _>(self, request).await
-    }
-
-    async fn revoke_roles(
-        &self,
-        request: Request<v1::RevokeRolesRequest>,
-    ) -> Result<Response<v1::RevokeRolesResponse>, Status> {
-        self.gate.unary::<op::RevokeRoles, _>(self, request).await
-    }
-
-    async fn list_role_bindings(
-        &self,
-        request: Request<v1::ListRoleBindingsRequest>,
-    ) -> Result<Response<v1::ListRoleBindingsResponse>, Status> {
-        self.gate.unary::<op::ListRoleBindings, _>(self, request).await
-    }
-}
+twinkeep_proto::access_service_rpcs!(forward { AccessService for Access });

@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::stream;
-use tonic::{Request, Response, Status};
 use twinkeep_audit::call::{Call, Resource};
 use twinkeep_audit::record::Entry;
 use twinkeep_audit::{Log, Record, TAIL_RECORDS_MAX, Tail};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::audit_service_server::AuditService;
 
-use crate::authorize::{Answers, Entered, Gate, HandleStream, Outgoing};
+use crate::authorize::{Answers, Entered, Gate, HandleStream};
 use crate::error::CallError;
+use crate::grpc::forward;
 use crate::operation as op;
 use crate::ports::Ports;
 use crate::status;
@@ -138,14 +138,4 @@ fn resource(resource: &Resource) -> String {
     }
 }
 
-#[tonic::async_trait]
-impl AuditService for AuditLog {
-    type TailAuditStream = Outgoing<v1::TailAuditResponse>;
-
-    async fn tail_audit(
-        &self,
-        request: Request<v1::TailAuditRequest>,
-    ) -> Result<Response<Self::TailAuditStream>, Status> {
-        self.gate.stream::<op::TailAudit, _>(self, request).await
-    }
-}
+twinkeep_proto::audit_service_rpcs!(forward { AuditService for AuditLog });

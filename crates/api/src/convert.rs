@@ -137,60 +137,14 @@ twins!(topology::Standing, v1::Standing, {
 /// # Panics
 /// At compile time, where it is called: a method without a permission does not get past the build.
 pub(crate) const fn permission(declared: v1::Permission) -> core_access::Permission {
-    use core_access::Permission as P;
-    use v1::Permission as D;
-    match declared {
-        D::Unspecified => panic!("a method declares no permission"),
-        D::CreateKey => P::CreateKey,
-        D::DescribeKey => P::DescribeKey,
-        D::ListKeys => P::ListKeys,
-        D::EnableKey => P::EnableKey,
-        D::DisableKey => P::DisableKey,
-        D::UpdateKeyDescription => P::UpdateKeyDescription,
-        D::Encrypt => P::Encrypt,
-        D::Decrypt => P::Decrypt,
-        D::ReEncrypt => P::ReEncrypt,
-        D::GenerateDataKey => P::GenerateDataKey,
-        D::GenerateDataKeyWithoutPlaintext => P::GenerateDataKeyWithoutPlaintext,
-        D::Sign => P::Sign,
-        D::Verify => P::Verify,
-        D::GenerateMac => P::GenerateMac,
-        D::VerifyMac => P::VerifyMac,
-        D::GetPublicKey => P::GetPublicKey,
-        D::GenerateRandom => P::GenerateRandom,
-        D::OpenCryptoStream => P::OpenCryptoStream,
-        D::GetClusterStatus => P::GetClusterStatus,
-        D::ListMembers => P::ListMembers,
-        D::WatchTopology => P::WatchTopology,
-        D::AdmitNode => P::AdmitNode,
-        D::PromoteNodes => P::PromoteNodes,
-        D::RemoveNode => P::RemoveNode,
-        D::Unseal => P::Unseal,
-        D::Seal => P::Seal,
-        D::DrainZone => P::DrainZone,
-        D::UndrainZone => P::UndrainZone,
-        D::PreferZone => P::PreferZone,
-        D::Diagnose => P::Diagnose,
-        D::SaveSnapshot => P::SaveSnapshot,
-        D::RaiseClusterVersion => P::RaiseClusterVersion,
-        D::SetClusterClock => P::SetClusterClock,
-        D::CreateInstance => P::CreateInstance,
-        D::DescribeInstance => P::DescribeInstance,
-        D::ListInstances => P::ListInstances,
-        D::IssueCallerCertificate => P::IssueCallerCertificate,
-        D::GrantRoles => P::GrantRoles,
-        D::RevokeRoles => P::RevokeRoles,
-        D::ListRoleBindings => P::ListRoleBindings,
-        D::TailAudit => P::TailAudit,
-        D::ConnectHsm => P::ConnectHsm,
-        D::DisconnectHsm => P::DisconnectHsm,
-        D::DescribeHsm => P::DescribeHsm,
-        D::ListHsmOrphans => P::ListHsmOrphans,
-        D::DestroyHsmOrphan => P::DestroyHsmOrphan,
-        D::BeginImport => P::BeginImport,
-        D::ImportKey => P::ImportKey,
-        D::SetHsmSeal => P::SetHsmSeal,
+    let mut rest = core_access::Permission::ALL;
+    while let [permission, later @ ..] = rest {
+        if *permission as i32 == declared as i32 {
+            return *permission;
+        }
+        rest = later;
     }
+    panic!("a method's permission is missing from `twinkeep_core::access::Permission`")
 }
 
 /// Returns a key version as callers see it.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use tonic::{Request, Response, Status};
 use twinkeep_core::access::Resource;
 use twinkeep_core::command::{Command, CreateInstance};
 use twinkeep_core::freshness::WhenStale;
@@ -19,6 +18,7 @@ use crate::change::{Changes, strange};
 use crate::convert::{self, Wire as _};
 use crate::error::{CallError, Invalid};
 use crate::field;
+use crate::grpc::forward;
 use crate::operation::{self as op, Operation};
 use crate::page;
 use crate::ports::Ports;
@@ -136,26 +136,4 @@ impl Instances {
     }
 }
 
-#[tonic::async_trait]
-impl InstanceService for Instances {
-    async fn create_instance(
-        &self,
-        request: Request<v1::CreateInstanceRequest>,
-    ) -> Result<Response<v1::CreateInstanceResponse>, Status> {
-        self.gate.unary::<op::CreateInstance, _>(self, request).await
-    }
-
-    async fn describe_instance(
-        &self,
-        request: Request<v1::DescribeInstanceRequest>,
-    ) -> Result<Response<v1::DescribeInstanceResponse>, Status> {
-        self.gate.unary::<op::DescribeInstance, _>(self, request).await
-    }
-
-    async fn list_instances(
-        &self,
-        request: Request<v1::ListInstancesRequest>,
-    ) -> Result<Response<v1::ListInstancesResponse>, Status> {
-        self.gate.unary::<op::ListInstances, _>(self, request).await
-    }
-}
+twinkeep_proto::instance_service_rpcs!(forward { InstanceService for Instances });

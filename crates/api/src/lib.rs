@@ -22,6 +22,7 @@ mod deadline;
 mod error;
 mod field;
 mod ground;
+mod grpc;
 mod handles;
 mod hardware;
 pub mod health;

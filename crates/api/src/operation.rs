@@ -1,13 +1,13 @@
 //! The operations: one marker type for each call, tied to its method, messages and audit class.
 //!
-//! The permission is the one that the proto files declare; nothing here can choose another.
+//! They are generated from the proto files, which declare each one's permission and audit class.
 
 use twinkeep_core::access::Permission;
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method::{self, Method};
 
 use crate::convert;
-use crate::message::{AnswerMessage, RequestMessage};
+use crate::message::{AnswerMessage, RequestMessage, Tokened};
 
 /// When an answer may leave, measured by its audit record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum AuditClass {
     /// When the record is synced.
     Synced,
     /// When the record has been tried: what repairs a node must work while its audit log does not.
-    Attempted,
+    BestEffort,
 }
 
 /// What the gate asks of everybody who comes with a call.
@@ -58,7 +58,7 @@ pub(crate) trait Batched: Operation {
 }
 
 macro_rules! operations {
-    ($($name:ident, $method:ident, $request:ident => $answer:ident, $audit:ident;)+) => {$(
+    ($($name:ident, $method:ident, $request:ident => $answer:ident, $audit:ident;)*) => {$(
         #[doc = concat!("`", stringify!($name), "`.")]
         #[derive(Debug)]
         pub(crate) enum $name {}
@@ -72,11 +72,11 @@ macro_rules! operations {
             type Request = v1::$request;
             type Answer = v1::$answer;
         }
-    )+};
+    )*};
 }
 
 macro_rules! batched {
-    ($($name:ident, $method:ident, $batch:ident => $results:ident, $result:ident, $module:ident;)+) => {$(
+    ($($name:ident, $method:ident, $batch:ident => $results:ident, $result:ident, $module:ident;)*) => {$(
         impl Batched for $name {
             const BATCH: Method = method::$method;
             type Batch = v1::$batch;
@@ -100,71 +100,45 @@ macro_rules! batched {
                 v1::$results { results: results.into_iter().map(one).collect(), state_index }
             }
         }
-    )+};
+    )*};
 }
 
-operations! {
-    CreateKey, CREATE_KEY, CreateKeyRequest => CreateKeyResponse, Synced;
-    DescribeKey, DESCRIBE_KEY, DescribeKeyRequest => DescribeKeyResponse, Queued;
-    ListKeys, LIST_KEYS, ListKeysRequest => ListKeysResponse, Queued;
-    EnableKey, ENABLE_KEY, EnableKeyRequest => EnableKeyResponse, Synced;
-    DisableKey, DISABLE_KEY, DisableKeyRequest => DisableKeyResponse, Synced;
-    UpdateKeyDescription, UPDATE_KEY_DESCRIPTION,
-        UpdateKeyDescriptionRequest => UpdateKeyDescriptionResponse, Synced;
-
-    Encrypt, ENCRYPT, EncryptRequest => EncryptResponse, Queued;
-    Decrypt, DECRYPT, DecryptRequest => DecryptResponse, Queued;
-    ReEncrypt, RE_ENCRYPT, ReEncryptRequest => ReEncryptResponse, Queued;
-    GenerateDataKey, GENERATE_DATA_KEY, GenerateDataKeyRequest => GenerateDataKeyResponse, Queued;
-    GenerateDataKeyWithoutPlaintext, GENERATE_DATA_KEY_WITHOUT_PLAINTEXT,
-        GenerateDataKeyWithoutPlaintextRequest => GenerateDataKeyWithoutPlaintextResponse, Queued;
-    Sign, SIGN, SignRequest => SignResponse, Synced;
-    Verify, VERIFY, VerifyRequest => VerifyResponse, Queued;
-    GenerateMac, GENERATE_MAC, GenerateMacRequest => GenerateMacResponse, Queued;
-    VerifyMac, VERIFY_MAC, VerifyMacRequest => VerifyMacResponse, Queued;
-    GetPublicKey, GET_PUBLIC_KEY, GetPublicKeyRequest => GetPublicKeyResponse, Queued;
-    GenerateRandom, GENERATE_RANDOM, GenerateRandomRequest => GenerateRandomResponse, Queued;
-
-    CreateInstance, CREATE_INSTANCE, CreateInstanceRequest => CreateInstanceResponse, Synced;
-    DescribeInstance, DESCRIBE_INSTANCE,
-        DescribeInstanceRequest => DescribeInstanceResponse, Queued;
-    ListInstances, LIST_INSTANCES, ListInstancesRequest => ListInstancesResponse, Queued;
-
-    IssueCallerCertificate, ISSUE_CALLER_CERTIFICATE,
-        IssueCallerCertificateRequest => IssueCallerCertificateResponse, Synced;
-    GrantRoles, GRANT_ROLES, GrantRolesRequest => GrantRolesResponse, Synced;
-    RevokeRoles, REVOKE_ROLES, RevokeRolesRequest => RevokeRolesResponse, Synced;
-    ListRoleBindings, LIST_ROLE_BINDINGS,
-        ListRoleBindingsRequest => ListRoleBindingsResponse, Queued;
-
-    GetStatus, GET_STATUS, GetStatusRequest => GetStatusResponse, Attempted;
-    Diagnose, DIAGNOSE, DiagnoseRequest => DiagnoseResponse, Attempted;
-    ListMembers, LIST_MEMBERS, ListMembersRequest => ListMembersResponse, Attempted;
-    WatchTopology, WATCH_TOPOLOGY, WatchTopologyRequest => WatchTopologyResponse, Attempted;
-    AdmitNode, ADMIT_NODE, AdmitNodeRequest => AdmitNodeResponse, Synced;
-    PromoteNodes, PROMOTE_NODES, PromoteNodesRequest => PromoteNodesResponse, Synced;
-    RemoveNode, REMOVE_NODE, RemoveNodeRequest => RemoveNodeResponse, Synced;
-    Unseal, UNSEAL, UnsealRequest => UnsealResponse, Attempted;
-    Seal, SEAL, SealRequest => SealResponse, Attempted;
-    DrainZone, DRAIN_ZONE, DrainZoneRequest => DrainZoneResponse, Synced;
-    UndrainZone, UNDRAIN_ZONE, UndrainZoneRequest => UndrainZoneResponse, Synced;
-    PreferZone, PREFER_ZONE, PreferZoneRequest => PreferZoneResponse, Synced;
-    RaiseClusterVersion, RAISE_CLUSTER_VERSION,
-        RaiseClusterVersionRequest => RaiseClusterVersionResponse, Synced;
-    SetClusterClock, SET_CLUSTER_CLOCK, SetClusterClockRequest => SetClusterClockResponse, Synced;
-    SaveSnapshot, SAVE_SNAPSHOT, SaveSnapshotRequest => SaveSnapshotResponse, Synced;
-
-    ConnectHsm, CONNECT_HSM, ConnectHsmRequest => ConnectHsmResponse, Synced;
-    DisconnectHsm, DISCONNECT_HSM, DisconnectHsmRequest => DisconnectHsmResponse, Synced;
-    DescribeHsm, DESCRIBE_HSM, DescribeHsmRequest => DescribeHsmResponse, Queued;
-    ListHsmOrphans, LIST_HSM_ORPHANS, ListHsmOrphansRequest => ListHsmOrphansResponse, Queued;
-    DestroyHsmOrphan, DESTROY_HSM_ORPHAN, DestroyHsmOrphanRequest => DestroyHsmOrphanResponse, Synced;
-    BeginImport, BEGIN_IMPORT, BeginImportRequest => BeginImportResponse, Synced;
-    ImportKey, IMPORT_KEY, ImportKeyRequest => ImportKeyResponse, Synced;
-    SetHsmSeal, SET_HSM_SEAL, SetHsmSealRequest => SetHsmSealResponse, Synced;
-
-    TailAudit, TAIL_AUDIT, TailAuditRequest => TailAuditResponse, Queued;
+/// Declares the operations of one service.
+macro_rules! service {
+    (
+        {}
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+    ) => {
+        operations! {
+            $($name, $method, $request => $response, $audit;)*
+            $($s_name, $s_method, $s_request => $s_response, $s_audit;)*
+        }
+        batched! { $($b_name, $b_method, $b_request => $b_response, $result, $module;)* }
+        $(tokened!($retry $request);)*
+    };
 }
+
+macro_rules! tokened {
+    (WithToken $request:ident) => {
+        impl Tokened for v1::$request {
+            fn take_token(&mut self) -> bytes::Bytes {
+                self.min_state_index = 0;
+                std::mem::take(&mut self.idempotency_token)
+            }
+        }
+    };
+    ($other:ident $request:ident) => {};
+}
+
+twinkeep_proto::access_service_rpcs!(service {});
+twinkeep_proto::audit_service_rpcs!(service {});
+twinkeep_proto::cluster_service_rpcs!(service {});
+twinkeep_proto::crypto_service_rpcs!(service {});
+twinkeep_proto::hsm_service_rpcs!(service {});
+twinkeep_proto::instance_service_rpcs!(service {});
+twinkeep_proto::key_service_rpcs!(service {});
 
 /// `CryptoStream`: the opening. Each call on the stream is an operation of its own.
 #[derive(Debug)]
@@ -173,31 +147,4 @@ pub(crate) enum CryptoStream {}
 impl Guarded for CryptoStream {
     const METHOD: Method = method::CRYPTO_STREAM;
     const AUDIT: AuditClass = AuditClass::Queued;
-}
-
-batched! {
-    Encrypt, ENCRYPT_BATCH,
-        EncryptBatchRequest => EncryptBatchResponse, EncryptResult, encrypt_result;
-    Decrypt, DECRYPT_BATCH,
-        DecryptBatchRequest => DecryptBatchResponse, DecryptResult, decrypt_result;
-    ReEncrypt, RE_ENCRYPT_BATCH,
-        ReEncryptBatchRequest => ReEncryptBatchResponse, ReEncryptResult, re_encrypt_result;
-    GenerateDataKey, GENERATE_DATA_KEY_BATCH,
-        GenerateDataKeyBatchRequest => GenerateDataKeyBatchResponse, GenerateDataKeyResult,
-        generate_data_key_result;
-    GenerateDataKeyWithoutPlaintext, GENERATE_DATA_KEY_WITHOUT_PLAINTEXT_BATCH,
-        GenerateDataKeyWithoutPlaintextBatchRequest => GenerateDataKeyWithoutPlaintextBatchResponse,
-        GenerateDataKeyWithoutPlaintextResult, generate_data_key_without_plaintext_result;
-    Sign, SIGN_BATCH, SignBatchRequest => SignBatchResponse, SignResult, sign_result;
-    Verify, VERIFY_BATCH, VerifyBatchRequest => VerifyBatchResponse, VerifyResult, verify_result;
-    GenerateMac, GENERATE_MAC_BATCH,
-        GenerateMacBatchRequest => GenerateMacBatchResponse, GenerateMacResult, generate_mac_result;
-    VerifyMac, VERIFY_MAC_BATCH,
-        VerifyMacBatchRequest => VerifyMacBatchResponse, VerifyMacResult, verify_mac_result;
-    GetPublicKey, GET_PUBLIC_KEY_BATCH,
-        GetPublicKeyBatchRequest => GetPublicKeyBatchResponse, GetPublicKeyResult,
-        get_public_key_result;
-    GenerateRandom, GENERATE_RANDOM_BATCH,
-        GenerateRandomBatchRequest => GenerateRandomBatchResponse, GenerateRandomResult,
-        generate_random_result;
 }

@@ -71,6 +71,7 @@ mod node;
 mod pool;
 mod probe;
 mod refusal;
+mod rpcs;
 mod safety;
 mod spill;
 mod stream;

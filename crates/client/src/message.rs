@@ -102,62 +102,38 @@ macro_rules! common {
 }
 pub(crate) use common;
 
-/// The same for changes: their requests get a token, by which a second sending is known for what it is.
-macro_rules! tokened {
-    ($($ask:ident => $answer:ident;)*) => {
-        common! {$(
+/// The same for one RPC, by its `retry` option. A request that takes a token gets one, so that a retry is recognized.
+macro_rules! by_retry {
+    (WithToken $ask:ident $answer:ident) => {
+        common! {
             $ask => $answer {
                 fn prepare(&mut self) {
                     draw_token(&mut self.idempotency_token);
                 }
             };
-        )*}
+        }
+    };
+    ($other:ident $ask:ident $answer:ident) => {
+        common! { $ask => $answer; }
     };
 }
 
-tokened! {
-    CreateKeyRequest => CreateKeyResponse;
-    EnableKeyRequest => EnableKeyResponse;
-    DisableKeyRequest => DisableKeyResponse;
-    UpdateKeyDescriptionRequest => UpdateKeyDescriptionResponse;
-    CreateInstanceRequest => CreateInstanceResponse;
-    GrantRolesRequest => GrantRolesResponse;
-    RevokeRolesRequest => RevokeRolesResponse;
+macro_rules! service {
+    (
+        {}
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+    ) => {
+        $(by_retry!($retry $request $response);)*
+        common! { $($s_request => $s_response;)* }
+    };
 }
 
-common! {
-    DescribeKeyRequest => DescribeKeyResponse;
-    ListKeysRequest => ListKeysResponse;
-
-    GetStatusRequest => GetStatusResponse;
-    DiagnoseRequest => DiagnoseResponse;
-    ListMembersRequest => ListMembersResponse;
-    WatchTopologyRequest => WatchTopologyResponse;
-    AdmitNodeRequest => AdmitNodeResponse;
-    PromoteNodesRequest => PromoteNodesResponse;
-    RemoveNodeRequest => RemoveNodeResponse;
-    DrainZoneRequest => DrainZoneResponse;
-    UndrainZoneRequest => UndrainZoneResponse;
-    PreferZoneRequest => PreferZoneResponse;
-    RaiseClusterVersionRequest => RaiseClusterVersionResponse;
-    SetClusterClockRequest => SetClusterClockResponse;
-    SaveSnapshotRequest => SaveSnapshotResponse;
-    UnsealRequest => UnsealResponse;
-    SealRequest => SealResponse;
-
-    DescribeInstanceRequest => DescribeInstanceResponse;
-    ListInstancesRequest => ListInstancesResponse;
-
-    IssueCallerCertificateRequest => IssueCallerCertificateResponse;
-    ListRoleBindingsRequest => ListRoleBindingsResponse;
-
-    ConnectHsmRequest => ConnectHsmResponse;
-    DisconnectHsmRequest => DisconnectHsmResponse;
-    DescribeHsmRequest => DescribeHsmResponse;
-    ListHsmOrphansRequest => ListHsmOrphansResponse;
-    DestroyHsmOrphanRequest => DestroyHsmOrphanResponse;
-    BeginImportRequest => BeginImportResponse;
-    ImportKeyRequest => ImportKeyResponse;
-    SetHsmSealRequest => SetHsmSealResponse;
-    TailAuditRequest => TailAuditResponse;
-}
+// Messages of `CryptoService` have checksums; see `sums`.
+twinkeep_proto::access_service_rpcs!(service {});
+twinkeep_proto::audit_service_rpcs!(service {});
+twinkeep_proto::cluster_service_rpcs!(service {});
+twinkeep_proto::hsm_service_rpcs!(service {});
+twinkeep_proto::instance_service_rpcs!(service {});
+twinkeep_proto::key_service_rpcs!(service {});

@@ -294,30 +294,47 @@ impl Grant {
 
 /// A set of permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PermissionSet(u128);
+pub struct PermissionSet([u64; PERMISSION_WORDS]);
+
+/// Words that hold a bit for every permission number.
+const PERMISSION_WORDS: usize = {
+    let (mut highest, mut rest) = (0, Permission::ALL);
+    while let [permission, later @ ..] = rest {
+        if *permission as usize > highest {
+            highest = *permission as usize;
+        }
+        rest = later;
+    }
+    highest / 64 + 1
+};
 
 impl PermissionSet {
     /// Returns the permissions of a role.
     #[must_use]
     pub fn of(role: Role) -> Self {
         let permitted = Permission::ALL.iter().filter(|permission| role.permits(**permission));
-        Self(permitted.fold(0, |set, permission| set | Self::bit(*permission)))
+        let mut set = Self::default();
+        for (word, bit) in permitted.map(|permission| Self::place(*permission)) {
+            set.0[word] |= bit;
+        }
+        set
     }
 
     /// Tells whether the permission is in the set.
     #[must_use]
     pub const fn contains(self, permission: Permission) -> bool {
-        self.0 & Self::bit(permission) != 0
+        let (word, bit) = Self::place(permission);
+        self.0[word] & bit != 0
     }
 
     /// Returns what is in either set.
     #[must_use]
-    pub const fn union(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+    pub fn union(self, other: Self) -> Self {
+        Self(std::array::from_fn(|word| self.0[word] | other.0[word]))
     }
 
-    const fn bit(permission: Permission) -> u128 {
-        1 << permission as u32
+    const fn place(permission: Permission) -> (usize, u64) {
+        (permission as usize / 64, 1 << (permission as usize % 64))
     }
 }
 

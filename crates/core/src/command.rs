@@ -369,6 +369,39 @@ pub enum Command {
 }
 
 impl Command {
+    /// Returns the cluster version from which every member can decode and apply the command.
+    ///
+    /// Checked before proposing: an older member would refuse the whole batch while the others applied it.
+    #[must_use]
+    pub fn min_version(&self) -> ClusterVersion {
+        const FIRST: ClusterVersion = ClusterVersion(1);
+        let with_policy = |when_stale: Option<WhenStale>| {
+            when_stale.map_or(FIRST, |_| ClusterVersion::ZONE_GUARANTEES)
+        };
+        match self {
+            Self::Genesis(_)
+            | Self::Clock { .. }
+            | Self::MoveKey { .. }
+            | Self::DescribeKey { .. }
+            | Self::SetBinding { .. }
+            | Self::AdmitNode { .. }
+            | Self::JoinNode { .. }
+            | Self::SetStandings { .. }
+            | Self::RaiseVersion { .. } => FIRST,
+            Self::CreateInstance(new) if new.kind == InstanceKind::Hardware => {
+                ClusterVersion::HARDWARE
+            }
+            Self::CreateInstance(new) => with_policy(new.when_stale),
+            Self::CreateKey(new) => with_policy(new.when_stale),
+            Self::ZoneDurable { .. } | Self::SetReplicationMode { .. } => {
+                ClusterVersion::ZONE_GUARANTEES
+            }
+            Self::SetLeadership { .. } => ClusterVersion::LEADERSHIP,
+            Self::Hsm(_) => ClusterVersion::HARDWARE,
+            Self::SetClock { .. } => ClusterVersion::SET_CLOCK,
+        }
+    }
+
     /// Says for a person what is changed, and of what: no more than ids and names.
     #[must_use]
     pub fn summary(&self) -> (&'static str, Option<String>) {

@@ -2,7 +2,8 @@
 //!
 //! Beside what prost and tonic make, it writes a redacting `Debug` for each message with a field
 //! marked `secret` (`redaction.rs`) and the table of methods with their permissions (`methods.rs`).
-//! A method without a permission fails the build.
+//! `rpc_lists.rs` writes the macros from which the server and the client generate their code for each RPC.
+//! A method without its `permission`, `audit` and `retry` options fails the build.
 
 use std::error::Error;
 use std::fs;
@@ -13,6 +14,7 @@ use protox::prost_reflect::DescriptorPool;
 
 mod methods;
 mod redaction;
+mod rpc_lists;
 
 const ROOT: &str = "../../proto";
 const PUBLIC: &str = "twinkeep.v1";
@@ -45,6 +47,7 @@ fn public(out: &Path) -> Result<(), Box<dyn Error>> {
     let redacted = redaction::messages(&pool, PUBLIC)?;
     fs::write(out.join("twinkeep.v1.debug.rs"), redaction::source(&redacted)?)?;
     fs::write(out.join("twinkeep.v1.methods.rs"), methods::source(&pool, PUBLIC)?)?;
+    fs::write(out.join("twinkeep.v1.rpcs.rs"), rpc_lists::source(&pool, PUBLIC)?)?;
 
     let names = redacted.iter().map(|message| format!(".{}", message.full_name()));
     generate(&compiler, names.collect())

@@ -34,8 +34,9 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
     let mut out = HEAD.to_owned();
     let mut all = String::new();
     for (index, method) in methods.iter().enumerate() {
-        let (constant, service) = (constant(method), method.parent_service().name().to_owned());
-        let (name, permission) = (method.name(), permission(pool, method)?);
+        let (constant, service) =
+            (constant(method.name()), method.parent_service().name().to_owned());
+        let (name, permission) = (method.name(), declared(pool, method, "permission")?);
         let path = format!("/{package}.{service}/{name}");
         let (asking, answering) = (method.is_client_streaming(), method.is_server_streaming());
         write!(
@@ -60,17 +61,24 @@ pub const {constant}: Method = Method {{
     Ok(out)
 }
 
-fn permission(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<String, String> {
-    let option = crate::option(pool, "permission")?;
+/// Returns the value of a method's enum option as a Rust variant: `CreateKey` for `PERMISSION_CREATE_KEY`.
+pub(crate) fn declared(
+    pool: &DescriptorPool,
+    method: &MethodDescriptor,
+    name: &str,
+) -> Result<String, String> {
+    let option = crate::option(pool, name)?;
     let options = method.options();
     let number = match options.get_extension(&option).as_ref() {
         Value::EnumNumber(number) if *number != 0 => *number,
-        _ => return Err(format!("{} declares no permission", method.full_name())),
+        _ => return Err(format!("{} declares no `option ({name})`", method.full_name())),
     };
     let kind = option.kind();
-    let value = kind.as_enum().and_then(|set| set.get_value(number));
-    let value = value.ok_or_else(|| format!("{}: unknown permission", method.full_name()))?;
-    let bare = value.name().trim_start_matches("PERMISSION_");
+    let (set, value) = kind
+        .as_enum()
+        .and_then(|set| Some((set, set.get_value(number)?)))
+        .ok_or_else(|| format!("{}: unknown {name}", method.full_name()))?;
+    let bare = value.name().trim_start_matches(&format!("{}_", constant(set.name())));
     Ok(bare.split('_').map(capitalised).collect())
 }
 
@@ -80,9 +88,9 @@ fn capitalised(word: &str) -> String {
 }
 
 /// `KeyService.CreateKey` is `CREATE_KEY`: the names of calls are unique in the package.
-fn constant(method: &MethodDescriptor) -> String {
+pub(crate) fn constant(name: &str) -> String {
     let mut out = String::new();
-    for letter in method.name().chars() {
+    for letter in name.chars() {
         if letter.is_uppercase() && !out.is_empty() {
             out.push('_');
         }

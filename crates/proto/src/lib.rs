@@ -11,6 +11,8 @@
 
 pub mod metadata;
 
+include!(concat!(env!("OUT_DIR"), "/twinkeep.v1.rpcs.rs"));
+
 /// The public services, as gRPC reflection serves them: an encoded `google.protobuf.FileDescriptorSet`
 /// with comments and options. Peer services are not in it.
 pub const FILE_DESCRIPTOR_SET: &[u8] =

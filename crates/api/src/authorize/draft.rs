@@ -156,7 +156,7 @@ impl Draft {
     pub(crate) fn take_permit(&self, log: &Log) -> Result<(), CallError> {
         match log.permit() {
             Ok(permit) => self.inner.lock().permit = Some(permit),
-            Err(error) if self.class == AuditClass::Attempted => self.lost(&error),
+            Err(error) if self.class == AuditClass::BestEffort => self.lost(&error),
             Err(error) => return Err(error.into()),
         }
         Ok(())
@@ -226,7 +226,7 @@ impl Draft {
             let wait = match self.class {
                 AuditClass::Synced => Wait::Durable,
                 AuditClass::Queued if inner.private_key => Wait::Durable,
-                AuditClass::Queued | AuditClass::Attempted => Wait::Queued,
+                AuditClass::Queued | AuditClass::BestEffort => Wait::Queued,
             };
             inner.end = End::Answered(code, now);
             (inner.permit.take(), wait, inner.admitted)
@@ -246,7 +246,7 @@ impl Draft {
         }
         match written {
             Ok(()) => Ok(()),
-            Err(error) if self.class == AuditClass::Attempted => {
+            Err(error) if self.class == AuditClass::BestEffort => {
                 self.lost(&error);
                 Ok(())
             }

@@ -360,7 +360,7 @@ impl Gate {
             return Err(CallError::DiskUnconfirmed);
         }
         // Before the wait below, which is for anybody with a certificate.
-        let is_counted = !O::METHOD.server_streaming && O::AUDIT != AuditClass::Attempted;
+        let is_counted = !O::METHOD.server_streaming && O::AUDIT != AuditClass::BestEffort;
         let place = is_counted.then(|| self.places.take(&name)).transpose()?;
         if min_state_index > self.control.applied_index() {
             self.control.wait_applied(min_state_index, deadline).await?;

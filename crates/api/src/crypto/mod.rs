@@ -28,10 +28,11 @@ use crate::convert::Wire as _;
 use crate::error::CallError;
 use crate::field;
 use crate::ground::Ground;
+use crate::grpc::forward;
 use crate::handles::{Handles, Opened};
 use crate::hardware::{Tally, may_exist_elsewhere};
 use crate::limits::{DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, Work, cost};
-use crate::operation::{self as op, Operation};
+use crate::operation::Operation;
 use crate::ports::{Backend, Backends, Ports, check_connected};
 use crate::records::Kept;
 use crate::stream::{self, Driver};
@@ -264,49 +265,13 @@ pub(crate) fn versions<O: Operation>(
     Ok(KeyVersionRecord::list(&*view, key.as_bytes(), &[], usize::MAX)?)
 }
 
-macro_rules! service {
-    ($($unary:ident, $batch:ident, $operation:ident;)+) => {
-        #[tonic::async_trait]
-        impl CryptoService for Crypto {
-            type CryptoStreamStream = Driver;
+twinkeep_proto::crypto_service_rpcs!(forward { CryptoService for Crypto
+    type CryptoStreamStream = Driver;
 
-            async fn crypto_stream(
-                &self,
-                request: Request<Streaming<CryptoStreamRequest>>,
-            ) -> Result<Response<Driver>, Status> {
-                stream::open(&self.gate, self, &self.stop, request).await
-            }
-
-            $(
-                async fn $unary(
-                    &self,
-                    request: Request<<op::$operation as Operation>::Request>,
-                ) -> Result<Response<<op::$operation as Operation>::Answer>, Status> {
-                    self.gate.unary::<op::$operation, _>(self, request).await
-                }
-
-                async fn $batch(
-                    &self,
-                    request: Request<<op::$operation as op::Batched>::Batch>,
-                ) -> Result<Response<<op::$operation as op::Batched>::Results>, Status> {
-                    self.gate.batch::<op::$operation, _>(self, request).await
-                }
-            )+
-        }
-    };
-}
-
-service! {
-    encrypt, encrypt_batch, Encrypt;
-    decrypt, decrypt_batch, Decrypt;
-    re_encrypt, re_encrypt_batch, ReEncrypt;
-    generate_data_key, generate_data_key_batch, GenerateDataKey;
-    generate_data_key_without_plaintext, generate_data_key_without_plaintext_batch,
-        GenerateDataKeyWithoutPlaintext;
-    sign, sign_batch, Sign;
-    verify, verify_batch, Verify;
-    generate_mac, generate_mac_batch, GenerateMac;
-    verify_mac, verify_mac_batch, VerifyMac;
-    get_public_key, get_public_key_batch, GetPublicKey;
-    generate_random, generate_random_batch, GenerateRandom;
-}
+    async fn crypto_stream(
+        &self,
+        request: Request<Streaming<CryptoStreamRequest>>,
+    ) -> Result<Response<Driver>, Status> {
+        stream::open(&self.gate, self, &self.stop, request).await
+    }
+});

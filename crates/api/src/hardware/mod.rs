@@ -23,7 +23,6 @@ mod wear;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tonic::{Request, Response, Status};
 use twinkeep_core::command::Proposal;
 use twinkeep_core::hsm::Change;
 use twinkeep_core::id::NodeId;
@@ -37,10 +36,11 @@ pub(crate) use self::wear::{Tally, may_exist_elsewhere};
 use crate::authorize::{Authorized, Entered, Gate};
 use crate::change::Changes;
 use crate::error::CallError;
+use crate::grpc::forward;
 use crate::instances::named_or_only;
 use crate::keys::Keys;
 use crate::limits::DEADLINE_DEFAULT;
-use crate::operation::{self as op, Operation};
+use crate::operation::Operation;
 use crate::ports::{Ports, check_hardware};
 use crate::records::Kept;
 
@@ -91,27 +91,4 @@ async fn propose(ports: &Ports, change: Change) -> Result<Applied, CallError> {
     }
 }
 
-macro_rules! service {
-    ($($method:ident, $operation:ident;)+) => {
-        #[tonic::async_trait]
-        impl HsmService for Hardware {
-            $(async fn $method(
-                &self,
-                request: Request<<op::$operation as Operation>::Request>,
-            ) -> Result<Response<<op::$operation as Operation>::Answer>, Status> {
-                self.gate.unary::<op::$operation, _>(self, request).await
-            })+
-        }
-    };
-}
-
-service! {
-    connect_hsm, ConnectHsm;
-    disconnect_hsm, DisconnectHsm;
-    describe_hsm, DescribeHsm;
-    list_hsm_orphans, ListHsmOrphans;
-    destroy_hsm_orphan, DestroyHsmOrphan;
-    begin_import, BeginImport;
-    import_key, ImportKey;
-    set_hsm_seal, SetHsmSeal;
-}
+twinkeep_proto::hsm_service_rpcs!(forward { HsmService for Hardware });

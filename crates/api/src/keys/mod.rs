@@ -6,7 +6,6 @@ mod list;
 
 use std::sync::Arc;
 
-use tonic::{Request, Response, Status};
 use twinkeep_core::record::{KeyRecord, KeyVersionRecord};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::key_service_server::KeyService;
@@ -18,6 +17,7 @@ use crate::convert;
 use crate::crypto::versions;
 use crate::error::CallError;
 use crate::field;
+use crate::grpc::forward;
 use crate::operation::{self as op, Operation};
 use crate::ports::Ports;
 use crate::records::Kept;
@@ -65,47 +65,4 @@ fn primary<O: Operation>(
     record.ok_or_else(|| CallError::Missing(format!("{} version {}", key.id, key.primary)))
 }
 
-#[tonic::async_trait]
-impl KeyService for Keys {
-    async fn create_key(
-        &self,
-        request: Request<v1::CreateKeyRequest>,
-    ) -> Result<Response<v1::CreateKeyResponse>, Status> {
-        self.gate.unary::<op::CreateKey, _>(self, request).await
-    }
-
-    async fn describe_key(
-        &self,
-        request: Request<v1::DescribeKeyRequest>,
-    ) -> Result<Response<v1::DescribeKeyResponse>, Status> {
-        self.gate.unary::<op::DescribeKey, _>(self, request).await
-    }
-
-    async fn list_keys(
-        &self,
-        request: Request<v1::ListKeysRequest>,
-    ) -> Result<Response<v1::ListKeysResponse>, Status> {
-        self.gate.unary::<op::ListKeys, _>(self, request).await
-    }
-
-    async fn enable_key(
-        &self,
-        request: Request<v1::EnableKeyRequest>,
-    ) -> Result<Response<v1::EnableKeyResponse>, Status> {
-        self.gate.unary::<op::EnableKey, _>(self, request).await
-    }
-
-    async fn disable_key(
-        &self,
-        request: Request<v1::DisableKeyRequest>,
-    ) -> Result<Response<v1::DisableKeyResponse>, Status> {
-        self.gate.unary::<op::DisableKey, _>(self, request).await
-    }
-
-    async fn update_key_description(
-        &self,
-        request: Request<v1::UpdateKeyDescriptionRequest>,
-    ) -> Result<Response<v1::UpdateKeyDescriptionResponse>, Status> {
-        self.gate.unary::<op::UpdateKeyDescription, _>(self, request).await
-    }
-}
+twinkeep_proto::key_service_rpcs!(forward { KeyService for Keys });

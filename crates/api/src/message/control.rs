@@ -1,12 +1,6 @@
 //! Messages of the services that manage.
 
-use super::{answer, request, tokened};
-
-tokened! {
-    CreateKeyRequest EnableKeyRequest DisableKeyRequest UpdateKeyDescriptionRequest
-    CreateInstanceRequest
-    GrantRolesRequest RevokeRolesRequest
-}
+use super::{answer, request};
 
 request!(CreateKeyRequest, |m, a| {
     a.instance(&m.instance_id);

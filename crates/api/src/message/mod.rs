@@ -177,17 +177,6 @@ macro_rules! request {
     };
 }
 
-macro_rules! tokened {
-    ($($name:ident)+) => {$(
-        impl super::Tokened for twinkeep_proto::v1::$name {
-            fn take_token(&mut self) -> bytes::Bytes {
-                self.min_state_index = 0;
-                std::mem::take(&mut self.idempotency_token)
-            }
-        }
-    )+};
-}
-
 macro_rules! answer {
     ($name:ident $(, |$message:ident, $about:ident| $tell:expr)?) => {
         impl super::AnswerMessage for twinkeep_proto::v1::$name {
@@ -227,7 +216,7 @@ macro_rules! product {
 }
 
 use twinkeep_envelope::ciphertext::Header;
-use {answer, product, request, tokened};
+use {answer, product, request};
 
 #[cfg(test)]
 mod tests {

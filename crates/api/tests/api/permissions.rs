@@ -27,6 +27,7 @@ async fn call(channel: As, method: &Method) -> Result<(), Status> {
 
 fn permission(method: &Method) -> Permission {
     let named = Permission::ALL.iter().find(|p| **p as i32 == method.permission as i32);
+    assert_eq!(format!("PERMISSION_{}", named.unwrap()), method.permission.as_str_name());
     *named.unwrap()
 }
 

@@ -431,43 +431,68 @@ impl Token for v1::EnableKeyRequest {
     }
 }
 
-/// Writes a service: the calls that the tests use, then those that they do not.
+/// Writes a call that behaves as the test says, and is answered by `$make`.
+macro_rules! scripted {
+    ($method:ident $ask:ident $answer:ident $make:expr) => {
+        fn $method<'life, 'call>(
+            &'life self,
+            request: Request<v1::$ask>,
+        ) -> Answering<'call, v1::$answer>
+        where
+            'life: 'call,
+            Self: 'call,
+        {
+            Box::pin(async move {
+                let traceparent = trace_of(request.metadata());
+                let ask = request.into_inner();
+                let seen = Seen {
+                    method: stringify!($method),
+                    streamed: false,
+                    traceparent,
+                    min_state_index: ask.min_state_index,
+                    token: ask.token(),
+                };
+                let way = self.take(seen).await?;
+                let make: fn(v1::$ask, Way) -> v1::$answer = $make;
+                let answer = make(ask, way);
+                Ok(Response::new(v1::$answer { state_index: self.state_index(), ..answer }))
+            })
+        }
+    };
+}
+
+/// Writes one call: scripted if the tests use it, otherwise unimplemented.
+macro_rules! call {
+    (encrypt $ask:ident $answer:ident) => { scripted!(encrypt $ask $answer encrypted); };
+    (decrypt $ask:ident $answer:ident) => { scripted!(decrypt $ask $answer |ask, _| decrypted(ask)); };
+    (generate_data_key $ask:ident $answer:ident) => { scripted!(generate_data_key $ask $answer |_, _| data_key()); };
+    (create_key $ask:ident $answer:ident) => { scripted!(create_key $ask $answer |_, _| v1::CreateKeyResponse::default()); };
+    (describe_key $ask:ident $answer:ident) => { scripted!(describe_key $ask $answer |_, _| v1::DescribeKeyResponse::default()); };
+    (enable_key $ask:ident $answer:ident) => { scripted!(enable_key $ask $answer |_, _| v1::EnableKeyResponse::default()); };
+    (admit_node $ask:ident $answer:ident) => { scripted!(admit_node $ask $answer |_, _| v1::AdmitNodeResponse::default()); };
+    ($unused:ident $ask:ident $answer:ident) => {
+        fn $unused<'life, 'call>(&'life self, _: Request<v1::$ask>) -> Answering<'call, v1::$answer>
+        where
+            'life: 'call,
+            Self: 'call,
+        {
+            Box::pin(async { Err(Status::unimplemented("not in these tests")) })
+        }
+    };
+}
+
+/// Writes a service. Its streams are given as `$streams`.
 macro_rules! service {
-    ($service:ident: { $($method:ident $ask:ident $answer:ident $make:expr;)* } { $($unused:ident $unused_ask:ident $unused_answer:ident)* } $($rest:tt)*) => {
+    (
+        { $service:ident $($streams:tt)* }
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $ask:ident $answer:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_ask:ident $b_answer:ident $result:ident $module:ident;)* }
+        stream $listed:tt
+    ) => {
         impl $service for State {
-            $(
-                fn $method<'life, 'call>(&'life self, request: Request<v1::$ask>) -> Answering<'call, v1::$answer>
-                where
-                    'life: 'call,
-                    Self: 'call,
-                {
-                    Box::pin(async move {
-                        let traceparent = trace_of(request.metadata());
-                        let ask = request.into_inner();
-                        let seen = Seen {
-                            method: stringify!($method),
-                            streamed: false,
-                            traceparent,
-                            min_state_index: ask.min_state_index,
-                            token: ask.token(),
-                        };
-                        let way = self.take(seen).await?;
-                        let make: fn(v1::$ask, Way) -> v1::$answer = $make;
-                        let answer = make(ask, way);
-                        Ok(Response::new(v1::$answer { state_index: self.state_index(), ..answer }))
-                    })
-                }
-            )*
-            $(
-                fn $unused<'life, 'call>(&'life self, _: Request<v1::$unused_ask>) -> Answering<'call, v1::$unused_answer>
-                where
-                    'life: 'call,
-                    Self: 'call,
-                {
-                    Box::pin(async { Err(Status::unimplemented("not in these tests")) })
-                }
-            )*
-            $($rest)*
+            $(call!($call $ask $answer);)*
+            $(call!($b_call $b_ask $b_answer);)*
+            $($streams)*
         }
     };
 }
@@ -498,34 +523,7 @@ pub(crate) fn encrypted(ask: v1::EncryptRequest, way: Way) -> v1::EncryptRespons
     }
 }
 
-service! { CryptoService:
-    {
-        encrypt EncryptRequest EncryptResponse encrypted;
-        decrypt DecryptRequest DecryptResponse |ask, _| decrypted(ask);
-        generate_data_key GenerateDataKeyRequest GenerateDataKeyResponse |_, _| data_key();
-    }
-    {
-        encrypt_batch EncryptBatchRequest EncryptBatchResponse
-        decrypt_batch DecryptBatchRequest DecryptBatchResponse
-        re_encrypt ReEncryptRequest ReEncryptResponse
-        re_encrypt_batch ReEncryptBatchRequest ReEncryptBatchResponse
-        generate_data_key_batch GenerateDataKeyBatchRequest GenerateDataKeyBatchResponse
-        generate_data_key_without_plaintext GenerateDataKeyWithoutPlaintextRequest GenerateDataKeyWithoutPlaintextResponse
-        generate_data_key_without_plaintext_batch GenerateDataKeyWithoutPlaintextBatchRequest GenerateDataKeyWithoutPlaintextBatchResponse
-        sign SignRequest SignResponse
-        sign_batch SignBatchRequest SignBatchResponse
-        verify VerifyRequest VerifyResponse
-        verify_batch VerifyBatchRequest VerifyBatchResponse
-        generate_mac GenerateMacRequest GenerateMacResponse
-        generate_mac_batch GenerateMacBatchRequest GenerateMacBatchResponse
-        verify_mac VerifyMacRequest VerifyMacResponse
-        verify_mac_batch VerifyMacBatchRequest VerifyMacBatchResponse
-        get_public_key GetPublicKeyRequest GetPublicKeyResponse
-        get_public_key_batch GetPublicKeyBatchRequest GetPublicKeyBatchResponse
-        generate_random GenerateRandomRequest GenerateRandomResponse
-        generate_random_batch GenerateRandomBatchRequest GenerateRandomBatchResponse
-    }
-
+twinkeep_proto::crypto_service_rpcs!(service { CryptoService
     type CryptoStreamStream = CallAnswers;
 
     fn crypto_stream<'life, 'call>(&'life self, request: Request<Streaming<v1::CryptoStreamRequest>>) -> Answering<'call, CallAnswers>
@@ -535,7 +533,7 @@ service! { CryptoService:
     {
         Box::pin(async { stream::serve(self.me(), request.into_inner()).map(Response::new) })
     }
-}
+});
 
 /// What stands for wrapping a data key here.
 fn wrapped(key: &[u8]) -> Bytes {
@@ -567,39 +565,12 @@ pub(crate) fn decrypted(ask: v1::DecryptRequest) -> v1::DecryptResponse {
     }
 }
 
-service! { KeyService:
-    {
-        create_key CreateKeyRequest CreateKeyResponse |_, _| v1::CreateKeyResponse::default();
-        describe_key DescribeKeyRequest DescribeKeyResponse |_, _| v1::DescribeKeyResponse::default();
-        enable_key EnableKeyRequest EnableKeyResponse |_, _| v1::EnableKeyResponse::default();
-    }
-    {
-        list_keys ListKeysRequest ListKeysResponse
-        disable_key DisableKeyRequest DisableKeyResponse
-        update_key_description UpdateKeyDescriptionRequest UpdateKeyDescriptionResponse
-    }
-}
+twinkeep_proto::key_service_rpcs!(service { KeyService });
 
 type Topology =
     Pin<Box<dyn tokio_stream::Stream<Item = Result<v1::WatchTopologyResponse, Status>> + Send>>;
 
-service! { ClusterService:
-    { admit_node AdmitNodeRequest AdmitNodeResponse |_, _| v1::AdmitNodeResponse::default(); }
-    {
-        get_status GetStatusRequest GetStatusResponse
-        diagnose DiagnoseRequest DiagnoseResponse
-        list_members ListMembersRequest ListMembersResponse
-        promote_nodes PromoteNodesRequest PromoteNodesResponse
-        remove_node RemoveNodeRequest RemoveNodeResponse
-        drain_zone DrainZoneRequest DrainZoneResponse
-        undrain_zone UndrainZoneRequest UndrainZoneResponse
-        prefer_zone PreferZoneRequest PreferZoneResponse
-        raise_cluster_version RaiseClusterVersionRequest RaiseClusterVersionResponse
-        set_cluster_clock SetClusterClockRequest SetClusterClockResponse
-        unseal UnsealRequest UnsealResponse
-        seal SealRequest SealResponse
-    }
-
+twinkeep_proto::cluster_service_rpcs!(service { ClusterService
     type SaveSnapshotStream = tokio_stream::Empty<Result<v1::SaveSnapshotResponse, Status>>;
     type WatchTopologyStream = Topology;
 
@@ -619,7 +590,7 @@ service! { ClusterService:
         let views = WatchStream::new(self.topology.subscribe());
         Box::pin(async { Ok(Response::new(Box::pin(views.filter_map(|view| view.map(Ok))) as Topology)) })
     }
-}
+});
 
 pub(crate) fn hello() -> v1::EncryptRequest {
     v1::EncryptRequest { plaintext: "hello".into(), ..Default::default() }

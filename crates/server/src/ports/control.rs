@@ -9,6 +9,8 @@ use twinkeep_api::ports::{
 };
 use twinkeep_core::command::Proposal;
 use twinkeep_core::id::NodeId;
+use twinkeep_core::outcome::{Outcome, Refusal};
+use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::state::{Fault, Read, RowMark};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_raft::{Decided, Node, ProposalQueue, ProposeError, QueueError, WAITING_MAX};
@@ -136,6 +138,16 @@ impl ControlPlane for Control {
     ) -> Result<Committed, ControlError> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(ControlError::Stopping);
+        }
+        let needed = proposal.command.min_version();
+        let present =
+            ClusterRecord::load(&self.state.latest(), &())?.map(|cluster| cluster.version);
+        if let Some(present) = present.filter(|present| *present < needed) {
+            let outcome = Outcome::Refused(Refusal::VersionTooLow { present, needed });
+            return Ok(Committed {
+                outcome,
+                reached: Reached { index: self.applied_index(), durability: None },
+            });
         }
         match self.queue.propose(proposal, deadline.into()).await {
             Ok(Decided { outcome, index, durability }) => {

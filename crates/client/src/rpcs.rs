@@ -1,0 +1,111 @@
+//! One method of [`Client`] for each RPC, generated from the protos.
+
+use twinkeep_proto::v1;
+use twinkeep_proto::v1::access_service_client::AccessServiceClient;
+use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
+use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
+use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
+use twinkeep_proto::v1::hsm_service_client::HsmServiceClient;
+use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
+use twinkeep_proto::v1::key_service_client::KeyServiceClient;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::exchange::Answers;
+use crate::safety::Safety;
+
+/// Whether a change carries the token by which a second sending is known for what it is.
+fn with_token(token: &[u8]) -> Safety {
+    if token.is_empty() { Safety::Once } else { Safety::Repeatable }
+}
+
+/// The same of a new key: those of RSA take up to seconds to draw, and no node is to do so for nothing.
+fn of_key(request: &v1::CreateKeyRequest) -> Safety {
+    use v1::KeySpec::{Rsa2048, Rsa3072, Rsa4096};
+    let is_rsa = matches!(request.spec(), Rsa2048 | Rsa3072 | Rsa4096);
+    match with_token(&request.idempotency_token) {
+        Safety::Repeatable if is_rsa => Safety::Laborious,
+        safety => safety,
+    }
+}
+
+/// Turns an RPC's `retry` option into a function from its request to its [`Safety`].
+macro_rules! safety {
+    (CreateKey WithToken) => {
+        of_key
+    };
+    ($name:ident WithToken) => {
+        |request| with_token(&request.idempotency_token)
+    };
+    ($name:ident Read) => {
+        |_| Safety::Read
+    };
+    ($name:ident Crypto) => {
+        |_| Safety::Crypto
+    };
+    ($name:ident Idempotent) => {
+        |_| Safety::Repeatable
+    };
+    ($name:ident Never) => {
+        |_| Safety::Once
+    };
+}
+
+/// Writes the methods of one service. `$way` carries its unary calls.
+macro_rules! methods {
+    (
+        { $stub:ident by $way:ident }
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+    ) => {
+        impl Client {
+            $(
+                $(#[$doc])*
+                ///
+                /// # Errors
+                /// [`Error`] says why, whether to try again, and whether it may have happened.
+                pub async fn $call(&self, request: v1::$request) -> Result<v1::$response, Error> {
+                    self.$way(safety!($name $retry), request, |channel, request| async move {
+                        $stub::new(channel).$call(request).await
+                    })
+                    .await
+                }
+            )*
+            $(
+                $(#[$b_doc])*
+                ///
+                /// # Errors
+                /// [`Error`] when the batch fails as a whole. Each item has a result of its own.
+                pub async fn $b_call(&self, request: v1::$b_request) -> Result<v1::$b_response, Error> {
+                    self.exchange(|_| Safety::Batch, request, |channel, request| async move {
+                        $stub::new(channel).$b_call(request).await
+                    })
+                    .await
+                }
+            )*
+            $(
+                $(#[$s_doc])*
+                ///
+                /// One node serves the stream; [`Self::at`] chooses it.
+                ///
+                /// # Errors
+                /// [`Error`] when no node opens the stream.
+                pub async fn $s_call(&self, request: v1::$s_request) -> Result<Answers<v1::$s_response>, Error> {
+                    self.stream(request, |channel, request| async move {
+                        $stub::new(channel).$s_call(request).await
+                    })
+                    .await
+                }
+            )*
+        }
+    };
+}
+
+twinkeep_proto::access_service_rpcs!(methods { AccessServiceClient by exchange });
+twinkeep_proto::audit_service_rpcs!(methods { AuditServiceClient by exchange });
+twinkeep_proto::cluster_service_rpcs!(methods { ClusterServiceClient by exchange });
+twinkeep_proto::crypto_service_rpcs!(methods { CryptoServiceClient by streamed });
+twinkeep_proto::hsm_service_rpcs!(methods { HsmServiceClient by exchange });
+twinkeep_proto::instance_service_rpcs!(methods { InstanceServiceClient by exchange });
+twinkeep_proto::key_service_rpcs!(methods { KeyServiceClient by exchange });
