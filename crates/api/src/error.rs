@@ -92,6 +92,24 @@ pub enum CallError {
         /// Its version.
         version: KeyVersionNumber,
     },
+    /// A ciphertext names a version that this node does not have, and the node cannot find out whether it exists.
+    #[error(
+        "this node has not seen version {version} of key {key} and cannot reach the leader; retry on another node"
+    )]
+    VersionNotSeen {
+        /// The key.
+        key: KeyId,
+        /// The version in the ciphertext.
+        version: KeyVersionNumber,
+    },
+    /// The key is not of a kind that can be rotated.
+    #[error("key {key} cannot be rotated: {why}; create a new key instead")]
+    NotRotatable {
+        /// The key.
+        key: KeyId,
+        /// Why not.
+        why: &'static str,
+    },
     /// The key is for something else.
     #[error("key {key} is for {usage}; this call takes a key for {wanted}")]
     WrongUsage {

@@ -128,3 +128,6 @@ pub(crate) fn check(
 ) -> Result<(), OverLimit> {
     if len <= max { Ok(()) } else { Err(OverLimit { field, len, max, way_out }) }
 }
+
+/// Most versions up to which a key is rotated on demand. DescribeKey lists them all.
+pub const KEY_VERSIONS_MAX: u32 = 4096;

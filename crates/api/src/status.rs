@@ -52,14 +52,16 @@ impl Coded for CallError {
             Self::Checksum { .. } => Code::DataLoss,
             Self::NotFound { .. } => Code::NotFound,
             Self::KeyUnusable { .. }
+            | Self::NotRotatable { .. }
             | Self::OwnAdmin
             | Self::ClocksDisagree { .. }
             | Self::NotConnected(_)
             | Self::ImportSpent(_) => Code::FailedPrecondition,
             Self::GroundMoved => Code::Aborted,
-            Self::NotDurableYet { .. } | Self::StaleState { .. } | Self::DiskUnconfirmed => {
-                Code::Unavailable
-            }
+            Self::NotDurableYet { .. }
+            | Self::VersionNotSeen { .. }
+            | Self::StaleState { .. }
+            | Self::DiskUnconfirmed => Code::Unavailable,
             Self::Refused(refusal) => refusal.code(),
             Self::Control(error) => error.code(),
             Self::Vault(error) => error.code(),

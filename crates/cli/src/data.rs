@@ -56,6 +56,30 @@ pub(crate) struct Decrypt {
     base64: bool,
 }
 
+/// Moves encrypted files to the newest version of their key, or to another key.
+///
+/// Each file is decrypted and encrypted again in memory, and replaced only when the new one is complete. Of folders, every file
+/// whose name ends in `.twinkeep` is taken. For bare ciphertexts, use `twinkeep crypto re-encrypt`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rewrap {
+    /// The key to encrypt under; without it, each file's own key.
+    #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    to: Option<String>,
+    /// The files' encryption context, which they keep. May be given several times.
+    #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
+    pairs: Vec<v1::ContextPair>,
+    /// Encrypted files, and folders.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<std::path::PathBuf>,
+}
+
+impl Rewrap {
+    /// Rewraps each file.
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
+        file::rewrap(context, self.to.as_deref().unwrap_or_default(), &self.pairs, self.files).await
+    }
+}
+
 impl Encrypt {
     /// Encrypts and writes what came of it.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {

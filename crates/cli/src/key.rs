@@ -42,6 +42,16 @@ pub(crate) enum Key {
         /// The key.
         key: String,
     },
+    /// Adds a new primary version to an AES_256 key. Earlier versions keep decrypting.
+    Rotate {
+        /// The key.
+        key: String,
+    },
+    /// Lists the versions of a key.
+    Versions {
+        /// The key.
+        key: String,
+    },
     /// Changes the description of a key.
     UpdateDescription {
         /// The key.
@@ -110,6 +120,18 @@ impl Key {
                 let request = v1::DescribeKeyRequest { key_id, ..Default::default() };
                 let described = client.describe_key(request).await?;
                 return show(format, &Described::of(described)?);
+            }
+            Self::Rotate { key: key_id } => {
+                let request = v1::RotateKeyRequest { key_id, ..Default::default() };
+                let answer = client.rotate_key(request).await?;
+                (answer.key, answer.durability)
+            }
+            Self::Versions { key: key_id } => {
+                let request = v1::DescribeKeyRequest { key_id, ..Default::default() };
+                return show(
+                    format,
+                    &Versions::of(Described::of(client.describe_key(request).await?)?),
+                );
             }
             Self::List(list) => return show(format, &list.all(&client).await?),
             Self::Enable { key: key_id } => {
@@ -276,6 +298,51 @@ impl Show for Described {
             effect.table(out)?;
         }
         durable(out, self.durability)
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Versions {
+    key_id: String,
+    versions: Vec<ListedVersion>,
+}
+
+#[derive(Debug, Serialize)]
+struct ListedVersion {
+    #[serde(flatten)]
+    version: VersionView,
+    primary: bool,
+}
+
+impl Versions {
+    fn of(Described { key, versions, .. }: Described) -> Self {
+        let primary = key.primary_version.map(|version| version.number);
+        let listed = |version: VersionView| ListedVersion {
+            primary: Some(version.number) == primary,
+            version,
+        };
+        Self { key_id: key.key_id, versions: versions.into_iter().map(listed).collect() }
+    }
+}
+
+impl Show for Versions {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let row = |ListedVersion { version, primary }: &ListedVersion| {
+            let VersionView { version_id, number, origin, created } = version;
+            let primary = if *primary { "yes" } else { "" };
+            [
+                number.to_string(),
+                version_id.clone(),
+                created.clone(),
+                (*origin).to_owned(),
+                primary.to_owned(),
+            ]
+        };
+        columns(
+            out,
+            ["NUMBER", "VERSION", "CREATED", "ORIGIN", "PRIMARY"],
+            &self.versions.iter().map(row).collect::<Vec<_>>(),
+        )
     }
 }
 

@@ -84,6 +84,7 @@ enum Command {
     Crypto(crypto::Crypto),
     Encrypt(data::Encrypt),
     Decrypt(data::Decrypt),
+    Rewrap(data::Rewrap),
     /// Makes and lists instances.
     #[command(subcommand)]
     Instance(instance::Instance),
@@ -150,6 +151,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Crypto(command) => command.run(context).await?,
         Command::Encrypt(command) => command.run(context).await?,
         Command::Decrypt(command) => command.run(context).await?,
+        Command::Rewrap(command) => command.run(context).await?,
         Command::Instance(command) => command.run(context).await?,
         Command::Access(command) => command.run(context).await?,
         Command::Cluster(command) => return command.run(context).await,

@@ -19,6 +19,7 @@ const WAYS: &[(&str, Way)] = &[
     ("CreateKey", Command("key create")),
     ("DescribeKey", Command("key describe")),
     ("ListKeys", Command("key list")),
+    ("RotateKey", Command("key rotate")),
     ("EnableKey", Command("key enable")),
     ("DisableKey", Command("key disable")),
     ("UpdateKeyDescription", Command("key update-description")),

@@ -24,6 +24,8 @@ closed_set! {
         DisableKey = 5, "DISABLE_KEY";
         /// `KeyService.UpdateKeyDescription`.
         UpdateKeyDescription = 6, "UPDATE_KEY_DESCRIPTION";
+        /// `KeyService.RotateKey`.
+        RotateKey = 7, "ROTATE_KEY";
         /// `CryptoService.Encrypt` and its batch form.
         Encrypt = 16, "ENCRYPT";
         /// `CryptoService.Decrypt` and its batch form.
@@ -189,6 +191,7 @@ impl Role {
                     | P::EnableKey
                     | P::DisableKey
                     | P::UpdateKeyDescription
+                    | P::RotateKey
                     | P::GetPublicKey
                     | P::OpenCryptoStream
                     | P::DescribeInstance

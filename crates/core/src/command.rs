@@ -366,6 +366,22 @@ pub enum Command {
         #[n(1)]
         expected_ms: UnixMs,
     },
+    /// Adds a version to a key of a software instance, and makes it the primary version.
+    #[n(17)]
+    RotateKey {
+        /// The key.
+        #[n(0)]
+        key: KeyId,
+        /// The new version's id.
+        #[n(1)]
+        version: KeyVersionId,
+        /// Its material, sealed for the next version number.
+        #[n(2)]
+        sealed: Box<SealedRecord>,
+        /// The key's revision that the proposer saw.
+        #[n(3)]
+        expected: Revision,
+    },
 }
 
 impl Command {
@@ -399,6 +415,7 @@ impl Command {
             Self::SetLeadership { .. } => ClusterVersion::LEADERSHIP,
             Self::Hsm(_) => ClusterVersion::HARDWARE,
             Self::SetClock { .. } => ClusterVersion::SET_CLOCK,
+            Self::RotateKey { .. } => ClusterVersion::ROTATION,
         }
     }
 
@@ -412,6 +429,7 @@ impl Command {
             Self::CreateInstance(new) => ("create an instance", Some(new.id.to_string())),
             Self::CreateKey(new) => ("create a key", Some(new.id.to_string())),
             Self::MoveKey { key, event, .. } => (event.as_str(), Some(key.to_string())),
+            Self::RotateKey { key, .. } => ("rotate a key", Some(key.to_string())),
             Self::DescribeKey { key, .. } => ("describe a key", Some(key.to_string())),
             Self::SetBinding { caller, .. } => ("set a caller's roles", Some(caller.to_string())),
             Self::AdmitNode { zone, .. } => ("admit a node", Some(zone.to_string())),

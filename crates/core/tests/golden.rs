@@ -432,6 +432,8 @@ fn cluster_and_access_commands_keep_their_encoding() {
     let changes = vec![StandingChange { node: node().id, to: Standing::Removed, expected }];
     check("set-standings", &Command::SetStandings { changes });
     check("raise-version", &Command::RaiseVersion { to: ClusterVersion(7), expected });
+    let (key, version) = (KeyId::from_bytes([0x30; 16]), KeyVersionId::from_random([0x40; 16]));
+    check("rotate-key", &Command::RotateKey { key, version, sealed: Box::new(sealed()), expected });
     check(
         "set-clock",
         &Command::SetClock { unix_ms: 1_800_000_000_000, expected_ms: 1_900_000_000_000 },

@@ -14,6 +14,7 @@ mod observability;
 mod read_your_writes;
 mod refusals;
 mod release;
+mod rotation;
 mod secrets;
 mod snapshot;
 mod threads;

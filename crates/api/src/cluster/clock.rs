@@ -29,8 +29,8 @@ impl Handle<op::SetClusterClock> for Cluster {
         call.on_cluster()?;
         self.changes.still_allowed(call).await?;
         let control = self.changes.control();
+        control.catch_up(call.deadline()).await?;
         let mut reached = control.acknowledged(call.deadline()).await?;
-        self.changes.caught_up(call, reached).await?;
         let from_unix_ms = now_ms(&*control.view())?;
         let machine = self.cluster.diagnose();
         let mut to_unix_ms = from_unix_ms;

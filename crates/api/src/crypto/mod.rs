@@ -33,6 +33,7 @@ use crate::handles::{Handles, Opened};
 use crate::hardware::{Tally, may_exist_elsewhere};
 use crate::limits::{DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, Work, cost};
 use crate::operation::Operation;
+use crate::ports::Freshness;
 use crate::ports::{Backend, Backends, Ports, check_connected};
 use crate::records::Kept;
 use crate::stream::{self, Driver};
@@ -136,6 +137,11 @@ impl Crypto {
         usable(&key, want.usage)?;
         let algorithm = Algorithm::optional("algorithm", want.algorithm)?;
         let algorithm = algorithm.unwrap_or(key.spec.algorithms(key.usage)[0]);
+        if let Version::OfCiphertext(number) = want.version
+            && number > key.primary
+        {
+            Box::pin(catch_up(call, &key, number)).await?;
+        }
         let version = version(call, &key, want.version)?;
         self.durable(call, &version).await?;
         call.charge(cost(key.spec, want.work))?;
@@ -202,6 +208,25 @@ fn version<O: Operation>(
             .version(key.id, number)?
             .map_or_else(|| Err(unknown_version(call, key, number)), Ok),
     }
+}
+
+/// Learns of a software key's rotation that other nodes may have applied already. If the leader cannot be asked, the ciphertext may
+/// be valid, and the call fails in a way that clients retry elsewhere.
+async fn catch_up<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+) -> Result<(), CallError> {
+    if primary(call, key)?.backend != BackendKind::Software {
+        return Ok(());
+    }
+    let control = call.records().control();
+    if control.freshness() == Freshness::Fresh
+        && control.catch_up(call.patience(DURABLE_WAIT_MAX)).await.is_ok()
+    {
+        return Ok(());
+    }
+    Err(CallError::VersionNotSeen { key: key.id, version })
 }
 
 /// Returns the primary version, or the one before it while a rotation is not durable yet: keys are rotated when they are busiest.

@@ -59,7 +59,7 @@ impl Maker {
     }
 
     /// Fails before anything is logged where this node's HSM does not serve.
-    pub(super) async fn new(
+    pub(crate) async fn new(
         ports: &Ports,
         instance: &InstanceRecord,
         asker: Asker,

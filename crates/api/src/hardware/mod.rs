@@ -32,7 +32,7 @@ use twinkeep_proto::v1::hsm_service_server::HsmService;
 
 pub(crate) use self::describe::describe_all;
 pub(crate) use self::maker::{Maker, Pending};
-pub(crate) use self::wear::{Tally, may_exist_elsewhere};
+pub(crate) use self::wear::{Tally, may_exist_elsewhere, next_version};
 use crate::authorize::{Authorized, Entered, Gate};
 use crate::change::Changes;
 use crate::error::CallError;

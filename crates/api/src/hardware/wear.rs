@@ -155,7 +155,7 @@ impl Tally {
     }
 }
 
-/// Tells whether another node may have a version that this one has not found. [`rotate`] adds none before every node whose state
+/// Tells whether another node may have a version that this one has not found. [`next_version`] adds none before every node whose state
 /// is fresh knows of its reservation.
 pub(crate) fn may_exist_elsewhere(
     control: &dyn ControlPlane,
@@ -194,22 +194,31 @@ async fn rotate(
     };
     let asker = Asker::cluster(RequestId::from_bytes(drawn()?));
     let maker = Maker::new(ports, instance, asker, Instant::now() + WORK_MAX).await?;
-    let (generated, pending) = maker.generate(next).await?;
-    let sealed = seal_generated(ports, instance, &next, generated.material)?;
-    // What `may_exist_elsewhere` rests on.
-    let laggards =
-        ports.control.everywhere(pending.reserved.index, Instant::now() + WORK_MAX).await?;
-    if laggards.iter().any(|laggard| laggard.lease_left_ms > 0) {
-        return Err(ControlError::Unknown.into());
-    }
-    propose(
-        ports,
-        Change::AddVersion { reserved: pending.reserved, expected: key.revision, sealed },
-    )
-    .await?;
+    let (change, pending) =
+        next_version(ports, maker, instance, key, next, Instant::now() + 2 * WORK_MAX).await?;
+    propose(ports, change).await?;
     pending.keep();
     tracing::info!(key = %key.id, %version, "a key was rotated for the number of its encryptions");
     Ok(())
+}
+
+/// Generates a key's next version in the HSM, and returns the change that records it.
+pub(crate) async fn next_version(
+    ports: &Ports,
+    maker: Maker,
+    instance: &InstanceRecord,
+    key: &KeyRecord,
+    next: KeyTemplate,
+    deadline: Instant,
+) -> Result<(Change, super::Pending), CallError> {
+    let (generated, pending) = maker.generate(next).await?;
+    let sealed = seal_generated(ports, instance, &next, generated.material)?;
+    // What `may_exist_elsewhere` rests on.
+    let laggards = ports.control.everywhere(pending.reserved.index, deadline).await?;
+    if laggards.iter().any(|laggard| laggard.lease_left_ms > 0) {
+        return Err(ControlError::Unknown.into());
+    }
+    Ok((Change::AddVersion { reserved: pending.reserved, expected: key.revision, sealed }, pending))
 }
 
 #[cfg(test)]

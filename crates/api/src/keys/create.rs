@@ -193,7 +193,7 @@ fn first_version(new: &CreateKey, origin: Option<Origin>) -> KeyVersionRecord {
     }
 }
 
-fn key(applied: Applied) -> Result<Box<KeyRecord>, CallError> {
+pub(super) fn key(applied: Applied) -> Result<Box<KeyRecord>, CallError> {
     match applied {
         Applied::Key(key) => Ok(key),
         other => Err(strange(other)),

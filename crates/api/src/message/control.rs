@@ -15,6 +15,8 @@ request!(EnableKeyRequest, |m, a| a.key(&m.key_id));
 answer!(EnableKeyResponse);
 request!(DisableKeyRequest, |m, a| a.key(&m.key_id));
 answer!(DisableKeyResponse);
+request!(RotateKeyRequest, |m, a| a.key(&m.key_id));
+answer!(RotateKeyResponse);
 request!(UpdateKeyDescriptionRequest, |m, a| {
     a.key(&m.key_id);
     a.description(&m.description);

@@ -80,6 +80,12 @@ pub trait ControlPlane: Send + Sync {
     /// [`ControlError::Lagging`] when it has not by the deadline.
     async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ControlError>;
 
+    /// Waits until this node has applied everything that the cluster had committed when this was called.
+    ///
+    /// # Errors
+    /// [`ControlError::NoLeader`] and [`ControlError::Lagging`].
+    async fn catch_up(&self, deadline: Instant) -> Result<(), ControlError>;
+
     /// Waits until [`ControlPlane::usable_up_to`] has come to the index; `false` when it has not by the deadline.
     async fn wait_usable(&self, index: u64, deadline: Instant) -> bool;
 

@@ -97,6 +97,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             => format!("{main} spec/EC_P256 usage/SIGN_VERIFY key-*");
         "DisableKey" DisableKeyRequest { key_id: key.clone() } => key;
         "EnableKey" EnableKeyRequest { key_id: key.clone() } => key;
+        "RotateKey" RotateKeyRequest { key_id: key.clone() } => format!("{key}/2");
         "UpdateKeyDescription" UpdateKeyDescriptionRequest { key_id: key.clone(), description: "payroll" }
             => format!("{key} description/payroll");
         "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }

@@ -13,6 +13,7 @@ mod keys;
 mod limits;
 mod node;
 mod permissions;
+mod rotation;
 mod scopes;
 mod stale;
 mod stream;

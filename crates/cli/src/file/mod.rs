@@ -17,8 +17,11 @@ mod names;
 mod places;
 mod progress;
 pub(crate) mod raw;
+mod rewrap;
 mod stream;
 mod walk;
+
+use std::path::PathBuf;
 
 use anyhow::bail;
 use serde::Serialize;
@@ -71,6 +74,20 @@ pub(crate) async fn decrypt(
         decrypt::one(&client, key_id, pairs, source, target, force).await
     };
     each(context, places, Direction::Decrypt, one).await
+}
+
+/// Rewraps files, and the encrypted files in folders.
+pub(crate) async fn rewrap(
+    context: &Context,
+    to: &str,
+    pairs: &[v1::ContextPair],
+    files: Vec<PathBuf>,
+) -> anyhow::Result<()> {
+    let client = context.client()?;
+    let one =
+        async |source: Source, _: Target, _: bool| rewrap::one(&client, to, pairs, source).await;
+    let report = |done: Done| step_done(context.format(), &done);
+    interrupt::until(all(&Places::in_place(files), Direction::Rewrap, one, report)).await
 }
 
 /// Does the same with each file; removes what is unfinished when it is interrupted.

@@ -20,6 +20,8 @@ pub(super) enum Direction {
     Encrypt,
     /// And back.
     Decrypt,
+    /// From an encrypted file to a new one in its place.
+    Rewrap,
 }
 
 impl Direction {
@@ -28,6 +30,7 @@ impl Direction {
         let name = path.file_name()?.as_bytes();
         let name = match self {
             Self::Encrypt => [name, SUFFIX].concat(),
+            Self::Rewrap => name.to_vec(),
             Self::Decrypt => {
                 name.strip_suffix(SUFFIX).filter(|rest| is_name(rest)).map(<[u8]>::to_vec)?
             }
@@ -43,7 +46,7 @@ impl Direction {
             && name.as_bytes().ends_with(DRAFT_SUFFIX.as_bytes());
         match self {
             Self::Encrypt => !encrypted && !draft,
-            Self::Decrypt => encrypted,
+            Self::Decrypt | Self::Rewrap => encrypted,
         }
     }
 
@@ -52,6 +55,7 @@ impl Direction {
         match self {
             Self::Encrypt => "encrypted",
             Self::Decrypt => "decrypted",
+            Self::Rewrap => "rewrapped",
         }
     }
 
@@ -59,7 +63,7 @@ impl Direction {
     pub(super) fn expects(self) -> &'static str {
         match self {
             Self::Encrypt => "there is no regular file but encrypted ones",
-            Self::Decrypt => "there is no file whose name ends in `.twinkeep`",
+            Self::Decrypt | Self::Rewrap => "there is no file whose name ends in `.twinkeep`",
         }
     }
 }

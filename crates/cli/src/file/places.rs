@@ -91,6 +91,11 @@ impl Target {
 }
 
 impl Places {
+    /// Files and folders whose files are replaced.
+    pub(super) fn in_place(files: Vec<PathBuf>) -> Self {
+        Self { files, out: None, into: None, force: true }
+    }
+
     /// What was named.
     pub(super) fn files(&self) -> &[PathBuf] {
         &self.files
@@ -150,7 +155,7 @@ impl Places {
             // A name of the user's own choice says nothing about the name to write to.
             (None, Direction::Decrypt, None) => Target::Stdout,
             (None, _, Some(target)) => Target::File(target),
-            (None, Direction::Encrypt, None) => return None,
+            (None, Direction::Encrypt | Direction::Rewrap, None) => return None,
         };
         Some((source, target))
     }

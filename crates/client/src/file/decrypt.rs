@@ -5,7 +5,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use twinkeep_envelope::OpenKey;
 use twinkeep_envelope::ciphertext::Header;
-use twinkeep_envelope::file::{PRELUDE_LEN, Preface, rest_len};
+use twinkeep_envelope::file::{Opener, PRELUDE_LEN, Preface, rest_len};
 use twinkeep_proto::v1;
 
 use super::pump::pump;
@@ -32,15 +32,25 @@ impl Client {
         W: AsyncWrite + Unpin + Send,
     {
         let DecryptOptions { context, key_id, progress } = options;
-        let preface = read_preface(&mut reader).await?;
+        let (opener, decrypted) = self.open_file(&mut reader, key_id, context).await?;
+        let mut progress = progress.unwrap_or_else(|| Box::new(|_| ()));
+        let bytes = pump(opener, &mut reader, &mut writer, &mut *progress).await?;
+        Ok(Decrypted { bytes, ..decrypted })
+    }
+
+    /// Reads a file up to its first chunk, and returns what decrypts the chunks.
+    pub(super) async fn open_file<R: AsyncRead + Unpin>(
+        &self,
+        reader: &mut R,
+        key_id: String,
+        context: Vec<v1::ContextPair>,
+    ) -> Result<(Opener, Decrypted), DecryptError> {
+        let preface = read_preface(reader).await?;
         check_key(&key_id, preface.wrapped_key())?;
         let Opened { data_key, key_id, key_version_id } =
             self.open_data_key(key_id, preface.wrapped_key(), context).await?;
         let (opener, metadata) = preface.open(&data_key)?;
-        drop(data_key);
-        let mut progress = progress.unwrap_or_else(|| Box::new(|_| ()));
-        let bytes = pump(opener, &mut reader, &mut writer, &mut *progress).await?;
-        Ok(Decrypted { bytes, metadata, key_id, key_version_id })
+        Ok((opener, Decrypted { bytes: 0, metadata, key_id, key_version_id }))
     }
 
     async fn open_data_key(

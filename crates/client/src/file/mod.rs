@@ -31,6 +31,7 @@ mod decrypt;
 mod encrypt;
 mod error;
 mod pump;
+mod rewrap;
 
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use std::fmt;
 use twinkeep_proto::v1;
 
 pub use error::{DecryptError, EncryptError};
+pub use rewrap::{RewrapError, RewrapOptions};
 pub use twinkeep_envelope::file::{
     BadChunk, BadPreface, ChunkSize, FileName, InvalidName, Malformed, Metadata, Modified,
     SealError,

@@ -1,14 +1,14 @@
 //! Keys.
 
-use super::{Apply, Done, check_when_stale, following, is_fresh, now_ms, refuse};
+use super::{Apply, Done, check_when_stale, following, is_fresh, needs_version, now_ms, refuse};
 use crate::command::CreateKey;
-use crate::id::{KeyId, KeyVersionNumber, Revision};
+use crate::id::{KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::{KeyEvent, KeyState};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
-    ClusterRecord, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record,
-    RecordKind,
+    BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, KeyRecord,
+    KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
 };
 use crate::state::{Fault, Write};
 
@@ -87,6 +87,44 @@ impl<S: Write> Apply<'_, S> {
             key.description = description;
             Ok(())
         })
+    }
+
+    pub(super) fn rotate_key(
+        &mut self,
+        id: &KeyId,
+        version: KeyVersionId,
+        sealed: &SealedRecord,
+        expected: Revision,
+        cluster: &ClusterRecord,
+    ) -> Done {
+        if let Err(refusal) = needs_version(cluster, ClusterVersion::ROTATION) {
+            return refuse(refusal);
+        }
+        let instance = InstanceRecord::load(self.state, &sealed.instance)?;
+        if instance.is_none_or(|instance| instance.kind != InstanceKind::Software) {
+            return refuse(Refusal::NoInstance(sealed.instance));
+        }
+        let rotated = self.change_key(id, expected, |key| {
+            key.primary = key.primary.next().ok_or(Refusal::SealedElsewhere)?;
+            let material = KeyVersionRecord::material_key(id, key.primary);
+            let fits = is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material);
+            if fits { Ok(()) } else { Err(Refusal::SealedElsewhere) }
+        })?;
+        if let Ok(Applied::Key(key)) = &rotated {
+            sealed.store(self.state);
+            let version = KeyVersionRecord {
+                key: *id,
+                number: key.primary,
+                id: version,
+                backend: BackendKind::Software,
+                public_key: None,
+                created_ms: key.updated_ms,
+                created_index: self.index,
+                origin: None,
+            };
+            version.store(self.state);
+        }
+        Ok(rotated)
     }
 
     /// Changes a key's record if it stands at the expected revision and the change is legal.

@@ -165,6 +165,9 @@ impl<S: Write> Apply<'_, S> {
             (Command::DescribeKey { key, description, expected }, Some(_)) => {
                 self.describe_key(&key, description, expected)
             }
+            (Command::RotateKey { key, version, sealed, expected }, Some(cluster)) => {
+                self.rotate_key(&key, version, &sealed, expected, &cluster)
+            }
             (Command::SetBinding { caller, grants, expected }, Some(_)) => {
                 self.set_binding(caller, grants, expected)
             }

@@ -40,6 +40,8 @@ impl ClusterVersion {
     pub const HARDWARE: Self = Self(7);
     /// Adds the command that sets the replicated clock back.
     pub const SET_CLOCK: Self = Self(8);
+    /// Adds rotation on demand.
+    pub const ROTATION: Self = Self(8);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

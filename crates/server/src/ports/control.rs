@@ -127,6 +127,12 @@ impl ControlPlane for Control {
         waited.map_err(|_| ControlError::Lagging { wanted: index, applied: self.applied_index() })
     }
 
+    async fn catch_up(&self, deadline: Instant) -> Result<(), ControlError> {
+        let index =
+            self.node.read_index(deadline.into()).await.map_err(|_| ControlError::NoLeader)?;
+        self.wait_applied(index, deadline).await
+    }
+
     async fn wait_usable(&self, index: u64, deadline: Instant) -> bool {
         self.node.wait_usable(index, deadline.into()).await
     }

@@ -23,9 +23,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<Raised, ClusterError> {
         // What this node happens to have applied may be old: a node may have been admitted since.
-        let index = self.node().read_index(deadline.into()).await;
-        let index = index.map_err(|_| ControlError::NoLeader)?;
-        self.control.wait_applied(index, deadline).await?;
+        self.control.catch_up(deadline).await?;
         let cluster =
             ClusterRecord::load(&self.state.latest(), &()).map_err(ControlError::Fault)?;
         let ClusterRecord { version: from, revision: expected, .. } =

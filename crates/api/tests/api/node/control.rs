@@ -296,6 +296,10 @@ impl ControlPlane for MemoryControl {
         Ok(())
     }
 
+    async fn catch_up(&self, _: Instant) -> Result<(), ControlError> {
+        if self.no_leader.load(Ordering::Relaxed) { Err(ControlError::NoLeader) } else { Ok(()) }
+    }
+
     async fn wait_usable(&self, index: u64, deadline: Instant) -> bool {
         while self.usable_up_to() < index {
             if Instant::now() >= deadline {

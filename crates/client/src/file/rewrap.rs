@@ -1,0 +1,72 @@
+//! Moving an encrypted file to the newest version of its key, or to another key.
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use twinkeep_proto::v1;
+
+use super::pump::pump;
+use super::{DecryptError, EncryptError, EncryptOptions, Encrypted};
+use crate::client::Client;
+
+/// Size of the buffer between decryption and encryption.
+const PIPE_BYTES: usize = 256 << 10;
+
+/// How to rewrap a file.
+#[derive(Debug, Default)]
+pub struct RewrapOptions {
+    /// The file's encryption context. The new file has the same.
+    pub context: Vec<v1::ContextPair>,
+    /// The key to encrypt under; empty for the file's own key.
+    pub destination_key_id: String,
+}
+
+/// Why a file was not rewrapped. What has been written is not a whole file, and does not decrypt.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RewrapError {
+    /// The old file does not decrypt.
+    #[error(transparent)]
+    Decrypt(#[from] DecryptError),
+    /// The new file was not written.
+    #[error(transparent)]
+    Encrypt(#[from] EncryptError),
+}
+
+impl Client {
+    /// Decrypts a file and encrypts it again under a new data key, with the same metadata. Needs the permissions of both.
+    ///
+    /// The whole content is encrypted again, because a file's key is derived from its header. Plaintext stays in memory; up to
+    /// 256 KiB of it is in a buffer that is not wiped.
+    ///
+    /// # Errors
+    /// [`RewrapError`] says which half failed.
+    pub async fn rewrap_file<R, W>(
+        &self,
+        mut reader: R,
+        writer: W,
+        options: RewrapOptions,
+    ) -> Result<Encrypted, RewrapError>
+    where
+        R: AsyncRead + Unpin + Send,
+        W: AsyncWrite + Unpin + Send,
+    {
+        let RewrapOptions { context, destination_key_id } = options;
+        let (opener, old) = self.open_file(&mut reader, String::new(), context.clone()).await?;
+        let key_id = if destination_key_id.is_empty() { old.key_id } else { destination_key_id };
+        let (mut into_pipe, mut from_pipe) = tokio::io::duplex(PIPE_BYTES);
+        // The pipe is closed only after the last chunk was verified. Otherwise a truncated file would become a valid one.
+        let decrypting = async {
+            pump(opener, &mut reader, &mut into_pipe, &mut |_| ())
+                .await
+                .map_err(DecryptError::from)?;
+            into_pipe
+                .shutdown()
+                .await
+                .map_err(|error| RewrapError::from(DecryptError::Write(error)))
+        };
+        let options =
+            EncryptOptions { context, metadata: old.metadata, ..EncryptOptions::default() };
+        let encrypting =
+            async { Ok(self.encrypt_file(&key_id, &mut from_pipe, writer, options).await?) };
+        Ok(tokio::try_join!(decrypting, encrypting)?.1)
+    }
+}
