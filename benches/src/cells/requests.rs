@@ -171,7 +171,12 @@ mod tests {
         };
         let sealed = answer(Answer::Encrypt(v1::EncryptResponse::default()));
         assert_eq!(stream_refusal(&sealed.encode_to_vec()), None);
-        let error = v1::CallError { code: 8, message: "busy".to_owned(), retry_after_ms: 1 };
+        let error = v1::CallError {
+            code: 8,
+            message: "busy".to_owned(),
+            retry_after_ms: 1,
+            ..Default::default()
+        };
         let refused = answer(Answer::Error(error)).encode_to_vec();
         assert_eq!(stream_refusal(&refused), Some((8, "busy".to_owned())));
     }
@@ -202,7 +207,7 @@ mod tests {
             }))
         };
         assert_eq!(batch_refusal(&batch(vec![sealed(), sealed()])), None);
-        let busy = v1::ItemError { retry_after_ms: 0, code: 8, message: "busy".to_owned() };
+        let busy = v1::ItemError { code: 8, message: "busy".to_owned(), ..Default::default() };
         let refused = batch(vec![sealed(), Some(Item::Error(busy)), sealed()]);
         assert_eq!(batch_refusal(&refused), Some((8, "busy".to_owned())));
         assert!(batch_refusal(&batch(vec![sealed(), None])).is_some());

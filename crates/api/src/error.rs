@@ -1,4 +1,4 @@
-//! Why a call was not answered, built from facts. `status.rs` gives each its code.
+//! Why a call was not answered, built from facts. `reason.rs` gives each its reason and code.
 
 use std::time::Duration;
 

@@ -36,6 +36,7 @@ mod operation;
 mod page;
 pub mod ports;
 mod ration;
+mod reason;
 mod records;
 mod services;
 mod status;

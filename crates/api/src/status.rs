@@ -1,214 +1,34 @@
-//! Errors as gRPC statuses: the only place that knows codes.
+//! Errors as gRPC statuses. `reason.rs` decides their reasons and codes.
 //!
-//! | situation                                                        | code                        |
-//! |------------------------------------------------------------------|-----------------------------|
-//! | malformed request, bad ciphertext, token used for another request | `INVALID_ARGUMENT`          |
-//! | unknown caller / not allowed                                     | `UNAUTHENTICATED` / `PERMISSION_DENIED` |
-//! | no such thing, for who may see all / taken                       | `NOT_FOUND` / `ALREADY_EXISTS` |
-//! | state forbids it                                                 | `FAILED_PRECONDITION`       |
-//! | concurrent change lost the race                                  | `ABORTED`                   |
-//! | no leader, sealed, backend or audit log away                     | `UNAVAILABLE`               |
-//! | limit reached                                                    | `RESOURCE_EXHAUSTED`        |
-//! | out of time                                                      | `DEADLINE_EXCEEDED`         |
-//! | checksum mismatch / our bug                                      | `DATA_LOSS` / `INTERNAL`    |
-//!
-//! No `match` has a `_` arm: a new variant has to choose its code. What failed inside reaches the caller
-//! as fixed text with the request's id; the chain of causes goes to the log.
+//! An internal failure reaches the caller as fixed text with the request id; its causes go to the log.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 use twinkeep_core::id::RequestId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_crypto::{Error as BackendError, InvalidInput, Unavailable};
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::method::Method;
-use twinkeep_proto::v1::{CallError as CallFailure, ItemError};
+use twinkeep_proto::v1::{CallError as CallFailure, ErrorReason, ItemError};
 
 use crate::error::CallError;
 use crate::limits::{BUSY_RETRY, OVERLOADED_RETRY};
-use crate::ports::{ClusterError, ControlError, IssueError, Leader, VaultError};
+use crate::ports::{ClusterError, ControlError, Leader, VaultError};
 use crate::ration::Ration;
+use crate::reason::{Coded as _, code_of};
 
-/// An error that knows its code.
-pub(crate) trait Coded {
-    /// Returns the code.
-    fn code(&self) -> Code;
-}
+/// The `domain` of every `ErrorInfo`.
+const ERROR_DOMAIN: &str = "twinkeep";
 
-impl Coded for CallError {
-    fn code(&self) -> Code {
-        match self {
-            Self::Unauthenticated(_) => Code::Unauthenticated,
-            Self::Denied(_) => Code::PermissionDenied,
-            Self::Invalid(_) | Self::WrongUsage { .. } | Self::InvalidCiphertext => {
-                Code::InvalidArgument
-            }
-            Self::OverLimit(_) | Self::Busy | Self::Overloaded | Self::TooManyStreams => {
-                Code::ResourceExhausted
-            }
-            Self::Checksum { .. } => Code::DataLoss,
-            Self::NotFound { .. } => Code::NotFound,
-            Self::KeyUnusable { .. }
-            | Self::NotRotatable { .. }
-            | Self::OwnAdmin
-            | Self::ClocksDisagree { .. }
-            | Self::NotConnected(_)
-            | Self::ImportSpent(_) => Code::FailedPrecondition,
-            Self::GroundMoved => Code::Aborted,
-            Self::NotDurableYet { .. }
-            | Self::VersionNotSeen { .. }
-            | Self::StaleState { .. }
-            | Self::DiskUnconfirmed => Code::Unavailable,
-            Self::Refused(refusal) => refusal.code(),
-            Self::Control(error) => error.code(),
-            Self::Vault(error) => error.code(),
-            Self::Backend(error) => error.code(),
-            Self::Cluster(error) => error.code(),
-            Self::Issue(error) => error.code(),
-            Self::Audit(_) | Self::HsmNotReached(_) => Code::Unavailable,
-            Self::BadMaterial(_)
-            | Self::AuditTail(_)
-            | Self::State(_)
-            | Self::StrangeOutcome(_)
-            | Self::Missing(_) => Code::Internal,
-        }
-    }
-}
-
-impl Coded for Refusal {
-    fn code(&self) -> Code {
-        match self {
-            // A node of ours wrote these; the caller could not have.
-            Self::Malformed
-            | Self::Unsigned
-            | Self::AlreadyBegun
-            | Self::SealedElsewhere
-            | Self::OperatorsUnfit
-            | Self::IllegalMode { .. }
-            | Self::MarkerAhead { .. }
-            | Self::NoActor => Code::Internal,
-            Self::Expired { .. } => Code::Unavailable,
-            Self::RevisionMismatch { .. } | Self::NodeIdTaken(_) | Self::ClockMoved => {
-                Code::Aborted
-            }
-            Self::NoKey(_) | Self::NoInstance(_) | Self::NoNode(_) | Self::NoDataZone(_) => {
-                Code::NotFound
-            }
-            Self::KeyExists(_) | Self::InstanceExists { .. } | Self::KeyJoined => {
-                Code::AlreadyExists
-            }
-            Self::UsageMismatch { .. }
-            | Self::TokenReused
-            | Self::AdmissionTooLong { .. }
-            | Self::NoOperator(_)
-            | Self::ApprovedTwice(_)
-            | Self::WrongApproval(_) => Code::InvalidArgument,
-            Self::IllegalTransition(_)
-            | Self::LastAdmin
-            | Self::LastVoter
-            | Self::NotAdmitted
-            | Self::AdmissionLapsed { .. }
-            | Self::TooFewApprovals { .. }
-            | Self::Misplaced(_)
-            | Self::LastDataZone(_)
-            | Self::OtherZoneDrained { .. }
-            | Self::ZoneNeeded { .. }
-            | Self::VersionNotRaised { .. }
-            | Self::VersionTooLow { .. } => Code::FailedPrecondition,
-            Self::LimitReached { .. } => Code::ResourceExhausted,
-            Self::Hsm(refusal) => refusal.code(),
-        }
-    }
-}
-
-impl Coded for twinkeep_core::hsm::Refusal {
-    fn code(&self) -> Code {
-        match self {
-            Self::Recounted => Code::Aborted,
-            Self::NotTwoZones | Self::NoVswitch { .. } => Code::InvalidArgument,
-            Self::NotHardware(_)
-            | Self::Status { .. }
-            | Self::AddressesLacking { .. }
-            | Self::NotReserved(_)
-            | Self::InUse(_)
-            | Self::AddressHeld { .. } => Code::FailedPrecondition,
-        }
-    }
-}
-
-impl Coded for ControlError {
-    fn code(&self) -> Code {
-        match self {
-            Self::NoLeader
-            | Self::AskLeader(_)
-            | Self::Unknown
-            | Self::Sealed
-            | Self::Busy { .. }
-            | Self::Lagging { .. }
-            | Self::Stopping => Code::Unavailable,
-            Self::Fault(_) => Code::Internal,
-        }
-    }
-}
-
-impl Coded for VaultError {
-    fn code(&self) -> Code {
-        match self {
-            Self::Sealed => Code::Unavailable,
-            Self::Damaged(_) | Self::Failed(_) | Self::Fault(_) => Code::Internal,
-        }
-    }
-}
-
-impl Coded for BackendError {
-    fn code(&self) -> Code {
-        match self {
-            Self::InvalidInput(InvalidInput::TooLong { .. }) => Code::ResourceExhausted,
-            Self::InvalidInput(InvalidInput::WrongLength { .. } | InvalidInput::Unfit { .. })
-            | Self::InvalidCiphertext
-            | Self::Unsupported { .. } => Code::InvalidArgument,
-            Self::Blocked(_) => Code::FailedPrecondition,
-            Self::Unavailable(Unavailable::Busy { .. } | Unavailable::Throttled) => {
-                Code::ResourceExhausted
-            }
-            Self::Unavailable(_) => Code::Unavailable,
-            Self::DeadlineExceeded => Code::DeadlineExceeded,
-            Self::Internal(_) => Code::Internal,
-        }
-    }
-}
-
-impl Coded for ClusterError {
-    fn code(&self) -> Code {
-        match self {
-            Self::Refused(refusal) => refusal.code(),
-            Self::Control(error) => error.code(),
-            Self::NotReady { .. }
-            | Self::WouldNotUnderstand { .. }
-            | Self::WouldStop { .. }
-            | Self::Awaited { .. }
-            | Self::StillLeads(_)
-            | Self::NoSuchSeal { .. }
-            | Self::NoSuccessor(_)
-            | Self::NotDrained { .. } => Code::FailedPrecondition,
-            Self::BadRequest(_) | Self::BadUnsealSecret(_) => Code::InvalidArgument,
-            Self::AlreadySaving => Code::ResourceExhausted,
-            Self::Failed(_) => Code::Internal,
-        }
-    }
-}
-
-impl Coded for IssueError {
-    fn code(&self) -> Code {
-        match self {
-            Self::Sealed => Code::Unavailable,
-            Self::BadRequest(_) | Self::OutlivesAuthority { .. } => Code::InvalidArgument,
-            Self::Failed(_) => Code::Internal,
-        }
-    }
+/// Returns a status with the code of `reason`, and the reason as a `google.rpc.ErrorInfo` detail.
+pub(crate) fn with_reason(reason: ErrorReason, message: impl Into<String>) -> Status {
+    let name = reason.as_str_name().trim_start_matches("ERROR_REASON_");
+    let details = ErrorDetails::with_error_info(name, ERROR_DOMAIN, []);
+    Status::with_error_details(code_of(reason), message, details)
 }
 
 /// Returns a code's name as the protocol writes it.
@@ -250,7 +70,7 @@ pub(crate) fn status(
     leader: Option<Leader>,
 ) -> Status {
     let code = error.code();
-    let mut status = Status::new(code, text(error, request, method));
+    let mut status = with_reason(error.reason(), text(error, request, method));
     status.metadata_mut().insert(metadata::REQUEST_ID, id_value(request));
     if let (Code::Unavailable, Some(leader)) = (code, leader) {
         let address = MetadataValue::try_from(leader.address.to_string());
@@ -310,6 +130,7 @@ pub(crate) fn never_proposed(error: &CallError) -> bool {
 pub(crate) fn call_error(error: &CallError, request: RequestId, method: Method) -> CallFailure {
     CallFailure {
         code: error.code() as i32,
+        reason: error.reason() as i32,
         message: text(error, request, method),
         retry_after_ms: retry_after(error).map_or(0, |after| after.as_millis() as u32),
     }
@@ -337,8 +158,8 @@ fn retry_after(error: &CallError) -> Option<Duration> {
 
 /// Returns the error of one item of a batch.
 pub(crate) fn item_error(error: &CallError, request: RequestId, method: Method) -> ItemError {
-    let CallFailure { code, message, retry_after_ms } = call_error(error, request, method);
-    ItemError { code, message, retry_after_ms }
+    let CallFailure { code, message, retry_after_ms, reason } = call_error(error, request, method);
+    ItemError { code, message, retry_after_ms, reason }
 }
 
 /// Puts the request's id on an answer.

@@ -11,7 +11,8 @@ use tracing::{Level, Span};
 use twinkeep_core::id::RequestId;
 
 use crate::error::CallError;
-use crate::status::{self, Coded as _};
+use crate::reason::Coded as _;
+use crate::status;
 
 /// Makes the span of a call on a stream from its message's `traceparent`, which may be empty or anything else, and
 /// from the call's name; [`Span::none`] for one that is not traced.

@@ -23,7 +23,8 @@ use crate::limits::TRACE_BYTES_MAX;
 use crate::message::About;
 use crate::meter::{InstanceType, Meter};
 use crate::operation::AuditClass;
-use crate::status::{self, Coded as _};
+use crate::reason::Coded as _;
+use crate::status;
 
 /// The record of a call that is not answered yet.
 pub(crate) struct Draft {

@@ -14,7 +14,7 @@ use super::draft::Origin;
 use super::gate::{Asked, Gate, Handle};
 use super::identity::Peer;
 use super::places::Place;
-use crate::error::{CallError, Unauthenticated};
+use crate::error::Unauthenticated;
 use crate::limits::TRACE_BYTES_MAX;
 use crate::operation::Operation;
 use crate::{deadline, status, trace};
@@ -72,8 +72,7 @@ impl Session {
 
     /// Returns the status that ends a stream whose caller is not known any more.
     pub(crate) fn expired(error: Unauthenticated) -> tonic::Status {
-        use crate::status::Coded as _;
-        let error = CallError::from(error);
-        tonic::Status::new(error.code(), error.to_string())
+        use crate::reason::Coded as _;
+        crate::status::with_reason(error.reason(), error.to_string())
     }
 }

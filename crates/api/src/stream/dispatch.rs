@@ -8,16 +8,16 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::CatchUnwind;
-use tonic::Code;
 use twinkeep_core::id::RequestId;
-use twinkeep_proto::v1;
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as Answer;
+use twinkeep_proto::v1::{self, ErrorReason};
 
 use super::Shared;
 use crate::authorize::{Handle, Terms};
 use crate::crypto::Crypto;
 use crate::operation::{self as op, Operation};
+use crate::reason::code_of;
 
 /// A call that has begun. Never panics: a bug in one call is that call's failure.
 pub(super) struct Begun {
@@ -32,15 +32,24 @@ impl Future for Begun {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let call_id = self.call_id;
-        let failed = |_| failed(call_id, Code::Internal, "the service failed; its log says how");
+        let failed =
+            |_| failed(call_id, ErrorReason::Internal, "the service failed; its log says how");
         self.answering.poll_unpin(context).map(|ended| ended.unwrap_or_else(failed))
     }
 }
 
 /// Refuses a call that never became one.
-pub(super) fn failed(call_id: u64, code: Code, message: &str) -> v1::CryptoStreamResponse {
-    let error = v1::CallError { code: code as i32, message: message.to_owned(), retry_after_ms: 0 };
-    respond(call_id, None, Answer::Error(error))
+pub(super) fn failed(call_id: u64, reason: ErrorReason, message: &str) -> v1::CryptoStreamResponse {
+    respond(call_id, None, error(reason, message))
+}
+
+fn error(reason: ErrorReason, message: &str) -> Answer {
+    Answer::Error(v1::CallError {
+        code: code_of(reason) as i32,
+        message: message.to_owned(),
+        retry_after_ms: 0,
+        reason: reason as i32,
+    })
 }
 
 fn respond(call_id: u64, id: Option<RequestId>, result: Answer) -> v1::CryptoStreamResponse {
@@ -101,6 +110,5 @@ dispatch! {
 fn unknown() -> Answer {
     let message = "the message holds no call that this node knows; set one field of `body`, or call a node of \
                    the client's version";
-    let code = Code::Unimplemented as i32;
-    Answer::Error(v1::CallError { code, message: message.to_owned(), retry_after_ms: 0 })
+    error(ErrorReason::Unimplemented, message)
 }

@@ -16,13 +16,14 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status, Streaming};
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as Answer;
-use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse};
+use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse, ErrorReason};
 
 use super::open::Open;
 use super::{Shared, dispatch};
 use crate::authorize::{Session, Terms};
 use crate::limits::{STREAM_CALLS_MAX, STREAM_TURN};
 use crate::metrics::Present;
+use crate::status::with_reason;
 
 /// How long the certificate is taken for valid without another look: the wall clock may be set.
 const CERTIFICATE_LOOK: Duration = Duration::from_secs(10);
@@ -74,7 +75,10 @@ impl Driver {
     /// Looks, once in a turn, whether the stream has to end.
     fn look(&mut self, context: &mut Context<'_>) {
         if self.stop.as_mut().poll(context).is_ready() {
-            let status = Status::unavailable("this node is shutting down; call another node");
+            let status = with_reason(
+                ErrorReason::NodeUnavailable,
+                "this node is shutting down; call another node",
+            );
             self.ending = Some(Ending::With(status));
             return;
         }
@@ -102,8 +106,8 @@ impl Driver {
         }
         if self.open.contains(call_id) {
             // Two answers under one name would tell the caller nothing.
-            let status = Status::new(
-                Code::InvalidArgument,
+            let status = with_reason(
+                ErrorReason::InvalidField,
                 format!("call_id {call_id} is still open; give each call of a stream its own"),
             );
             self.ending = Some(Ending::With(status));
@@ -128,7 +132,7 @@ impl Driver {
         if let Some(Answer::Error(error)) = &answer.result
             && error.code == Code::Unauthenticated as i32
         {
-            self.ending = Some(Ending::With(Status::unauthenticated(error.message.clone())));
+            self.ending = Some(Ending::With(with_reason(error.reason(), &error.message)));
         }
     }
 

@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 
 use futures::future::{AbortHandle, Abortable, Aborted};
 use tokio::task::JoinSet;
-use tonic::Code;
 use twinkeep_proto::v1::CryptoStreamResponse;
 
 use super::dispatch::{self, Begun};
@@ -67,5 +66,9 @@ impl Open {
 }
 
 fn cancelled(call_id: u64) -> CryptoStreamResponse {
-    dispatch::failed(call_id, Code::Cancelled, "the caller gave the call up; it may have been made")
+    dispatch::failed(
+        call_id,
+        twinkeep_proto::v1::ErrorReason::Cancelled,
+        "the caller gave the call up; it may have been made",
+    )
 }

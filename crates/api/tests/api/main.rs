@@ -13,6 +13,7 @@ mod keys;
 mod limits;
 mod node;
 mod permissions;
+mod reasons;
 mod rotation;
 mod scopes;
 mod stale;

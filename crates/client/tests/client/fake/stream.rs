@@ -165,6 +165,7 @@ fn refused(status: &Status) -> Given {
         code: status.code() as i32,
         message: status.message().to_owned(),
         retry_after_ms: after.map_or(0, |after| after.to_str().unwrap().parse().unwrap()),
+        ..Default::default()
     })
 }
 
