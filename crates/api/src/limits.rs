@@ -58,6 +58,8 @@ pub const DURABLE_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// Most calls of a node that wait so at a time; further ones are refused at once. A quarter of what one stream may have
 /// under way: the others are for keys that can be used.
 pub const DURABLE_WAITS_MAX: usize = 64;
+/// Most calls of a node that ask the leader about an unknown key version at a time; further ones wait.
+pub const CATCH_UPS_MAX: usize = 4;
 /// Longest that a call for keys may have waited when it is begun; later it is refused.
 pub const BEGUN_WITHIN_MAX: Duration = Duration::from_millis(250);
 /// When a caller whose call came too late is asked to come back.

@@ -46,7 +46,8 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ClusterState
         | R::AdmissionRequired
         | R::InstanceState
-        | R::HsmRejected => Code::FailedPrecondition,
+        | R::HsmRejected
+        | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
         R::RequestTooLarge | R::QuotaExceeded | R::Throttled => Code::ResourceExhausted,
         R::NoLeader
@@ -82,7 +83,8 @@ impl Coded for CallError {
             Self::NotRotatable { .. } => R::KeyNotRotatable,
             Self::OwnAdmin => R::LastAdmin,
             Self::ClocksDisagree { .. } => R::ClusterState,
-            Self::NotConnected(_) | Self::ImportSpent(_) => R::HsmRejected,
+            Self::NotConnected(_) => R::HsmRejected,
+            Self::ImportSpent(_) => R::ImportFailed,
             Self::GroundMoved => R::ConcurrentChange,
             Self::NotDurableYet { .. } | Self::VersionNotSeen { .. } => R::KeyVersionNotReady,
             Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,

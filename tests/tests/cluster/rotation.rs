@@ -87,6 +87,8 @@ async fn node_that_missed_a_rotation_does_not_call_the_ciphertext_invalid() -> a
     let (a1, lagging) =
         (cluster.client_at("app", cluster.node("a1")?)?, cluster.client_at("app", b2)?);
     let old = encrypt(&lagging, &key_id).await?;
+    let mut file = Vec::new();
+    lagging.encrypt_file(&key_id, &b"kept"[..], &mut file, Default::default()).await?;
     let pid = cluster.pid(b2).context("b2 exited")?;
     kill_process(pid, Signal::STOP)?;
     // Its peers drop their connections to it, so the rotation is not waiting in its sockets.
@@ -99,6 +101,16 @@ async fn node_that_missed_a_rotation_does_not_call_the_ciphertext_invalid() -> a
     let refused = decrypt(&lagging, &new).await.err().context("b2 has the new version")?;
     ensure!(refused.is_retryable(), "{refused}");
     ensure!(decrypt(&lagging, &old).await? == "kept");
+    // Once its lease has expired, the node must not rewrap files to the version that it believes to be the newest.
+    let began = std::time::Instant::now();
+    let refused = loop {
+        match lagging.rewrap_file(&file[..], Vec::new(), Default::default()).await {
+            Err(error) => break anyhow::Error::new(error),
+            Ok(_) => ensure!(began.elapsed().as_secs() < 30, "a stale node rewraps files"),
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    };
+    ensure!(format!("{refused:#}").contains("newest key version"), "{refused:#}");
     cluster.start_all()?;
     ensure!(decrypt(&lagging, &new).await? == "kept");
     Ok(())
@@ -149,9 +161,56 @@ async fn rotation_waits_for_the_cluster_version_and_files_are_rewrapped_whole_or
         .context("no key")?
         .to_owned();
     cluster.until_caught_up().await?;
+    let refused =
+        cluster.fails("twinkeep rewrap --encryption-context a=1 --to nope docs", 2, "--to")?;
+    ensure!(!refused.err.contains("docs/"), "{refused:?}");
+    cluster.fails("twinkeep rewrap -", 1, "standard input")?;
     cluster.succeeds(&format!(
-        "twinkeep rewrap --encryption-context a=1 --to {other} link; test -L link
+        "twinkeep rewrap --encryption-context a=1 --to {other} link link; test -L link
          twinkeep decrypt --encryption-context a=1 --key {other} docs/big.twinkeep -o - | cmp - big"
     ))?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rewrap_keeps_the_acl_and_inherits_none() -> anyhow::Result<()> {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+    use rustix::io::Errno;
+    const ACCESS: &str = "system.posix_acl_access";
+
+    let cluster = Cluster::start().await?;
+    let folder = cluster.succeeds(
+        "mkdir docs; echo kept >m; for name in with without; do twinkeep encrypt --key $KEY m -o docs/$name.twinkeep; done
+         realpath docs",
+    )?;
+    let folder = std::path::Path::new(folder.trim());
+    // Version 2, then tag, permissions and id of: user::rw-, user:1234:rw-, group::---, mask::rw-, other::---.
+    let mut acl = 2_u32.to_le_bytes().to_vec();
+    for (tag, permissions, id) in [
+        (1_u8, 6_u8, u32::MAX),
+        (2, 6, 1234),
+        (4, 0, u32::MAX),
+        (16, 6, u32::MAX),
+        (32, 0, u32::MAX),
+    ] {
+        acl.extend([tag, 0, permissions, 0]);
+        acl.extend(id.to_le_bytes());
+    }
+    match setxattr(folder.join("with.twinkeep"), ACCESS, &acl, XattrFlags::empty()) {
+        Err(Errno::NOTSUP) => {
+            eprintln!("skipped: the temporary folder's file system has no ACLs");
+            return Ok(());
+        }
+        set => set?,
+    }
+    setxattr(folder, "system.posix_acl_default", &acl, XattrFlags::empty())?;
+
+    cluster.succeeds("twinkeep rewrap docs")?;
+    let mut found = [0; 256];
+    let len = getxattr(folder.join("with.twinkeep"), ACCESS, &mut found[..])?;
+    ensure!(found[..len] == acl);
+    ensure!(
+        getxattr(folder.join("without.twinkeep"), ACCESS, &mut found[..]) == Err(Errno::NODATA)
+    );
     Ok(())
 }

@@ -14,6 +14,7 @@ mod sign;
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
@@ -31,10 +32,11 @@ use crate::ground::Ground;
 use crate::grpc::forward;
 use crate::handles::{Handles, Opened};
 use crate::hardware::{Tally, may_exist_elsewhere};
-use crate::limits::{DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, Work, cost};
+use crate::limits::{
+    CATCH_UPS_MAX, DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, KEY_VERSIONS_MAX, Work, cost,
+};
 use crate::operation::Operation;
-use crate::ports::Freshness;
-use crate::ports::{Backend, Backends, Ports, check_connected};
+use crate::ports::{Backend, Backends, Freshness, Ports, check_connected};
 use crate::records::Kept;
 use crate::stream::{self, Driver};
 
@@ -48,6 +50,8 @@ pub(crate) struct Crypto {
     stop: CancellationToken,
     /// Places for calls that wait until their key may be used.
     durable_waits: Arc<Semaphore>,
+    /// Bounds the work that ciphertexts with unknown versions cause on the leader.
+    catch_ups: Arc<Semaphore>,
 }
 
 /// What a call wants of a key.
@@ -105,7 +109,8 @@ impl Crypto {
     ) -> Self {
         let (backends, stop) = (ports.backends.clone(), ports.stop.clone());
         let durable_waits = Arc::new(Semaphore::new(DURABLE_WAITS_MAX));
-        Self { gate, handles, backends, tally, stop, durable_waits }
+        let catch_ups = Arc::new(Semaphore::new(CATCH_UPS_MAX));
+        Self { gate, handles, backends, tally, stop, durable_waits, catch_ups }
     }
 
     /// Refuses a version that the wrong loss could still take away: what was made with it would stay. Waits first: another
@@ -127,6 +132,29 @@ impl Crypto {
         Err(CallError::NotDurableYet { key: version.key, version: version.number })
     }
 
+    /// Learns of a software key's rotation that other nodes may have applied already. If the leader cannot be asked, the ciphertext
+    /// may be valid, and the call fails in a way that clients retry elsewhere.
+    async fn catch_up<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key: &KeyRecord,
+        version: KeyVersionNumber,
+    ) -> Result<(), CallError> {
+        if version.get() > KEY_VERSIONS_MAX || primary(call, key)?.backend != BackendKind::Software
+        {
+            return Ok(());
+        }
+        let (control, deadline) = (call.records().control(), call.patience(DURABLE_WAIT_MAX));
+        if control.freshness() == Freshness::Fresh
+            && let Ok(Ok(_permit)) = timeout_at(deadline.into(), self.catch_ups.acquire()).await
+            // The call before this one may have caught up already.
+            && (call.records().version(key.id, version)?.is_some() || control.catch_up(deadline).await.is_ok())
+        {
+            return Ok(());
+        }
+        Err(CallError::VersionNotSeen { key: key.id, version })
+    }
+
     /// Makes a key ready for use, or says why it may not be used.
     async fn ready<O: Operation>(
         &self,
@@ -140,7 +168,7 @@ impl Crypto {
         if let Version::OfCiphertext(number) = want.version
             && number > key.primary
         {
-            Box::pin(catch_up(call, &key, number)).await?;
+            Box::pin(self.catch_up(call, &key, number)).await?;
         }
         let version = version(call, &key, want.version)?;
         self.durable(call, &version).await?;
@@ -210,25 +238,6 @@ fn version<O: Operation>(
     }
 }
 
-/// Learns of a software key's rotation that other nodes may have applied already. If the leader cannot be asked, the ciphertext may
-/// be valid, and the call fails in a way that clients retry elsewhere.
-async fn catch_up<O: Operation>(
-    call: &Entered<O>,
-    key: &KeyRecord,
-    version: KeyVersionNumber,
-) -> Result<(), CallError> {
-    if primary(call, key)?.backend != BackendKind::Software {
-        return Ok(());
-    }
-    let control = call.records().control();
-    if control.freshness() == Freshness::Fresh
-        && control.catch_up(call.patience(DURABLE_WAIT_MAX)).await.is_ok()
-    {
-        return Ok(());
-    }
-    Err(CallError::VersionNotSeen { key: key.id, version })
-}
-
 /// Returns the primary version, or the one before it while a rotation is not durable yet: keys are rotated when they are busiest.
 fn newest_usable<O: Operation>(
     call: &Entered<O>,
@@ -244,7 +253,7 @@ fn newest_usable<O: Operation>(
 }
 
 /// A key that rotates may have a version that other nodes know of already, and a good ciphertext must not be called invalid.
-/// Nor may a forged one be called unavailable: clients would hold that against the node.
+/// Nor may a forged one be called unavailable by a node that can tell: clients would hold that against the node.
 fn unknown_version<O: Operation>(
     call: &Entered<O>,
     key: &KeyRecord,

@@ -30,6 +30,7 @@ impl Handle<op::RotateKey> for Keys {
         let expected = field::revision(request.expected_revision);
         let token = self.changes.token::<op::RotateKey>(request)?;
         call.on_key(id)?;
+        self.changes.still_allowed(call).await?;
         // The checks below must not refuse by old state.
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.cluster_from(ClusterVersion::ROTATION)?;

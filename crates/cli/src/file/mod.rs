@@ -83,7 +83,13 @@ pub(crate) async fn rewrap(
     pairs: &[v1::ContextPair],
     files: Vec<PathBuf>,
 ) -> anyhow::Result<()> {
+    if files.iter().any(|path| path.as_os_str() == "-") {
+        bail!("files are rewrapped in place, so standard input cannot be; name a file or folder");
+    }
     let client = context.client()?;
+    if !to.is_empty() {
+        rewrap::check_destination(&client, to, pairs).await?;
+    }
     let one =
         async |source: Source, _: Target, _: bool| rewrap::one(&client, to, pairs, source).await;
     let report = |done: Done| step_done(context.format(), &done);

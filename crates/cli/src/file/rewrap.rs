@@ -1,10 +1,13 @@
 //! Rewrapping one file in place.
 
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use twinkeep_client::file::RewrapOptions;
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr, listxattr};
+use rustix::io::Errno;
+use twinkeep_client::file::{EncryptOptions, RewrapOptions};
 use twinkeep_client::{Client, v1};
 
 use super::Done;
@@ -12,7 +15,24 @@ use super::draft::Draft;
 use super::places::Source;
 use super::stream::Input;
 
-/// Replaces a file once its new form is complete and on disk. Its owner and mode stay the same.
+/// Linux's limit for the value of an extended attribute, and for the list of their names.
+const XATTR_BYTES_MAX: usize = 64 << 10;
+
+/// Fails if nothing can be encrypted under the destination key, so that the error is not repeated for each file.
+pub(super) async fn check_destination(
+    client: &Client,
+    to: &str,
+    pairs: &[v1::ContextPair],
+) -> anyhow::Result<()> {
+    let options = EncryptOptions { context: pairs.to_vec(), ..EncryptOptions::default() };
+    client
+        .encrypt_file(to, tokio::io::empty(), tokio::io::sink(), options)
+        .await
+        .context("--to")?;
+    Ok(())
+}
+
+/// Replaces a file once its new form is complete and on disk. Its owner, mode and extended attributes stay the same.
 pub(super) async fn one(
     client: &Client,
     to: &str,
@@ -32,6 +52,8 @@ pub(super) async fn one(
 
     fchown(draft.file(), Some(before.uid()), Some(before.gid()))
         .context("cannot keep the file's owner and group")?;
+    copy_extended_attributes(&path, draft.file())
+        .context("cannot keep the file's ACL and extended attributes")?;
     draft.file().set_permissions(before.permissions()).context("cannot keep the file's mode")?;
     let identity =
         |file: &Metadata| (file.dev(), file.ino(), file.len(), file.mtime(), file.mtime_nsec());
@@ -51,4 +73,26 @@ pub(super) async fn one(
         key_version_id: encrypted.key_version_id,
         stored_name: None,
     })
+}
+
+/// With an ACL, a mode's group bits are the ACL's mask. Keeping the mode alone would grant them to the owning group.
+fn copy_extended_attributes(from: &Path, to: &File) -> rustix::io::Result<()> {
+    let (mut names, mut value) = (vec![0; XATTR_BYTES_MAX], vec![0; XATTR_BYTES_MAX]);
+    let names_len = match listxattr(from, &mut names[..]) {
+        Err(Errno::NOTSUP) => return Ok(()),
+        listed => listed?,
+    };
+    // The new file may have inherited the folder's default ACL.
+    match fremovexattr(to, "system.posix_acl_access") {
+        Err(Errno::NODATA | Errno::NOTSUP) => {}
+        removed => removed?,
+    }
+    for name in names[..names_len].split(|byte| *byte == 0) {
+        // These authenticate the old content.
+        if !matches!(name, b"" | b"security.ima" | b"security.evm") {
+            let len = getxattr(from, name, &mut value[..])?;
+            fsetxattr(to, name, &value[..len], XattrFlags::empty())?;
+        }
+    }
+    Ok(())
 }

@@ -62,6 +62,9 @@ impl Walk {
         if !kind.is_file() {
             let what = kind_name(kind);
             return match named {
+                true if self.direction == Direction::Rewrap => {
+                    Err(anyhow!("{} is {what}; only regular files can be rewrapped", shown(&path)))
+                }
                 true => Err(anyhow!(
                     "{} is {what}, not a regular file: pipe it, with `-` as FILE",
                     shown(&path)
@@ -79,6 +82,9 @@ impl Walk {
             )
         })?;
         if self.targets.as_mut().is_some_and(|targets| !targets.insert(target.clone())) {
+            if self.direction == Direction::Rewrap {
+                return Ok(None);
+            }
             return Err(anyhow!(
                 "{} would replace {}, which this very call wrote",
                 shown(&path),

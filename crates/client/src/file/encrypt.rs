@@ -22,26 +22,19 @@ impl Client {
     pub async fn encrypt_file<R, W>(
         &self,
         key_id: &str,
-        mut reader: R,
-        mut writer: W,
-        options: EncryptOptions<'_>,
+        reader: R,
+        writer: W,
+        mut options: EncryptOptions<'_>,
     ) -> Result<Encrypted, EncryptError>
     where
         R: AsyncRead + Unpin + Send,
         W: AsyncWrite + Unpin + Send,
     {
-        let EncryptOptions { context, metadata, chunk_size, progress } = options;
-        let DataKey { open, wrapped, key_id, key_version_id } =
-            self.data_key(key_id, context).await?;
-        let (sealer, preface) = Sealer::begin(&open, &wrapped, chunk_size, &metadata)?;
-        drop(open);
-        writer.write_all(&preface).await.map_err(EncryptError::Write)?;
-        let mut progress = progress.unwrap_or_else(|| Box::new(|_| ()));
-        let bytes = pump(sealer, &mut reader, &mut writer, &mut *progress).await?;
-        Ok(Encrypted { bytes, key_id, key_version_id })
+        let data_key = self.data_key(key_id, std::mem::take(&mut options.context)).await?;
+        data_key.encrypt(reader, writer, options).await
     }
 
-    async fn data_key(
+    pub(super) async fn data_key(
         &self,
         key_id: &str,
         encryption_context: Vec<v1::ContextPair>,
@@ -61,14 +54,45 @@ impl Client {
         wipe(answer.plaintext);
         let open = open.ok_or(EncryptError::DataKeyLen(len))?;
         let (key_id, key_version_id) = (answer.key_id, answer.key_version_id);
-        Ok(DataKey { open, wrapped, key_id, key_version_id })
+        Ok(DataKey {
+            open,
+            wrapped,
+            key_id,
+            key_version_id,
+            from_stale_node: answer.state_age_ms > 0,
+        })
     }
 }
 
 /// A fresh data key, open and encrypted.
-struct DataKey {
+pub(super) struct DataKey {
     open: OpenKey,
     wrapped: Vec<u8>,
     key_id: String,
     key_version_id: String,
+    /// Whether the node had lost contact with the leader, and so may have missed a rotation.
+    pub(super) from_stale_node: bool,
+}
+
+impl DataKey {
+    /// Encrypts a file. The data key is bound to its context already, so that of `options` is ignored.
+    pub(super) async fn encrypt<R, W>(
+        self,
+        mut reader: R,
+        mut writer: W,
+        options: EncryptOptions<'_>,
+    ) -> Result<Encrypted, EncryptError>
+    where
+        R: AsyncRead + Unpin + Send,
+        W: AsyncWrite + Unpin + Send,
+    {
+        let EncryptOptions { metadata, chunk_size, progress, .. } = options;
+        let Self { open, wrapped, key_id, key_version_id, .. } = self;
+        let (sealer, preface) = Sealer::begin(&open, &wrapped, chunk_size, &metadata)?;
+        drop(open);
+        writer.write_all(&preface).await.map_err(EncryptError::Write)?;
+        let mut progress = progress.unwrap_or_else(|| Box::new(|_| ()));
+        let bytes = pump(sealer, &mut reader, &mut writer, &mut *progress).await?;
+        Ok(Encrypted { bytes, key_id, key_version_id })
+    }
 }

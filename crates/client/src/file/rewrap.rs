@@ -6,6 +6,7 @@ use twinkeep_proto::v1;
 use super::pump::pump;
 use super::{DecryptError, EncryptError, EncryptOptions, Encrypted};
 use crate::client::Client;
+use crate::error::{Error, Outcome};
 
 /// Size of the buffer between decryption and encryption.
 const PIPE_BYTES: usize = 256 << 10;
@@ -38,7 +39,7 @@ impl Client {
     /// 256 KiB of it is in a buffer that is not wiped.
     ///
     /// # Errors
-    /// [`RewrapError`] says which half failed.
+    /// [`RewrapError`] says which half failed. A node without a freshness lease counts as unavailable, as it may have missed a rotation.
     pub async fn rewrap_file<R, W>(
         &self,
         mut reader: R,
@@ -52,6 +53,12 @@ impl Client {
         let RewrapOptions { context, destination_key_id } = options;
         let (opener, old) = self.open_file(&mut reader, String::new(), context.clone()).await?;
         let key_id = if destination_key_id.is_empty() { old.key_id } else { destination_key_id };
+        let data_key = self.data_key(&key_id, context).await?;
+        if data_key.from_stale_node {
+            let message = "the node has lost contact with the leader and may not know the newest key version; retry when the cluster has a quorum".to_owned();
+            let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
+            return Err(EncryptError::DataKey(error).into());
+        }
         let (mut into_pipe, mut from_pipe) = tokio::io::duplex(PIPE_BYTES);
         // The pipe is closed only after the last chunk was verified. Otherwise a truncated file would become a valid one.
         let decrypting = async {
@@ -63,10 +70,8 @@ impl Client {
                 .await
                 .map_err(|error| RewrapError::from(DecryptError::Write(error)))
         };
-        let options =
-            EncryptOptions { context, metadata: old.metadata, ..EncryptOptions::default() };
-        let encrypting =
-            async { Ok(self.encrypt_file(&key_id, &mut from_pipe, writer, options).await?) };
+        let options = EncryptOptions { metadata: old.metadata, ..EncryptOptions::default() };
+        let encrypting = async { Ok(data_key.encrypt(&mut from_pipe, writer, options).await?) };
         Ok(tokio::try_join!(decrypting, encrypting)?.1)
     }
 }
