@@ -179,3 +179,19 @@ groups:
         annotations:
           summary: '{{ $labels.node }} has found objects in an HSM that belong to no key'
           runbook_url: docs/runbook.md#hsm-orphans
+      - alert: TwinkeepDeletionsHeld
+        expr: max(twinkeep_api_deletions_held{job="twinkeep"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Key deletions wait for an operator's confirmation
+          runbook_url: docs/runbook.md#deletions-held
+      - alert: TwinkeepScheduledWorkFails
+        expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", outcome="failed"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The scheduled task {{ $labels.task }} keeps failing'
+          runbook_url: docs/runbook.md#scheduled-work-fails

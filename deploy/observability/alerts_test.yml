@@ -218,3 +218,21 @@ tests:
         exp_alerts:
           - exp_labels: { job: twinkeep, zone: a, node: a1, severity: warning }
             exp_annotations: { summary: a1 has found objects in an HSM that belong to no key, runbook_url: docs/runbook.md#hsm-orphans }
+
+  - name: deletions are held and a rotation keeps failing
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_deletions_held{job="twinkeep", zone="a", node="a1"}', values: '1x20' }
+      - { series: 'twinkeep_api_scheduled_tasks_total{job="twinkeep", node="a1", task="rotate", outcome="failed"}', values: '0+2x20' }
+      - { series: 'twinkeep_api_scheduled_tasks_total{job="twinkeep", node="a1", task="destroy", outcome="failed"}', values: '0 1x19' }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: TwinkeepDeletionsHeld
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: Key deletions wait for an operator's confirmation, runbook_url: docs/runbook.md#deletions-held }
+      - eval_time: 20m
+        alertname: TwinkeepScheduledWorkFails
+        exp_alerts:
+          - exp_labels: { task: rotate, severity: warning }
+            exp_annotations: { summary: The scheduled task rotate keeps failing, runbook_url: docs/runbook.md#scheduled-work-fails }

@@ -1,51 +1,28 @@
-//! The native gRPC API: `twinkeep.v1` over the ports of a node.
+//! The operation layer of a node, and its gRPC front end.
 //!
-//! A call's way: `authorize` finds out who calls and whether they may, a service handler does
-//! the work with proof of that in its hands, `ground` checks that what the result rests on has not
-//! moved, the audit record is written, and `status` gives every failure its code. What the services
-//! need from outside stands in [`ports`].
+//! Modules import only from those below them:
 //!
-//! What must not break: no handler reaches a key without `Authorized`; no answer leaves before its
-//! audit record; a caller without permission learns nothing.
+//! | module      | contents                                                                        |
+//! |-------------|---------------------------------------------------------------------------------|
+//! | `grpc`      | tonic services, streams, status mapping, health                                 |
+//! | `handlers`  | [`Operations`], one handler for each RPC, and the scheduler                     |
+//! | `pipeline`  | principal, limits, authorization, freshness recheck, audit record, metrics      |
+//! | `state`     | caches of records and open keys, paging                                         |
+//! | [`ports`]   | traits for Raft, keyring and backends; errors, limits, field validation         |
+//!
+//! Invariants: no handler reaches a key without authorization; no response leaves before its recheck and audit record; a caller
+//! without permission learns nothing.
 
-mod access;
-pub mod arrival;
-mod audit_log;
-mod authorize;
-mod cache;
-mod change;
-mod checksum;
-mod cluster;
-mod convert;
-mod crypto;
-mod deadline;
-mod error;
-mod field;
-mod ground;
 mod grpc;
-mod handles;
-mod hardware;
-pub mod health;
-mod instances;
-mod keys;
-pub mod limits;
-mod message;
-mod meter;
-pub mod metrics;
-mod operation;
-mod page;
+mod handlers;
+mod pipeline;
 pub mod ports;
-mod ration;
-mod reason;
-mod records;
-mod services;
-mod status;
-mod stream;
-mod trace;
-mod turns;
+mod state;
 
-pub use crate::status::name as code_name;
-pub use authorize::Peer;
-pub use error::{CallError, Invalid, OverLimit, Unauthenticated};
-pub use services::{Services, reflection};
-pub use trace::{StreamSpans, trace_streams};
+pub use grpc::{arrival, health, reflection, routes};
+pub use handlers::{EncodedRpc, Operations, Rpc};
+pub use pipeline::trace::{StreamSpans, trace_streams};
+pub use pipeline::{FrontEnd, Peer, Principal, RequestContext};
+pub use ports::error::{CallError, Invalid, OverLimit, Unauthenticated};
+pub use ports::failure::{Failure, name as code_name};
+pub use ports::{limits, metrics};

@@ -145,6 +145,9 @@ pub enum Surface {
     /// Inside the node.
     #[n(4)]
     Internal,
+    /// The JSON API. Written from cluster version 9 on.
+    #[n(5)]
+    Https,
 }
 
 /// What authorisation said.

@@ -106,6 +106,7 @@ const fn surface(surface: Surface) -> &'static str {
     match surface {
         Surface::Grpc => "grpc",
         Surface::GrpcStream => "grpc-stream",
+        Surface::Https => "https",
         Surface::Local => "local",
         Surface::Internal => "internal",
     }

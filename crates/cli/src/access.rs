@@ -118,10 +118,11 @@ impl Scope {
     async fn grants(&self, client: &Client, roles: &[v1::Role]) -> anyhow::Result<Vec<v1::Grant>> {
         let instance_id =
             crate::instance::id(client, self.instance.as_deref().unwrap_or_default()).await?;
+        let key_id = crate::key::id(client, self.key.as_deref().unwrap_or_default()).await?;
         let grant = |role: &v1::Role| v1::Grant {
             role: (*role).into(),
             instance_id: instance_id.clone(),
-            key_id: self.key.clone().unwrap_or_default(),
+            key_id: key_id.clone(),
         };
         Ok(roles.iter().map(grant).collect())
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
+use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{BuildError, Error, Outcome};
 
 /// How a caller gets a certificate.
@@ -99,7 +100,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         {
             "it may have happened: look first, for example with `twinkeep key list`"
         }
-        (Some(Error::Unavailable { message, .. }), _) if message.contains("HSM does not serve") => {
+        (Some(error), _) if error.reason() == Some(ErrorReason::HsmUnavailable) => {
             "`twinkeep doctor` says which nodes reach their HSM, and why the others do not"
         }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
@@ -107,13 +108,20 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              `twinkeep context show` where it is looked for; one for development starts again with `twinkeep dev up`. \
              If it runs, `twinkeep doctor` looks further, at HSMs too"
         }
+        (Some(error), _) if error.reason() == Some(ErrorReason::KeyPendingDeletion) => {
+            "`twinkeep key cancel-deletion KEY` keeps the key"
+        }
+        (Some(error), _) if error.reason() == Some(ErrorReason::KeyPendingImport) => {
+            "`twinkeep key import FILE --into KEY` restores the material"
+        }
+        (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
+            "`twinkeep key unprotect KEY` turns it off"
+        }
         (Some(Error::NotFound(_)), _) => {
             "see what there is with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster members` or `twinkeep \
              zone list`"
         }
-        (Some(error @ Error::Invalid(_)), _)
-            if error.to_string().contains("ciphertext does not open") =>
-        {
+        (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "give the ciphertext whole and unchanged, with the key, algorithm and encryption context that it was made with"
         }
         (Some(Error::Invalid(_)), _) => "`--help` says what the command takes",
@@ -152,13 +160,15 @@ mod tests {
 
     #[test]
     fn damaged_ciphertext_is_not_blamed_on_the_flags() {
-        let error = Error::Invalid("the ciphertext does not open under this key".into());
+        let error = Error::Invalid(
+            "the ciphertext does not open under this key [INVALID_CIPHERTEXT]".into(),
+        );
         assert!(advice(&error.into()).is_some_and(|advice| advice.contains("unchanged")));
     }
 
     #[test]
     fn lost_hsm_is_not_blamed_on_the_cluster() {
-        let message = "this node's HSM does not serve".to_owned();
+        let message = "this node's HSM does not serve [HSM_UNAVAILABLE]".to_owned();
         let error = Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone };
         assert!(error.to_string().ends_with("(after 1 attempt)"));
         assert!(advice(&error.into()).is_some_and(|advice| advice.contains("their HSM")));

@@ -26,6 +26,7 @@ macro_rules! eprintln {
 
 mod access;
 mod admission;
+mod alias;
 mod audit;
 mod cluster;
 mod context;
@@ -79,6 +80,8 @@ enum Command {
     /// Makes and manages keys.
     #[command(subcommand)]
     Key(key::Key),
+    #[command(subcommand)]
+    Alias(alias::Alias),
     /// Uses keys: encrypts, signs, makes codes, data keys and random bytes.
     #[command(subcommand)]
     Crypto(crypto::Crypto),
@@ -148,6 +151,7 @@ async fn main() -> ExitCode {
 async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Key(command) => command.run(context).await?,
+        Command::Alias(command) => command.run(context).await?,
         Command::Crypto(command) => command.run(context).await?,
         Command::Encrypt(command) => command.run(context).await?,
         Command::Decrypt(command) => command.run(context).await?,

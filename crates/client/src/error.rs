@@ -16,7 +16,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Why a call failed. The text says what to do; texts of the service are passed on.
+/// Why a call failed; see [`Error::reason`]. The text says what to do; texts of the service are passed on.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -167,7 +167,7 @@ impl Error {
 
     /// Takes what a node answered, or what kept the answer away.
     pub(crate) fn of(status: &Status, attempts: u32, outcome: Outcome, limit: Duration) -> Self {
-        let message = text(status);
+        let message = crate::reason::append(text(status), status);
         // A broken connection shows under several codes; what it means is one thing.
         if local(status) && status.code() != Code::DeadlineExceeded {
             return Self::Unavailable { message, attempts, outcome };

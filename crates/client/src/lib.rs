@@ -70,6 +70,7 @@ mod metrics;
 mod node;
 mod pool;
 mod probe;
+mod reason;
 mod refusal;
 mod rpcs;
 mod safety;

@@ -30,7 +30,7 @@ impl Unserved {
         };
         let mut errors = errors.filter(is_of_the_node);
         let first = errors.next()?;
-        let status = Status::new(Code::from(first.code), first.message.clone());
+        let status = crate::reason::status(Code::from(first.code), first.reason(), &first.message);
         let status = crate::error::with_retry_after(status, first.retry_after_ms);
         let items = 1 + errors.count();
         Some(Self { items, partly: items < all, status })
@@ -134,6 +134,7 @@ macro_rules! service {
 twinkeep_proto::access_service_rpcs!(service {});
 twinkeep_proto::audit_service_rpcs!(service {});
 twinkeep_proto::cluster_service_rpcs!(service {});
+twinkeep_proto::data_key_service_rpcs!(service {});
 twinkeep_proto::hsm_service_rpcs!(service {});
 twinkeep_proto::instance_service_rpcs!(service {});
 twinkeep_proto::key_service_rpcs!(service {});

@@ -5,6 +5,7 @@ use twinkeep_proto::v1::access_service_client::AccessServiceClient;
 use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
 use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
+use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::hsm_service_client::HsmServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
@@ -21,18 +22,31 @@ fn with_token(token: &[u8]) -> Safety {
 
 /// The same of a new key: those of RSA take up to seconds to draw, and no node is to do so for nothing.
 fn of_key(request: &v1::CreateKeyRequest) -> Safety {
-    use v1::KeySpec::{Rsa2048, Rsa3072, Rsa4096};
-    let is_rsa = matches!(request.spec(), Rsa2048 | Rsa3072 | Rsa4096);
     match with_token(&request.idempotency_token) {
-        Safety::Repeatable if is_rsa => Safety::Laborious,
+        Safety::Repeatable if is_rsa(request.spec()) => Safety::Laborious,
         safety => safety,
     }
+}
+
+/// The same of a data key pair.
+fn of_pair(spec: v1::KeySpec) -> Safety {
+    if is_rsa(spec) { Safety::Laborious } else { Safety::Crypto }
+}
+
+const fn is_rsa(spec: v1::KeySpec) -> bool {
+    matches!(spec, v1::KeySpec::Rsa2048 | v1::KeySpec::Rsa3072 | v1::KeySpec::Rsa4096)
 }
 
 /// Turns an RPC's `retry` option into a function from its request to its [`Safety`].
 macro_rules! safety {
     (CreateKey WithToken) => {
         of_key
+    };
+    (GenerateDataKeyPair Crypto) => {
+        |request| of_pair(request.key_pair_spec())
+    };
+    (GenerateDataKeyPairWithoutPlaintext Crypto) => {
+        |request| of_pair(request.key_pair_spec())
     };
     ($name:ident WithToken) => {
         |request| with_token(&request.idempotency_token)
@@ -106,6 +120,7 @@ twinkeep_proto::access_service_rpcs!(methods { AccessServiceClient by exchange }
 twinkeep_proto::audit_service_rpcs!(methods { AuditServiceClient by exchange });
 twinkeep_proto::cluster_service_rpcs!(methods { ClusterServiceClient by exchange });
 twinkeep_proto::crypto_service_rpcs!(methods { CryptoServiceClient by streamed });
+twinkeep_proto::data_key_service_rpcs!(methods { DataKeyServiceClient by exchange });
 twinkeep_proto::hsm_service_rpcs!(methods { HsmServiceClient by exchange });
 twinkeep_proto::instance_service_rpcs!(methods { InstanceServiceClient by exchange });
 twinkeep_proto::key_service_rpcs!(methods { KeyServiceClient by exchange });

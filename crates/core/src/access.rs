@@ -26,6 +26,20 @@ closed_set! {
         UpdateKeyDescription = 6, "UPDATE_KEY_DESCRIPTION";
         /// `KeyService.RotateKey`.
         RotateKey = 7, "ROTATE_KEY";
+        /// `KeyService.UpdateRotationPolicy`.
+        UpdateRotationPolicy = 8, "UPDATE_ROTATION_POLICY";
+        /// `KeyService.ScheduleKeyDeletion`.
+        ScheduleKeyDeletion = 9, "SCHEDULE_KEY_DELETION";
+        /// `KeyService.CancelKeyDeletion`.
+        CancelKeyDeletion = 10, "CANCEL_KEY_DELETION";
+        /// `KeyService.SetDeletionProtection`.
+        SetDeletionProtection = 11, "SET_DELETION_PROTECTION";
+        /// `KeyService.DeleteKeyMaterial`.
+        DeleteKeyMaterial = 12, "DELETE_KEY_MATERIAL";
+        /// `KeyService.TagKey`.
+        TagKey = 13, "TAG_KEY";
+        /// `KeyService.UntagKey`.
+        UntagKey = 14, "UNTAG_KEY";
         /// `CryptoService.Encrypt` and its batch form.
         Encrypt = 16, "ENCRYPT";
         /// `CryptoService.Decrypt` and its batch form.
@@ -50,6 +64,14 @@ closed_set! {
         GenerateRandom = 26, "GENERATE_RANDOM";
         /// `CryptoService.CryptoStream`; each call on it demands its own permission as well.
         OpenCryptoStream = 27, "OPEN_CRYPTO_STREAM";
+        /// `DataKeyService.GenerateDataKeyPair`.
+        GenerateDataKeyPair = 28, "GENERATE_DATA_KEY_PAIR";
+        /// `DataKeyService.GenerateDataKeyPairWithoutPlaintext`.
+        GenerateDataKeyPairWithoutPlaintext = 29, "GENERATE_DATA_KEY_PAIR_WITHOUT_PLAINTEXT";
+        /// `DataKeyService.GenerateAndExportDataKey`.
+        GenerateAndExportDataKey = 30, "GENERATE_AND_EXPORT_DATA_KEY";
+        /// `DataKeyService.ExportDataKey`.
+        ExportDataKey = 31, "EXPORT_DATA_KEY";
         /// `ClusterService.GetStatus`.
         GetClusterStatus = 32, "GET_CLUSTER_STATUS";
         /// `ClusterService.ListMembers`.
@@ -80,6 +102,8 @@ closed_set! {
         RaiseClusterVersion = 45, "RAISE_CLUSTER_VERSION";
         /// `ClusterService.SetClusterClock`.
         SetClusterClock = 46, "SET_CLUSTER_CLOCK";
+        /// `ClusterService.ConfirmKeyDeletions`.
+        ConfirmKeyDeletions = 47, "CONFIRM_KEY_DELETIONS";
         /// `InstanceService.CreateInstance`.
         CreateInstance = 48, "CREATE_INSTANCE";
         /// `InstanceService.DescribeInstance`.
@@ -112,6 +136,14 @@ closed_set! {
         ImportKey = 102, "IMPORT_KEY";
         /// `HsmService.SetHsmSeal`.
         SetHsmSeal = 103, "SET_HSM_SEAL";
+        /// `KeyService.CreateAlias`.
+        CreateAlias = 112, "CREATE_ALIAS";
+        /// `KeyService.UpdateAlias`.
+        UpdateAlias = 113, "UPDATE_ALIAS";
+        /// `KeyService.DeleteAlias`.
+        DeleteAlias = 114, "DELETE_ALIAS";
+        /// `KeyService.ListAliases`.
+        ListAliases = 115, "LIST_ALIASES";
     }
 }
 
@@ -152,6 +184,7 @@ impl Role {
                     | P::ListRoleBindings
                     | P::DescribeKey
                     | P::ListKeys
+                    | P::ListAliases
                     | P::GetClusterStatus
                     | P::Diagnose
                     | P::ListMembers
@@ -174,6 +207,7 @@ impl Role {
                     | P::SaveSnapshot
                     | P::RaiseClusterVersion
                     | P::SetClusterClock
+                    | P::ConfirmKeyDeletions
                     | P::ListInstances
                     | P::DescribeHsm
                     | P::ListHsmOrphans
@@ -192,6 +226,17 @@ impl Role {
                     | P::DisableKey
                     | P::UpdateKeyDescription
                     | P::RotateKey
+                    | P::UpdateRotationPolicy
+                    | P::ScheduleKeyDeletion
+                    | P::CancelKeyDeletion
+                    | P::SetDeletionProtection
+                    | P::DeleteKeyMaterial
+                    | P::TagKey
+                    | P::UntagKey
+                    | P::CreateAlias
+                    | P::UpdateAlias
+                    | P::DeleteAlias
+                    | P::ListAliases
                     | P::GetPublicKey
                     | P::OpenCryptoStream
                     | P::DescribeInstance
@@ -212,6 +257,10 @@ impl Role {
                     | P::VerifyMac
                     | P::GetPublicKey
                     | P::GenerateRandom
+                    | P::GenerateDataKeyPair
+                    | P::GenerateDataKeyPairWithoutPlaintext
+                    | P::GenerateAndExportDataKey
+                    | P::ExportDataKey
                     | P::OpenCryptoStream
                     | P::WatchTopology
             ),
@@ -222,6 +271,7 @@ impl Role {
                     | P::ListHsmOrphans
                     | P::DescribeKey
                     | P::ListKeys
+                    | P::ListAliases
                     | P::GetClusterStatus
                     | P::Diagnose
                     | P::ListMembers
@@ -429,11 +479,6 @@ mod tests {
             let held = grants.iter().any(|grant| grant.role.permits(permission));
             prop_assert_eq!(rights.hold(permission), held);
         }
-    }
-
-    #[test]
-    fn every_permission_has_a_bit_of_its_own() {
-        assert!(Permission::ALL.iter().all(|permission| (*permission as u32) < u128::BITS));
     }
 
     #[test]

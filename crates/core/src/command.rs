@@ -382,6 +382,9 @@ pub enum Command {
         #[n(3)]
         expected: Revision,
     },
+    /// A change to a key's aliases, tags, rotation, deletion or imported material.
+    #[n(18)]
+    Lifecycle(#[n(0)] Box<crate::lifecycle::Change>),
 }
 
 impl Command {
@@ -416,6 +419,7 @@ impl Command {
             Self::Hsm(_) => ClusterVersion::HARDWARE,
             Self::SetClock { .. } => ClusterVersion::SET_CLOCK,
             Self::RotateKey { .. } => ClusterVersion::ROTATION,
+            Self::Lifecycle(_) => ClusterVersion::LIFECYCLE,
         }
     }
 
@@ -443,6 +447,7 @@ impl Command {
             Self::SetReplicationMode { to, .. } => ("set the mode", Some(to.to_string())),
             Self::SetLeadership { .. } => ("say where the lead belongs", None),
             Self::Hsm(change) => change.summary(),
+            Self::Lifecycle(change) => change.summary(),
         }
     }
 }

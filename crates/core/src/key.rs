@@ -268,6 +268,8 @@ closed_set! {
         PendingDeletion = 3, "PENDING_DELETION";
         /// Its material is gone for good; the id stays taken.
         Destroyed = 4, "DESTROYED";
+        /// Refuses use until its imported material is imported again.
+        PendingImport = 5, "PENDING_IMPORT";
     }
 }
 
@@ -291,7 +293,7 @@ closed_set! {
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode,
 )]
-#[error("a key that is {from} does not take {event}")]
+#[error("the key is {from}, which does not allow {event}")]
 pub struct IllegalTransition {
     /// The state that the key is in.
     #[n(0)]
@@ -321,11 +323,12 @@ impl KeyState {
     /// [`IllegalTransition`] for every pair that the table does not list.
     pub fn on(self, event: KeyEvent) -> Result<Self, IllegalTransition> {
         use KeyEvent::{CancelDeletion, DeletionDue, Disable, Enable, ScheduleDeletion};
-        use KeyState::{Destroyed, Disabled, Enabled, PendingDeletion};
+        use KeyState::{Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
         Ok(match (self, event) {
             (Enabled, Disable) => Disabled,
             (Disabled, Enable) => Enabled,
-            (Enabled | Disabled, ScheduleDeletion) => PendingDeletion,
+            (Enabled | Disabled | PendingImport, ScheduleDeletion) => PendingDeletion,
+            // Or the state before the deletion was scheduled: see `Lifecycle::idle_state`.
             (PendingDeletion, CancelDeletion) => Enabled,
             (PendingDeletion, DeletionDue) => Destroyed,
             (from, event) => return Err(IllegalTransition { from, event }),
@@ -354,7 +357,8 @@ mod tests {
              DISABLED --ENABLE--> ENABLED\n\
              DISABLED --SCHEDULE_DELETION--> PENDING_DELETION\n\
              PENDING_DELETION --CANCEL_DELETION--> ENABLED\n\
-             PENDING_DELETION --DELETION_DUE--> DESTROYED\n"
+             PENDING_DELETION --DELETION_DUE--> DESTROYED\n\
+             PENDING_IMPORT --SCHEDULE_DELETION--> PENDING_DELETION\n"
         );
     }
 

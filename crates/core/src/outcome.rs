@@ -292,7 +292,11 @@ pub enum Refusal {
         index: u64,
     },
     /// The members may not all understand it.
-    #[error("the cluster is at version {present:?} and this needs {needed:?}: raise it first")]
+    #[error(
+        "this needs cluster version {}, and the cluster is at {}; upgrade all nodes, then run `twinkeep cluster raise-version`",
+        .needed.0,
+        .present.0
+    )]
     #[n(33)]
     VersionTooLow {
         /// The present one.
@@ -350,6 +354,14 @@ pub enum Refusal {
     #[error("the replicated clock changed meanwhile; try again")]
     #[n(39)]
     ClockMoved,
+    /// It has to do with a key's lifecycle.
+    #[error(transparent)]
+    #[n(40)]
+    Lifecycle(
+        #[n(0)]
+        #[from]
+        crate::lifecycle::Refusal,
+    ),
 }
 
 /// Returns how much later the one is, in seconds rounded up.

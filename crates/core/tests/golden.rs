@@ -103,6 +103,7 @@ fn records_are_written_as_they_were() {
             updated_ms: 1_800_000_000_001,
             revision: Revision::new(2).unwrap(),
             when_stale: None,
+            lifecycle: Default::default(),
         },
     );
     check("node-record", &node());
@@ -450,4 +451,100 @@ fn admin_order_is_signed_as_documented() {
         expires_ms: 1_800_000_000_000,
     };
     check_bytes("admin-order", &order.message());
+}
+
+#[test]
+fn lifecycle_commands_and_records_keep_their_encoding() {
+    use twinkeep_core::lifecycle::{
+        AliasName, AliasTargets, AliasTimes, Change, Due, Edit, Erasure, Fingerprint, Hold,
+        HoldCause, InstanceAlias, LastUsed, Lifecycle, OpenImport, Refusal, Rotation, Task,
+    };
+    let (key, instance) = (KeyId::from_bytes([0xa0; 16]), InstanceId::from_bytes([0x20; 16]));
+    let (id, name) =
+        (KeyVersionId::from_random([0x40; 16]), "alias/db".parse::<AliasName>().unwrap());
+    let tags: twinkeep_core::tag::Tags =
+        [("team".parse().unwrap(), "billing".parse().unwrap())].into();
+    let edits = [
+        Edit::SetRotation(Some(90)),
+        Edit::ScheduleDeletion(7),
+        Edit::CancelDeletion,
+        Edit::Protect(true),
+        Edit::Destroy,
+        Edit::HsmObjectsDestroyed,
+        Edit::DeleteMaterial,
+        Edit::ExpireMaterial,
+        Edit::Reimport { sealed: sealed(), expires_ms: Some(9) },
+        Edit::Tag(tags.clone()),
+        Edit::Untag(tags.keys().cloned().collect()),
+        Edit::AddAlias(name.clone()),
+        Edit::MoveAlias(name.clone()),
+        Edit::RemoveAlias(name.clone()),
+    ];
+    let edits = edits.map(|edit| Change::Edit { key, edit, expected: Revision::FIRST });
+    let others = [
+        Change::BeginImport(OpenImport { id, wrapping_key: sealed(), expires_ms: 9 }),
+        Change::ClaimImport { instance, id },
+        Change::ImportKey {
+            new: Box::new(new_key()),
+            fingerprint: Fingerprint { key, sealed: sealed() },
+            expires_ms: Some(9),
+        },
+        Change::Used(vec![key]),
+        Change::ConfirmDeletions(5),
+    ];
+    check(
+        "lifecycle-commands",
+        &edits.into_iter().chain(others).map(Command::from).collect::<Vec<_>>(),
+    );
+    let refusals = vec![
+        Refusal::State(key, KeyState::PendingImport),
+        Refusal::Protected(key),
+        Refusal::NotImported(key),
+        Refusal::NotDue,
+        Refusal::AliasExists(name.clone()),
+        Refusal::NoAlias(name.clone()),
+        Refusal::AliasKind(name.clone()),
+        Refusal::NoImport(id),
+        Refusal::OtherHold(5),
+    ];
+    check(
+        "lifecycle-refusals",
+        &refusals.into_iter().map(|refusal| Outcome::Refused(refusal.into())).collect::<Vec<_>>(),
+    );
+    let lifecycle = Lifecycle {
+        aliases: [(name.clone(), AliasTimes { created_ms: 1, updated_ms: 2 })].into(),
+        tags,
+        rotation: Some(Rotation { period_days: 90, last_ms: 3 }),
+        deletion_ms: Some(4),
+        protected: true,
+        was_disabled: false,
+        material_deleted: true,
+        material_expires_ms: Some(5),
+        hsm_objects_left: false,
+    };
+    let key_record = KeyRecord {
+        id: key,
+        instance,
+        spec: KeySpec::Aes256,
+        usage: KeyUsage::EncryptDecrypt,
+        state: KeyState::PendingDeletion,
+        primary: KeyVersionNumber::FIRST,
+        description: Description::parse("").unwrap(),
+        created_by: caller(),
+        created_ms: 1,
+        updated_ms: 2,
+        revision: Revision::FIRST,
+        when_stale: None,
+        lifecycle,
+    };
+    let rows = (
+        key_record,
+        AliasTargets { name: name.clone(), keys: vec![(instance, key)] },
+        InstanceAlias { instance, name, key },
+        Due { task: Task::Destroy, at_ms: 4, key },
+        Hold { id: 5, cause: HoldCause::ClockStep },
+        LastUsed { key, at_ms: 6 },
+        Erasure { index: 7 },
+    );
+    check("lifecycle-records", &rows);
 }

@@ -1,8 +1,10 @@
-//! Wrapping material for an HSM. This runs where the material is, not on a node.
+//! Wrapping material for import, and unwrapping it in a software instance.
 //!
-//! A fresh AES-256 key is encrypted to the HSM's RSA key with OAEP (RFC 8017, 7.1; MGF1 with the same hash, no label) and wraps
+//! A fresh AES-256 key is encrypted to the import's RSA key with OAEP (RFC 8017, 7.1; MGF1 with the same hash, no label) and wraps
 //! the material: a symmetric key by RFC 3394, which every token has; PKCS#8, whose length varies, by RFC 5649.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{Context, SHA256};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrap as _, KeyWrapPadded as _};
 use aws_lc_rs::rsa::{
@@ -11,10 +13,11 @@ use aws_lc_rs::rsa::{
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::KeySpec;
 use twinkeep_envelope::SecretBytes;
+use zeroize::Zeroizing;
 
-use crate::backend::{Error, Failure, KeyTemplate, PublicKey};
+use crate::backend::{Error, Failure, InvalidInput, KeyTemplate, PublicKey};
 use crate::random;
-use crate::software::{check_raw, import_pair};
+use crate::software::{check_raw, import_pair, to_pkcs8};
 
 /// The public half of a key pair that unwraps inside an HSM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +67,24 @@ impl Checked {
         Ok(Self { secret, public_key: Some(public_key) })
     }
 
+    /// Takes a private key in DER as PKCS#8, PKCS#1 or SEC 1. Without `spec`, the key decides it.
+    ///
+    /// # Errors
+    /// [`Error::InvalidInput`] for anything else.
+    pub fn private_key(spec: Option<KeySpec>, der: &[u8]) -> Result<(KeySpec, Self), Error> {
+        let read = |spec| Ok((spec, Self::new(spec, to_pkcs8(spec, der))?));
+        if let Some(spec) = spec {
+            return read(spec);
+        }
+        let found = KeySpec::ALL
+            .iter()
+            .filter(|spec| spec.is_asymmetric())
+            .find_map(|spec| read(*spec).ok());
+        let problem = "is not a supported private key: RSA 2048, 3072 or 4096 with exponent 65537, P-256, P-384, P-521, \
+                       secp256k1 or Ed25519, unencrypted, as PKCS#8, PKCS#1 or SEC 1";
+        found.ok_or_else(|| InvalidInput::Unfit { field: "key material", problem }.into())
+    }
+
     /// Wraps it.
     ///
     /// # Errors
@@ -92,4 +113,36 @@ impl Checked {
             public_key: self.public_key.clone(),
         })
     }
+}
+
+/// Unwraps material with the decrypted transport key. `None` for every failure.
+#[must_use]
+pub fn unwrap_material(spec: KeySpec, transport: &[u8], wrapped: &[u8]) -> Option<SecretBytes> {
+    // Two blocks are the least that either RFC produces.
+    if wrapped.len() < 16 {
+        return None;
+    }
+    let kek = AesKek::new(&AES_256, transport).ok()?;
+    let mut buffer = Zeroizing::new(vec![0; wrapped.len()]);
+    let material = if spec.is_asymmetric() {
+        kek.unwrap_with_padding(wrapped, &mut buffer)
+    } else {
+        kek.unwrap(wrapped, &mut buffer)
+    };
+    material.ok().map(|material| SecretBytes::copy_of(material))
+}
+
+/// Hashes what identifies a key's material: the public key of a pair, or the secret key.
+#[must_use]
+pub fn fingerprint(identifying: &[u8]) -> SecretBytes {
+    let mut hash = Context::new(&SHA256);
+    hash.update(b"twinkeep-import-v1\0");
+    hash.update(identifying);
+    SecretBytes::copy_of(hash.finish().as_ref())
+}
+
+/// Compares fingerprints in constant time.
+#[must_use]
+pub fn is_same(one: &SecretBytes, other: &SecretBytes) -> bool {
+    verify_slices_are_equal(one.danger_expose(), other.danger_expose()).is_ok()
 }

@@ -36,9 +36,11 @@
 pub mod backend;
 pub mod conformance;
 pub mod data_key;
+pub mod export;
 pub mod hsm;
 pub mod import;
 pub mod limits;
+pub mod low_s;
 pub mod random;
 pub mod software;
 

@@ -235,7 +235,7 @@ fn read(files: &Files, now_unix: Option<u64>) -> Result<Current, CredentialError
     parse(&read_file(&files.chain)?, &key, now_unix)
 }
 
-fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
+pub(crate) fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
     const OTHERS: u32 = 0o007;
     let read_error = |source| CredentialError::Read { path: path.to_owned(), source };
     let metadata = fs::metadata(path).map_err(read_error)?;
@@ -245,19 +245,29 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
     read_file(path)
 }
 
-fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
+pub(crate) fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, CredentialError> {
     input::pem(path, FILE_BYTES_MAX)
         .map_err(|source| CredentialError::Read { path: path.to_owned(), source })
 }
 
 fn parse(chain: &[u8], key: &[u8], now_unix: Option<u64>) -> Result<Current, CredentialError> {
     let chain = pem::read_certificates(chain).map_err(|_| CredentialError::NoCertificate)?;
-    if pem::is_encrypted_key(key) {
+    check(chain, &*private_key_from_pem(key)?, now_unix)
+}
+
+/// Reads the first private key of a PEM text: PKCS#8, PKCS#1 or SEC 1.
+///
+/// # Errors
+/// [`CredentialError::EncryptedKey`] and [`CredentialError::NoKey`].
+pub fn private_key_from_pem(
+    text: &[u8],
+) -> Result<Zeroizing<PrivateKeyDer<'static>>, CredentialError> {
+    if pem::is_encrypted_key(text) {
         return Err(CredentialError::EncryptedKey);
     }
-    let key =
-        PrivateKeyDer::from_pem_slice(&pem::normalized(key)).map_err(|_| CredentialError::NoKey)?;
-    check(chain, &Zeroizing::new(key), now_unix)
+    PrivateKeyDer::from_pem_slice(&pem::normalized(text))
+        .map(Zeroizing::new)
+        .map_err(|_| CredentialError::NoKey)
 }
 
 fn check(
@@ -273,8 +283,15 @@ fn check(
             now_unix,
         });
     }
+    Ok(Current { key: Arc::new(certified(chain, key)?), facts })
+}
+
+pub(crate) fn certified(
+    chain: Vec<CertificateDer<'static>>,
+    key: &PrivateKeyDer<'_>,
+) -> Result<CertifiedKey, CredentialError> {
     let key = any_supported_type(key).map_err(|_| CredentialError::NoKey)?;
     let key = CertifiedKey::new(chain, key);
     key.keys_match().map_err(|_| CredentialError::KeyMismatch)?;
-    Ok(Current { key: Arc::new(key), facts })
+    Ok(key)
 }

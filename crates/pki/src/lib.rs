@@ -32,6 +32,7 @@ pub mod pem;
 mod recovery_order;
 pub mod server;
 pub mod socket_path;
+pub mod supplied;
 pub mod text;
 pub mod tls;
 pub mod verify;

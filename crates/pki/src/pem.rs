@@ -3,7 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer};
+use rustls_pki_types::{
+    CertificateDer, CertificateSigningRequestDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer,
+};
 use zeroize::Zeroizing;
 
 use crate::key::PrivateKey;
@@ -43,6 +45,16 @@ pub fn read_certificates(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, No
 /// [`NotPem`] when the text is damaged or holds no request.
 pub fn read_certificate_request(text: &[u8]) -> Result<Vec<u8>, NotPem> {
     CertificateSigningRequestDer::from_pem_slice(&normalized(text))
+        .map(|der| der.to_vec())
+        .map_err(|_| NotPem)
+}
+
+/// Reads a public key (`SubjectPublicKeyInfo`) into DER.
+///
+/// # Errors
+/// [`NotPem`] when the text is damaged or holds no public key.
+pub fn read_public_key(text: &[u8]) -> Result<Vec<u8>, NotPem> {
+    SubjectPublicKeyInfoDer::from_pem_slice(&normalized(text))
         .map(|der| der.to_vec())
         .map_err(|_| NotPem)
 }

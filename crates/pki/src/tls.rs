@@ -9,8 +9,8 @@ use std::sync::{Arc, LazyLock};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
-use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::CertificateDer;
@@ -84,7 +84,7 @@ impl PeerTls {
     pub fn server(&self) -> Result<Arc<ServerConfig>, ConfigError> {
         let chain = client_chain(&self.roots, &PROVIDER, false)?;
         let rules = Arc::clone(&self.rules);
-        server(Arc::new(CallingPeer { chain, rules }), Arc::clone(&self.own))
+        server(Arc::new(CallingPeer { chain, rules }), Arc::<Credential>::clone(&self.own))
     }
 
     /// Makes the configuration for calling a node: it has to be the expected one and trusted.
@@ -121,6 +121,21 @@ pub fn endpoint(
 ) -> Result<Arc<ServerConfig>, ConfigError> {
     let chain = client_chain(caller_roots, &PROVIDER, true)?;
     server(Arc::new(Caller { chain, cluster }), own)
+}
+
+/// Makes the configuration of the HTTPS listener: as [`endpoint`], with any server certificate and also HTTP/1.1.
+///
+/// # Errors
+/// [`ConfigError`] when a root is unusable.
+pub fn https(
+    own: Arc<dyn ResolvesServerCert>,
+    caller_roots: &[CertificateDer<'static>],
+    cluster: ClusterId,
+) -> Result<Arc<ServerConfig>, ConfigError> {
+    let chain = client_chain(caller_roots, &PROVIDER, true)?;
+    let mut config = Arc::unwrap_or_clone(server(Arc::new(Caller { chain, cluster }), own)?);
+    config.alpn_protocols.push(b"http/1.1".to_vec());
+    Ok(Arc::new(config))
 }
 
 /// Makes the configuration of a caller: the endpoint has to show a certificate of the endpoint
@@ -168,7 +183,7 @@ const ALPN: &[u8] = b"h2";
 
 fn server(
     verifier: Arc<dyn ClientCertVerifier>,
-    own: Arc<Credential>,
+    own: Arc<dyn ResolvesServerCert>,
 ) -> Result<Arc<ServerConfig>, ConfigError> {
     let mut config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_protocol_versions(&[&TLS13])

@@ -18,8 +18,10 @@ mod rpc_lists;
 
 const ROOT: &str = "../../proto";
 const PUBLIC: &str = "twinkeep.v1";
-const PUBLIC_FILES: &[&str] =
-    &["access", "audit", "cluster", "common", "crypto", "hsm", "instance", "key", "options"];
+const PUBLIC_FILES: &[&str] = &[
+    "access", "audit", "cluster", "common", "crypto", "data_key", "hsm", "instance", "key",
+    "options",
+];
 const PEER_FILES: &[&str] = &["twinkeep/peer/v1/peer.proto"];
 const LOCAL_FILES: &[&str] = &["twinkeep/local/v1/local.proto"];
 /// Messages of the local service that carry secrets and may not be printed.

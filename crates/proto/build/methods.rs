@@ -23,6 +23,8 @@ pub struct Method {
     pub client_streaming: bool,
     /// Whether the answer is a stream.
     pub server_streaming: bool,
+    /// Whether the response has a field marked `secret`.
+    pub returns_secret: bool,
 }
 "#;
 
@@ -31,6 +33,7 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
     let of_package = pool.services().filter(|service| service.package_name() == package);
     let methods: Vec<_> =
         of_package.flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
+    let with_secrets = crate::redaction::messages(pool, package)?;
     let mut out = HEAD.to_owned();
     let mut all = String::new();
     for (index, method) in methods.iter().enumerate() {
@@ -39,6 +42,7 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
         let (name, permission) = (method.name(), declared(pool, method, "permission")?);
         let path = format!("/{package}.{service}/{name}");
         let (asking, answering) = (method.is_client_streaming(), method.is_server_streaming());
+        let returns_secret = with_secrets.contains(&method.output());
         write!(
             out,
             "\n/// `{service}.{name}`.
@@ -50,6 +54,7 @@ pub const {constant}: Method = Method {{
     permission: Permission::{permission},
     client_streaming: {asking},
     server_streaming: {answering},
+    returns_secret: {returns_secret},
 }};
 "
         )

@@ -14,6 +14,7 @@ mod boot;
 mod changes;
 pub mod codec;
 pub mod config;
+mod eraser;
 mod freshness;
 mod lease;
 pub mod log_store;

@@ -133,6 +133,18 @@ impl Snapshots {
         }
     }
 
+    /// Removes older snapshots if the newest one is free of the material that entries up to `erased` deleted. Returns whether it is.
+    pub(crate) fn keep_only_scrubbed(&self, erased: u64) -> Result<bool, Unusable> {
+        let Some(newest) = self.newest()?.and_then(|newest| newest.stored) else {
+            return Ok(false);
+        };
+        let is_scrubbed = self.state.scrubbed_in(&newest)? >= erased;
+        if is_scrubbed {
+            self.store.remove_before(&newest);
+        }
+        Ok(is_scrubbed)
+    }
+
     /// Replaces the state with a snapshot, which is this node's newest then.
     ///
     /// # Errors

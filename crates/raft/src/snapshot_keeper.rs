@@ -20,6 +20,7 @@ use tonic::Status;
 use twinkeep_core::topology::NodeRole;
 
 use crate::blocking::blocking;
+use crate::eraser::Eraser;
 use crate::metrics::{self, Origin};
 use crate::node::Shared;
 use crate::snapshot::SnapshotData;
@@ -31,27 +32,34 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until Raft stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut eraser = Eraser::default();
     loop {
         sleep(LOOK_INTERVAL).await;
-        if !is_due(&shared) {
-            continue;
-        }
-        let kept = match built(&shared).await {
-            Some(kept) => Some((kept, Origin::Built)),
-            None => fetched(&shared).await.map(|kept| (kept, Origin::Fetched)),
-        };
-        let Some((kept, origin)) = kept else { continue };
-        metrics::snapshot(origin);
-        tracing::info!(last = ?kept.last_log_id(), "a new snapshot is kept");
-        if let Err(error) = blocking(|| shared.state.flush()) {
-            let error = &error as &dyn std::error::Error;
-            tracing::error!(error, "the state is not on disk; the log stays for the next snapshot");
-            continue;
-        }
-        if shared.raft.trigger().snapshot().await.is_err() {
+        if is_due(&shared)
+            && renew(&shared).await
+            && shared.raft.trigger().snapshot().await.is_err()
+        {
             return;
         }
+        eraser.step(&shared).await;
     }
+}
+
+/// Builds or fetches a snapshot. Returns whether openraft can be told of a new one.
+pub(crate) async fn renew(shared: &Shared) -> bool {
+    let kept = match built(shared).await {
+        Some(kept) => Some((kept, Origin::Built)),
+        None => fetched(shared).await.map(|kept| (kept, Origin::Fetched)),
+    };
+    let Some((kept, origin)) = kept else { return false };
+    metrics::snapshot(origin);
+    tracing::info!(last = ?kept.last_log_id(), "a new snapshot is kept");
+    if let Err(error) = blocking(|| shared.state.flush()) {
+        let error = &error as &dyn std::error::Error;
+        tracing::error!(error, "the state is not on disk; the log stays for the next snapshot");
+        return false;
+    }
+    true
 }
 
 fn newest_of(shared: &Shared) -> Option<SnapshotData> {

@@ -29,6 +29,18 @@ impl Connections {
         )
     }
 
+    /// Divides the callers' connections between gRPC and HTTPS. HTTPS gets at most a quarter where they do not suffice.
+    pub(crate) fn grpc_and_https(config: &Config) -> (usize, usize) {
+        let (grpc, https) = (
+            config.api.connections_max,
+            config.https.address.map_or(0, |_| config.https.connections_max),
+        );
+        let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let both = Self::within(files_max, grpc.saturating_add(https)).callers;
+        let https = https.min(both.saturating_sub(grpc).max(both / 4));
+        (both - https, https)
+    }
+
     fn within(files_max: u64, configured: usize) -> Self {
         let free = usize::try_from(files_max.saturating_sub(FILES_RESERVED)).unwrap_or(usize::MAX);
         let peers = (free / 5).clamp(CONNECTIONS_MIN, Limits::default().connections_max);
@@ -47,7 +59,7 @@ pub(crate) fn prepare(config: &Config) -> anyhow::Result<()> {
     if config.node.role == Role::Witness {
         return Ok(());
     }
-    let (allowed, configured) = (Connections::allowed(config).callers, config.api.connections_max);
+    let (allowed, configured) = (Connections::grpc_and_https(config).0, config.api.connections_max);
     if allowed < configured {
         tracing::warn!(
             allowed,

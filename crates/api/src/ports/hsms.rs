@@ -8,7 +8,7 @@ use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_envelope::SecretBytes;
 
-use crate::error::CallError;
+use crate::ports::error::CallError;
 
 /// The HSM clusters that this node reaches.
 ///
@@ -20,7 +20,7 @@ pub trait Hsms: Send + Sync {
     /// Returns the HSM cluster of a connected instance, whether it serves or not. Called for each use of a key.
     ///
     /// # Errors
-    /// [`CallError::Vault`] on a sealed node, [`CallError::GroundMoved`] where the instance has changed since it was read.
+    /// [`CallError::Vault`] on a sealed node, [`CallError::ConcurrentChange`] where the instance has changed since it was read.
     fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError>;
 
     /// Says how each way to an instance's HSM is; none for one that is not connected. Sends no password that may be an old one.

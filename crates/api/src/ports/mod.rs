@@ -10,11 +10,21 @@
 //!
 //! The audit log is [`twinkeep_audit::Log`] itself. The server implements the traits; the tests of this crate do so in memory.
 
+pub(crate) mod checksum;
 mod cluster;
 mod control;
+pub(crate) mod error;
+pub(crate) mod failure;
+pub(crate) mod field;
 mod hsms;
 mod issuer;
+pub mod limits;
+mod log_limit;
+pub mod metrics;
+pub(crate) mod reason;
+pub(crate) mod reference;
 mod vault;
+pub(crate) mod wire;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -28,7 +38,7 @@ use twinkeep_core::record::{InstanceKind, InstanceRecord, InstanceStatus};
 use twinkeep_crypto::KeyBackend;
 use twinkeep_crypto::hsm::Hsm;
 
-use crate::error::CallError;
+use crate::ports::error::CallError;
 
 pub use cluster::{
     Admit, Admitted, Certificate, ClusterControl, ClusterError, Diagnosis, Lead, LeadershipChange,

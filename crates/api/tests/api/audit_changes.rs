@@ -11,8 +11,9 @@ use twinkeep_proto::v1::{self, KeySpec, method};
 
 use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
-/// RPCs outside `CryptoService` that change nothing. Every other one needs a row in the table below.
-const READS: [&str; 13] = [
+/// RPCs outside the crypto services that change nothing. Every other one needs a row in the table below.
+const READS: [&str; 14] = [
+    "ListAliases",
     "DescribeKey",
     "ListKeys",
     "DescribeInstance",
@@ -100,6 +101,18 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "RotateKey" RotateKeyRequest { key_id: key.clone() } => format!("{key}/2");
         "UpdateKeyDescription" UpdateKeyDescriptionRequest { key_id: key.clone(), description: "payroll" }
             => format!("{key} description/payroll");
+        "UpdateRotationPolicy" UpdateRotationPolicyRequest { key_id: key.clone(), period_days: 90_u32 } => format!("{key} period-days/90");
+        "TagKey" TagKeyRequest { key_id: key.clone(), tags: vec![v1::Tag { key: "a".into(), value: "b".into() }] } => format!("{key} tag/a=b");
+        "UntagKey" UntagKeyRequest { key_id: key.clone(), tag_keys: vec!["a".to_owned()] } => format!("{key} tag/a");
+        "CreateAlias" CreateAliasRequest { key_id: key.clone(), alias: "alias/db" } => format!("{key} key-alias/alias/db");
+        "UpdateAlias" UpdateAliasRequest { key_id: key.clone(), alias: "alias/db" } => format!("{key} key-alias/alias/db");
+        "ScheduleKeyDeletion" ScheduleKeyDeletionRequest { key_id: "alias/db", pending_window_days: 7_u32 }
+            => format!("key-alias/alias/db window-days/7 {key}");
+        "CancelKeyDeletion" CancelKeyDeletionRequest { key_id: key.clone() } => key;
+        "DeleteAlias" DeleteAliasRequest { alias: "alias/db" } => format!("key-alias/alias/db {key}");
+        "SetDeletionProtection" SetDeletionProtectionRequest { key_id: key.clone(), enabled: true } => format!("{key} protection/on");
+        "DeleteKeyMaterial" DeleteKeyMaterialRequest { key_id: key.clone() } => key;
+        "ConfirmKeyDeletions" ConfirmKeyDeletionsRequest { hold_id: 5_u64 } => "hold/5";
         "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }
             => format!("name/billing type/SOFTWARE {}*", &main[..4]);
         "IssueCallerCertificate" IssueCallerCertificateRequest { caller: "eve", csr_pem: "-----BEGIN CERTIFICATE REQUEST-----" }
@@ -128,7 +141,10 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "Seal" SealRequest {} => "state/sealed";
         "Unseal" UnsealRequest { forget_shares: true } => "action/forget-shares state/sealed";
     }
-    for method in method::ALL.iter().filter(|method| method.service != "CryptoService") {
+    for method in method::ALL
+        .iter()
+        .filter(|method| !["CryptoService", "DataKeyService"].contains(&method.service))
+    {
         assert!(
             READS.contains(&method.name) != covered.contains(&method.name),
             "{} needs a row",

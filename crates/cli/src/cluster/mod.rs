@@ -1,6 +1,7 @@
 //! `twinkeep cluster …`.
 
 mod clock;
+mod deletions;
 mod doctor;
 mod health;
 mod members;
@@ -62,6 +63,7 @@ pub(crate) enum Online {
     RaiseVersion(version::RaiseVersion),
     /// Sets the cluster time back to the nodes' time, after wrong clocks moved it into the future.
     SetClock(clock::SetClock),
+    ConfirmDeletions(deletions::ConfirmDeletions),
     /// Lets an HSM unseal nodes when they start, or ends that.
     #[command(subcommand)]
     HsmSeal(crate::hsm::Seal),
@@ -107,6 +109,7 @@ impl Online {
                 show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::HsmSeal(seal) => seal.run(context, &client).await,
+            Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetClock(set) => set.run(&client, format).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node: node_id, .. } => {

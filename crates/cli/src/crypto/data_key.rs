@@ -123,7 +123,7 @@ impl DataKey {
 }
 
 /// Returns the same path for every spelling of one directory entry.
-fn resolved(file: &Path) -> PathBuf {
+pub(super) fn resolved(file: &Path) -> PathBuf {
     let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let folder = absolute.parent().and_then(|folder| folder.canonicalize().ok());
     match folder.zip(absolute.file_name()) {

@@ -55,6 +55,30 @@ pub(super) fn ciphertexts(files: Vec<PathBuf>, base64: bool) -> anyhow::Result<V
     })
 }
 
+/// Reads a public key in PEM or DER, and returns it as DER.
+pub(super) fn public_key(path: &Path) -> anyhow::Result<Bytes> {
+    /// An RSA-4096 key has about 800 bytes in PEM.
+    const MAX: usize = 16 << 10;
+    let bytes = read(path, MAX)?;
+    ensure!(
+        bytes.len() <= MAX,
+        "{} has more than {} KiB; give one public key",
+        name(path),
+        MAX >> 10
+    );
+    twinkeep_pki::input::refuse_utf16(&bytes).with_context(|| name(path))?;
+    // Anything else could be a private key, which must not be sent.
+    let der = twinkeep_pki::pem::read_public_key(&bytes).unwrap_or_else(|_| bytes.to_vec());
+    let checked =
+        twinkeep_crypto::export::Recipient::new(&der, twinkeep_core::key::Algorithm::RsaOaepSha256);
+    ensure!(
+        checked.is_ok(),
+        "{} is not an RSA public key of 2048, 3072 or 4096 bits; `openssl pkey -in PRIVATE_KEY -pubout` writes one",
+        name(path)
+    );
+    Ok(der.into())
+}
+
 /// Reads a signature or a MAC.
 pub(super) fn signature(path: &Path, what: &str, base64: bool) -> anyhow::Result<Bytes> {
     binary(path, &read(path, SIGNATURE_MAX)?, what, SIGNATURE_MAX, base64)

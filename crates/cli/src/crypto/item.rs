@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use tonic::Code;
 use twinkeep_client::{Client, Error, Outcome, v1};
 
 use super::input::Input;
@@ -75,25 +74,6 @@ fn as_many<A>(answers: Vec<A>, count: usize) -> Result<Vec<A>, Error> {
     Ok(answers)
 }
 
-/// What the same call would have failed with alone.
-fn failed(error: v1::ItemError) -> Error {
-    let v1::ItemError { code, message, .. } = error;
-    // Using a key changes nothing.
-    let outcome = Outcome::NotDone;
-    match Code::from_i32(code) {
-        Code::InvalidArgument | Code::OutOfRange => Error::Invalid(message),
-        Code::Unauthenticated => Error::Unauthenticated(message),
-        Code::PermissionDenied => Error::Denied(message),
-        Code::NotFound => Error::NotFound(message),
-        Code::FailedPrecondition => Error::Precondition(message),
-        Code::Aborted => Error::Aborted(message),
-        Code::ResourceExhausted => Error::Exhausted { message, retry_after: None },
-        Code::DataLoss => Error::Damaged { message, outcome },
-        Code::Internal => Error::Internal { message, outcome },
-        code => Error::Other { code, message, outcome },
-    }
-}
-
 macro_rules! items {
     ($($ask:ident $one:ident, $batch_ask:ident $batch:ident, $result:ident -> $answer:ident;)*) => {$(
         impl Item for v1::$ask {
@@ -111,7 +91,7 @@ macro_rules! items {
                 let results = client.$batch(request).await?.results.into_iter();
                 Ok(results.map(|result| match result.result {
                     Some(v1::$result::Result::Ok(answer)) => Ok(answer),
-                    Some(v1::$result::Result::Error(error)) => Err(failed(error)),
+                    Some(v1::$result::Result::Error(error)) => Err(Error::from(error)),
                     None => Err(Error::Internal {
                         message: "an item has no result".to_owned(),
                         outcome: Outcome::NotDone,

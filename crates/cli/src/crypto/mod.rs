@@ -5,8 +5,11 @@
 
 mod ciphertext;
 mod data_key;
+mod export;
+mod files;
 pub(crate) mod input;
 mod item;
+mod key_pair;
 mod mac;
 mod product;
 mod public_key;
@@ -26,6 +29,8 @@ pub(crate) enum Crypto {
     ReEncrypt(ciphertext::ReEncrypt),
     /// Makes data keys: the encrypted form to store and, if asked for, the one to use.
     DataKey(data_key::DataKey),
+    DataKeyPair(key_pair::DataKeyPair),
+    ExportDataKey(export::ExportDataKey),
     /// Signs messages of up to 64 KiB each, or digests.
     Sign(sign::Sign),
     /// Verifies signatures; ends with 1 if one is wrong.
@@ -48,6 +53,8 @@ impl Crypto {
             Self::Decrypt(command) => command.run(context).await,
             Self::ReEncrypt(command) => command.run(context).await,
             Self::DataKey(command) => command.run(context).await,
+            Self::DataKeyPair(command) => command.run(context).await,
+            Self::ExportDataKey(command) => command.run(context).await,
             Self::Sign(command) => command.run(context).await,
             Self::Verify(command) => command.run(context).await,
             Self::Mac(command) => command.run(context).await,

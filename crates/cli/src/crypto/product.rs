@@ -45,7 +45,7 @@ pub(super) struct Clear {
 }
 
 impl Clear {
-    fn write(&self) -> anyhow::Result<()> {
+    pub(super) fn write(&self) -> anyhow::Result<()> {
         let written = replace(&self.file, &self.key, 0o600);
         if written.is_err() {
             // An older one would be taken for that of the new encrypted form. It may not be there.

@@ -62,7 +62,7 @@ impl PublicKey {
 }
 
 /// Writes a SubjectPublicKeyInfo as PEM (RFC 7468, 13).
-fn pem(der: &[u8]) -> String {
+pub(super) fn pem(der: &[u8]) -> String {
     let digits = STANDARD.encode(der);
     let mut text = "-----BEGIN PUBLIC KEY-----\n".to_owned();
     let mut left = digits.as_str();

@@ -22,6 +22,9 @@ pub(crate) struct Sign {
     how: How,
     /// Files to sign; standard input without them.
     files: Vec<PathBuf>,
+    /// Normalize an EC_P256K1 signature to low S, as Bitcoin and Ethereum require.
+    #[arg(long)]
+    low_s: bool,
     /// Writes the signature as base64 text.
     #[arg(long)]
     base64: bool,
@@ -90,15 +93,29 @@ impl Sign {
                 message: input.bytes.clone(),
                 message_type: self.how.message_type().into(),
                 algorithm: self.how.algorithm.unwrap_or_default().into(),
+                low_s: self.low_s,
                 ..Default::default()
             })
         };
+        let responses =
+            by_input(context, inputs, request, |response: v1::SignResponse| response).await?;
+        if self.low_s
+            && responses
+                .iter()
+                .any(|(_, response)| response.as_ref().is_ok_and(|response| !response.low_s))
+        {
+            bail!("a node of an older release ignored --low-s; upgrade all nodes first");
+        }
         let product = |answer: v1::SignResponse| Product {
             facts: Facts::of(answer.key_id, answer.key_version_id, Some(answer.algorithm)),
             bytes: answer.signature,
             clear: None,
         };
-        self.out.deliver(context, kind, by_input(context, inputs, request, product).await?)
+        self.out.deliver(
+            context,
+            kind,
+            responses.into_iter().map(|(name, response)| (name, response.map(product))).collect(),
+        )
     }
 }
 

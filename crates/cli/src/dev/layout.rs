@@ -16,7 +16,7 @@ use twinkeep_pki::text::from_toml;
 use super::topology::Topology;
 
 /// The ports that a cluster takes when they are free on all its addresses.
-const PORTS: [u16; 3] = [7100, 7101, 7102];
+const PORTS: [u16; 4] = [7100, 7101, 7102, 7103];
 /// The nodes' metrics, for deploy/observability/prometheus.yml.
 const TARGETS: &str = "prometheus-targets.json";
 /// How often other ports are tried.
@@ -119,8 +119,8 @@ impl Settings {
         }
     }
 
-    /// Chooses the three ports of every node.
-    fn ports(&self) -> anyhow::Result<([u16; 3], Held)> {
+    /// Chooses the four ports of every node.
+    fn ports(&self) -> anyhow::Result<([u16; 4], Held)> {
         match self.namespaces {
             // Nobody else is there.
             Some(_) => Ok((PORTS, Held(Vec::new()))),
@@ -151,6 +151,8 @@ pub(crate) struct DevNode {
     pub(crate) peer_address: SocketAddr,
     /// Where it shows its metrics; not of clusters that were made by an older version.
     pub(crate) metrics_address: Option<SocketAddr>,
+    /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version created.
+    pub(crate) https_address: Option<SocketAddr>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -219,7 +221,7 @@ impl Layout {
         let last = beside.max_by_key(|node| node.client_address);
         let last = last.with_context(|| format!("zone {zone} has no data nodes; name a or b"))?;
         let (mut client, mut peer) = (last.client_address, last.peer_address);
-        let mut metrics = last.metrics_address;
+        let (mut metrics, mut https) = (last.metrics_address, last.https_address);
         let std::net::IpAddr::V4(ip) = client.ip() else {
             bail!("the cluster has no IPv4 addresses")
         };
@@ -227,7 +229,7 @@ impl Layout {
         octets[3] = octets[3].checked_add(1).context("the zone has no address left")?;
         client.set_ip(octets.into());
         peer.set_ip(octets.into());
-        metrics.iter_mut().for_each(|address| address.set_ip(octets.into()));
+        metrics.iter_mut().chain(&mut https).for_each(|address| address.set_ip(octets.into()));
         Ok(DevNode {
             name: name.to_owned(),
             zone: zone.to_owned(),
@@ -235,6 +237,7 @@ impl Layout {
             client_address: client,
             peer_address: peer,
             metrics_address: metrics,
+            https_address: https,
         })
     }
 
@@ -381,6 +384,9 @@ impl Layout {
         if let Some(address) = node.metrics_address {
             text += &format!("\n[metrics]\naddress = \"{address}\"\n");
         }
+        if let Some(address) = node.https_address.filter(|_| !node.witness) {
+            text += &format!("\n[https]\naddress = \"{address}\"\n");
+        }
         if let Some(filter) = &self.settings.log_filter {
             text += &format!("\n[log]\nfilter = {}\n", toml::Value::String(filter.clone()));
         }
@@ -403,7 +409,7 @@ impl Layout {
     }
 }
 
-fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 3]) -> DevNode {
+fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 4]) -> DevNode {
     DevNode {
         name: name.to_owned(),
         zone: zone.to_owned(),
@@ -411,31 +417,32 @@ fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 3]) -> DevNode {
         client_address: SocketAddr::from((ip, ports[0])),
         peer_address: SocketAddr::from((ip, ports[1])),
         metrics_address: Some(SocketAddr::from((ip, ports[2]))),
+        https_address: Some(SocketAddr::from((ip, ports[3]))),
     }
 }
 
-/// Finds three ports that are free on every address of the three ranges that nodes will use.
-fn free_ports() -> anyhow::Result<([u16; 3], Held)> {
+/// Finds four ports that are free on every address of the three ranges that nodes will use.
+fn free_ports() -> anyhow::Result<([u16; 4], Held)> {
     if let Some(held) = hold(PORTS) {
         return Ok((PORTS, held));
     }
     for _ in 0..PORT_TRIES {
         let port = TcpListener::bind("127.0.1.1:0")?.local_addr()?.port();
-        let Some(last) = port.checked_add(2) else { continue };
-        let ports = [port, port + 1, last];
+        let Some(last) = port.checked_add(3) else { continue };
+        let ports = [port, port + 1, port + 2, last];
         if let Some(held) = hold(ports) {
             return Ok((ports, held));
         }
     }
-    bail!("no three neighbouring ports are free on 127.0.1.1 to 127.0.4.1; stop what listens there")
+    bail!("no four consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop what listens there")
 }
 
-/// Holds three ports, if they are free.
+/// Holds four ports, if they are free.
 ///
 /// Nodes listen one after the other, seconds after their ports were chosen. Held first and looked at then: who
 /// looks at the addresses of nodes takes them for a moment, and no node of a cluster that is being made may
 /// find its own taken.
-fn hold(ports: [u16; 3]) -> Option<Held> {
+fn hold(ports: [u16; 4]) -> Option<Held> {
     let bind = |ip: [u8; 4], port| TcpListener::bind(SocketAddr::from((ip, port))).ok();
     let held = ports.into_iter().map(|port| bind(HOLD, port)).collect::<Option<_>>()?;
     let free = |port| {

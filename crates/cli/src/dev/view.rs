@@ -23,6 +23,8 @@ struct Process {
     zone: String,
     /// None of a witness, which serves no callers.
     client_address: Option<String>,
+    /// The JSON API.
+    https_url: Option<String>,
     /// The process id while it runs.
     process: Option<i32>,
 }
@@ -46,6 +48,10 @@ impl Processes {
             node: node.name.clone(),
             zone: node.zone.clone(),
             client_address: (!node.witness).then(|| node.client_address.to_string()),
+            https_url: node
+                .https_address
+                .filter(|_| !node.witness)
+                .map(|address| format!("https://{address}")),
         };
         Self { nodes: layout.nodes().iter().map(process).collect() }
     }
@@ -70,7 +76,7 @@ impl Ready {
 
 impl Show for Processes {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        for Process { node, zone, client_address, process } in &self.nodes {
+        for Process { node, zone, client_address, process, .. } in &self.nodes {
             let state = process.map_or_else(|| "stopped".to_owned(), |id| format!("process {id}"));
             let address = client_address.as_deref().unwrap_or("serves no callers");
             writeln!(out, "zone {zone}  {node:3}  {address:22}  {state}")?;
@@ -103,6 +109,10 @@ impl Show for Ready {
             writeln!(out, "  export TWINKEEP_HOME='{}'", home.display())?;
         }
         writeln!(out, "  {own} cluster status")?;
+        if let Some(url) = processes.nodes.iter().find_map(|node| node.https_url.as_ref()) {
+            let root = home.join("callers/endpoint-root.pem");
+            writeln!(out, "  curl --cacert '{}' {url}/readyz", root.display())?;
+        }
         let mut within = String::new();
         if let Some(instance) = hardware_instance {
             writeln!(out, "  {own} instance hsm status {}", super::hsm::INSTANCE)?;

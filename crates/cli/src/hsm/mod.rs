@@ -1,7 +1,6 @@
-//! `twinkeep instance hsm …`, `twinkeep cluster hsm-seal …` and `twinkeep key import`.
+//! `twinkeep instance hsm …` and `twinkeep cluster hsm-seal …`.
 
 mod connect;
-mod import;
 mod status;
 
 use std::io::{self, Write};
@@ -12,7 +11,6 @@ use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
 use self::connect::Connect;
-pub(crate) use self::import::import;
 pub(crate) use self::status::Status;
 use crate::context::Context;
 use crate::effect::{Effect, durable};

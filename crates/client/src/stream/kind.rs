@@ -33,7 +33,10 @@ fn refusal(error: v1::CallError) -> Status {
         Code::Ok => Code::Unknown,
         code => code,
     };
-    with_retry_after(Status::new(code, error.message), error.retry_after_ms)
+    with_retry_after(
+        crate::reason::status(code, error.reason(), &error.message),
+        error.retry_after_ms,
+    )
 }
 
 macro_rules! kinds {

@@ -4,6 +4,7 @@ use super::{Apply, CLOCK_ROW, Done, now_ms, refuse};
 use crate::clock::UnixMs;
 use crate::command::Genesis;
 use crate::id::Revision;
+use crate::lifecycle::{DAY_MS, Hold, HoldCause};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
     Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation, TokenRecord,
@@ -40,7 +41,11 @@ impl<S: Write> Apply<'_, S> {
     }
 
     pub(super) fn clock(&mut self, unix_ms: UnixMs) -> Done {
-        let now = now_ms(self.state)?.max(unix_ms);
+        let before = now_ms(self.state)?;
+        let now = before.max(unix_ms);
+        if now - before > DAY_MS {
+            Hold { id: self.index, cause: HoldCause::ClockStep }.place(self.state)?;
+        }
         self.state.put(Table::Cluster, CLOCK_ROW, now.to_be_bytes().to_vec());
         self.drop_lapsed_tokens(now)?;
         Ok(Ok(Applied::Cluster))
@@ -60,6 +65,7 @@ impl<S: Write> Apply<'_, S> {
             return refuse(Refusal::ClockMoved);
         }
         self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
+        self.rewind_rotations(unix_ms)?;
         // Revocations are reported as pending until the grace period after each removal has passed.
         for node in NodeRecord::all(self.state)? {
             if node.removed_ms.is_some_and(|removed_ms| removed_ms > unix_ms) {

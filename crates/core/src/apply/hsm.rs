@@ -1,6 +1,7 @@
 //! Hardware instances, the two steps of their keys, and the seal by an HSM.
 
-use super::{Apply, Done, following, is_fresh, needs_version, now_ms};
+use super::keys::restart_rotation_period;
+use super::{Apply, Stop, check_revision, following, is_fresh, needs_version, now_ms};
 use crate::command::CreateKey;
 use crate::hsm::{self, Change, Connection, reserve_addresses};
 use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
@@ -13,14 +14,6 @@ use crate::record::{
 };
 use crate::state::{Fault, Write};
 
-/// Either way in which a change ends early, so that `?` serves for both.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-enum Stop {
-    Refused(#[from] Refusal),
-    Fault(#[from] Fault),
-}
-
 impl From<hsm::Refusal> for Stop {
     fn from(refusal: hsm::Refusal) -> Self {
         Self::Refused(refusal.into())
@@ -29,19 +22,6 @@ impl From<hsm::Refusal> for Stop {
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn hsm(
-        &mut self,
-        change: Change,
-        actor: Option<CallerName>,
-        cluster: ClusterRecord,
-    ) -> Done {
-        match self.hsm_change(change, actor, cluster) {
-            Ok(applied) => Ok(Ok(applied)),
-            Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
-            Err(Stop::Fault(fault)) => Err(fault),
-        }
-    }
-
-    fn hsm_change(
         &mut self,
         change: Change,
         actor: Option<CallerName>,
@@ -214,7 +194,8 @@ impl<S: Write> Apply<'_, S> {
         self.state.delete(Reservation::TABLE, &reserved.own_row());
         sealed.store(self.state);
         version.store(self.state);
-        key.store(self.state);
+        restart_rotation_period(&mut key, version.created_ms);
+        self.save_key(&key)?;
         Ok(Applied::Key(Box::new(key)))
     }
 
@@ -284,11 +265,4 @@ fn credential_row(instance: InstanceId) -> Vec<u8> {
         instance,
         InstanceRecord::CREDENTIAL_KEY.to_vec(),
     ))
-}
-
-fn check_revision(found: Revision, expected: Revision) -> Result<(), Refusal> {
-    if found == expected {
-        return Ok(());
-    }
-    Err(Refusal::RevisionMismatch { expected: Some(expected), found: Some(found) })
 }

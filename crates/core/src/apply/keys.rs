@@ -1,9 +1,11 @@
 //! Keys.
 
 use super::{Apply, Done, check_when_stale, following, is_fresh, needs_version, now_ms, refuse};
+use crate::clock::UnixMs;
 use crate::command::CreateKey;
 use crate::id::{KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::{KeyEvent, KeyState};
+use crate::lifecycle::{Due, Hold, Lifecycle};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
@@ -13,7 +15,7 @@ use crate::record::{
 use crate::state::{Fault, Write};
 
 impl<S: Write> Apply<'_, S> {
-    /// Records a key. Those in an HSM, and they alone, come with an `origin`.
+    /// Records a key. Keys in an HSM and imported keys come with an `origin`.
     pub(super) fn create_key(
         &mut self,
         new: CreateKey,
@@ -25,7 +27,15 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
             return refuse(refusal);
         }
-        let kind = if origin.is_some() { InstanceKind::Hardware } else { InstanceKind::Software };
+        let kind = match (origin, new.backend) {
+            (None, _) => InstanceKind::Software,
+            (Some(Origin::External), BackendKind::Software)
+                if cluster.version >= ClusterVersion::LIFECYCLE =>
+            {
+                InstanceKind::Software
+            }
+            (Some(_), _) => InstanceKind::Hardware,
+        };
         if InstanceRecord::load(self.state, &new.instance)?.is_none_or(|found| found.kind != kind) {
             return refuse(Refusal::NoInstance(new.instance));
         }
@@ -63,6 +73,7 @@ impl<S: Write> Apply<'_, S> {
             updated_ms: now,
             revision: Revision::FIRST,
             when_stale: new.when_stale,
+            lifecycle: Lifecycle::default(),
         };
         new.sealed.store(self.state);
         version.store(self.state);
@@ -104,7 +115,9 @@ impl<S: Write> Apply<'_, S> {
         if instance.is_none_or(|instance| instance.kind != InstanceKind::Software) {
             return refuse(Refusal::NoInstance(sealed.instance));
         }
+        let now = now_ms(self.state)?;
         let rotated = self.change_key(id, expected, |key| {
+            restart_rotation_period(key, now);
             key.primary = key.primary.next().ok_or(Refusal::SealedElsewhere)?;
             let material = KeyVersionRecord::material_key(id, key.primary);
             let fits = is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material);
@@ -145,13 +158,39 @@ impl<S: Write> Apply<'_, S> {
             return refuse(refusal);
         }
         self.touch(&mut key)?;
-        key.store(self.state);
+        self.save_key(&key)?;
         Ok(Ok(Applied::Key(Box::new(key))))
+    }
+
+    /// Stores a changed key and updates the due-time index.
+    pub(super) fn save_key(&mut self, key: &KeyRecord) -> Result<(), Fault> {
+        let before =
+            KeyRecord::load(self.state, &key.id)?.as_ref().map(Due::of).unwrap_or_default();
+        let after = Due::of(key);
+        key.store(self.state);
+        if before == after {
+            return Ok(());
+        }
+        for due in before.iter().filter(|due| !after.contains(due)) {
+            self.state.delete(Due::TABLE, &due.own_row());
+        }
+        after.iter().for_each(|due| due.store(self.state));
+        if Hold::load(self.state, &())?.is_some() && !Hold::is_needed(self.state)? {
+            self.state.delete(Hold::TABLE, &Hold::row(&()));
+        }
+        Ok(())
     }
 
     pub(super) fn touch(&self, key: &mut KeyRecord) -> Result<(), Fault> {
         key.revision = following(key.revision)?;
         key.updated_ms = now_ms(self.state)?;
         Ok(())
+    }
+}
+
+/// Counts the period of automatic rotation from a new primary version.
+pub(super) fn restart_rotation_period(key: &mut KeyRecord, now: UnixMs) {
+    if let Some(rotation) = &mut key.lifecycle.rotation {
+        rotation.last_ms = now;
     }
 }

@@ -5,11 +5,14 @@
 //! that arrives in an entry can make this code panic: the witness may lead and propose what it wants.
 
 mod access;
+mod aliases;
 mod cluster;
 mod hsm;
 mod instances;
 mod keys;
 mod leadership;
+mod lifecycle;
+mod material;
 mod members;
 mod replication;
 
@@ -109,6 +112,24 @@ fn refuse(refusal: Refusal) -> Done {
     Ok(Err(refusal))
 }
 
+/// Either way in which a change ends early, so that `?` serves for both.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum Stop {
+    Refused(#[from] Refusal),
+    Fault(#[from] Fault),
+}
+
+impl Stop {
+    fn done(result: Result<Applied, Self>) -> Done {
+        match result {
+            Ok(applied) => Ok(Ok(applied)),
+            Err(Self::Refused(refusal)) => Ok(Err(refusal)),
+            Err(Self::Fault(fault)) => Err(fault),
+        }
+    }
+}
+
 struct Apply<'a, S> {
     state: &'a mut S,
     index: u64,
@@ -194,7 +215,10 @@ impl<S: Write> Apply<'_, S> {
             (Command::SetLeadership { to, expected }, Some(cluster)) => {
                 self.set_leadership(to, expected, &cluster)
             }
-            (Command::Hsm(change), Some(cluster)) => self.hsm(*change, actor, cluster),
+            (Command::Hsm(change), Some(cluster)) => Stop::done(self.hsm(*change, actor, cluster)),
+            (Command::Lifecycle(change), Some(cluster)) => {
+                Stop::done(self.lifecycle(*change, actor, &cluster))
+            }
         }
     }
 
@@ -259,4 +283,11 @@ fn check_when_stale(chosen: Option<WhenStale>, cluster: &ClusterRecord) -> Resul
 /// Returns the revision after this one.
 pub(crate) fn following(revision: Revision) -> Result<Revision, Fault> {
     revision.next().ok_or_else(|| Fault::new("a record has been changed 2^64 times"))
+}
+
+fn check_revision(found: Revision, expected: Revision) -> Result<(), Refusal> {
+    if found == expected {
+        return Ok(());
+    }
+    Err(Refusal::RevisionMismatch { expected: Some(expected), found: Some(found) })
 }

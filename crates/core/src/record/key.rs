@@ -5,6 +5,7 @@ use crate::clock::UnixMs;
 use crate::freshness::WhenStale;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::{KeySpec, KeyState, KeyUsage, closed_set};
+use crate::lifecycle::Lifecycle;
 use crate::name::{CallerName, Description};
 use crate::record::Record;
 use crate::state::Table;
@@ -20,7 +21,7 @@ closed_set! {
 }
 
 closed_set! {
-    /// Where the material of a key version in an HSM came from.
+    /// Where the material of a key version came from, unless a node generated it.
     Origin, "origin", {
         /// The HSM made it, and says that it has never been outside.
         Hsm = 1, "HSM";
@@ -68,6 +69,9 @@ pub struct KeyRecord {
     /// Whether it is used on a node whose state may be old; `None` takes the instance's default.
     #[n(11)]
     pub when_stale: Option<WhenStale>,
+    /// Aliases, tags, rotation, deletion and import.
+    #[cbor(n(12), with = "super::omit_default", has_nil)]
+    pub lifecycle: Lifecycle,
 }
 
 impl Record for KeyRecord {

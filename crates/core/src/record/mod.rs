@@ -11,6 +11,7 @@ mod instance;
 mod key;
 mod leadership;
 mod node;
+pub(crate) mod omit_default;
 mod recovery;
 mod replication;
 mod reservation;

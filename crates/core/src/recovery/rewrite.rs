@@ -7,6 +7,7 @@ use crate::clock::UnixMs;
 use crate::command::SignatureVerifier;
 use crate::id::{Incarnation, NodeId, Revision};
 use crate::leadership::Leadership;
+use crate::lifecycle::{Hold, HoldCause};
 use crate::name::ZoneName;
 use crate::record::{
     Admission, ClusterRecord, LeadershipRecord, NodeRecord, Record, RecordKind, RecoveryRecord,
@@ -73,6 +74,7 @@ pub fn recover(
     let Majority { preferred_zone, lends_majority, preferred_before } = majority;
     ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
     reset_zones(state, index)?;
+    Hold { id: index, cause: HoldCause::Recovery }.place(state)?;
     let (order, approvals) = (Some(order.clone()), approvals.to_vec());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
     Ok(Ok(first))
@@ -193,6 +195,7 @@ pub fn restore(
     let revision = following(cluster.revision)?;
     ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
     reset_zones(state, index)?;
+    Hold { id: index, cause: HoldCause::Restore }.place(state)?;
     let (order, approvals) = (None, Vec::new());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
     Ok(Ok(first))

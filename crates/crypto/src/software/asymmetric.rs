@@ -93,6 +93,15 @@ pub(crate) fn import(
     Ok((canonical, pair.public_der))
 }
 
+/// Converts PKCS#1 or SEC 1 to PKCS#8. Anything else is returned unchanged, for [`import`] to judge.
+pub(crate) fn to_pkcs8(spec: KeySpec, der: &[u8]) -> SecretBytes {
+    let converted = is_one_der_sequence(der).then(|| match spec.modulus_bytes() {
+        Some(_) => rsa::from_pkcs1(der),
+        None => ec::from_sec1(spec, der),
+    });
+    converted.flatten().unwrap_or_else(|| SecretBytes::copy_of(der))
+}
+
 impl Pair {
     /// Parses PKCS#8.
     pub(super) fn open(template: &KeyTemplate, pkcs8: &[u8]) -> Result<Self, Error> {

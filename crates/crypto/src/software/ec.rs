@@ -69,6 +69,10 @@ pub(super) fn generate(spec: KeySpec) -> Result<SecretBytes, Error> {
     encode(&pair)
 }
 
+pub(super) fn from_sec1(spec: KeySpec, der: &[u8]) -> Option<SecretBytes> {
+    encode(&EcdsaKeyPair::from_private_key_der(curve(spec).ok()?.signing, der).ok()?).ok()
+}
+
 fn encode(pair: &EcdsaKeyPair) -> Result<SecretBytes, Error> {
     let document = pair.to_pkcs8v1().map_err(|_| library("EC key encoding"))?;
     Ok(SecretBytes::copy_of(document.as_ref()))

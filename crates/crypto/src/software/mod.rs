@@ -38,8 +38,8 @@ use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_envelope::{Context, OpenKey, SecretBytes};
 use zeroize::Zeroizing;
 
-pub(crate) use self::asymmetric::import as import_pair;
 use self::asymmetric::{Pair, unfit};
+pub(crate) use self::asymmetric::{import as import_pair, to_pkcs8};
 use self::key::Key;
 pub(crate) use self::key::check_raw;
 use self::pool::Pool;

@@ -108,6 +108,10 @@ pub(super) fn generate(spec: KeySpec) -> Result<SecretBytes, Error> {
     encode(&pair)
 }
 
+pub(super) fn from_pkcs1(der: &[u8]) -> Option<SecretBytes> {
+    encode(&RsaKeyPair::from_der(der).ok()?).ok()
+}
+
 fn encode(pair: &RsaKeyPair) -> Result<SecretBytes, Error> {
     let der: Pkcs8V1Der<'_> = pair.as_der().map_err(|_| library("RSA key encoding"))?;
     Ok(SecretBytes::copy_of(der.as_ref()))

@@ -120,7 +120,7 @@ pub(crate) struct Shared {
     fresh: freshness::Lease,
     granted: Granted,
     /// The log, as the node writes down what is not Raft's.
-    disk: Arc<LogDb>,
+    pub(crate) disk: Arc<LogDb>,
     pub(crate) opened: Instant,
     /// What peers are told of this node's machine.
     pub(crate) machine: Mutex<Option<Machine>>,

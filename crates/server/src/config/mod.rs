@@ -4,6 +4,7 @@
 //! a test compares. Secrets are file paths, never values.
 
 mod example;
+mod https;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -20,26 +21,30 @@ use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
 pub(crate) use example::example;
+pub(crate) use https::HttpsConfig;
 
 /// A node's configuration.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
-    /// What the node is and where it stands.
+    /// The node's role, storage and network location.
     pub(crate) node: NodeConfig,
-    /// How the node joins a cluster; without it a fresh node waits for `twinkeep init`.
+    /// Settings for joining a cluster. Without a join pass, a new node waits for `twinkeep init`.
     #[serde(default)]
     pub(crate) join: JoinConfig,
-    /// How the node unseals itself.
+    /// Automatic unsealing.
     #[serde(default)]
     pub(crate) unseal: UnsealConfig,
     /// HSMs, for hardware instances and for unsealing; see docs/hsm.md.
     #[serde(default)]
     pub(crate) hsm: HsmConfig,
-    /// What callers reach.
+    /// The gRPC API.
     #[serde(default)]
     pub(crate) api: ApiConfig,
-    /// Certificates that the node renews by itself.
+    /// The JSON API and health checks over HTTPS; see docs/json-api.md.
+    #[serde(default)]
+    pub(crate) https: HttpsConfig,
+    /// Automatic certificate renewal.
     #[serde(default)]
     pub(crate) certificates: CertificatesConfig,
     /// The audit log.
@@ -48,43 +53,43 @@ pub(crate) struct Config {
     /// Snapshots of the replicated state.
     #[serde(default)]
     pub(crate) snapshot: SnapshotConfig,
-    /// Which node leads. `twinkeep zone prefer` names the zone; this is the same on all nodes.
+    /// Leader placement. Set the preferred zone with `twinkeep zone prefer`. Use the same settings on all nodes.
     #[serde(default)]
     pub(crate) leadership: LeadershipConfig,
-    /// What the node says on standard error.
+    /// Logging to standard error.
     #[serde(default)]
     pub(crate) log: LogConfig,
     /// Metrics for Prometheus.
     #[serde(default)]
     pub(crate) metrics: MetricsConfig,
-    /// Traces of calls, for an OpenTelemetry collector.
+    /// Request tracing, exported to an OpenTelemetry collector.
     #[serde(default)]
     pub(crate) tracing: TracingConfig,
 }
 
-/// What the node is and where it stands. Joining is refused when any of this is wrong.
+/// The node's role, storage and network location. Joining fails if any value is wrong.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct NodeConfig {
-    /// Folder of the node's files: log, state, snapshots, audit, certificates. Mode 0700.
+    /// Directory for the Raft log, state, snapshots, audit log and certificates. Mode 0700.
     pub(crate) data_dir: PathBuf,
-    /// `data` serves callers and holds keys; `witness` votes and holds none.
+    /// A `data` node serves callers and holds keys; a `witness` votes and holds no keys.
     pub(crate) role: Role,
-    /// The zone, a place that can be lost as a whole.
+    /// The node's zone (failure domain).
     pub(crate) zone: String,
-    /// The VPC, the same for all nodes.
+    /// The VPC. Must be the same for all nodes.
     pub(crate) vpc: String,
-    /// The vSwitch, an address range of the zone.
+    /// The vSwitch (a subnet of the zone).
     pub(crate) vswitch: String,
-    /// The vSwitch's address range; both addresses below have to lie in it.
+    /// The vSwitch's address range. Must contain `client-address` and `peer-address`.
     #[schemars(with = "String")]
     pub(crate) cidr: IpNet,
-    /// Where callers reach the node.
+    /// The address that callers connect to.
     pub(crate) client_address: SocketAddr,
-    /// Where other nodes reach the node.
+    /// The address that other nodes connect to.
     pub(crate) peer_address: SocketAddr,
-    /// The cluster's id, as `twinkeep cluster status` shows it. A node that is started on the volume of
-    /// another cluster is refused at once. Default: any.
+    /// The expected cluster id, as shown by `twinkeep cluster status`. The node refuses to start on a volume that
+    /// belongs to another cluster. Default: any cluster.
     pub(crate) cluster_id: Option<String>,
 }
 
@@ -111,11 +116,11 @@ impl From<Role> for NodeRole {
 #[derive(Debug, Clone, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct JoinConfig {
-    /// The pass that `twinkeep cluster admit` wrote for this node. Needed once.
+    /// The join pass that `twinkeep cluster admit` wrote for this node. Needed only for the first join.
     pub(crate) pass_file: Option<PathBuf>,
 }
 
-/// How the node unseals itself. Without anything here, operators unseal it with their shares.
+/// Automatic unsealing. If not configured, operators unseal the node with their shares.
 #[derive(Debug, Clone, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct UnsealConfig {
@@ -127,14 +132,14 @@ pub(crate) struct UnsealConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct HsmConfig {
-    /// Folder with a file `NAME.toml` for each HSM endpoint. Who can write there runs code as this node's user.
-    /// Default `/etc/twinkeep/hsm`.
+    /// Directory with one `NAME.toml` file per HSM endpoint. Anyone who can write to this directory can run code as the
+    /// node's user. Default `/etc/twinkeep/hsm`.
     pub(crate) endpoints_dir: PathBuf,
     /// The endpoint that unseals this node, after `twinkeep cluster hsm-seal add`. Default: none.
     pub(crate) seal_endpoint: Option<String>,
-    /// The HSM's user for that. Default `kmsuser`.
+    /// The HSM user for unsealing. Default `kmsuser`.
     pub(crate) seal_user: String,
-    /// A file with that user's password, mode 0600.
+    /// A file with the password of `seal-user`, mode 0600.
     pub(crate) seal_password_file: Option<PathBuf>,
 }
 
@@ -164,17 +169,18 @@ impl HsmConfig {
     }
 }
 
-/// What callers reach.
+/// The gRPC API.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct ApiConfig {
-    /// DNS names, beside the address, that the endpoint's certificate is good for. Default: none.
+    /// DNS names that the endpoint certificate is valid for, in addition to the address. Default: none.
     pub(crate) dns_names: Vec<String>,
     /// Lets clients list the services by gRPC reflection. Default `false`.
     pub(crate) reflection: bool,
-    /// Most open connections of callers; lowered if the open-file limit would leave storage too few. Default 4096.
+    /// Maximum number of open client connections. Lowered if the open-file limit would leave too few file descriptors
+    /// for storage. Default 4096.
     pub(crate) connections_max: usize,
-    /// Threads that serve callers. Default 0: one for each core that the process may use.
+    /// Number of threads that serve callers. Default 0: one per core available to the process.
     pub(crate) threads: usize,
 }
 
@@ -194,8 +200,8 @@ impl Default for ApiConfig {
     }
 }
 
-/// Certificates that the node renews by itself: its own, which other nodes see and which is good for a year,
-/// and its endpoint's, which callers see and which is good for ninety days.
+/// Automatic renewal of the node certificate (presented to other nodes, valid for one year) and the endpoint
+/// certificate (presented to callers, valid for 90 days).
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct CertificatesConfig {
@@ -215,7 +221,8 @@ impl Default for CertificatesConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct AuditConfig {
-    /// Disk space kept back for the log, in MiB, so that a full disk gives warning. Default 256.
+    /// Disk space reserved for the audit log, in MiB, so that there is a warning period when the disk fills. Default
+    /// 256.
     pub(crate) reserve_mib: u64,
 }
 
@@ -229,10 +236,11 @@ impl Default for AuditConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SnapshotConfig {
-    /// Log entries between two snapshots; none is built of the first `kept-entries`. Default 20000.
+    /// Number of log entries between snapshots. No snapshot is built during the first `kept-entries` entries. Default
+    /// 20000.
     pub(crate) every_entries: u64,
-    /// Log entries kept beside a snapshot, so that a node that was away for a short time catches up
-    /// by entries. Default 10000.
+    /// Number of log entries retained after a snapshot, so that a briefly unavailable node can catch up from the log.
+    /// Default 10000.
     pub(crate) kept_entries: u64,
 }
 
@@ -242,12 +250,12 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// Which node leads. `twinkeep zone prefer` names the zone; this is the same on all nodes.
+/// Leader placement. Set the preferred zone with `twinkeep zone prefer`. Use the same settings on all nodes.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct LeadershipConfig {
-    /// How long the preferred zone has to be in sync, with a node that could take over at once, before the lead goes
-    /// back to it. Doubles, up to ten minutes, each time that the lead did not stay there. Default `30s`.
+    /// How long the preferred zone must be in sync, with a node ready to take over, before leadership fails back to
+    /// that zone. Doubles, up to ten minutes, each time leadership fails to stay there. Default `30s`.
     #[serde(with = "humantime_serde")]
     #[schemars(with = "String")]
     pub(crate) fail_back_after: Duration,
@@ -264,13 +272,13 @@ impl Default for LeadershipConfig {
     }
 }
 
-/// What the node says on standard error.
+/// Logging to standard error.
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct LogConfig {
-    /// Which messages, in the syntax of `tracing`'s filters. Default `info,openraft=error`.
+    /// Log filter, in `tracing` filter syntax. Default `info,openraft=error`.
     pub(crate) filter: String,
-    /// `text` for people, `json` for programs. Default `text`.
+    /// Log format: `text` or `json`. Default `text`.
     pub(crate) format: LogFormat,
 }
 
@@ -284,8 +292,8 @@ impl Default for LogConfig {
 #[derive(Debug, Clone, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct MetricsConfig {
-    /// Where `GET /metrics` is answered over plain HTTP, to whoever asks: a loopback address, or one in the
-    /// vSwitch. Default: nowhere, and nothing is counted.
+    /// Address that serves `GET /metrics` over plain HTTP without authentication. Must be a loopback address or in the
+    /// vSwitch's range. Default: none, and no metrics are collected.
     #[schemars(with = "Option<String>")]
     pub(crate) address: Option<SocketAddr>,
 }
@@ -308,14 +316,14 @@ impl MetricsConfig {
 #[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct TracingConfig {
-    /// Where spans are sent by OTLP over gRPC without TLS: `http://127.0.0.1:4317` is a collector beside the
-    /// node. Default: nowhere, and no spans are made.
+    /// Collector that receives spans by OTLP over gRPC without TLS, for example `http://127.0.0.1:4317` for a local
+    /// collector. Default: none, and no spans are created.
     pub(crate) otlp_endpoint: Option<String>,
-    /// Share of calls that are traced, from 0 to 1. The node draws, whether a call comes with a trace or not.
+    /// Fraction of calls to trace, from 0 to 1. The node samples calls whether or not they carry a trace context.
     /// Default 0.01.
     pub(crate) sample_ratio: f64,
-    /// Whether calls are traced besides whose `traceparent` says that their caller traces them. Whoever reaches
-    /// the endpoint can then have the collector flooded. Default false.
+    /// Also trace every call whose `traceparent` has the sampled flag. Anyone who can reach the endpoint can then flood
+    /// the collector. Default false.
     pub(crate) trust_callers: bool,
 }
 
@@ -400,6 +408,7 @@ impl Config {
         }
         problems.extend(self.metrics.problem(&self.node));
         problems.extend(self.hsm.problem(self.node.role));
+        problems.extend(self.https.problem(self));
         problems.extend(self.tracing.problems());
         if problems.is_empty() { Ok(()) } else { bail!(problems.join("; ")) }
     }
@@ -476,7 +485,7 @@ mod tests {
     #[test]
     fn metrics_are_not_served_to_other_networks() {
         let with =
-            |address| GOOD.replacen("# address = \"\"", &format!("address = \"{address}\""), 1);
+            |address| GOOD.replacen("[metrics]", &format!("[metrics]\naddress = \"{address}\""), 1);
         for address in ["0.0.0.0:9100", "10.66.2.11:9100", "[::]:9100"] {
             assert!(problem(&with(address)).contains("neither loopback nor in"), "{address}");
         }

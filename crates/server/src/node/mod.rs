@@ -15,6 +15,7 @@ mod damage;
 mod desk_client;
 mod endpoint;
 mod fence;
+mod https;
 mod join;
 mod join_desk;
 mod local_desk;

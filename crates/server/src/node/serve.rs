@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use futures::future::{OptionFuture, try_join};
 use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -13,18 +14,19 @@ use tower::util::option_layer;
 use twinkeep_api::arrival::Arrivals;
 use twinkeep_api::health::{self, Condition};
 use twinkeep_api::ports::{Backends, Ports};
-use twinkeep_api::{Services, reflection, trace_streams};
+use twinkeep_api::{Operations, reflection, routes, trace_streams};
 use twinkeep_audit::Log;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_crypto::SoftwareBackend;
 use twinkeep_envelope::OpenKey;
+use twinkeep_gateway::Readiness;
 use twinkeep_pki::net::network;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
 use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{damage, endpoint, fence, local_desk};
+use super::{damage, endpoint, fence, https, local_desk};
 use crate::config::{Config, Role};
 use crate::host::Serving;
 use crate::identity::DataDir;
@@ -176,6 +178,7 @@ async fn serve_callers(
     stop: &Stop,
 ) -> anyhow::Result<()> {
     let Stop { leaving, ending: stop } = stop;
+    let supplied = https::supplied_certificate(config)?;
     // Told to stop before it has served anybody: there is nothing to finish.
     let Some(cluster) = stop.run_until_cancelled(begun(assembly)).await else { return Ok(()) };
     let cluster = cluster?;
@@ -231,6 +234,7 @@ async fn serve_callers(
             disk: Disk(config.node.data_dir.clone()),
             node: Arc::clone(&assembly.credential),
             endpoint: Arc::clone(&credential),
+            https: supplied.clone(),
             clock: Arc::clone(&assembly.clock),
         },
     });
@@ -244,7 +248,7 @@ async fn serve_callers(
         Arc::clone(&software),
         hsm_seal,
     ));
-    let services = Services::new(
+    let operations = Operations::new(
         assembly.me.cluster,
         Ports {
             control: Arc::clone(&assembly.control) as _,
@@ -259,9 +263,10 @@ async fn serve_callers(
     );
     let (reporter, health) = tonic_health::server::health_reporter();
     tokio::spawn(hsms.follow(reporter.clone(), leaving.clone()));
-    tokio::spawn(services.hardware_upkeep(assembly.me.node));
+    tokio::spawn(operations.background(assembly.me.node));
     let watched = (Arc::clone(assembly), Arc::clone(&audit));
-    tokio::spawn(report_health(watched, leaving.clone(), reporter));
+    let readiness = Readiness::default();
+    tokio::spawn(report_health(watched, leaving.clone(), reporter, readiness.clone()));
     tokio::spawn(renewal(config, data, assembly).of_endpoint(Arc::clone(&credential)));
     tokio::spawn(reload_on_hangup(Arc::clone(assembly), "endpoint", Arc::clone(&credential)));
     let address = config.node.client_address;
@@ -270,9 +275,12 @@ async fn serve_callers(
         .await
         .with_context(|| format!("node.client-address {address} cannot be listened on"))?;
     let caller_roots = [cluster.roots.caller.clone().into()];
+    let mut https_lanes =
+        https::listen(config, &cluster, Arc::clone(&credential), supplied).await?;
+    let router = config.https.address.map(|_| twinkeep_gateway::router(&operations, readiness));
     let tls = tls::endpoint(credential, &caller_roots, cluster.id)?;
     let limits =
-        Limits { connections_max: Connections::allowed(config).callers, ..Limits::default() };
+        Limits { connections_max: Connections::grpc_and_https(config).0, ..Limits::default() };
     let traced = TraceCalls::of(config, Begin::Sampled);
     if let Some(traced) = traced {
         trace_streams(Box::new(move |parent, name| traced.on_stream(parent, name)));
@@ -283,18 +291,23 @@ async fn serve_callers(
         .max_concurrent_streams(Some(CONNECTION_CALLS_MAX))
         .layer(Arrivals)
         .layer(option_layer(traced))
-        .add_routes(services.routes())
+        .add_routes(routes(&operations))
         .add_service(health);
     let server = if config.api.reflection { reflection(server) } else { server };
     let threads = config.api.threads();
     tracing::info!(%address, threads, "serving callers");
     let serve = |lane: Lane| -> Serving {
-        let (server, stop) = (server.clone(), stop.clone().cancelled_owned());
+        let (server, stop, https) =
+            (server.clone(), stop.clone(), https_lanes.pop().zip(router.clone()));
         Box::new(move || {
-            let serving = server.serve_with_incoming_shutdown(lane.incoming(), stop);
-            serving
-                .map_err(|error| anyhow::Error::new(error).context("the endpoint failed"))
-                .boxed()
+            let grpc = server
+                .serve_with_incoming_shutdown(lane.incoming(), stop.clone().cancelled_owned());
+            let grpc =
+                grpc.map_err(|error| anyhow::Error::new(error).context("the endpoint failed"));
+            let https = OptionFuture::from(
+                https.map(|(lane, router)| twinkeep_gateway::serve(lane.incoming(), router, stop)),
+            );
+            try_join(grpc, https.map(Ok)).map_ok(drop).boxed()
         })
     };
     let lanes: Vec<_> = lanes(listener, tls, limits, threads).into_iter().map(serve).collect();
@@ -380,6 +393,7 @@ async fn report_health(
     (assembly, audit): (Arc<Assembly>, Arc<Log>),
     leaving: CancellationToken,
     reporter: tonic_health::server::HealthReporter,
+    readiness: Readiness,
 ) {
     let (mut reported, mut reported_fresh) = (None, None);
     while !leaving.is_cancelled() {
@@ -395,6 +409,7 @@ async fn report_health(
         };
         if reported != Some(condition) {
             health::report(&reporter, condition).await;
+            readiness.set(condition == Condition::Serving);
             reported = Some(condition);
         }
         let is_fresh =
@@ -404,6 +419,7 @@ async fn report_health(
         }
         leaving.run_until_cancelled(sleep(HEALTH_INTERVAL)).await;
     }
+    readiness.set(false);
     health::report(&reporter, Condition::Down).await;
     health::report_fresh(&reporter, false).await;
 }

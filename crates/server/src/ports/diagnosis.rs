@@ -27,6 +27,8 @@ pub(crate) struct Diagnostics {
     pub(crate) node: Arc<Credential>,
     /// What callers see.
     pub(crate) endpoint: Arc<Credential>,
+    /// What HTTPS callers see instead, if the operator supplied it.
+    pub(crate) https: Option<Arc<twinkeep_pki::supplied::SuppliedCertificate>>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -39,6 +41,7 @@ impl Diagnostics {
             kind,
             not_after_unix: credential.facts().not_after_unix,
         };
+        let https = self.https.as_ref().and_then(|supplied| supplied.not_after_unix());
         Diagnosis {
             unix_ms: self.clock.unix_ms(),
             virtual_machine: is_virtual_machine(),
@@ -49,10 +52,13 @@ impl Diagnostics {
             log_sync_p99: syncs.p99,
             disk: self.disk.size_and_free(),
             peers: peers(node),
-            certificates: vec![
+            certificates: [
                 certificate("node", &self.node),
                 certificate("endpoint", &self.endpoint),
-            ],
+            ]
+            .into_iter()
+            .chain(https.map(|not_after_unix| Certificate { kind: "https", not_after_unix }))
+            .collect(),
             // A log that cannot be read ends the node, and is told there.
             log_end: node.end().ok().flatten().map(|end| end.last),
             takes_part: node.takes_part(),

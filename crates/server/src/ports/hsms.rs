@@ -194,7 +194,7 @@ impl NodeHsms {
         let is_current = InstanceRecord::load(&*view, &instance.id)?
             .is_some_and(|now| now.revision == instance.revision);
         let (true, Some(password), Some(hsm)) = (is_current, password, &instance.hsm) else {
-            return Err(CallError::GroundMoved);
+            return Err(CallError::ConcurrentChange);
         };
         let goes_first = |node: &&NodeRecord| {
             node.id < self.me && node.role == NodeRole::Data && node.standing != Standing::Removed
@@ -253,7 +253,7 @@ impl Hsms for NodeHsms {
             }
             all.insert(instance.id, new);
         }
-        found(&all, instance).ok_or(CallError::GroundMoved)
+        found(&all, instance).ok_or(CallError::ConcurrentChange)
     }
 
     fn endpoints(&self, instance: &InstanceRecord) -> Vec<EndpointStatus> {

@@ -137,6 +137,14 @@ pub trait Engine: Rows + Send + Sync {
     /// Gives back the space of removed rows in a range.
     fn compact(&self, family: Family, from: &[u8], to: &[u8]);
 
+    /// Rewrites a family so that no file holds rows that were removed before this call.
+    ///
+    /// # Errors
+    /// [`Error`] when old files may remain.
+    fn scrub(&self, _family: Family) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Returns what some families take up.
     fn usage(&self, families: &[Family]) -> Usage;
 

@@ -5,8 +5,9 @@ use std::sync::OnceLock;
 
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBIteratorWithThreadMode, Direction, ErrorKind,
-    IteratorMode, Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
+    DBIteratorWithThreadMode, Direction, ErrorKind, FlushOptions, IteratorMode, Options,
+    ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 use twinkeep_core::state::Table;
 
@@ -39,6 +40,7 @@ impl Engines for RocksDb {
 /// A RocksDB database.
 pub(crate) struct Rocks {
     db: DB,
+    families: Vec<Family>,
     /// Whether what is scanned stays in the cache: not where everything is read once.
     fills_cache: bool,
     damage: OnceLock<Error>,
@@ -60,10 +62,10 @@ impl Rocks {
         families: impl IntoIterator<Item = Family>,
         options: impl Fn() -> Options,
     ) -> Result<Self, Error> {
-        let names = families.into_iter().chain([DEFAULT]);
-        let families = names.map(|name| ColumnFamilyDescriptor::new(name, options()));
-        let db = DB::open_cf_descriptors(&options(), folder, families)?;
-        Ok(Self { db, fills_cache: true, damage: OnceLock::new() })
+        let families: Vec<_> = families.into_iter().chain([DEFAULT]).collect();
+        let descriptors = families.iter().map(|name| ColumnFamilyDescriptor::new(*name, options()));
+        let db = DB::open_cf_descriptors(&options(), folder, descriptors)?;
+        Ok(Self { db, families, fills_cache: true, damage: OnceLock::new() })
     }
 
     fn look(
@@ -72,9 +74,9 @@ impl Rocks {
         mut options: Options,
     ) -> Result<Self, Error> {
         options.create_if_missing(false);
-        let names = families.into_iter().chain([DEFAULT]);
-        let db = DB::open_cf_for_read_only(&options, folder, names, false)?;
-        Ok(Self { db, fills_cache: false, damage: OnceLock::new() })
+        let families: Vec<_> = families.into_iter().chain([DEFAULT]).collect();
+        let db = DB::open_cf_for_read_only(&options, folder, &families, false)?;
+        Ok(Self { db, families, fills_cache: false, damage: OnceLock::new() })
     }
 
     /// Returns the number of the last change that was found.
@@ -170,6 +172,28 @@ impl Engine for Rocks {
 
     fn compact(&self, family: Family, from: &[u8], to: &[u8]) {
         self.db.compact_range_cf(self.family(family), Some(from), Some(to));
+    }
+
+    fn scrub(&self, family: Family) -> Result<(), Error> {
+        // A write-ahead log is deleted once every family has flushed it.
+        let all: Vec<_> = self.families.iter().map(|name| self.family(name)).collect();
+        self.db.flush_cfs_opt(&all, &FlushOptions::default())?;
+        let old_files = || -> Result<Vec<String>, Error> {
+            let live = self.db.live_files()?.into_iter();
+            Ok(live
+                .filter(|file| file.column_family_name == family)
+                .map(|file| file.name)
+                .collect())
+        };
+        let before = old_files()?;
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        self.db.compact_range_cf_opt(self.family(family), None::<&[u8]>, None::<&[u8]>, &options);
+        // The binding discards the compaction's status.
+        if old_files()?.iter().any(|name| before.contains(name)) {
+            return Err(Error::new(format!("the compaction of `{family}` left old files")));
+        }
+        Ok(())
     }
 
     fn usage(&self, families: &[Family]) -> Usage {

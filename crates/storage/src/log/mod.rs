@@ -272,6 +272,14 @@ impl LogDb {
         Ok(())
     }
 
+    /// Removes purged entries from the log's files.
+    ///
+    /// # Errors
+    /// When old files may remain.
+    pub fn scrub(&self) -> Result<(), engine::Error> {
+        self.rows.scrub(DEFAULT)
+    }
+
     /// Notes how far entries are committed. Written with the next change or at closing, without a
     /// sync of its own: what is lost of it is learned again from the leader.
     pub fn save_committed(&self, index: u64, marker: Bytes) {

@@ -90,6 +90,18 @@ impl SnapshotStore {
         self.kept.lock().clone()
     }
 
+    /// Removes all snapshots that are not newer than `keep`, except `keep` itself.
+    pub fn remove_before(&self, keep: &Arc<Snapshot>) {
+        self.kept.lock().retain(|kept| {
+            let stays =
+                Arc::ptr_eq(kept, keep) || kept.manifest().index() > keep.manifest().index();
+            if !stays {
+                kept.retire();
+            }
+            stays
+        });
+    }
+
     pub(super) fn cluster(&self) -> ClusterId {
         self.cluster
     }

@@ -7,7 +7,7 @@
 //! [`crate::LogDb::check_applied`] refuses a state that ends below it.
 //!
 //! Default column family: `0x01` cluster id (16 bytes), `0x02` applied: index (8, big-endian) and
-//! opaque bytes. Every value is a record ([`crate::record`]) under the table's number and the key.
+//! opaque bytes, `0x03` the index up to which deleted rows have left the files. Every value is a record ([`crate::record`]) under the table's number and the key.
 //!
 //! The folder has `node` (whose state it is), `active` (the name of the folder in use) and
 //! `db-<number>/`. Installing a snapshot fills the next folder, syncs it and replaces `active`: after
@@ -16,6 +16,7 @@
 mod folder;
 mod install;
 mod latest;
+mod scrub;
 mod transaction;
 mod view;
 

@@ -153,6 +153,11 @@ impl MemoryControl {
         self.commit(Proposal { actor: actor.map(caller), token: None, command })
     }
 
+    /// Writes rows directly, where commands would take too long.
+    pub(crate) fn write(&self, change: impl FnOnce(&mut Memory)) {
+        change(Arc::make_mut(&mut self.state.lock()));
+    }
+
     pub(crate) fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }

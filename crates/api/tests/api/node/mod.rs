@@ -25,7 +25,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Status};
 use twinkeep_api::arrival::Arrivals;
 use twinkeep_api::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
-use twinkeep_api::{Peer, Services};
+use twinkeep_api::{Operations, Peer, Principal};
 use twinkeep_audit::call::Call;
 use twinkeep_audit::record::Entry;
 use twinkeep_audit::{Identity as LogIdentity, Log, OpenError, Options};
@@ -41,6 +41,7 @@ use twinkeep_proto::v1::access_service_client::AccessServiceClient;
 use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
 use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
+use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
 
@@ -67,6 +68,7 @@ pub(crate) struct TestNode {
     pub(crate) clock: Arc<TestClock>,
     pub(crate) stop: CancellationToken,
     pub(crate) channel: Channel,
+    pub(crate) operations: Arc<Operations>,
     _directory: TempDir,
 }
 
@@ -118,7 +120,8 @@ impl TestNode {
             clock: clock.clone(),
             stop: stop.clone(),
         };
-        let channel = serve(&Services::new(CLUSTER, ports)).await;
+        let operations = Operations::new(CLUSTER, ports);
+        let channel = serve(&operations).await;
         let node = Self {
             control,
             vault,
@@ -128,6 +131,7 @@ impl TestNode {
             clock,
             stop,
             channel,
+            operations,
             _directory: directory,
         };
         node.control.create_instance("main", MAIN, &node.vault);
@@ -150,6 +154,10 @@ impl TestNode {
 
     pub(crate) fn keys(&self, caller: &str) -> KeyServiceClient<As> {
         KeyServiceClient::new(self.channel_as(caller))
+    }
+
+    pub(crate) fn data_keys(&self, caller: &str) -> DataKeyServiceClient<As> {
+        DataKeyServiceClient::new(self.channel_as(caller))
     }
 
     pub(crate) fn instances(&self, caller: &str) -> InstanceServiceClient<As> {
@@ -231,13 +239,13 @@ pub(crate) fn on_key(role: Role, key_id: &str) -> Grant {
     Grant { role, scope: Scope::Key(key_id.parse::<KeyId>().unwrap()) }
 }
 
-async fn serve(services: &Services) -> Channel {
+async fn serve(operations: &Arc<Operations>) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let server = Server::builder()
         .layer(Arrivals)
         .layer(InterceptorLayer::new(identify as fn(Request<()>) -> Result<Request<()>, Status>))
-        .add_routes(services.routes());
+        .add_routes(twinkeep_api::routes(operations));
     let server = twinkeep_api::reflection(server);
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
@@ -267,23 +275,34 @@ fn identify(mut request: Request<()>) -> Result<Request<()>, Status> {
     if let Some(waits) = request.metadata().get(WAITS) {
         std::thread::sleep(Duration::from_millis(waits.to_str().unwrap().parse().unwrap()));
     }
-    let certificate = request.metadata().get(HEADER).map(|value| {
-        let text = value.to_str().unwrap();
-        let identity = if text.starts_with("spiffe:") {
-            text.parse().unwrap()
-        } else {
-            Identity::Caller { cluster: CLUSTER, name: caller(text) }
-        };
-        Facts {
-            identity,
-            spki_sha256: [9; 32],
-            not_before_unix: START_MS / 1000 - 10,
-            not_after_unix: START_MS / 1000 + 3600,
-        }
-    });
-    let remote = request.remote_addr();
-    request.extensions_mut().insert(Peer { remote, certificate });
+    let name = request.metadata().get(HEADER).map_or("", |value| value.to_str().unwrap());
+    let peer = Peer { remote: request.remote_addr(), principal: principal(name) };
+    request.extensions_mut().insert(peer);
     Ok(request)
+}
+
+/// Returns what TLS would have proven about a name as [`Header`] takes it.
+pub(crate) fn principal(name: &str) -> Principal {
+    let identity = match name {
+        "" => return Principal::Anonymous,
+        uri if uri.starts_with("spiffe:") => uri.parse().unwrap(),
+        name => Identity::Caller { cluster: CLUSTER, name: caller(name) },
+    };
+    Principal::Certificate(Facts {
+        identity,
+        spki_sha256: [9; 32],
+        not_before_unix: START_MS / 1000 - 10,
+        not_after_unix: START_MS / 1000 + 3600,
+    })
+}
+
+/// Returns the reason of a failed call, or `OK`.
+pub(crate) fn reason_of<T>(result: &Result<T, Status>) -> String {
+    use tonic_types::StatusExt as _;
+    result
+        .as_ref()
+        .err()
+        .map_or_else(|| "OK".to_owned(), |status| status.get_details_error_info().unwrap().reason)
 }
 
 /// A clock that tests turn.

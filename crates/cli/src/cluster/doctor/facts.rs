@@ -83,6 +83,8 @@ pub(super) struct Own {
     pub(super) cluster_clock_ahead_ms: u64,
     /// Why its audit log accepts no records; empty while it works.
     pub(super) audit_problem: String,
+    /// Why the destruction of keys is paused, if it is.
+    pub(super) deletions_held: Option<String>,
     pub(super) audit_segments_lost: u64,
     pub(super) heartbeat_ms: u64,
     pub(super) election_min_ms: u64,

@@ -108,6 +108,7 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         cluster_version_max: answer.cluster_version_max,
         may_be_paused: answer.pauses_unknown,
         cluster_clock_ahead_ms: answer.cluster_time_unix_ms.saturating_sub(answer.unix_ms),
+        deletions_held: answer.deletion_hold.as_ref().map(|hold| hold.cause.clone()),
         audit_problem: answer.audit_problem.clone(),
         audit_segments_lost: answer.audit_segments_lost,
         heartbeat_ms: answer.heartbeat_ms.into(),
@@ -177,7 +178,14 @@ fn renewed(certificate: &v1::CertificateEnd) -> Certificate {
         whose: format!("the {} certificate", certificate.kind),
         not_after_unix: certificate.not_after_unix_s,
         notice_days: RENEWED_NOTICE_DAYS,
-        way_out: "nodes renew it by themselves: see why not in the node's messages, and runbook.md, certificate-ends",
+        way_out: match certificate.kind.as_str() {
+            "https" => {
+                "replace https.certificate-file and https.key-file, then send the node SIGHUP"
+            }
+            _ => {
+                "nodes renew it by themselves: see why not in the node's messages, and runbook.md, certificate-ends"
+            }
+        },
     }
 }
 

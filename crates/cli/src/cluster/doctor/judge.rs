@@ -70,6 +70,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(topology(facts));
     all.extend(clocks(facts));
     all.extend(cluster_clock(facts));
+    all.extend(deletions_held(facts));
     all.extend(links(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
@@ -439,6 +440,14 @@ fn cluster_clock(facts: &Facts) -> Option<Finding> {
         text,
         "if the nodes' clocks are correct now, `twinkeep cluster set-clock --yes`",
     ))
+}
+
+fn deletions_held(facts: &Facts) -> Option<Finding> {
+    let mut current =
+        facts.nodes.iter().filter_map(|node| node.own.as_ref()).filter(|own| own.is_fresh);
+    let cause = current.find_map(|own| own.deletions_held.as_ref())?;
+    let text = format!("scheduled key deletions are paused after a {cause}");
+    Some(warning("deletions-held", text, "review them with `twinkeep cluster confirm-deletions`"))
 }
 
 fn links(facts: &Facts) -> Vec<Finding> {

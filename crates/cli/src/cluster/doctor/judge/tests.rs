@@ -37,6 +37,7 @@ fn own() -> Own {
         may_be_paused: false,
         cluster_clock_ahead_ms: 0,
         audit_problem: String::new(),
+        deletions_held: None,
         audit_segments_lost: 0,
         heartbeat_ms: 50,
         election_min_ms: 150,

@@ -1,0 +1,168 @@
+//! Failures as gRPC statuses.
+
+use tonic::metadata::MetadataValue;
+use tonic::{Response, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
+use twinkeep_core::id::RequestId;
+use twinkeep_proto::metadata;
+use twinkeep_proto::v1::ErrorReason;
+
+use crate::ports::failure::Failure;
+use crate::ports::reason::code_of;
+
+/// The `domain` of every `ErrorInfo`.
+const ERROR_DOMAIN: &str = "twinkeep";
+
+/// Returns a status with the code of `reason`, and the reason as a `google.rpc.ErrorInfo` detail.
+pub(crate) fn with_reason(reason: ErrorReason, message: impl Into<String>) -> Status {
+    let name = reason.as_str_name().trim_start_matches("ERROR_REASON_");
+    let details = ErrorDetails::with_error_info(name, ERROR_DOMAIN, []);
+    Status::with_error_details(code_of(reason), message, details)
+}
+
+/// Returns the status of a failure, with its metadata.
+pub(crate) fn status(failure: Failure) -> Status {
+    let mut status = with_reason(failure.reason, failure.message);
+    let headers = status.metadata_mut();
+    headers.insert(metadata::REQUEST_ID, id_value(failure.request));
+    if let Some(leader) = failure.leader {
+        let address = MetadataValue::try_from(leader.to_string());
+        headers.insert(metadata::LEADER, address.expect("an address is written in visible ASCII"));
+    }
+    if let Some(after) = failure.retry_after {
+        headers.insert(metadata::PUSHBACK_MS, MetadataValue::from(after.as_millis() as u64));
+    } else if failure.is_permanent_limit {
+        // A negative pushback stops gRPC's built-in retries (gRFC A6), which otherwise repeat RESOURCE_EXHAUSTED.
+        headers.insert(metadata::PUSHBACK_MS, MetadataValue::from_static("-1"));
+    }
+    if failure.not_done {
+        headers.insert(metadata::NOT_DONE, MetadataValue::from_static("1"));
+    }
+    status
+}
+
+/// Converts the result of a call.
+pub(crate) fn respond<T>(result: Result<(RequestId, T), Failure>) -> Result<Response<T>, Status> {
+    result.map(|(request, response)| tagged(Response::new(response), request)).map_err(status)
+}
+
+/// Puts the request's id on an answer.
+fn tagged<T>(mut answer: Response<T>, request: RequestId) -> Response<T> {
+    answer.metadata_mut().insert(metadata::REQUEST_ID, id_value(request));
+    answer
+}
+
+fn id_value(request: RequestId) -> MetadataValue<tonic::metadata::Ascii> {
+    let value = MetadataValue::try_from(request.to_string());
+    let mut value = value.expect("an id is written in hex digits");
+    // Not secret, but never the same again: HPACK is to waste no room of its table on it (RFC 7541, 7.1.3).
+    value.set_sensitive(true);
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+    use twinkeep_core::access::Permission;
+    use twinkeep_core::state::Fault;
+    use twinkeep_crypto::{Error as BackendError, Unavailable};
+    use twinkeep_proto::v1::method;
+
+    use super::*;
+    use crate::ports::error::CallError;
+    use crate::ports::failure::{item_error, name, number};
+    use crate::ports::{ControlError, Leader, VaultError};
+
+    fn status(
+        error: &CallError,
+        request: RequestId,
+        method: method::Method,
+        leader: Option<Leader>,
+    ) -> Status {
+        super::status(Failure::new(error, request, method, leader))
+    }
+
+    const REQUEST: RequestId = RequestId::from_bytes([7; 16]);
+
+    fn leader() -> Leader {
+        let node = twinkeep_core::id::NodeId::FIRST;
+        Leader { node, address: "127.0.1.11:7101".parse().unwrap() }
+    }
+
+    #[test]
+    fn failure_inside_reaches_the_caller_as_fixed_text() {
+        let error = CallError::State(Fault::new("row 7 of table `keys` is damaged"));
+        let status = status(&error, REQUEST, method::ENCRYPT, Some(leader()));
+        assert_eq!(status.code(), Code::Internal);
+        let expected = format!("the service failed; tell its operator the request id {REQUEST}");
+        assert_eq!(status.message(), expected);
+        assert!(status.metadata().get(metadata::LEADER).is_none());
+    }
+
+    /// By that time clients tell a node that lacks its HSM from one that is failing.
+    #[test]
+    fn hsm_that_is_away_or_lacks_the_key_is_unavailable_with_a_time_to_retry() {
+        for why in [Unavailable::Unreachable("gone".into()), Unavailable::KeyNotFound] {
+            let error = CallError::Backend(BackendError::Unavailable(why));
+            let status = status(&error, REQUEST, method::ENCRYPT, None);
+            assert_eq!(status.code(), Code::Unavailable);
+            assert!(status.metadata().contains_key(metadata::PUSHBACK_MS));
+        }
+    }
+
+    #[test]
+    fn unavailable_names_the_leader_and_every_status_the_request() {
+        let error = CallError::Control(ControlError::NoLeader);
+        let status = status(&error, REQUEST, method::CREATE_KEY, Some(leader()));
+        assert_eq!(status.code(), Code::Unavailable);
+        assert_eq!(status.metadata().get(metadata::LEADER).unwrap(), "127.0.1.11:7101");
+        assert_eq!(status.metadata().get(metadata::REQUEST_ID).unwrap(), &*REQUEST.to_string());
+    }
+
+    #[test]
+    fn change_that_was_never_proposed_is_vouched_for_and_one_of_unknown_end_is_not() {
+        let vouched = |error| {
+            let status = status(&CallError::Control(error), REQUEST, method::CREATE_KEY, None);
+            status.metadata().contains_key(metadata::NOT_DONE)
+        };
+        assert!(vouched(ControlError::NoLeader));
+        assert!(vouched(ControlError::Sealed));
+        assert!(vouched(ControlError::Busy { waiting: 1 }));
+        assert!(vouched(ControlError::Stopping));
+        assert!(!vouched(ControlError::Unknown));
+        assert!(!vouched(ControlError::Lagging { wanted: 2, applied: 1 }));
+        let sealed = CallError::Vault(VaultError::Sealed);
+        let status = status(&sealed, REQUEST, method::CREATE_KEY, None);
+        assert!(status.metadata().contains_key(metadata::NOT_DONE));
+    }
+
+    /// Only the leader can hand over before it is taken out, and a client sends a removal on only if it surely has not begun.
+    #[test]
+    fn removal_of_the_leader_is_sent_on_to_it() {
+        let answer = |error: ControlError| {
+            let error = CallError::Cluster(error.into());
+            status(&error, REQUEST, method::REMOVE_NODE, Some(leader()))
+        };
+        let sent_on = answer(ControlError::AskLeader(leader().node));
+        assert_eq!(sent_on.metadata().get(metadata::LEADER).unwrap(), "127.0.1.11:7101");
+        assert!(sent_on.metadata().contains_key(metadata::NOT_DONE));
+        // A removal that has lost its leader may have begun.
+        assert!(!answer(ControlError::NoLeader).metadata().contains_key(metadata::NOT_DONE));
+    }
+
+    #[test]
+    fn item_of_a_batch_has_the_code_and_text_of_the_call_alone() {
+        let error = CallError::Denied(Permission::Sign);
+        let item = item_error(&error, REQUEST, method::SIGN_BATCH);
+        let alone = status(&error, REQUEST, method::SIGN, None);
+        assert_eq!((item.code, &*item.message), (alone.code() as i32, alone.message()));
+    }
+
+    #[test]
+    fn names_of_codes_lead_back_to_their_numbers() {
+        for code in (0..=16).map(Code::from_i32) {
+            assert_eq!(number(name(code)), code as i32);
+        }
+        assert_eq!(number(twinkeep_audit::call::UNANSWERED), 2);
+    }
+}

@@ -1,0 +1,264 @@
+//! Callers: `twinkeep.v1.AccessService`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use twinkeep_core::access::{Grant, Resource, Role, Scope};
+use twinkeep_core::command::Command;
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{Binding, Record as _, Token};
+use twinkeep_proto::v1;
+
+use crate::handlers::convert;
+use crate::pipeline::change::{Changes, Done, Effect, strange};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::{
+    CERTIFICATE_LIFE_DEFAULT, CERTIFICATE_LIFE_MAX, CHANGE_ATTEMPTS_MAX, CSR_BYTES_MAX, check,
+};
+use crate::ports::reference::{InstanceRef, KeyRef};
+use crate::ports::wire::Wire as _;
+use crate::ports::{CallerIssuer, Ports, Reached};
+use crate::state::page;
+
+/// `twinkeep.v1.AccessService`.
+pub(crate) struct Access {
+    changes: Changes,
+    issuer: Arc<dyn CallerIssuer>,
+}
+
+impl Access {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self { changes: Changes::new(ports), issuer: Arc::clone(&ports.issuer) }
+    }
+}
+
+impl Handle<op::IssueCallerCertificate> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::IssueCallerCertificate>,
+        request: &v1::IssueCallerCertificateRequest,
+    ) -> Result<v1::IssueCallerCertificateResponse, CallError> {
+        let caller = field::parse("caller", &request.caller)?;
+        check("csr_pem", request.csr_pem.len(), CSR_BYTES_MAX, "send one request with one key")?;
+        let lifetime = lifetime(request.lifetime_s)?;
+        // On the whole cluster: whoever names callers can become any of them.
+        call.on_cluster()?;
+        let view = self.changes.control().view();
+        let issued = self.issuer.issue(&*view, &caller, &request.csr_pem, lifetime)?;
+        // Nothing replicated is asked for: a node that is cut off would go on to issue for an administrator who is none any more.
+        self.changes.still_allowed(call).await?;
+        Ok(v1::IssueCallerCertificateResponse {
+            certificate_chain_pem: issued.certificate_chain_pem,
+            endpoint_trust_pem: issued.endpoint_trust_pem,
+            not_after_unix_ms: issued.not_after_unix_ms,
+            state_index: 0,
+        })
+    }
+}
+
+fn lifetime(seconds: u64) -> Result<Duration, Invalid> {
+    match Duration::from_secs(seconds) {
+        Duration::ZERO => Ok(CERTIFICATE_LIFE_DEFAULT),
+        lifetime if lifetime <= CERTIFICATE_LIFE_MAX => Ok(lifetime),
+        _ => {
+            let range = "a certificate holds for 397 days (34300800 s) at most; renew it in time";
+            Err(Invalid::OutOfRange { field: "lifetime_s", number: seconds, range })
+        }
+    }
+}
+
+impl Handle<op::GrantRoles> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::GrantRoles>,
+        request: &v1::GrantRolesRequest,
+    ) -> Result<v1::GrantRolesResponse, CallError> {
+        let grants = grants(call, &request.grants)?;
+        let add = |held: Vec<Grant>| held.into_iter().chain(grants.iter().copied()).collect();
+        let change = Change {
+            caller: field::parse("caller", &request.caller)?,
+            expected_revision: request.expected_revision,
+            grants: &grants,
+            token: self.changes.token::<op::GrantRoles>(request)?,
+        };
+        let (binding, reached) = self.set(call, &change, add).await?;
+        let (binding, durability) = (Some(binding), convert::durability(reached));
+        Ok(v1::GrantRolesResponse { binding, durability, state_index: reached.index })
+    }
+}
+
+impl Handle<op::RevokeRoles> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::RevokeRoles>,
+        request: &v1::RevokeRolesRequest,
+    ) -> Result<v1::RevokeRolesResponse, CallError> {
+        let grants = grants(call, &request.grants)?;
+        let take = |held: Vec<Grant>| held.into_iter().filter(|g| !grants.contains(g)).collect();
+        let change = Change {
+            caller: field::parse("caller", &request.caller)?,
+            expected_revision: request.expected_revision,
+            grants: &grants,
+            token: self.changes.token::<op::RevokeRoles>(request)?,
+        };
+        let admin = Grant { role: Role::Admin, scope: Scope::Cluster };
+        if change.caller == *call.caller() && grants.contains(&admin) {
+            call.on_cluster()?;
+            return Err(CallError::OwnAdmin);
+        }
+        let (binding, reached) = self.set(call, &change, take).await?;
+        // Keys differ in how long they are used on a stale node; none is for longer than this.
+        let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere(call, reached, grace).await?;
+        Ok(v1::RevokeRolesResponse {
+            binding: Some(binding),
+            effective_everywhere,
+            pending_in,
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+/// A change of what a caller holds.
+struct Change<'a> {
+    caller: CallerName,
+    /// 0 for any.
+    expected_revision: u64,
+    /// What is given or taken.
+    grants: &'a [Grant],
+    /// Keeps a repetition that comes late from undoing what others have changed since.
+    token: Option<Token>,
+}
+
+impl Access {
+    /// Sets what a caller holds, by what it holds now.
+    async fn set<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        change: &Change<'_>,
+        becomes: impl Fn(Vec<Grant>) -> Vec<Grant> + Send + Sync,
+    ) -> Result<(v1::RoleBinding, Reached), CallError> {
+        for grant in change.grants {
+            self.reach(call, grant.scope)?;
+        }
+        let explicit = field::revision(change.expected_revision);
+        let mut attempt = 1;
+        loop {
+            let held = Binding::load(&*self.changes.control().view(), &change.caller)?;
+            let expected = held.as_ref().map(|held| held.revision);
+            if explicit.is_some() && explicit != expected {
+                // Perhaps by this very request. Otherwise what is held here must not be written over what was held there.
+                let earlier = self.changes.earlier(call, change.token.as_ref()).await?;
+                let mismatch = Refusal::RevisionMismatch { expected: explicit, found: expected };
+                return self.set_by(call, earlier.ok_or(mismatch)?);
+            }
+            let grants = becomes(held.map(|held| held.grants).unwrap_or_default());
+            let caller = change.caller.clone();
+            let command = Command::SetBinding { caller, grants, expected };
+            match self.changes.propose(call, change.token.clone(), command).await? {
+                Done::Refused(Refusal::RevisionMismatch { .. }, reached)
+                    if explicit.is_none() && attempt < CHANGE_ATTEMPTS_MAX =>
+                {
+                    attempt += 1;
+                    call.draft().retried();
+                    self.changes.caught_up(call, reached).await?;
+                }
+                done => return self.set_by(call, done),
+            }
+        }
+    }
+
+    fn set_by<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        done: Done,
+    ) -> Result<(v1::RoleBinding, Reached), CallError> {
+        let (applied, reached) = done.applied()?;
+        let Applied::Binding(binding) = applied else { return Err(strange(applied)) };
+        Ok((self.shown(call, *binding), reached))
+    }
+
+    /// Authorises a change of grants in a scope: an admin of one instance gives and takes roles there, not
+    /// elsewhere.
+    fn reach<O: Operation>(&self, call: &Entered<O>, scope: Scope) -> Result<(), CallError> {
+        match scope {
+            Scope::Cluster => call.on_cluster().map(|_| ()),
+            Scope::Instance(instance) => call.on_instance(instance).map(|_| ()),
+            Scope::Key(key) => call.on_key(key).map(|_| ()),
+        }
+    }
+
+    /// Returns those grants of a caller that lie in the reach of the one who asks.
+    fn shown<O: Operation>(&self, call: &Entered<O>, mut binding: Binding) -> v1::RoleBinding {
+        if !call.sees(Resource::Cluster) {
+            binding.grants.retain(|grant| match grant.scope {
+                Scope::Cluster => false,
+                Scope::Instance(instance) => call.sees(Resource::Instance(instance)),
+                Scope::Key(id) => {
+                    let key = call.records().key(id).ok().flatten();
+                    key.is_some_and(|key| call.sees(Resource::Key(key.instance, id)))
+                }
+            });
+        }
+        convert::binding(&binding)
+    }
+}
+
+fn grants<O: Operation>(call: &Entered<O>, wire: &[v1::Grant]) -> Result<Vec<Grant>, CallError> {
+    if wire.is_empty() {
+        return Err(Invalid::Missing { field: "grants", way_out: "give at least one" }.into());
+    }
+    check("grants", wire.len(), Binding::GRANTS_MAX, "a caller cannot hold more")?;
+    wire.iter().map(|wire| grant(call, wire)).collect()
+}
+
+/// Reads a grant. A name or alias is resolved now; the grant does not follow it later.
+fn grant<O: Operation>(call: &Entered<O>, wire: &v1::Grant) -> Result<Grant, CallError> {
+    let role = Role::required("role", wire.role)?;
+    let scope = match (wire.instance_id.as_str(), wire.key_id.as_str()) {
+        ("", "") => Scope::Cluster,
+        (instance, "") => Scope::Instance(match field::parse("instance_id", instance)? {
+            InstanceRef::Id(id) => id,
+            name => call.on_instance(name)?.resource().id,
+        }),
+        ("", key) => Scope::Key(match field::key("key_id", key)? {
+            KeyRef::Id(id) => id,
+            alias => call.on_key(alias)?.resource().id,
+        }),
+        _ => {
+            let way_out = "a key implies its instance: leave instance_id empty";
+            return Err(Invalid::Both { one: "instance_id", other: "key_id", way_out }.into());
+        }
+    };
+    Ok(Grant { role, scope })
+}
+
+impl Handle<op::ListRoleBindings> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListRoleBindings>,
+        request: &v1::ListRoleBindingsRequest,
+    ) -> Result<v1::ListRoleBindingsResponse, CallError> {
+        let size = field::page_size(request.page_size)?;
+        let after = match request.page_token.as_str() {
+            "" => None,
+            text => Some(field::parse::<CallerName>("page_token", text)?),
+        };
+        call.on_cluster()?;
+        let view = self.changes.control().view();
+        let token = |binding: &Binding| binding.caller.to_string();
+        let page = page::read(&*view, after.as_ref(), size, |_| true, token)?;
+        Ok(v1::ListRoleBindingsResponse {
+            bindings: page.shown.iter().map(convert::binding).collect(),
+            next_page_token: page.next_token,
+            state_index: 0,
+        })
+    }
+}

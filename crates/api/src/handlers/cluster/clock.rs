@@ -1,0 +1,70 @@
+//! SetClusterClock.
+
+use std::time::Duration;
+
+use twinkeep_core::apply::now_ms;
+use twinkeep_core::command::Command;
+use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::topology::NodeRole;
+use twinkeep_proto::v1;
+
+use super::Cluster;
+use crate::handlers::convert;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Entered, Handle};
+use crate::ports::Diagnosis;
+use crate::ports::error::CallError;
+
+/// Clocks within this distance agree. Leaders use the same bound before they advance the replicated clock.
+const APART_MS_MAX: u64 = 5_000;
+/// An older reading of a peer's clock is ignored.
+const READING_MAX: Duration = Duration::from_secs(5);
+
+impl Handle<op::SetClusterClock> for Cluster {
+    async fn handle(
+        &self,
+        call: &Entered<op::SetClusterClock>,
+        _: &v1::SetClusterClockRequest,
+    ) -> Result<v1::SetClusterClockResponse, CallError> {
+        call.on_cluster()?;
+        self.changes.still_allowed(call).await?;
+        let control = self.changes.control();
+        control.catch_up(call.deadline()).await?;
+        let mut reached = control.acknowledged(call.deadline()).await?;
+        let from_unix_ms = now_ms(&*control.view())?;
+        let machine = self.cluster.diagnose();
+        let mut to_unix_ms = from_unix_ms;
+        if from_unix_ms > machine.unix_ms.saturating_add(APART_MS_MAX) {
+            self.changes.cluster_from(ClusterVersion::SET_CLOCK)?;
+            self.check_agreement(&machine)?;
+            to_unix_ms = machine.unix_ms;
+            let command = Command::SetClock { unix_ms: to_unix_ms, expected_ms: from_unix_ms };
+            (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
+            tracing::warn!(from_unix_ms, to_unix_ms, "the replicated clock was set back");
+        }
+        Ok(v1::SetClusterClockResponse {
+            from_unix_ms,
+            to_unix_ms,
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Cluster {
+    /// Refuses while another data node's clock differs from this one. A clock that is behind would revive expired orders.
+    fn check_agreement(&self, machine: &Diagnosis) -> Result<(), CallError> {
+        for peer in machine.peers.iter().filter(|peer| peer.read_ago <= READING_MAX) {
+            let record = NodeRecord::load(&*self.changes.control().view(), &peer.node)?;
+            let apart_ms = peer.clock_ahead_ms.unsigned_abs();
+            if apart_ms > APART_MS_MAX && record.is_some_and(|record| record.role == NodeRole::Data)
+            {
+                return Err(CallError::ClocksDisagree {
+                    node: peer.node,
+                    seconds: apart_ms / 1000,
+                });
+            }
+        }
+        Ok(())
+    }
+}

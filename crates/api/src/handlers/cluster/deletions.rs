@@ -1,0 +1,49 @@
+//! The deletion hold: showing it, and ConfirmKeyDeletions.
+
+use twinkeep_core::lifecycle::{Change, Due, Hold, Task};
+use twinkeep_core::record::Record as _;
+use twinkeep_core::state::{Fault, Read};
+use twinkeep_proto::v1;
+
+use super::Cluster;
+use crate::handlers::convert;
+use crate::pipeline::{Entered, Handle, operation as op};
+use crate::ports::error::CallError;
+
+const LISTED_MAX: usize = 1000;
+
+impl Handle<op::ConfirmKeyDeletions> for Cluster {
+    async fn handle(
+        &self,
+        call: &Entered<op::ConfirmKeyDeletions>,
+        request: &v1::ConfirmKeyDeletionsRequest,
+    ) -> Result<v1::ConfirmKeyDeletionsResponse, CallError> {
+        call.on_cluster()?;
+        let confirm = Change::ConfirmDeletions(request.hold_id);
+        let (_, reached) = self.changes.propose(call, None, confirm.into()).await?.applied()?;
+        Ok(v1::ConfirmKeyDeletionsResponse {
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+pub(super) fn hold(state: &dyn Read) -> Result<Option<v1::DeletionHold>, Fault> {
+    let Some(hold) = Hold::load(state, &())? else { return Ok(None) };
+    let mut held = Vec::new();
+    for task in Task::HELD {
+        held.extend(Due::page(state, task, None, LISTED_MAX + 1)?);
+    }
+    held.sort_by_key(|due| due.at_ms);
+    let shown = |due: &Due| v1::HeldKey {
+        key_id: due.key.to_string(),
+        due_unix_ms: due.at_ms,
+        expiry: due.task == Task::ExpireMaterial,
+    };
+    Ok(Some(v1::DeletionHold {
+        hold_id: hold.id,
+        cause: hold.cause.to_string(),
+        keys: held.iter().take(LISTED_MAX).map(shown).collect(),
+        more_keys: held.len() > LISTED_MAX,
+    }))
+}

@@ -1,0 +1,39 @@
+//! SaveSnapshot.
+
+use futures::{StreamExt as _, stream};
+use twinkeep_proto::v1;
+
+use super::Cluster;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Answers, Entered, HandleStream};
+use crate::ports::error::CallError;
+use crate::ports::{ClusterError, SavedSnapshot};
+
+impl HandleStream<op::SaveSnapshot> for Cluster {
+    async fn open(
+        &self,
+        call: &Entered<op::SaveSnapshot>,
+        _: &v1::SaveSnapshotRequest,
+    ) -> Result<Answers<op::SaveSnapshot>, CallError> {
+        call.on_cluster()?;
+        let saved = self.cluster.save_snapshot(call.deadline()).await?;
+        let SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, data } = saved;
+        let about = v1::SavedSnapshot {
+            cluster_id: cluster.to_string(),
+            incarnation: incarnation.get(),
+            index,
+            saved_unix_ms: saved_ms,
+            bytes,
+        };
+        let first = v1::SaveSnapshotResponse {
+            snapshot: Some(about),
+            data: bytes::Bytes::new(),
+            state_index: index,
+        };
+        let rest = data.map(move |data| match data {
+            Ok(data) => Ok(v1::SaveSnapshotResponse { snapshot: None, data, state_index: index }),
+            Err(failed) => Err(ClusterError::Failed(failed.into()).into()),
+        });
+        Ok(stream::once(async { Ok(first) }).chain(rest).boxed())
+    }
+}

@@ -1,0 +1,40 @@
+//! RaiseClusterVersion.
+
+use twinkeep_core::record::ClusterVersion;
+use twinkeep_proto::v1;
+
+use super::Cluster;
+use crate::handlers::convert;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Entered, Handle};
+use crate::ports::Raised;
+use crate::ports::error::{CallError, Invalid};
+
+impl Handle<op::RaiseClusterVersion> for Cluster {
+    async fn handle(
+        &self,
+        call: &Entered<op::RaiseClusterVersion>,
+        request: &v1::RaiseClusterVersionRequest,
+    ) -> Result<v1::RaiseClusterVersionResponse, CallError> {
+        call.on_cluster()?;
+        let to = match request.to {
+            0 => None,
+            to if to <= ClusterVersion::NEWEST.0 => Some(ClusterVersion(to)),
+            to => {
+                let (field, number) = ("to", u64::from(to));
+                let range =
+                    "this node understands no such version; 0 takes the newest that it does";
+                return Err(Invalid::OutOfRange { field, number, range }.into());
+            }
+        };
+        self.changes.still_allowed(call).await?;
+        let raised = self.cluster.raise_version(call.caller(), to, call.deadline()).await?;
+        let Raised { from, to, reached } = raised;
+        Ok(v1::RaiseClusterVersionResponse {
+            from: from.0,
+            to: to.0,
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! Records as callers see them.
+
+use twinkeep_core::access as core_access;
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::lifecycle::{AliasName, Task};
+use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Origin};
+use twinkeep_core::replication::{Durability, Mode};
+use twinkeep_core::tag::Tags;
+use twinkeep_proto::v1;
+
+use crate::ports::wire::Wire as _;
+use crate::ports::{Reached, ReplicationStatus};
+
+/// Returns a key version as callers see it.
+pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {
+    v1::KeyVersion {
+        version_id: version.id.to_string(),
+        number: version.number.get(),
+        created_unix_ms: version.created_ms,
+        origin: i32::from(match version.origin {
+            None => v1::Origin::Software,
+            Some(Origin::Hsm) => v1::Origin::Hsm,
+            Some(Origin::External) => v1::Origin::External,
+        }),
+    }
+}
+
+/// Returns a key as callers see it.
+pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
+    v1::Key {
+        key_id: key.id.to_string(),
+        instance_id: key.instance.to_string(),
+        spec: key.spec.to_wire(),
+        usage: key.usage.to_wire(),
+        state: key.state.to_wire(),
+        description: key.description.as_str().to_owned(),
+        created_unix_ms: key.created_ms,
+        revision: key.revision.get(),
+        primary_version: Some(key_version(primary)),
+        algorithms: algorithms(key),
+        when_stale: key.when_stale.map(when_stale),
+        aliases: key.lifecycle.aliases.keys().map(ToString::to_string).collect(),
+        tags: tags(&key.lifecycle.tags),
+        rotation_period_days: key.lifecycle.rotation.map_or(0, |rotation| rotation.period_days),
+        next_rotation_unix_ms: Task::Rotate.due_ms(key).unwrap_or(0),
+        deletion_protection: key.lifecycle.protected,
+        deletion_unix_ms: key.lifecycle.deletion_ms.unwrap_or(0),
+        material_expires_unix_ms: key.lifecycle.material_expires_ms.unwrap_or(0),
+    }
+}
+
+pub(crate) fn tags(tags: &Tags) -> Vec<v1::Tag> {
+    tags.iter()
+        .map(|(key, value)| v1::Tag {
+            key: key.as_str().to_owned(),
+            value: value.as_str().to_owned(),
+        })
+        .collect()
+}
+
+/// Returns an alias of a key, if the key has it.
+pub(crate) fn alias(key: &KeyRecord, name: &AliasName) -> Option<v1::Alias> {
+    key.lifecycle.aliases.get(name).map(|times| v1::Alias {
+        alias: name.to_string(),
+        instance_id: key.instance.to_string(),
+        key_id: key.id.to_string(),
+        created_unix_ms: times.created_ms,
+        updated_unix_ms: times.updated_ms,
+    })
+}
+
+/// Returns the algorithms of a key, the default first.
+pub(crate) fn algorithms(key: &KeyRecord) -> Vec<i32> {
+    key.spec.algorithms(key.usage).iter().map(|algorithm| algorithm.to_wire()).collect()
+}
+
+/// Returns an instance as callers see it.
+pub(crate) fn instance(instance: &InstanceRecord) -> v1::Instance {
+    v1::Instance {
+        instance_id: instance.id.to_string(),
+        name: instance.name.to_string(),
+        r#type: instance.kind.to_wire(),
+        created_unix_ms: instance.created_ms,
+        revision: instance.revision.get(),
+        status: instance.status.to_wire(),
+        when_stale: instance.when_stale.map(when_stale),
+    }
+}
+
+/// Returns a grant as callers see it.
+pub(crate) fn grant(grant: &core_access::Grant) -> v1::Grant {
+    let mut out = v1::Grant { role: grant.role.to_wire(), ..Default::default() };
+    match grant.scope {
+        core_access::Scope::Cluster => {}
+        core_access::Scope::Instance(instance) => out.instance_id = instance.to_string(),
+        core_access::Scope::Key(key) => out.key_id = key.to_string(),
+    }
+    out
+}
+
+/// Returns a role binding as callers see it.
+pub(crate) fn binding(binding: &Binding) -> v1::RoleBinding {
+    v1::RoleBinding {
+        caller: binding.caller.to_string(),
+        grants: binding.grants.iter().map(grant).collect(),
+        revision: binding.revision.get(),
+    }
+}
+
+/// Returns where a change is on disk, as it stands on the wire.
+pub(crate) fn durability(reached: Reached) -> i32 {
+    reached.durability.map_or(v1::Durability::Unspecified as i32, Durability::to_wire)
+}
+
+pub(crate) fn replication(status: &ReplicationStatus, usable_up_to: u64) -> v1::Replication {
+    let mode = match status.mode {
+        Mode::Sync => v1::ReplicationMode::Sync,
+        Mode::Degraded { .. } => v1::ReplicationMode::Degraded,
+        Mode::Recovering { .. } => v1::ReplicationMode::Recovering,
+    };
+    v1::Replication {
+        mode: mode.into(),
+        zone: status.mode.missing().map(ToString::to_string).unwrap_or_default(),
+        since_unix_ms: status.since_ms,
+        revision: status.revision,
+        usable_up_to,
+        zone_complete_until_unix_ms: status.zone_complete_until_ms.unwrap_or(0),
+    }
+}
+
+fn when_stale(choice: WhenStale) -> v1::WhenStale {
+    use v1::when_stale::Choice;
+    let choice = match choice {
+        WhenStale::FailClosed => Choice::FailClosed(v1::FailClosed {}),
+        WhenStale::Grace { seconds } => Choice::GraceS(seconds),
+    };
+    v1::WhenStale { choice: Some(choice) }
+}

@@ -1,0 +1,77 @@
+//! GenerateAndExportDataKey, ExportDataKey.
+
+use twinkeep_core::key::Algorithm;
+use twinkeep_crypto::export::Recipient;
+use twinkeep_proto::v1;
+
+use super::Crypto;
+use super::encrypt::{Sealed, check_ciphertext};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::CallError;
+use crate::ports::field::{self, ContextFields};
+use crate::ports::wire::Wire as _;
+
+impl Handle<op::GenerateAndExportDataKey> for Crypto {
+    async fn handle(
+        &self,
+        call: &Entered<op::GenerateAndExportDataKey>,
+        request: &v1::GenerateAndExportDataKeyRequest,
+    ) -> Result<v1::GenerateAndExportDataKeyResponse, CallError> {
+        let context =
+            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+        let recipient = recipient(call, &request.public_key_der, request.wrapping_algorithm)?;
+        let (key, ready) =
+            self.data_key(call, &request.key_id, request.length_bytes, &context).await?;
+        Ok(v1::GenerateAndExportDataKeyResponse {
+            exported_data_key: recipient.encrypt(&key.plaintext)?.into(),
+            ciphertext: key.ciphertext.into(),
+            key_id: ready.key_id(),
+            key_version_id: ready.version_id(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::ExportDataKey> for Crypto {
+    async fn handle(
+        &self,
+        call: &Entered<op::ExportDataKey>,
+        request: &v1::ExportDataKeyRequest,
+    ) -> Result<v1::ExportDataKeyResponse, CallError> {
+        check_ciphertext(&request.ciphertext)?;
+        let context =
+            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+        let recipient = recipient(call, &request.public_key_der, request.wrapping_algorithm)?;
+        let sealed = Sealed {
+            field: "key_id",
+            key_id: &request.key_id,
+            version_id: "",
+            ciphertext: &request.ciphertext,
+            context,
+            algorithm: Algorithm::SymmetricDefault.to_wire(),
+        };
+        let (plaintext, ready) = self.open(call, sealed).await?;
+        Ok(v1::ExportDataKeyResponse {
+            exported_data_key: recipient.encrypt(&plaintext)?.into(),
+            key_id: ready.key_id(),
+            key_version_id: ready.version_id(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+}
+
+/// Parses the recipient's key, and names it in the audit record.
+fn recipient<O: Operation>(
+    call: &Entered<O>,
+    der: &[u8],
+    algorithm: i32,
+) -> Result<Recipient, CallError> {
+    let algorithm =
+        Algorithm::optional("wrapping_algorithm", algorithm)?.unwrap_or(Algorithm::RsaOaepSha256);
+    let recipient = Recipient::new(der, algorithm)?;
+    call.draft().tell(|about| about.detail("recipient", recipient.fingerprint()));
+    Ok(recipient)
+}

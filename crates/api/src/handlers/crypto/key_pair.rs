@@ -1,0 +1,90 @@
+//! GenerateDataKeyPair, with and without the plaintext.
+
+use bytes::Bytes;
+use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
+use twinkeep_crypto::{Call, Generated, Material};
+use twinkeep_envelope::Context;
+use twinkeep_proto::v1;
+use zeroize::Zeroizing;
+
+use super::Crypto;
+use crate::handlers::material::new_template;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field::{self, ContextFields};
+use crate::ports::wire::Wire as _;
+
+impl Handle<op::GenerateDataKeyPair> for Crypto {
+    async fn handle(
+        &self,
+        call: &Entered<op::GenerateDataKeyPair>,
+        request: &v1::GenerateDataKeyPairRequest,
+    ) -> Result<v1::GenerateDataKeyPairResponse, CallError> {
+        let context =
+            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+        self.key_pair(call, &request.key_id, request.key_pair_spec, &context).await
+    }
+}
+
+impl Handle<op::GenerateDataKeyPairWithoutPlaintext> for Crypto {
+    async fn handle(
+        &self,
+        call: &Entered<op::GenerateDataKeyPairWithoutPlaintext>,
+        request: &v1::GenerateDataKeyPairWithoutPlaintextRequest,
+    ) -> Result<v1::GenerateDataKeyPairWithoutPlaintextResponse, CallError> {
+        let context =
+            field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
+        let pair = self.key_pair(call, &request.key_id, request.key_pair_spec, &context).await?;
+        Ok(v1::GenerateDataKeyPairWithoutPlaintextResponse {
+            public_key_der: pair.public_key_der,
+            private_key_ciphertext: pair.private_key_ciphertext,
+            key_id: pair.key_id,
+            key_version_id: pair.key_version_id,
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+}
+
+impl Crypto {
+    async fn key_pair<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key_id: &str,
+        spec: i32,
+        context: &Context<'_>,
+    ) -> Result<v1::GenerateDataKeyPairResponse, CallError> {
+        let spec = KeySpec::required("key_pair_spec", spec)?;
+        if !spec.is_asymmetric() {
+            let problem = format!(
+                "{spec} is symmetric; give an RSA, EC or ED25519 spec, or call GenerateDataKey"
+            );
+            return Err(Invalid::Text { field: "key_pair_spec", problem }.into());
+        }
+        // Before the generation, which can take seconds.
+        call.on_key(field::key("key_id", key_id)?)?.check_enabled()?;
+        let (limit, template) = (
+            Call::until(call.deadline()).of(call.share()),
+            new_template(spec, KeyUsage::SignVerify)?,
+        );
+        let Generated { material: Material::Sealable(private_key), public_key: Some(public_key) } =
+            self.backends.software.generate(limit, &template).await?
+        else {
+            return Err(CallError::Missing("the generated key pair".to_owned()));
+        };
+        let private_key = Zeroizing::new(private_key.danger_expose().to_vec());
+        let (ciphertext, ready) = self
+            .seal(call, key_id, Algorithm::SymmetricDefault.to_wire(), &private_key, context)
+            .await?;
+        Ok(v1::GenerateDataKeyPairResponse {
+            public_key_der: public_key.as_der().to_vec().into(),
+            private_key_ciphertext: ciphertext.into(),
+            private_key_plaintext: Bytes::from_owner(private_key),
+            key_id: ready.key_id(),
+            key_version_id: ready.version_id(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! Use of keys: `twinkeep.v1.CryptoService`.
+//!
+//! Every handler checks sizes and checksums, authorizes the key, opens it with [`Crypto::ready`], and calls the backend. The
+//! pipeline then rechecks the key.
+
+mod data_key;
+mod encrypt;
+mod export;
+mod key_pair;
+mod mac;
+mod public_key;
+mod random;
+mod sign;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
+use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
+use twinkeep_core::key::{Algorithm, KeyUsage};
+use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
+use twinkeep_crypto::{Call, KeyHandle};
+
+use super::objects::{EncryptionCounter, may_exist_elsewhere};
+use crate::pipeline::operation::Operation;
+use crate::pipeline::{Authorized, Entered};
+use crate::ports::error::CallError;
+use crate::ports::limits::{
+    CATCH_UPS_MAX, DURABLE_WAIT_MAX, DURABLE_WAITS_MAX, KEY_VERSIONS_MAX, Work, cost,
+};
+use crate::ports::wire::Wire as _;
+use crate::ports::{Backend, Backends, Freshness, Ports, field};
+use crate::state::records::Cached;
+
+/// `twinkeep.v1.CryptoService`. Cheap to clone: each stream has one.
+#[derive(Clone)]
+pub(crate) struct Crypto {
+    backends: Backends,
+    counter: Arc<EncryptionCounter>,
+    /// CallerPermits for calls that wait until their key may be used.
+    durable_waits: Arc<Semaphore>,
+    /// Bounds the work that ciphertexts with unknown versions cause on the leader.
+    catch_ups: Arc<Semaphore>,
+}
+
+/// What a call wants of a key.
+struct Want<'a> {
+    usage: KeyUsage,
+    version: Version<'a>,
+    /// On the wire; 0 takes the key's default.
+    algorithm: i32,
+    work: Work,
+}
+
+/// Which version of a key a call wants.
+#[derive(Clone, Copy)]
+enum Version<'a> {
+    Primary,
+    /// As on the wire; empty takes the primary one.
+    Id(&'a str),
+    /// As a ciphertext names it.
+    OfCiphertext(KeyVersionNumber),
+}
+
+/// A key that may be used, open.
+struct Ready<'a> {
+    version: Cached<KeyVersionRecord>,
+    algorithm: Algorithm,
+    backend: Backend<'a>,
+    call: Call,
+    handle: KeyHandle,
+    /// Whether its result counts among the encryptions that the version bears.
+    wears: bool,
+}
+
+impl Ready<'_> {
+    fn handle(&self) -> &KeyHandle {
+        &self.handle
+    }
+
+    fn key_id(&self) -> String {
+        self.version.key.to_string()
+    }
+
+    fn version_id(&self) -> String {
+        self.version.id.to_string()
+    }
+}
+
+impl Crypto {
+    pub(crate) fn new(counter: Arc<EncryptionCounter>, ports: &Ports) -> Self {
+        let backends = ports.backends.clone();
+        let durable_waits = Arc::new(Semaphore::new(DURABLE_WAITS_MAX));
+        let catch_ups = Arc::new(Semaphore::new(CATCH_UPS_MAX));
+        Self { backends, counter, durable_waits, catch_ups }
+    }
+
+    /// Refuses a version that the wrong loss could still take away: what was made with it would stay. Waits first: another
+    /// node may let it be used already, and what a caller has from there is to be used here at once.
+    async fn durable<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        version: &KeyVersionRecord,
+    ) -> Result<(), CallError> {
+        let (control, index) = (call.records().control(), version.created_index);
+        if index <= control.usable_up_to() {
+            return Ok(());
+        }
+        if let Ok(_place) = self.durable_waits.try_acquire()
+            && control.wait_usable(index, call.patience(DURABLE_WAIT_MAX)).await
+        {
+            return Ok(());
+        }
+        Err(CallError::NotDurableYet { key: version.key, version: version.number })
+    }
+
+    /// Learns of a software key's rotation that other nodes may have applied already. If the leader cannot be asked, the ciphertext
+    /// may be valid, and the call fails in a way that clients retry elsewhere.
+    async fn catch_up<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key: &KeyRecord,
+        version: KeyVersionNumber,
+    ) -> Result<(), CallError> {
+        if version.get() > KEY_VERSIONS_MAX
+            || call.records().primary(key)?.backend != BackendKind::Software
+        {
+            return Ok(());
+        }
+        let (control, deadline) = (call.records().control(), call.patience(DURABLE_WAIT_MAX));
+        if control.freshness() == Freshness::Fresh
+            && let Ok(Ok(_permit)) = timeout_at(deadline.into(), self.catch_ups.acquire()).await
+            // The call before this one may have caught up already.
+            && (call.records().version(key.id, version)?.is_some() || control.catch_up(deadline).await.is_ok())
+        {
+            return Ok(());
+        }
+        Err(CallError::VersionNotSeen { key: key.id, version })
+    }
+
+    /// Makes a key ready for use, or says why it may not be used.
+    async fn ready<O: Operation>(
+        &self,
+        authorized: &Authorized<'_, O, Cached<KeyRecord>>,
+        want: Want<'_>,
+    ) -> Result<Ready<'_>, CallError> {
+        let (call, key) = (authorized.call(), authorized.resource());
+        authorized.check_enabled()?;
+        if key.usage != want.usage {
+            return Err(CallError::WrongUsage {
+                key: key.id,
+                usage: key.usage,
+                wanted: want.usage,
+            });
+        }
+        let algorithm = Algorithm::optional("algorithm", want.algorithm)?;
+        let algorithm = algorithm.unwrap_or(key.spec.algorithms(key.usage)[0]);
+        if let Version::OfCiphertext(number) = want.version
+            && number > key.primary
+        {
+            Box::pin(self.catch_up(call, key, number)).await?;
+        }
+        let version = version(call, key, want.version)?;
+        self.durable(call, &version).await?;
+        call.charge(cost(key.spec, want.work))?;
+        call.draft().tell(|about| {
+            about.algorithm = Some(algorithm);
+            about.backend = Some(version.backend.as_str());
+            about.version(key.id, version.number);
+        });
+        call.draft().works_on(version.backend);
+        if key.spec.is_asymmetric() && want.work == Work::Private {
+            call.draft().uses_private_key();
+        }
+        let backend_call = Call::until(call.deadline()).of(call.share());
+        let (backend, handle) = authorized.open(&self.backends, backend_call, &version).await?;
+        let wears = version.backend == BackendKind::Pkcs11
+            && key.spec.makes_envelopes()
+            && want.work == Work::Light;
+        Ok(Ready { wears, backend, version, algorithm, call: backend_call, handle })
+    }
+
+    /// Counts an encryption against its key version's limit, if that has one.
+    fn count(&self, ready: &Ready<'_>) -> Result<(), CallError> {
+        if ready.wears { self.counter.count(&ready.version) } else { Ok(()) }
+    }
+}
+
+fn version<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+    wanted: Version<'_>,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    match wanted {
+        Version::Primary | Version::Id("") => newest_usable(call, key),
+        Version::Id(text) => version_by_id(call, key, field::parse("key_version_id", text)?),
+        Version::OfCiphertext(number) => call
+            .records()
+            .version(key.id, number)?
+            .map_or_else(|| Err(unknown_version(call, key, number)), Ok),
+    }
+}
+
+/// Returns the primary version, or the one before it while a rotation is not durable yet: keys are rotated when they are busiest.
+fn newest_usable<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    let primary = call.records().primary(key)?;
+    match KeyVersionNumber::new(key.primary.get() - 1) {
+        Ok(before) if primary.created_index > call.records().control().usable_up_to() => {
+            Ok(call.records().version(key.id, before)?.unwrap_or(primary))
+        }
+        _ => Ok(primary),
+    }
+}
+
+/// A key that rotates may have a version that other nodes know of already, and a good ciphertext must not be called invalid.
+/// Nor may a forged one be called unavailable by a node that can tell: clients would hold that against the node.
+fn unknown_version<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+) -> CallError {
+    let rotates =
+        call.records().primary(key).is_ok_and(|primary| primary.origin == Some(Origin::Hsm));
+    match rotates.then(|| may_exist_elsewhere(call.records().control().as_ref(), key.id, version)) {
+        None | Some(Ok(false)) => CallError::InvalidCiphertext,
+        Some(Ok(true)) => CallError::NotDurableYet { key: key.id, version },
+        Some(Err(error)) => error,
+    }
+}
+
+fn version_by_id<O: Operation>(
+    call: &Entered<O>,
+    key: &KeyRecord,
+    id: KeyVersionId,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    let primary = call.records().primary(key)?;
+    if primary.id == id {
+        return Ok(primary);
+    }
+    let all = call.records().versions(key.id)?;
+    let number = all.into_iter().find(|version| version.id == id).map(|version| version.number);
+    let found = number.map(|number| call.records().version(key.id, number)).transpose()?.flatten();
+    found.ok_or_else(|| CallError::NotFound { what: "key version", id: id.to_string() })
+}

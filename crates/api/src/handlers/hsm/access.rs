@@ -1,0 +1,182 @@
+//! The fields of ConnectHsm, checked before any HSM hears of them.
+
+use twinkeep_core::hsm::{Access, Site, USER_DEFAULT, reserve_addresses};
+use twinkeep_core::name::{VswitchName, ZoneName};
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{InstanceRecord, NodeRecord, Record as _, Wear};
+use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_envelope::SecretBytes;
+use twinkeep_pki::{SecurityDomain, pem};
+use twinkeep_proto::v1;
+
+use crate::ports::Ports;
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::check;
+
+const USER_BYTES_MAX: usize = 64;
+const PASSWORD_BYTES_MAX: usize = 256;
+const CERTIFICATE_BYTES_MAX: usize = 16 << 10;
+/// Each is a process and its sessions, on every node of the zone.
+const ENDPOINTS_MAX: usize = 4;
+/// Less would fill an HSM with versions.
+const ROTATE_AFTER_MIN: u64 = 1000;
+
+pub(super) fn password(request: &v1::ConnectHsmRequest) -> Result<SecretBytes, CallError> {
+    let way_out = "give that of the HSM's user";
+    if request.password.is_empty() {
+        return Err(Invalid::Missing { field: "password", way_out }.into());
+    }
+    check("password", request.password.len(), PASSWORD_BYTES_MAX, way_out)?;
+    Ok(SecretBytes::copy_of(request.password.as_bytes()))
+}
+
+/// Returns what the request says, and for the rest what the instance had before.
+pub(super) fn access(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    request: &v1::ConnectHsmRequest,
+) -> Result<Access, CallError> {
+    let first = || Access {
+        sites: Vec::new(),
+        user: USER_DEFAULT.to_owned(),
+        security_domain: Vec::new(),
+        rotate_after: Wear::ROTATE_AFTER_MAX,
+    };
+    let mut access = instance.hsm.as_ref().map_or_else(first, |hsm| hsm.access.clone());
+    let view = ports.control.view();
+    let nodes = NodeRecord::all(&*view)?;
+    if !request.zones.is_empty() {
+        access.sites =
+            request.zones.iter().map(|zone| site(zone, &nodes)).collect::<Result<_, _>>()?;
+    }
+    reserve_addresses(&mut access.sites, instance.id, &nodes, &InstanceRecord::all(&*view)?)?;
+    if !request.user.is_empty() {
+        access.user = user(&request.user)?;
+    }
+    if !request.security_domain_pem.is_empty() || instance.hsm.is_none() {
+        access.security_domain =
+            security_domain(&request.security_domain_pem, ports.clock.unix_ms() / 1000)?;
+    }
+    match request.rotate_after {
+        0 => {}
+        number @ ROTATE_AFTER_MIN..=Wear::ROTATE_AFTER_MAX => access.rotate_after = number,
+        number => {
+            return Err(Invalid::OutOfRange {
+                field: "rotate_after",
+                number,
+                range: "give 1000 to 1073741824",
+            }
+            .into());
+        }
+    }
+    Ok(access)
+}
+
+fn site(asked: &v1::HsmZone, nodes: &[NodeRecord]) -> Result<Site, CallError> {
+    let zone = field::parse("zones.zone", &asked.zone)?;
+    let vswitch = match asked.vswitch.as_str() {
+        "" => only_vswitch(&zone, nodes)?,
+        named => field::parse("zones.vswitch", named)?,
+    };
+    let (field, way_out) =
+        ("zones.endpoints", "name 1 to 4 files of the nodes' hsm.endpoints-dir, without `.toml`");
+    if asked.endpoints.is_empty() {
+        return Err(Invalid::Missing { field, way_out }.into());
+    }
+    check(field, asked.endpoints.len(), ENDPOINTS_MAX, way_out)?;
+    let endpoints =
+        asked.endpoints.iter().map(|name| field::parse(field, name)).collect::<Result<_, _>>()?;
+    Ok(Site { zone, vswitch, endpoints, addresses: Vec::new() })
+}
+
+fn only_vswitch(zone: &ZoneName, nodes: &[NodeRecord]) -> Result<VswitchName, CallError> {
+    let serves_there = |node: &&NodeRecord| {
+        node.role == NodeRole::Data
+            && node.standing != Standing::Removed
+            && node.placement.zone == *zone
+    };
+    let mut vswitches = nodes.iter().filter(serves_there).map(|node| &node.placement.vswitch);
+    let first = vswitches.next().ok_or_else(|| Refusal::NoDataZone(zone.clone()))?;
+    if vswitches.any(|other| other != first) {
+        return Err(Invalid::Missing {
+            field: "zones.vswitch",
+            way_out: "the zone has several: name one",
+        }
+        .into());
+    }
+    Ok(first.clone())
+}
+
+fn user(name: &str) -> Result<String, Invalid> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_plain && name.len() <= USER_BYTES_MAX {
+        return Ok(name.to_owned());
+    }
+    Err(Invalid::Text {
+        field: "user",
+        problem: format!("give at most {USER_BYTES_MAX} letters, digits, `-` and `_`"),
+    })
+}
+
+fn security_domain(text: &str, now_unix: u64) -> Result<Vec<u8>, CallError> {
+    let (field, way_out) =
+        ("security_domain_pem", "give the root certificate of the HSM cluster's owner, in PEM");
+    let unfit = |what: &str| Invalid::Text { field, problem: format!("{what}; {way_out}") };
+    check(field, text.len(), CERTIFICATE_BYTES_MAX, way_out)?;
+    let certificates = pem::read_certificates(text.as_bytes()).unwrap_or_default();
+    let [der] = &certificates[..] else {
+        return Err(unfit(&format!("holds {} certificates, not one", certificates.len())).into());
+    };
+    let domain = SecurityDomain::of(der).map_err(|error| unfit(&error.to_string()))?;
+    if !(domain.not_before_unix..=domain.not_after_unix).contains(&now_unix) {
+        return Err(
+            unfit(&format!("the certificate of `{}` is not valid now", domain.subject)).into()
+        );
+    }
+    Ok(der.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Made by OpenSSL; what is expected of it is what `openssl x509 -dates -fingerprint -sha256` prints.
+    const ROOT: &str = "\
+-----BEGIN CERTIFICATE-----
+MIIBPDCB76ADAgECAhR4leetKBZJCFhk+Y5ojlnvRod/DjAFBgMrZXAwFDESMBAG
+A1UEAwwJSFNNIG93bmVyMB4XDTI2MTIyODA4MjMzMloXDTI2MTIyOTA4MjMzMlow
+FDESMBAGA1UEAwwJSFNNIG93bmVyMCowBQYDK2VwAyEAo5109X9s75vBmKWA+vTC
+bIznAVP9YbHBAEPakbTFNJCjUzBRMB0GA1UdDgQWBBRsqTMWls9RA1roAJpXf4lp
+Ld5N3DAfBgNVHSMEGDAWgBRsqTMWls9RA1roAJpXf4lpLd5N3DAPBgNVHRMBAf8E
+BTADAQH/MAUGAytlcANBAHlQ6+wCz4Ztb+gDYpD9ma1brjZgI2k6SnLiwLz74V4s
+h1H5htMcjjLozAPwQfDqd4oS2/d8d06RXBfoxxfXqg8=
+-----END CERTIFICATE-----
+";
+    const FROM_UNIX: u64 = 1_798_446_212;
+    const UNTIL_UNIX: u64 = 1_798_532_612;
+
+    #[test]
+    fn security_domain_is_shown_as_openssl_shows_it() {
+        let shown = SecurityDomain::of(&security_domain(ROOT, FROM_UNIX).unwrap()).unwrap();
+        assert_eq!((&*shown.subject, shown.not_after_unix), ("CN=HSM owner", UNTIL_UNIX));
+        assert_eq!(
+            shown.fingerprint,
+            "99:93:D5:F4:EB:81:04:DF:31:5A:E3:40:51:61:35:42:88:B9:A7:AB:5C:84:6D:DE:E1:73:B9:ED:E1:FE:F7:24"
+        );
+    }
+
+    #[test]
+    fn security_domain_is_one_certificate_that_is_valid_now() {
+        security_domain(ROOT, UNTIL_UNIX).unwrap();
+        for (text, now, problem) in [
+            (ROOT, FROM_UNIX - 1, "not valid now"),
+            (ROOT, UNTIL_UNIX + 1, "not valid now"),
+            ("garbage", FROM_UNIX, "0 certificates"),
+            (&ROOT.repeat(2), FROM_UNIX, "2 certificates"),
+        ] {
+            let said = security_domain(text, now).unwrap_err().to_string();
+            assert!(said.contains(problem) && said.contains("security_domain_pem"), "{said}");
+        }
+    }
+}

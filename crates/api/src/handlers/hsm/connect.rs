@@ -1,0 +1,141 @@
+//! ConnectHsm, DisconnectHsm.
+//!
+//! One node tries a password, once, before it is stored: the others never see one that was wrong from the start.
+
+use std::time::Duration;
+
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::hsm::{Change, Connection};
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus};
+use twinkeep_crypto::Call;
+use twinkeep_proto::v1;
+
+use super::{Hardware, access, on_hardware};
+use crate::handlers::convert;
+use crate::pipeline::change::{Done, Effect, strange};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Attempt, Entered, Handle};
+use crate::ports::Reached;
+use crate::ports::error::CallError;
+
+impl Handle<op::ConnectHsm> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::ConnectHsm>,
+        request: &v1::ConnectHsmRequest,
+    ) -> Result<v1::ConnectHsmResponse, CallError> {
+        let password = access::password(request)?;
+        let mut instance =
+            InstanceRecord::clone(on_hardware(call, &request.instance_id)?.resource());
+        let access = access::access(&self.ports, &instance, request)?;
+        self.changes.still_allowed(call).await?;
+        // One that is connected goes on with its old password, whatever becomes of the new one.
+        if instance.status != InstanceStatus::Connected {
+            (instance, _) =
+                self.begin(call, moving(&instance, InstanceEvent::Connect, None)).await?;
+        }
+        call.draft().actor().announce(&self.ports, instance.id, Attempt::Connect).await?;
+        let hsms = &self.ports.backends.hardware;
+        let (findings, credential) =
+            match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
+                Ok(surveyed) => surveyed,
+                Err(error) => return Err(self.failed(call, &instance, error).await),
+            };
+        if instance.hsm.is_none() {
+            // Should the change below fail, nothing else names it.
+            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
+        }
+        let connection = Connection { access, findings };
+        let connected = Change::Connected {
+            instance: instance.id,
+            expected: instance.revision,
+            connection,
+            credential,
+        };
+        let (instance, reached) = self.change(call, connected).await?;
+        let (instance, durability) =
+            (Some(convert::instance(&instance)), convert::durability(reached));
+        Ok(v1::ConnectHsmResponse { instance, durability, state_index: reached.index })
+    }
+}
+
+impl Handle<op::DisconnectHsm> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::DisconnectHsm>,
+        request: &v1::DisconnectHsmRequest,
+    ) -> Result<v1::DisconnectHsmResponse, CallError> {
+        let found = on_hardware(call, &request.instance_id)?;
+        let reason = Some(format!("disconnected by {}", call.caller()));
+        let (instance, reached) =
+            self.begin(call, moving(found.resource(), InstanceEvent::Disconnect, reason)).await?;
+        // Keys differ in how long they are used on a stale node; none is for longer than this.
+        let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere(call, reached, grace).await?;
+        let (instance, durability) =
+            (Some(convert::instance(&instance)), convert::durability(reached));
+        Ok(v1::DisconnectHsmResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability,
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Hardware {
+    /// Makes a call's first change. Where this node knew an older revision, the gate begins the call anew.
+    async fn begin<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        change: Change,
+    ) -> Result<(InstanceRecord, Reached), CallError> {
+        match self.changes.propose(call, None, change.into()).await? {
+            Done::Refused(Refusal::RevisionMismatch { .. }, reached) => {
+                self.changes.caught_up(call, reached).await?;
+                Err(CallError::ConcurrentChange)
+            }
+            done => changed(done),
+        }
+    }
+
+    async fn change<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        change: Change,
+    ) -> Result<(InstanceRecord, Reached), CallError> {
+        changed(self.changes.propose(call, None, change.into()).await?)
+    }
+
+    /// Notes why an instance was not connected, and returns that. No other error may take its place: a client that is told of a
+    /// lost leader would send the wrong password again.
+    async fn failed(
+        &self,
+        call: &Entered<op::ConnectHsm>,
+        instance: &InstanceRecord,
+        why: CallError,
+    ) -> CallError {
+        if instance.status == InstanceStatus::Connecting
+            && let Err(error) = self
+                .change(call, moving(instance, InstanceEvent::Fail, Some(why.to_string())))
+                .await
+        {
+            tracing::warn!(instance = %instance.id, %error, "a failed connection stays shown as under way");
+        }
+        why
+    }
+}
+
+fn moving(instance: &InstanceRecord, event: InstanceEvent, reason: Option<String>) -> Change {
+    Change::Move { instance: instance.id, expected: instance.revision, event, reason }
+}
+
+fn changed(done: Done) -> Result<(InstanceRecord, Reached), CallError> {
+    match done.applied()? {
+        (Applied::Instance(instance), reached) => Ok((*instance, reached)),
+        (other, _) => Err(strange(other)),
+    }
+}

@@ -1,0 +1,93 @@
+//! DescribeHsm.
+
+use twinkeep_core::hsm::{Connection, Offer, Site};
+use twinkeep_core::record::InstanceRecord;
+use twinkeep_crypto::hsm::EndpointStatus;
+use twinkeep_envelope::hsm::Suite;
+use twinkeep_pki::SecurityDomain;
+use twinkeep_proto::v1;
+
+use super::{Hardware, on_hardware};
+use crate::handlers::convert;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Entered, Handle};
+use crate::ports::Backends;
+use crate::ports::error::CallError;
+use crate::ports::wire::Wire as _;
+
+impl Handle<op::DescribeHsm> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::DescribeHsm>,
+        request: &v1::DescribeHsmRequest,
+    ) -> Result<v1::DescribeHsmResponse, CallError> {
+        let authorized = on_hardware(call, &request.instance_id)?;
+        Ok(described(&self.ports.backends, authorized.resource()))
+    }
+}
+
+/// Describes every instance that has an HSM.
+pub(crate) fn describe_all(
+    backends: &Backends,
+    instances: &[InstanceRecord],
+) -> Vec<v1::DescribeHsmResponse> {
+    instances.iter().filter(|one| one.hsm.is_some()).map(|one| described(backends, one)).collect()
+}
+
+fn described(backends: &Backends, instance: &InstanceRecord) -> v1::DescribeHsmResponse {
+    v1::DescribeHsmResponse {
+        instance: Some(convert::instance(instance)),
+        reason: instance.reason.clone().unwrap_or_default(),
+        cluster: instance.hsm.as_deref().map(cluster),
+        endpoints: backends.hardware.endpoints(instance).into_iter().map(endpoint).collect(),
+        state_index: 0,
+    }
+}
+
+fn cluster(Connection { access, findings }: &Connection) -> v1::HsmCluster {
+    let domain = |domain: SecurityDomain| v1::SecurityDomain {
+        subject: domain.subject,
+        fingerprint: domain.fingerprint,
+        not_after_unix_ms: domain.not_after_unix.saturating_mul(1000),
+    };
+    v1::HsmCluster {
+        zones: access.sites.iter().map(zone).collect(),
+        user: access.user.clone(),
+        security_domain: SecurityDomain::of(&access.security_domain).ok().map(domain),
+        token: findings.token.clone(),
+        offers: findings.offers.iter().map(offer).collect(),
+        bad_tag_code: findings.bad_tag_code.clone(),
+        suite: if findings.derives { Suite::Derived } else { Suite::Direct } as u32,
+        rotate_after: access.rotate_after,
+        data_bytes_max: findings.data_bytes_max,
+    }
+}
+
+fn zone(site: &Site) -> v1::HsmZone {
+    v1::HsmZone {
+        zone: site.zone.to_string(),
+        vswitch: site.vswitch.to_string(),
+        endpoints: site.endpoints.iter().map(ToString::to_string).collect(),
+        addresses: site.addresses.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn offer(offer: &Offer) -> v1::HsmOffer {
+    let algorithms = offer.algorithms.iter().map(|algorithm| algorithm.to_wire()).collect();
+    v1::HsmOffer { spec: offer.spec.to_wire(), usage: offer.usage.to_wire(), algorithms }
+}
+
+fn endpoint(EndpointStatus { name, serving }: EndpointStatus) -> v1::HsmEndpoint {
+    let named = v1::HsmEndpoint { name: name.to_string(), ..Default::default() };
+    match serving {
+        Err(problem) => v1::HsmEndpoint { problem, ..named },
+        Ok(serving) => v1::HsmEndpoint {
+            serving: true,
+            agent_pid: serving.agent_pid,
+            sessions: serving.sessions,
+            probe_us: serving.latency.as_micros() as u64,
+            domain_checked: serving.domain_checked,
+            ..named
+        },
+    }
+}

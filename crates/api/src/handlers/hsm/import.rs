@@ -1,0 +1,156 @@
+//! BeginImport, ImportKey. For a hardware instance, material passes the node wrapped to a key that only the HSM has.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use twinkeep_core::hsm::Refusal;
+use twinkeep_core::id::{KeyId, KeyVersionId};
+use twinkeep_core::record::{InstanceKind, Origin, Record as _, Reservation};
+use twinkeep_crypto::hsm::Object;
+use twinkeep_crypto::import::Wrapped;
+use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
+use twinkeep_crypto::{Call, PublicKey};
+use twinkeep_proto::v1;
+
+use super::Hardware;
+use crate::handlers::convert;
+use crate::handlers::instances::named_or_only;
+use crate::handlers::keys::{Source, Wanted};
+use crate::handlers::material::drawn;
+use crate::handlers::objects::{ObjectFactory, WORK_MAX};
+use crate::pipeline::operation as op;
+use crate::pipeline::{Attempt, Entered, Handle};
+use crate::ports::Reached;
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::failure::never_proposed;
+use crate::ports::field;
+use crate::ports::limits::check;
+
+const IMPORT_LIFE: Duration = Duration::from_secs(24 * 3600);
+
+impl Handle<op::BeginImport> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::BeginImport>,
+        request: &v1::BeginImportRequest,
+    ) -> Result<v1::BeginImportResponse, CallError> {
+        let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
+        if instance.resource().kind == InstanceKind::Software {
+            return self.keys.begin_import(&instance).await;
+        }
+        let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
+        let object =
+            Object { key: KeyId::from_bytes(drawn()?), id: KeyVersionId::from_random(drawn()?) };
+        let hsm = Arc::clone(&factory.hsm);
+        let work = async move { hsm.wrapping_key(Call::within(WORK_MAX), object).await };
+        let (key, pending) = factory.make(Attempt::Generate, object, IMPORT_LIFE, work).await?;
+        let reserved = pending.reserved;
+        pending.keep();
+        Ok(v1::BeginImportResponse {
+            import_id: object.id.to_string(),
+            wrapping_key_der: key.public_key.as_der().to_vec().into(),
+            oaep_sha1: key.sha1,
+            expires_unix_ms: reserved.expires_ms,
+            state_index: reserved.index,
+        })
+    }
+}
+
+impl Handle<op::ImportKey> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::ImportKey>,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<v1::ImportKeyResponse, CallError> {
+        check(
+            "wrapped_material",
+            request.wrapped_material.len(),
+            IMPORT_BYTES_MAX,
+            "wrap one key",
+        )?;
+        check(
+            "public_key_der",
+            request.public_key_der.len(),
+            PublicKey::LEN_MAX,
+            "give one public key",
+        )?;
+        let (key, reached) = match request.key_id.as_str() {
+            "" => self.import_new(call, request).await?,
+            _ => self.keys.reimport(call, request).await?,
+        };
+        Ok(v1::ImportKeyResponse {
+            key: Some(key),
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Hardware {
+    async fn import_new(
+        &self,
+        call: &Entered<op::ImportKey>,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<(v1::Key, Reached), CallError> {
+        let wanted = Wanted::of(
+            request.spec,
+            request.usage,
+            &request.description,
+            request.when_stale.as_ref(),
+        )?;
+        let (template, import) = (wanted.template, field::parse("import_id", &request.import_id)?);
+        let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
+        if instance.resource().kind == InstanceKind::Software {
+            return self.keys.import(&instance, wanted, request).await;
+        }
+        if request.material_expires_unix_ms != 0 {
+            let problem = "material in a hardware instance cannot expire; schedule the key's deletion instead".to_owned();
+            return Err(Invalid::Text { field: "material_expires_unix_ms", problem }.into());
+        }
+        let wrapped = wrapped(request, template.spec.is_asymmetric())?;
+        let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
+        let begun = Reservation::load(&*self.ports.control.view(), &import)?
+            .filter(|begun| {
+                begun.instance == instance.resource().id
+                    && begun.expires_ms > self.ports.clock.unix_ms()
+            })
+            .ok_or(Refusal::NotReserved(import))?;
+        // One try, whatever comes of it: a series of failures could tell of what was wrapped (Manger, CRYPTO 2001).
+        let (wrapping_key, hsm) = (factory.claim(begun).await?, Arc::clone(&factory.hsm));
+        let work = async move {
+            let _destroyed_afterwards = wrapping_key;
+            hsm.unwrap(Call::within(WORK_MAX), &template, import, &wrapped).await
+        };
+        let (generated, pending) = factory
+            .make(Attempt::Unwrap, (&template).into(), WORK_MAX, work)
+            .await
+            .map_err(spent)?;
+        self.keys
+            .record(
+                &instance,
+                None,
+                wanted,
+                generated,
+                Source::Hsm(Box::new(pending), Origin::External),
+            )
+            .await
+            .map_err(spent)
+    }
+}
+
+/// Makes those errors final that a client would send the call again after.
+fn spent(error: CallError) -> CallError {
+    if never_proposed(&error) { CallError::ImportSpent(error.to_string()) } else { error }
+}
+
+fn wrapped(request: &v1::ImportKeyRequest, is_pair: bool) -> Result<Wrapped, CallError> {
+    let (field, way_out) = ("public_key_der", "give the public half of the key pair");
+    if is_pair && request.public_key_der.is_empty() {
+        return Err(Invalid::Missing { field, way_out }.into());
+    }
+    Ok(Wrapped {
+        transport_key: request.wrapped_transport_key.to_vec(),
+        material: request.wrapped_material.to_vec(),
+        public_key: is_pair.then(|| PublicKey::from_der(&request.public_key_der[..])),
+    })
+}

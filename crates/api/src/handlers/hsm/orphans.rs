@@ -1,0 +1,135 @@
+//! Objects in an HSM that belong to no key. The leader reports them, and only an operator has them destroyed: after a restore or
+//! a forced recovery they may be keys that the state has lost.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use metrics::gauge;
+use twinkeep_core::apply;
+use twinkeep_core::hsm::Change;
+use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
+use twinkeep_core::record::{
+    InstanceRecord, InstanceStatus, KeyVersionRecord, Record as _, Reservation,
+};
+use twinkeep_crypto::Call;
+use twinkeep_crypto::hsm::Object;
+use twinkeep_proto::v1;
+
+use super::{Hardware, on_hardware};
+use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};
+use crate::pipeline::operation as op;
+use crate::pipeline::{Entered, Handle};
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+use crate::ports::field;
+use crate::ports::metrics::ORPHAN_OBJECTS;
+
+const LISTED_MAX: usize = 1000;
+/// How often a node looks whether it leads.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// A new leader sweeps at once, and then every ten minutes.
+const LOOKS_PER_SWEEP: u64 = 120;
+
+impl Handle<op::ListHsmOrphans> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListHsmOrphans>,
+        request: &v1::ListHsmOrphansRequest,
+    ) -> Result<v1::ListHsmOrphansResponse, CallError> {
+        let instance = on_hardware(call, &request.instance_id)?;
+        let all = orphans(&self.ports, instance.resource(), Call::until(call.deadline())).await?;
+        let shown = |object: &Object| v1::HsmOrphan {
+            object_id: object.id.to_string(),
+            key_id: object.key.to_string(),
+        };
+        let orphans = all.iter().take(LISTED_MAX).map(shown).collect();
+        Ok(v1::ListHsmOrphansResponse { orphans, total: all.len() as u64, state_index: 0 })
+    }
+}
+
+impl Handle<op::DestroyHsmOrphan> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::DestroyHsmOrphan>,
+        request: &v1::DestroyHsmOrphanRequest,
+    ) -> Result<v1::DestroyHsmOrphanResponse, CallError> {
+        let id: KeyVersionId = field::parse("object_id", &request.object_id)?;
+        let instance = on_hardware(call, &request.instance_id)?;
+        let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
+        let objects =
+            orphans(&self.ports, instance.resource(), Call::until(call.deadline())).await?;
+        let missing = || CallError::NotFound { what: "orphan", id: id.to_string() };
+        factory
+            .discard(objects.into_iter().find(|object| object.id == id).ok_or_else(missing)?)
+            .await?;
+        Ok(v1::DestroyHsmOrphanResponse { state_index: 0 })
+    }
+}
+
+pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
+    let found = gauge!(ORPHAN_OBJECTS);
+    let (mut looks_led, mut counts) = (0, HashMap::new());
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let leads = ports.control.leader().is_some_and(|leader| leader.node == me);
+        looks_led = if leads { looks_led + 1 } else { 0 };
+        if !leads {
+            found.set(0.0);
+        } else if looks_led % LOOKS_PER_SWEEP == 1 {
+            if let Err(error) = abandon_lapsed(ports).await {
+                tracing::warn!(%error, "lapsed reservations stay until the next sweep");
+            }
+            sweep(ports, &mut counts).await;
+            found.set(counts.values().sum::<usize>() as f64);
+        }
+    }
+}
+
+/// Gives up what dying nodes have left reserved, and destroys nothing. While a key has a reservation, nodes cannot call a
+/// ciphertext of its next version invalid.
+async fn abandon_lapsed(ports: &Ports) -> Result<(), CallError> {
+    let now_ms = apply::now_ms(&*ports.control.view())?;
+    let all = Reservation::list(&*ports.control.view(), Reservation::PREFIX, &[], usize::MAX)?;
+    for Reservation { key, version, .. } in all.into_iter().filter(|one| one.expires_ms <= now_ms) {
+        propose(ports, Change::Abandon { key, version }).await?;
+    }
+    Ok(())
+}
+
+/// Counts the orphans of each connected instance. One whose HSM does not answer keeps its last count.
+async fn sweep(ports: &Ports, counts: &mut HashMap<InstanceId, usize>) {
+    // A store that fails ends the node.
+    let instances = InstanceRecord::all(&*ports.control.view()).unwrap_or_default();
+    for instance in
+        instances.iter().filter(|one| one.hsm.is_some() && one.status == InstanceStatus::Connected)
+    {
+        match orphans(ports, instance, Call::within(WORK_MAX)).await.map(|all| all.len()) {
+            Ok(0) => drop(counts.remove(&instance.id)),
+            Ok(count) => {
+                counts.insert(instance.id, count);
+                tracing::warn!(instance = %instance.id, count, "objects in the HSM belong to no key; see `twinkeep instance hsm orphans`");
+            }
+            Err(error) => tracing::warn!(instance = %instance.id, %error, "the HSM was not swept"),
+        }
+    }
+}
+
+async fn orphans(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    call: Call,
+) -> Result<Vec<Object>, CallError> {
+    // In this order: an object is reserved before it is made.
+    let objects = ports.backends.hsm(instance)?.objects(call).await?;
+    let (view, now_ms) = (ports.control.view(), ports.clock.unix_ms());
+    let mut orphans = Vec::new();
+    for object in objects {
+        let is_reserved = Reservation::load(&*view, &object.id)?
+            .is_some_and(|reserved| reserved.expires_ms > now_ms);
+        let versions = KeyVersionRecord::list(&*view, object.key.as_bytes(), &[], usize::MAX)?;
+        if !is_reserved && versions.iter().all(|version| version.id != object.id) {
+            orphans.push(object);
+        }
+    }
+    Ok(orphans)
+}

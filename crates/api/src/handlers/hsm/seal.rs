@@ -1,0 +1,50 @@
+//! SetHsmSeal.
+
+use twinkeep_core::hsm::Change;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::record::{ClusterVersion, Record as _, SealKind, SealRecord};
+use twinkeep_proto::v1;
+
+use super::Hardware;
+use crate::handlers::convert;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Attempt, Entered, Handle};
+use crate::ports::error::CallError;
+
+impl Handle<op::SetHsmSeal> for Hardware {
+    async fn handle(
+        &self,
+        call: &Entered<op::SetHsmSeal>,
+        request: &v1::SetHsmSealRequest,
+    ) -> Result<v1::SetHsmSealResponse, CallError> {
+        call.on_cluster()?;
+        self.changes.still_allowed(call).await?;
+        let cluster = self.changes.cluster_from(ClusterVersion::HARDWARE)?;
+        let mut seal = None;
+        if !request.remove {
+            call.draft().actor().announce(&self.ports, InstanceId::CLUSTER, Attempt::Seal).await?;
+            seal = Some(self.ports.backends.hardware.new_seal().await?);
+        }
+        let object_id = seal.as_ref().and_then(|(seal, _)| object(seal)).unwrap_or_default();
+        if seal.is_some() {
+            // Should the change below fail, nothing else names it.
+            tracing::info!(object = object_id, "a key for the seal was made");
+        }
+        let former = SealRecord::all(&*self.ports.control.view())?;
+        let change = Change::SetSeal { seal, expected: cluster.revision };
+        let (_, reached) = self.changes.propose(call, None, change.into()).await?.applied()?;
+        Ok(v1::SetHsmSealResponse {
+            object_id,
+            former_object_id: former.iter().find_map(object).unwrap_or_default(),
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+fn object(seal: &SealRecord) -> Option<String> {
+    match &seal.kind {
+        SealKind::Hsm(locked) => Some(locked.key.to_string()),
+        SealKind::Passphrase { .. } | SealKind::Shamir { .. } => None,
+    }
+}

@@ -1,0 +1,130 @@
+//! CreateAlias, UpdateAlias, DeleteAlias, ListAliases.
+//!
+//! Changing an alias needs the permission on the instance. With one key's scope, a caller could take over a name that others use.
+
+use twinkeep_core::lifecycle::{AliasName, Edit, InstanceAlias, Refusal};
+use twinkeep_core::record::{KeyRecord, Record as _, Token};
+use twinkeep_proto::v1;
+
+use super::{Keys, create};
+use crate::handlers::{convert, instances};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::reference::{AliasRef, KeyRef};
+use crate::ports::{Reached, field};
+
+impl Keys {
+    async fn edit_alias<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key: KeyRef,
+        edit: Edit,
+        token: Option<Token>,
+    ) -> Result<(Box<KeyRecord>, Reached), CallError> {
+        // Before the key is looked up: the first attempt may have deleted the alias that names it.
+        if let Some(earlier) = self.changes.earlier(call, token.as_ref()).await? {
+            let (applied, reached) = earlier.applied()?;
+            let key = create::key(applied)?;
+            call.on_instance(key.instance)?;
+            return Ok((key, reached));
+        }
+        let key = call.on_key(key)?;
+        call.on_instance(key.resource().instance)?;
+        self.edit(call, key.resource().id, edit, None, token).await
+    }
+}
+
+macro_rules! point_alias {
+    ($($operation:ident $request:ident $response:ident $edit:ident;)*) => {$(
+        impl Handle<op::$operation> for Keys {
+            async fn handle(&self, call: &Entered<op::$operation>, request: &v1::$request) -> Result<v1::$response, CallError> {
+                let name: AliasName = field::parse("alias", &request.alias)?;
+                let (key, token) = (field::key("key_id", &request.key_id)?, self.changes.token::<op::$operation>(request)?);
+                let (key, reached) = self.edit_alias(call, key, Edit::$edit(name.clone()), token).await?;
+                let alias = Some(convert::alias(&key, &name).ok_or(Refusal::NoAlias(name))?);
+                Ok(v1::$response { alias, durability: convert::durability(reached), state_index: reached.index })
+            }
+        }
+    )*};
+}
+
+point_alias! {
+    CreateAlias CreateAliasRequest CreateAliasResponse AddAlias;
+    UpdateAlias UpdateAliasRequest UpdateAliasResponse MoveAlias;
+}
+
+impl Handle<op::DeleteAlias> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeleteAlias>,
+        request: &v1::DeleteAliasRequest,
+    ) -> Result<v1::DeleteAliasResponse, CallError> {
+        let alias: AliasRef = field::parse("alias", &request.alias)?;
+        let (edit, token) = (
+            Edit::RemoveAlias(alias.name.clone()),
+            self.changes.token::<op::DeleteAlias>(request)?,
+        );
+        let (key, reached) = self.edit_alias(call, KeyRef::Alias(alias), edit, token).await?;
+        Ok(v1::DeleteAliasResponse {
+            key_id: key.id.to_string(),
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::ListAliases> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListAliases>,
+        request: &v1::ListAliasesRequest,
+    ) -> Result<v1::ListAliasesResponse, CallError> {
+        let size = field::page_size(request.page_size)?;
+        let after = match request.page_token.as_str() {
+            "" => None,
+            text => Some(field::parse::<AliasName>("page_token", text)?),
+        };
+        // One more than a page shows whether another page follows.
+        let mut entries = match (request.instance_id.as_str(), request.key_id.as_str()) {
+            (instance, "") => {
+                let instance =
+                    call.on_instance(instances::named_or_only(call, instance)?)?.resource().id;
+                let from =
+                    after.map(|name| [InstanceAlias::row(&(instance, name)), vec![0]].concat());
+                InstanceAlias::list(
+                    &*self.ports.control.view(),
+                    &InstanceAlias::prefix(instance),
+                    &from.unwrap_or_default(),
+                    size + 1,
+                )?
+            }
+            ("", key) => {
+                let key = call.on_key(field::key("key_id", key)?)?;
+                let KeyRecord { id, instance, lifecycle, .. } = &**key.resource();
+                let names = lifecycle.aliases.keys().filter(|name| Some(*name) > after.as_ref());
+                names
+                    .map(|name| InstanceAlias { instance: *instance, name: name.clone(), key: *id })
+                    .collect()
+            }
+            _ => {
+                let way_out = "a key implies its instance: leave instance_id empty";
+                return Err(Invalid::Both { one: "instance_id", other: "key_id", way_out }.into());
+            }
+        };
+        let has_more = entries.len() > size;
+        entries.truncate(size);
+        let mut aliases = Vec::with_capacity(entries.len());
+        for entry in &entries {
+            aliases.extend(
+                call.records().key(entry.key)?.and_then(|key| convert::alias(&key, &entry.name)),
+            );
+        }
+        let last = entries.last().filter(|_| has_more);
+        Ok(v1::ListAliasesResponse {
+            aliases,
+            next_page_token: last.map(|last| last.name.to_string()).unwrap_or_default(),
+            state_index: 0,
+        })
+    }
+}

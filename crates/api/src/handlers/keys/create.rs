@@ -1,0 +1,213 @@
+//! CreateKey: material is made and sealed here, on the node that authorised the call; what travels
+//! to the leader is the signed command. Keys in an HSM take a step more ([`crate::handlers::objects`]).
+
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::command::{Command, CreateKey};
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::hsm::Change;
+use twinkeep_core::id::KeyVersionNumber;
+use twinkeep_core::key::{KeySpec, KeyUsage};
+use twinkeep_core::lifecycle::{self, Fingerprint};
+use twinkeep_core::name::Description;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{
+    BackendKind, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Token,
+};
+use twinkeep_crypto::{Call, Generated, KeyTemplate};
+use twinkeep_proto::v1;
+
+use super::{Keys, shown};
+use crate::handlers::convert;
+use crate::handlers::instances;
+use crate::handlers::material::{new_template, seal_generated};
+use crate::handlers::objects::{ObjectFactory, Pending};
+use crate::pipeline::change::strange;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Authorized, Entered, Handle};
+use crate::ports::Reached;
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::wire::Wire as _;
+use crate::state::records::Cached;
+
+/// What a caller wants of a new key, checked, and the ids that were drawn for it.
+pub(crate) struct Wanted {
+    pub(crate) template: KeyTemplate,
+    description: Description,
+    when_stale: Option<WhenStale>,
+}
+
+/// Where the material of a new key comes from.
+pub(crate) enum Source {
+    Software,
+    Hsm(Box<Pending>, Origin),
+    /// An import into a software instance.
+    Import {
+        fingerprint: Fingerprint,
+        expires_ms: Option<UnixMs>,
+    },
+}
+
+impl Handle<op::CreateKey> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateKey>,
+        request: &v1::CreateKeyRequest,
+    ) -> Result<v1::CreateKeyResponse, CallError> {
+        let wanted = Wanted::of(
+            request.spec,
+            request.usage,
+            &request.description,
+            request.when_stale.as_ref(),
+        )?;
+        let token = self.changes.token::<op::CreateKey>(request)?;
+        // Before the instance is looked for: one that was not named may have got company since.
+        if let Some(earlier) = self.changes.earlier(call, token.as_ref()).await? {
+            let (applied, reached) = earlier.applied()?;
+            let key = key(applied)?;
+            call.on_instance(key.instance)?;
+            return Ok(answer(shown(call, &key)?, reached));
+        }
+        let instance = instances::named_or_only(call, &request.instance_id)?;
+        let instance = call.on_instance(instance)?;
+        let (generated, source) = match instance.resource().kind {
+            InstanceKind::Software => {
+                let deadline = Call::until(call.deadline()).of(call.share());
+                (
+                    self.ports.backends.software.generate(deadline, &wanted.template).await?,
+                    Source::Software,
+                )
+            }
+            InstanceKind::Hardware => {
+                let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
+                let (generated, pending) = factory.generate(wanted.template).await?;
+                (generated, Source::Hsm(Box::new(pending), Origin::Hsm))
+            }
+        };
+        let (key, reached) = self.record(&instance, token, wanted, generated, source).await?;
+        Ok(answer(key, reached))
+    }
+}
+
+impl Keys {
+    /// Has a key recorded whose first version is made.
+    pub(crate) async fn record<O: Operation>(
+        &self,
+        instance: &Authorized<'_, O, Cached<InstanceRecord>>,
+        token: Option<Token>,
+        wanted: Wanted,
+        generated: Generated,
+        source: Source,
+    ) -> Result<(v1::Key, Reached), CallError> {
+        let (call, new) = (instance.call(), self.new_key(instance.resource(), wanted, generated)?);
+        let (version, command, pending) = match source {
+            Source::Software => {
+                (first_version(&new, None), Command::CreateKey(Box::new(new)), None)
+            }
+            Source::Hsm(pending, origin) => {
+                let reserved = pending.reserved;
+                (
+                    first_version(&new, Some(origin)),
+                    Change::AddKey { reserved, new, origin }.into(),
+                    Some(pending),
+                )
+            }
+            Source::Import { fingerprint, expires_ms } => {
+                let version = first_version(&new, Some(Origin::External));
+                (
+                    version,
+                    lifecycle::Change::ImportKey { new: Box::new(new), fingerprint, expires_ms }
+                        .into(),
+                    None,
+                )
+            }
+        };
+        let (applied, reached) = self.changes.propose(call, token, command).await?.applied()?;
+        let key = key(applied)?;
+        call.draft().tell(|about| about.version(key.id, key.primary));
+        if key.id != version.key {
+            // An earlier request with the same token made the key, through another node.
+            self.changes.caught_up(call, reached).await?;
+            return Ok((shown(call, &key)?, reached));
+        }
+        if let Some(pending) = pending {
+            pending.keep();
+        }
+        let version = KeyVersionRecord { created_ms: key.created_ms, ..version };
+        Ok((convert::key(&key, &version), reached))
+    }
+
+    fn new_key(
+        &self,
+        instance: &InstanceRecord,
+        Wanted { template, description, when_stale }: Wanted,
+        generated: Generated,
+    ) -> Result<CreateKey, CallError> {
+        Ok(CreateKey {
+            id: template.key_id,
+            instance: instance.id,
+            spec: template.spec,
+            usage: template.usage,
+            description,
+            version: template.version_id,
+            backend: match instance.kind {
+                InstanceKind::Software => BackendKind::Software,
+                InstanceKind::Hardware => BackendKind::Pkcs11,
+            },
+            public_key: generated.public_key.map(|key| key.as_der().to_vec()),
+            sealed: seal_generated(&self.ports, instance, &template, generated.material)?,
+            when_stale,
+        })
+    }
+}
+
+impl Wanted {
+    pub(crate) fn of(
+        spec: i32,
+        usage: i32,
+        description: &str,
+        when_stale: Option<&v1::WhenStale>,
+    ) -> Result<Self, CallError> {
+        let spec = KeySpec::required("spec", spec)?;
+        let usage = match (KeyUsage::optional("usage", usage)?, spec.usages()) {
+            (Some(usage), usages) if usages.contains(&usage) => usage,
+            (Some(usage), _) => return Err(Refusal::UsageMismatch { spec, usage }.into()),
+            (None, [only]) => *only,
+            (None, _) => {
+                let way_out = "a key of this spec can sign or decrypt, not both: name one";
+                return Err(Invalid::Missing { field: "usage", way_out }.into());
+            }
+        };
+        Ok(Self {
+            template: new_template(spec, usage)?,
+            description: field::parse_with("description", description, Description::parse)?,
+            when_stale: field::when_stale(when_stale)?,
+        })
+    }
+}
+
+/// Returns the version as it will be recorded, but for its time and index.
+fn first_version(new: &CreateKey, origin: Option<Origin>) -> KeyVersionRecord {
+    KeyVersionRecord {
+        key: new.id,
+        number: KeyVersionNumber::FIRST,
+        id: new.version,
+        backend: new.backend,
+        public_key: new.public_key.clone(),
+        created_ms: 0,
+        created_index: 0,
+        origin,
+    }
+}
+
+pub(super) fn key(applied: Applied) -> Result<Box<KeyRecord>, CallError> {
+    match applied {
+        Applied::Key(key) => Ok(key),
+        other => Err(strange(other)),
+    }
+}
+
+fn answer(key: v1::Key, reached: Reached) -> v1::CreateKeyResponse {
+    let durability = convert::durability(reached);
+    v1::CreateKeyResponse { key: Some(key), durability, state_index: reached.index }
+}

@@ -1,0 +1,206 @@
+//! BeginImport and ImportKey for software instances. The node unwraps the material, checks it and seals it.
+
+use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::id::KeyVersionId;
+use twinkeep_core::key::{Algorithm, KeySpec, KeyState, KeyUsage};
+use twinkeep_core::lifecycle::{Change, DAY_MS, Edit, Fingerprint, OpenImport, Refusal};
+use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Record as _};
+use twinkeep_crypto::import::{fingerprint, is_same, unwrap_material};
+use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material};
+use twinkeep_envelope::{Context, SecretBytes};
+use twinkeep_proto::v1;
+
+use super::{Keys, Source, Wanted, shown};
+use crate::handlers::material::{new_template, seal_generated};
+use crate::pipeline::operation as op;
+use crate::pipeline::{Authorized, Entered};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::{Reached, field};
+use crate::state::open_keys::template;
+use crate::state::records::Cached;
+
+type Instance<'a, O> = Authorized<'a, O, Cached<InstanceRecord>>;
+
+fn wrapping_template() -> Result<KeyTemplate, CallError> {
+    new_template(KeySpec::Rsa4096, KeyUsage::EncryptDecrypt)
+}
+
+impl Keys {
+    pub(crate) async fn begin_import(
+        &self,
+        instance: &Instance<'_, op::BeginImport>,
+    ) -> Result<v1::BeginImportResponse, CallError> {
+        let call = instance.call();
+        self.changes.cluster_from(ClusterVersion::LIFECYCLE)?;
+        let template = wrapping_template()?;
+        let limit = Call::until(call.deadline()).of(call.share());
+        let Generated { material, public_key } =
+            self.ports.backends.software.generate(limit, &template).await?;
+        let public_key =
+            public_key.ok_or_else(|| CallError::Missing("the public wrapping key".to_owned()))?;
+        let wrapping_key = seal_generated(&self.ports, instance.resource(), &template, material)?;
+        let expires_ms = self.now_ms()?.saturating_add(DAY_MS);
+        let begin =
+            Change::BeginImport(OpenImport { id: template.version_id, wrapping_key, expires_ms });
+        let (_, reached) = self.changes.propose(call, None, begin.into()).await?.applied()?;
+        Ok(v1::BeginImportResponse {
+            import_id: template.version_id.to_string(),
+            wrapping_key_der: public_key.as_der().to_vec().into(),
+            oaep_sha1: false,
+            expires_unix_ms: expires_ms,
+            state_index: reached.index,
+        })
+    }
+
+    /// Creates a key from wrapped material.
+    pub(crate) async fn import(
+        &self,
+        instance: &Instance<'_, op::ImportKey>,
+        wanted: Wanted,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<(v1::Key, Reached), CallError> {
+        let expires_ms = self.expiry(request)?;
+        let spec = wanted.template.spec;
+        if !self
+            .ports
+            .backends
+            .software
+            .capabilities()
+            .keys
+            .iter()
+            .any(|offered| offered.spec == spec)
+        {
+            return Err(Invalid::Text {
+                field: "spec",
+                problem: format!("{spec} needs a hardware instance"),
+            }
+            .into());
+        }
+        let (generated, hash) =
+            self.unwrap(instance.call(), instance.resource(), &wanted.template, request).await?;
+        let key = wanted.template.key_id;
+        let sealed = self.ports.vault.seal_material(
+            &*self.ports.control.view(),
+            instance.resource(),
+            (&key, Fingerprint::version()),
+            &hash,
+        )?;
+        let source = Source::Import { fingerprint: Fingerprint { key, sealed }, expires_ms };
+        self.record(instance, None, wanted, generated, source).await
+    }
+
+    /// Imports a key's material again, and replaces its expiry time.
+    pub(crate) async fn reimport(
+        &self,
+        call: &Entered<op::ImportKey>,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<(v1::Key, Reached), CallError> {
+        if request.spec != 0
+            || request.usage != 0
+            || !request.description.is_empty()
+            || request.when_stale.is_some()
+        {
+            let (other, way_out) = (
+                "spec, usage, description or when_stale",
+                "the key keeps its own; leave them empty",
+            );
+            return Err(Invalid::Both { one: "key_id", other, way_out }.into());
+        }
+        let expires_ms = self.expiry(request)?;
+        let authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
+        let key: &KeyRecord = authorized.resource();
+        if matches!(key.state, KeyState::PendingDeletion | KeyState::Destroyed) {
+            return Err(Refusal::State(key.id, key.state).into());
+        }
+        let first = Fingerprint::load(&*self.ports.control.view(), &key.id)?
+            .ok_or(Refusal::NotImported(key.id))?;
+        let first = self.ports.vault.open_material(&*self.ports.control.view(), &first.sealed)?;
+        let (instance, template) =
+            (call.records().instance_of(key)?, template(key, &*call.records().primary(key)?));
+        let (generated, hash) = self.unwrap(call, &instance, &template, request).await?;
+        if !is_same(&first, &hash) {
+            return Err(CallError::IncorrectMaterial(key.id));
+        }
+        let sealed = seal_generated(&self.ports, &instance, &template, generated.material)?;
+        let (key, reached) =
+            self.edit(call, key.id, Edit::Reimport { sealed, expires_ms }, None, None).await?;
+        Ok((shown(call, &key)?, reached))
+    }
+
+    /// Uses up the import, and returns the checked material with its fingerprint.
+    async fn unwrap(
+        &self,
+        call: &Entered<op::ImportKey>,
+        instance: &InstanceRecord,
+        template: &KeyTemplate,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<(Generated, SecretBytes), CallError> {
+        let id: KeyVersionId = field::parse("import_id", &request.import_id)?;
+        self.changes.still_allowed(call).await?;
+        self.ports.control.catch_up(call.deadline()).await?;
+        let import = OpenImport::load(&*self.ports.control.view(), &(instance.id, id))?
+            .ok_or(Refusal::NoImport(id))?;
+        let private_key =
+            self.ports.vault.open_material(&*self.ports.control.view(), &import.wrapping_key)?;
+        // One attempt only: a series of failures could reveal what was wrapped (Manger, CRYPTO 2001).
+        self.changes
+            .propose(call, None, Change::ClaimImport { instance: instance.id, id }.into())
+            .await?
+            .applied()?;
+
+        let (backend, limit) =
+            (&self.ports.backends.software, Call::until(call.deadline()).of(call.share()));
+        let wrapping_key =
+            backend.open(limit, &wrapping_template()?, Material::Sealable(private_key)).await?;
+        let wrapped = &request.wrapped_transport_key;
+        let material = match backend
+            .decrypt(limit, &wrapping_key, Algorithm::RsaOaepSha256, wrapped, &Context::NONE)
+            .await
+        {
+            Ok(transport) => unwrap_material(template.spec, &transport, &request.wrapped_material),
+            Err(BackendError::InvalidCiphertext) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let material = material.ok_or_else(|| Invalid::Text {
+            field: "wrapped_material",
+            problem: "cannot be unwrapped with this import's key; begin another import, and check the wrapping steps".to_owned(),
+        })?;
+        let generated = backend.import(limit, template, material).await?;
+        let hash = match (&generated.public_key, &generated.material) {
+            (Some(public_key), _)
+                if !request.public_key_der.is_empty()
+                    && request.public_key_der != public_key.as_der() =>
+            {
+                return Err(Invalid::Text {
+                    field: "public_key_der",
+                    problem: "does not match the private key".to_owned(),
+                }
+                .into());
+            }
+            (Some(public_key), _) => fingerprint(public_key.as_der()),
+            (None, Material::Sealable(secret)) => fingerprint(secret.danger_expose()),
+            (None, _) => {
+                return Err(CallError::Missing(format!("the material of {}", template.key_id)));
+            }
+        };
+        Ok((generated, hash))
+    }
+
+    fn expiry(&self, request: &v1::ImportKeyRequest) -> Result<Option<UnixMs>, CallError> {
+        /// The end of the year 9999.
+        const LATEST_MS: UnixMs = 253_402_300_799_000;
+        match request.material_expires_unix_ms {
+            0 => Ok(None),
+            at_ms if (self.now_ms()?..=LATEST_MS).contains(&at_ms) => Ok(Some(at_ms)),
+            number => {
+                let range = "give a future time in milliseconds since 1970, or 0 for never";
+                Err(Invalid::OutOfRange { field: "material_expires_unix_ms", number, range }.into())
+            }
+        }
+    }
+
+    fn now_ms(&self) -> Result<UnixMs, CallError> {
+        Ok(self.ports.clock.unix_ms().max(now_ms(&*self.ports.control.view())?))
+    }
+}

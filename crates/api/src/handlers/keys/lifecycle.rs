@@ -1,0 +1,167 @@
+//! Rotation policy, deletion and tags.
+
+use std::ops::RangeInclusive;
+
+use twinkeep_core::id::{KeyId, Revision};
+use twinkeep_core::lifecycle::{Change, DELETION_DAYS, Edit, ROTATION_DAYS};
+use twinkeep_core::record::{KeyRecord, Token};
+use twinkeep_core::tag::TAGS_MAX;
+use twinkeep_proto::v1;
+
+use super::rotate::check_rotatable;
+use super::{Keys, create, shown};
+use crate::handlers::convert::durability;
+use crate::pipeline::change::Effect;
+use crate::pipeline::message::Tokened;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::limits::check;
+use crate::ports::{Reached, field};
+
+impl Keys {
+    /// Applies an edit at the expected revision, or at the current one. Returns once this node has applied it.
+    pub(super) async fn edit<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key: KeyId,
+        edit: Edit,
+        expected: Option<Revision>,
+        token: Option<Token>,
+    ) -> Result<(Box<KeyRecord>, Reached), CallError> {
+        let command = |expected| Change::Edit { key, edit: edit.clone(), expected }.into();
+        let (applied, reached) =
+            self.change(call, key, expected, token, command).await?.applied()?;
+        self.changes.caught_up(call, reached).await?;
+        Ok((create::key(applied)?, reached))
+    }
+
+    /// The same for a request that names its key and revision.
+    async fn edit_named<O: Operation<Request: Tokened>>(
+        &self,
+        call: &Entered<O>,
+        request: &O::Request,
+        (key_id, expected_revision): (&str, u64),
+        edit: Edit,
+    ) -> Result<(Box<KeyRecord>, Reached), CallError> {
+        let key = call.on_key(field::key("key_id", key_id)?)?.resource().id;
+        let token = self.changes.token::<O>(request)?;
+        self.edit(call, key, edit, field::revision(expected_revision), token).await
+    }
+
+    /// Waits until no node uses the key by its earlier state.
+    async fn revoke<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        key: KeyId,
+        reached: Reached,
+    ) -> Result<Effect, CallError> {
+        let grace = self.when_stale(call, key)?.grace();
+        self.changes.everywhere(call, reached, grace).await
+    }
+}
+
+/// Implements a handler that makes one edit and responds with the key.
+macro_rules! edits {
+    ($($operation:ident: |$call:ident, $request:ident: $request_type:ident| -> $response:ident $edit:block)*) => {$(
+        impl Handle<op::$operation> for Keys {
+            async fn handle(&self, $call: &Entered<op::$operation>, $request: &v1::$request_type) -> Result<v1::$response, CallError> {
+                let edit = $edit;
+                let (key, reached) = self.edit_named($call, $request, (&$request.key_id, $request.expected_revision), edit).await?;
+                Ok(v1::$response { key: Some(shown($call, &key)?), durability: durability(reached), state_index: reached.index })
+            }
+        }
+    )*};
+}
+
+edits! {
+    UpdateRotationPolicy: |call, request: UpdateRotationPolicyRequest| -> UpdateRotationPolicyResponse {
+        let days = Some(request.period_days).filter(|days| *days != 0);
+        if let Some(days) = days {
+            check_days("period_days", days, &ROTATION_DAYS, "give 1 to 730, or 0 to turn automatic rotation off")?;
+            let key = call.on_key(field::key("key_id", &request.key_id)?)?;
+            check_rotatable(key.resource(), &*call.records().primary(key.resource())?)?;
+        }
+        Edit::SetRotation(days)
+    }
+    CancelKeyDeletion: |call, request: CancelKeyDeletionRequest| -> CancelKeyDeletionResponse {
+        Edit::CancelDeletion
+    }
+    SetDeletionProtection: |call, request: SetDeletionProtectionRequest| -> SetDeletionProtectionResponse {
+        Edit::Protect(request.enabled)
+    }
+    TagKey: |call, request: TagKeyRequest| -> TagKeyResponse {
+        check_some("tags", &request.tags)?;
+        Edit::Tag(field::tags(&request.tags)?)
+    }
+    UntagKey: |call, request: UntagKeyRequest| -> UntagKeyResponse {
+        check_some("tag_keys", &request.tag_keys)?;
+        check("tag_keys", request.tag_keys.len(), TAGS_MAX, "a key cannot have more")?;
+        Edit::Untag(request.tag_keys.iter().map(|key| field::parse("tag_keys", key)).collect::<Result<_, _>>()?)
+    }
+}
+
+impl Handle<op::ScheduleKeyDeletion> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::ScheduleKeyDeletion>,
+        request: &v1::ScheduleKeyDeletionRequest,
+    ) -> Result<v1::ScheduleKeyDeletionResponse, CallError> {
+        let days = request.pending_window_days;
+        check_days("pending_window_days", days, &DELETION_DAYS, "give 7 to 366")?;
+        let named = (&*request.key_id, request.expected_revision);
+        let (key, reached) =
+            self.edit_named(call, request, named, Edit::ScheduleDeletion(days)).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.revoke(call, key.id, reached).await?;
+        Ok(v1::ScheduleKeyDeletionResponse {
+            key: Some(shown(call, &key)?),
+            last_used_unix_ms: self.last_used_ms(key.id)?,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DeleteKeyMaterial> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeleteKeyMaterial>,
+        request: &v1::DeleteKeyMaterialRequest,
+    ) -> Result<v1::DeleteKeyMaterialResponse, CallError> {
+        let named = (&*request.key_id, request.expected_revision);
+        let (key, reached) = self.edit_named(call, request, named, Edit::DeleteMaterial).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.revoke(call, key.id, reached).await?;
+        Ok(v1::DeleteKeyMaterialResponse {
+            key: Some(shown(call, &key)?),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+fn check_days(
+    field: &'static str,
+    days: u32,
+    allowed: &RangeInclusive<u32>,
+    range: &'static str,
+) -> Result<(), Invalid> {
+    if allowed.contains(&days) {
+        Ok(())
+    } else {
+        Err(Invalid::OutOfRange { field, number: days.into(), range })
+    }
+}
+
+fn check_some<T>(field: &'static str, items: &[T]) -> Result<(), Invalid> {
+    if items.is_empty() {
+        Err(Invalid::Missing { field, way_out: "give at least one" })
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! ListKeys.
+
+use twinkeep_core::id::KeyId;
+use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
+use twinkeep_core::record::KeyRecord;
+use twinkeep_core::tag::Tags;
+use twinkeep_proto::v1;
+
+use super::{Keys, shown};
+use crate::handlers::instances;
+use crate::pipeline::operation as op;
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::CallError;
+use crate::ports::field;
+use crate::ports::wire::Wire as _;
+use crate::state::page;
+
+/// Which keys a list shows; `None` takes all.
+struct Filter {
+    spec: Option<KeySpec>,
+    usage: Option<KeyUsage>,
+    state: Option<KeyState>,
+    tags: Tags,
+}
+
+impl Filter {
+    fn of(request: &v1::ListKeysRequest) -> Result<Self, CallError> {
+        Ok(Self {
+            spec: KeySpec::optional("spec", request.spec)?,
+            usage: KeyUsage::optional("usage", request.usage)?,
+            state: KeyState::optional("state", request.state)?,
+            tags: field::tags(&request.tags)?,
+        })
+    }
+
+    fn takes(&self, key: &KeyRecord) -> bool {
+        self.spec.is_none_or(|spec| spec == key.spec)
+            && self.usage.is_none_or(|usage| usage == key.usage)
+            && self.state.map_or(key.state != KeyState::Destroyed, |state| state == key.state)
+            && self.tags.iter().all(|(name, wanted)| {
+                key.lifecycle
+                    .tags
+                    .get(name)
+                    .is_some_and(|value| wanted.as_str().is_empty() || value == wanted)
+            })
+    }
+}
+
+impl Handle<op::ListKeys> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListKeys>,
+        request: &v1::ListKeysRequest,
+    ) -> Result<v1::ListKeysResponse, CallError> {
+        let filter = Filter::of(request)?;
+        let size = field::page_size(request.page_size)?;
+        let after = match request.page_token.as_str() {
+            "" => None,
+            text => Some(field::parse::<KeyId>("page_token", text)?),
+        };
+        let instance = instances::named_or_only(call, &request.instance_id)?;
+        let instance = call.on_instance(instance)?.resource().id;
+        let page = page::of_keys(&*self.changes.control().view(), instance, after, size, |key| {
+            filter.takes(key)
+        })?;
+        Ok(v1::ListKeysResponse {
+            keys: page.shown.iter().map(|key| shown(call, key)).collect::<Result<_, _>>()?,
+            next_page_token: page.next_token,
+            state_index: 0,
+        })
+    }
+}

@@ -1,0 +1,64 @@
+//! Keys: `twinkeep.v1.KeyService`.
+
+mod aliases;
+mod change;
+mod create;
+mod import;
+mod lifecycle;
+mod list;
+mod rotate;
+
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::id::KeyId;
+use twinkeep_core::lifecycle::LastUsed;
+use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_proto::v1;
+
+pub(crate) use self::create::{Source, Wanted};
+pub(crate) use self::rotate::prepare_rotation;
+use crate::handlers::convert;
+use crate::pipeline::change::Changes;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+use crate::ports::field;
+
+/// `twinkeep.v1.KeyService`.
+pub(crate) struct Keys {
+    changes: Changes,
+    ports: Ports,
+}
+
+impl Keys {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self { changes: Changes::new(ports), ports: ports.clone() }
+    }
+
+    fn last_used_ms(&self, key: KeyId) -> Result<UnixMs, CallError> {
+        Ok(LastUsed::load(&*self.ports.control.view(), &key)?.map_or(0, |used| used.at_ms))
+    }
+}
+
+impl Handle<op::DescribeKey> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::DescribeKey>,
+        request: &v1::DescribeKeyRequest,
+    ) -> Result<v1::DescribeKeyResponse, CallError> {
+        let authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
+        let key = authorized.resource();
+        let versions = call.records().versions(key.id)?;
+        Ok(v1::DescribeKeyResponse {
+            key: Some(shown(call, key)?),
+            versions: versions.iter().map(convert::key_version).collect(),
+            last_used_unix_ms: self.last_used_ms(key.id)?,
+            state_index: 0,
+        })
+    }
+}
+
+/// Returns a key that this node has applied, as callers see it.
+fn shown<O: Operation>(call: &Entered<O>, key: &KeyRecord) -> Result<v1::Key, CallError> {
+    Ok(convert::key(key, &*call.records().primary(key)?))
+}

@@ -1,0 +1,170 @@
+//! RotateKey.
+
+use std::time::Instant;
+
+use twinkeep_core::command::Command;
+use twinkeep_core::id::{KeyId, KeyVersionId, Revision};
+use twinkeep_core::key::KeyState;
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{
+    ClusterVersion, InstanceKind, KeyRecord, KeyVersionRecord, Origin, Token,
+};
+use twinkeep_crypto::{Call, KeyTemplate};
+use twinkeep_proto::v1;
+
+use super::{Keys, create, shown};
+use crate::handlers::convert;
+use crate::handlers::material::{drawn, seal_generated};
+use crate::handlers::objects::{ObjectFactory, Pending, next_version};
+use crate::pipeline::change::Done;
+use crate::pipeline::{Actor, Entered, Handle, operation as op};
+use crate::ports::error::CallError;
+use crate::ports::limits::{CHANGE_ATTEMPTS_MAX, KEY_VERSIONS_MAX};
+use crate::ports::{Ports, field};
+use crate::state::open_keys::template;
+use crate::state::records::Records;
+
+impl Handle<op::RotateKey> for Keys {
+    async fn handle(
+        &self,
+        call: &Entered<op::RotateKey>,
+        request: &v1::RotateKeyRequest,
+    ) -> Result<v1::RotateKeyResponse, CallError> {
+        let id = field::key("key_id", &request.key_id)?;
+        let expected = field::revision(request.expected_revision);
+        let token = self.changes.token::<op::RotateKey>(request)?;
+        let id = call.on_key(id)?.resource().id;
+        self.changes.still_allowed(call).await?;
+        // The checks below must not refuse by old state.
+        self.changes.control().catch_up(call.deadline()).await?;
+        self.changes.cluster_from(ClusterVersion::ROTATION)?;
+        let mut attempt = 1;
+        let (applied, reached) = loop {
+            let done = match self.changes.earlier(call, token.as_ref()).await? {
+                Some(earlier) => earlier,
+                None => self.rotate(call, id, expected, token.clone()).await?,
+            };
+            match done {
+                Done::Refused(Refusal::RevisionMismatch { .. }, _)
+                    if expected.is_none() && attempt < CHANGE_ATTEMPTS_MAX =>
+                {
+                    attempt += 1;
+                    call.draft().retried();
+                }
+                done => break done.applied()?,
+            }
+        };
+        let key = create::key(applied)?;
+        call.draft().tell(|about| about.version(key.id, key.primary));
+        let (key, durability) = (Some(shown(call, &key)?), convert::durability(reached));
+        Ok(v1::RotateKeyResponse { key, durability, state_index: reached.index })
+    }
+}
+
+impl Keys {
+    /// Generates the next version and proposes it. Returns once this node has applied the outcome.
+    async fn rotate(
+        &self,
+        call: &Entered<op::RotateKey>,
+        id: KeyId,
+        expected: Option<Revision>,
+        token: Option<Token>,
+    ) -> Result<Done, CallError> {
+        let authorized = call.on_key(id)?;
+        let key = authorized.resource();
+        if expected.is_some_and(|expected| expected != key.revision) {
+            return Err(Refusal::RevisionMismatch { expected, found: Some(key.revision) }.into());
+        }
+        self.changes.still_allowed(call).await?;
+        let (command, pending) = prepare_rotation(
+            &self.ports,
+            call.records(),
+            key,
+            call.draft().actor(),
+            call.deadline(),
+        )
+        .await?;
+        let done = self.changes.propose(call, token, command).await?;
+        let (Done::Applied(_, reached) | Done::Refused(_, reached)) = &done;
+        self.changes.caught_up(call, *reached).await?;
+        // A request with the same token may have won through another node. This HSM object is then destroyed.
+        if let Some(pending) = pending
+            && call
+                .records()
+                .versions(id)?
+                .iter()
+                .any(|version| version.id == pending.reserved.version)
+        {
+            pending.keep();
+        }
+        Ok(done)
+    }
+}
+
+/// Generates a key's next version. Returns the command that adds it and, for a hardware key, its HSM object.
+pub(crate) async fn prepare_rotation(
+    ports: &Ports,
+    records: &Records,
+    key: &KeyRecord,
+    actor: Actor,
+    deadline: Instant,
+) -> Result<(Command, Option<Pending>), CallError> {
+    let (next, instance) =
+        (next_template(key, &*records.primary(key)?)?, records.instance_of(key)?);
+    match instance.kind {
+        InstanceKind::Software => {
+            let generated = ports.backends.software.generate(Call::until(deadline), &next).await?;
+            let sealed = Box::new(seal_generated(ports, &instance, &next, generated.material)?);
+            Ok((
+                Command::RotateKey {
+                    key: key.id,
+                    version: next.version_id,
+                    sealed,
+                    expected: key.revision,
+                },
+                None,
+            ))
+        }
+        InstanceKind::Hardware => {
+            let factory = ObjectFactory::new(ports, &instance, actor, deadline).await?;
+            let (change, pending) =
+                next_version(ports, factory, &instance, key, next, deadline).await?;
+            Ok((change.into(), Some(pending)))
+        }
+    }
+}
+
+/// Fails for the kinds of keys that are never rotated.
+pub(super) fn check_rotatable(
+    key: &KeyRecord,
+    primary: &KeyVersionRecord,
+) -> Result<(), CallError> {
+    let refused = |why| Err(CallError::NotRotatable { key: key.id, why });
+    if !key.spec.makes_envelopes() {
+        return refused(
+            "only AES_256, AES_192 and AES_128 ciphertexts name the version that they need",
+        );
+    }
+    if primary.origin == Some(Origin::External) {
+        return refused("its material was imported");
+    }
+    Ok(())
+}
+
+/// Describes the version that follows the primary one, if the key can be rotated now.
+fn next_template(key: &KeyRecord, primary: &KeyVersionRecord) -> Result<KeyTemplate, CallError> {
+    check_rotatable(key, primary)?;
+    if key.state != KeyState::Enabled {
+        return Err(CallError::KeyUnusable { key: key.id, state: key.state });
+    }
+    let version = key.primary.next().filter(|next| next.get() <= KEY_VERSIONS_MAX);
+    let version = version.ok_or_else(|| Refusal::LimitReached {
+        what: "versions of a key".to_owned(),
+        max: KEY_VERSIONS_MAX.into(),
+    })?;
+    Ok(KeyTemplate {
+        version,
+        version_id: KeyVersionId::from_random(drawn()?),
+        ..template(key, primary)
+    })
+}

@@ -1,0 +1,39 @@
+//! Ids and sealed records for new key material.
+
+use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
+use twinkeep_core::key::{KeySpec, KeyUsage};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, SealedRecord};
+use twinkeep_crypto::{KeyTemplate, Material, random};
+use twinkeep_envelope::SecretBytes;
+
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+
+/// Describes the first version of a key with new random ids.
+pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate, CallError> {
+    let (key_id, version_id) = (KeyId::from_bytes(drawn()?), KeyVersionId::from_random(drawn()?));
+    Ok(KeyTemplate { key_id, version: KeyVersionNumber::FIRST, version_id, spec, usage })
+}
+
+/// Seals what is to be stored of a key version. What an HSM's key is recognised by is no secret, and is sealed against change.
+pub(crate) fn seal_generated(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    template: &KeyTemplate,
+    material: Material,
+) -> Result<SealedRecord, CallError> {
+    let bytes = match (instance.kind, material) {
+        (InstanceKind::Software, Material::Sealable(secret)) => secret,
+        (InstanceKind::Hardware, Material::Kept(check_value)) => SecretBytes::from_vec(check_value),
+        _ => return Err(CallError::Missing(format!("the material of {}", template.key_id))),
+    };
+    let place = (&template.key_id, template.version);
+    Ok(ports.vault.seal_material(&*ports.control.view(), instance, place, &bytes)?)
+}
+
+/// Draws the bytes of an id.
+pub(crate) fn drawn() -> Result<[u8; 16], CallError> {
+    let mut bytes = [0; 16];
+    random::fill(&mut bytes)?;
+    Ok(bytes)
+}

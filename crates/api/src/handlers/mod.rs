@@ -1,0 +1,17 @@
+//! [`Operations`], and a handler for each RPC.
+
+mod access;
+mod audit;
+mod cluster;
+mod convert;
+pub(crate) mod crypto;
+mod hsm;
+mod instances;
+mod keys;
+mod material;
+mod objects;
+mod operations;
+mod scheduler;
+
+pub(crate) use self::operations::StreamRpc;
+pub use self::operations::{EncodedRpc, Operations, Rpc};

@@ -1,0 +1,238 @@
+//! Counting the encryptions of AES keys in HSMs, and giving a key a new version in time.
+//!
+//! Each node counts alone and reports in steps, so the count is rough: a node that ends takes less than a step and a second's
+//! calls along. [`Wear`] leaves a margin of 2^31 for that.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use twinkeep_core::hsm::{self, Change};
+use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber, RequestId};
+use twinkeep_core::key::KeyState;
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{
+    InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Reservation, Wear,
+};
+use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
+
+use super::factory::WORK_MAX;
+use super::{ObjectFactory, propose};
+use crate::handlers::material::{drawn, seal_generated};
+use crate::pipeline::Actor;
+use crate::ports::error::CallError;
+use crate::ports::{ControlError, ControlPlane, Freshness, Ports};
+use crate::state::open_keys::template;
+
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// After a rotation that failed: each attempt costs log entries and synced audit records, and a full HSM stays full.
+const ROTATION_REST: Duration = Duration::from_secs(30);
+/// Reports in the life of a version: one for 65,536 encryptions, unless the instance rotates sooner.
+const STEPS: u64 = 1 << 14;
+
+/// The encryptions of this node: some 60 bytes for each key version that it has encrypted with.
+pub(crate) struct EncryptionCounter {
+    control: Arc<dyn ControlPlane>,
+    counts: Mutex<HashMap<KeyVersionId, Count>>,
+    /// Keys that were used since they were last looked at for rotation.
+    used: Mutex<BTreeSet<KeyId>>,
+}
+
+#[derive(Clone, Copy)]
+struct Count {
+    key: KeyId,
+    /// What the replicated state said at the first encryption since the last look; `None` while there was none.
+    recorded: Option<u64>,
+    unreported: u64,
+}
+
+impl Count {
+    fn add_to(&mut self, recorded: u64) -> Result<(), BackendError> {
+        if recorded.saturating_add(self.unreported) >= Wear::ENCRYPTIONS_MAX {
+            return Err(Blocked::WornOut.into());
+        }
+        self.unreported += 1;
+        Ok(())
+    }
+}
+
+impl EncryptionCounter {
+    pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
+        Self { control, counts: Mutex::default(), used: Mutex::default() }
+    }
+
+    /// Counts an encryption that was made, or refuses one too many: its ciphertext must not leave then.
+    pub(crate) fn count(&self, version: &KeyVersionRecord) -> Result<(), CallError> {
+        let mut counts = self.counts.lock();
+        let count = counts.entry(version.id).or_insert(Count {
+            key: version.key,
+            recorded: None,
+            unreported: 0,
+        });
+        let recorded = match count.recorded {
+            Some(recorded) => recorded,
+            None => *count.recorded.insert(self.recorded(version.id)?),
+        };
+        Ok(count.add_to(recorded)?)
+    }
+
+    pub(crate) async fn report_for_ever(&self, ports: &Ports) {
+        loop {
+            tokio::time::sleep(REPORT_EVERY).await;
+            for (version, count) in self.used_lately() {
+                match self.report(ports, version, count).await {
+                    // Another node was first; these go with the next report.
+                    Ok(()) | Err(CallError::Refused(Refusal::Hsm(hsm::Refusal::Recounted))) => {}
+                    Err(error) => {
+                        tracing::warn!(key = %count.key, %error, "a key's encryptions were not reported")
+                    }
+                }
+                self.used.lock().insert(count.key);
+            }
+        }
+    }
+
+    /// Apart from the reports, on which the limit rests: an HSM may take minutes to make a key.
+    pub(crate) async fn rotate_for_ever(&self, ports: &Ports) {
+        let mut pause = REPORT_EVERY;
+        loop {
+            tokio::time::sleep(std::mem::replace(&mut pause, REPORT_EVERY)).await;
+            let used = std::mem::take(&mut *self.used.lock());
+            for key in used {
+                match self.rotate_if_due(ports, key).await {
+                    Ok(()) | Err(CallError::Refused(Refusal::RevisionMismatch { .. })) => {}
+                    Err(error) => {
+                        tracing::warn!(%key, %error, "a key was not rotated");
+                        pause = ROTATION_REST;
+                    }
+                }
+            }
+        }
+    }
+
+    fn used_lately(&self) -> Vec<(KeyVersionId, Count)> {
+        let mut counts = self.counts.lock();
+        counts
+            .iter_mut()
+            .filter_map(|(version, count)| count.recorded.take().map(|_| (*version, *count)))
+            .collect()
+    }
+
+    async fn report(
+        &self,
+        ports: &Ports,
+        version: KeyVersionId,
+        count: Count,
+    ) -> Result<(), CallError> {
+        let instance: InstanceRecord = self.load(&self.load::<KeyRecord>(&count.key)?.instance)?;
+        if count.unreported > rotate_after(&instance) / STEPS {
+            let more = Wear { version, encryptions: count.unreported };
+            propose(ports, Change::Worn { more, expected: self.recorded(version)? }).await?;
+            self.counts.lock().entry(version).and_modify(|now| now.unreported -= count.unreported);
+        }
+        Ok(())
+    }
+
+    async fn rotate_if_due(&self, ports: &Ports, key: KeyId) -> Result<(), CallError> {
+        let key: KeyRecord = self.load(&key)?;
+        let instance: InstanceRecord = self.load(&key.instance)?;
+        let primary: KeyVersionRecord = self.load(&(key.id, key.primary))?;
+        // Who imports a key wants this material, and no other.
+        if primary.origin == Some(Origin::Hsm)
+            && key.state == KeyState::Enabled
+            && self.recorded(primary.id)? >= rotate_after(&instance)
+        {
+            rotate(ports, &instance, &key, &primary).await?;
+        }
+        Ok(())
+    }
+
+    fn recorded(&self, version: KeyVersionId) -> Result<u64, CallError> {
+        Ok(Wear::load(&*self.control.view(), &version)?.map_or(0, |wear| wear.encryptions))
+    }
+
+    fn load<R: Record<Id: std::fmt::Debug>>(&self, id: &R::Id) -> Result<R, CallError> {
+        R::load(&*self.control.view(), id)?.ok_or_else(|| CallError::Missing(format!("{id:?}")))
+    }
+}
+
+/// Tells whether another node may have a version that this one has not found. [`next_version`] adds none before every node whose state
+/// is fresh knows of its reservation.
+pub(crate) fn may_exist_elsewhere(
+    control: &dyn ControlPlane,
+    key: KeyId,
+    version: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    // In this order: a view that is taken later is no older.
+    if control.freshness() != Freshness::Fresh {
+        return Ok(true);
+    }
+    let view = control.view();
+    let Some(KeyRecord { primary, .. }) = KeyRecord::load(&*view, &key)? else { return Ok(false) };
+    if primary.next() != Some(version) {
+        return Ok(version <= primary);
+    }
+    let reserved = Reservation::list(&*view, Reservation::PREFIX, &[], usize::MAX)?;
+    Ok(reserved.iter().any(|reserved| reserved.key == key))
+}
+
+fn rotate_after(instance: &InstanceRecord) -> u64 {
+    instance.hsm.as_ref().map_or(Wear::ROTATE_AFTER_MAX, |hsm| hsm.access.rotate_after)
+}
+
+/// Of nodes that do this together one wins, by the key's revision.
+async fn rotate(
+    ports: &Ports,
+    instance: &InstanceRecord,
+    key: &KeyRecord,
+    primary: &KeyVersionRecord,
+) -> Result<(), CallError> {
+    let version = key.primary.next().ok_or(BackendError::from(Blocked::WornOut))?;
+    let next = KeyTemplate {
+        version,
+        version_id: KeyVersionId::from_random(drawn()?),
+        ..template(key, primary)
+    };
+    let actor = Actor::cluster(RequestId::from_bytes(drawn()?));
+    let factory = ObjectFactory::new(ports, instance, actor, Instant::now() + WORK_MAX).await?;
+    let (change, pending) =
+        next_version(ports, factory, instance, key, next, Instant::now() + 2 * WORK_MAX).await?;
+    propose(ports, change).await?;
+    pending.keep();
+    tracing::info!(key = %key.id, %version, "a key was rotated for the number of its encryptions");
+    Ok(())
+}
+
+/// Generates a key's next version in the HSM, and returns the change that records it.
+pub(crate) async fn next_version(
+    ports: &Ports,
+    factory: ObjectFactory,
+    instance: &InstanceRecord,
+    key: &KeyRecord,
+    next: KeyTemplate,
+    deadline: Instant,
+) -> Result<(Change, super::Pending), CallError> {
+    let (generated, pending) = factory.generate(next).await?;
+    let sealed = seal_generated(ports, instance, &next, generated.material)?;
+    // What `may_exist_elsewhere` rests on.
+    let laggards = ports.control.everywhere(pending.reserved.index, deadline).await?;
+    if laggards.iter().any(|laggard| laggard.lease_left_ms > 0) {
+        return Err(ControlError::Unknown.into());
+    }
+    Ok((Change::AddVersion { reserved: pending.reserved, expected: key.revision, sealed }, pending))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encryptions_stop_at_the_limit_though_the_last_are_not_reported() {
+        let mut count = Count { key: KeyId::from_bytes([1; 16]), recorded: None, unreported: 0 };
+        assert_eq!(
+            [(); 4].map(|()| count.add_to((1 << 31) - 2).is_ok()),
+            [true, true, false, false]
+        );
+    }
+}

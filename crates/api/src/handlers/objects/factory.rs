@@ -1,0 +1,162 @@
+//! How an object comes into an HSM, and goes again.
+//!
+//! ```text
+//! Reserve ─► audit ─► HSM makes it ─┬─► AddKey or AddVersion
+//!                                   └─► Abandon ─► audit ─► HSM destroys it
+//! ```
+//!
+//! The log orders the two ends, and the first to be applied takes the reservation from the other: nothing is destroyed that a key
+//! has or will have. Each attempt draws its own id, so two nodes never make one object twice. Work in the HSM goes on when its
+//! caller leaves, as a client that hedges does, and then clears up after itself; orphans are what dying nodes leave.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout_at;
+use twinkeep_core::hsm::{Change, Refusal};
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::outcome::Applied;
+use twinkeep_core::record::{InstanceRecord, Reservation};
+use twinkeep_crypto::hsm::{Hsm, Object};
+use twinkeep_crypto::{Call, Error as BackendError, Failure, Generated, KeyTemplate};
+
+use super::propose;
+use crate::pipeline::change::{Changes, strange};
+use crate::pipeline::operation::Operation;
+use crate::pipeline::{Actor, Attempt, Authorized};
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+use crate::state::records::Cached;
+
+/// How long an HSM is waited for where no caller does, and how long a key's reservation lasts.
+pub(crate) const WORK_MAX: Duration = Duration::from_secs(180);
+
+/// Makes and destroys objects in the HSM of one instance, in somebody's name.
+#[derive(Clone)]
+pub(crate) struct ObjectFactory {
+    ports: Ports,
+    pub(crate) hsm: Arc<dyn Hsm>,
+    instance: InstanceId,
+    actor: Actor,
+    deadline: Instant,
+}
+
+/// A reserved object. Unless it is kept, it is given up and destroyed when this is dropped.
+pub(crate) struct Pending {
+    pub(crate) reserved: Reservation,
+    factory: Option<ObjectFactory>,
+}
+
+impl ObjectFactory {
+    /// Acts for a caller who is still allowed to, by what was decided lately.
+    pub(crate) async fn for_caller<O: Operation>(
+        ports: &Ports,
+        instance: &Authorized<'_, O, Cached<InstanceRecord>>,
+    ) -> Result<Self, CallError> {
+        let call = instance.call();
+        Changes::new(ports).still_allowed(call).await?;
+        Self::new(ports, instance.resource(), call.draft().actor(), call.deadline()).await
+    }
+
+    /// Fails before anything is logged where this node's HSM does not serve.
+    pub(crate) async fn new(
+        ports: &Ports,
+        instance: &InstanceRecord,
+        actor: Actor,
+        deadline: Instant,
+    ) -> Result<Self, CallError> {
+        let hsm = ports.backends.hsm(instance)?;
+        hsm.probe(Call::until(deadline)).await?;
+        Ok(Self { ports: ports.clone(), hsm, instance: instance.id, actor, deadline })
+    }
+
+    pub(crate) async fn generate(
+        self,
+        template: KeyTemplate,
+    ) -> Result<(Generated, Pending), CallError> {
+        let hsm = Arc::clone(&self.hsm);
+        let work = async move { hsm.generate(Call::within(WORK_MAX), &template).await };
+        self.make(Attempt::Generate, (&template).into(), WORK_MAX, work).await
+    }
+
+    /// Reserves an object for `life`, and then lets `work` make it.
+    pub(crate) async fn make<T: Send + 'static>(
+        self,
+        attempt: fn(Object) -> Attempt,
+        object: Object,
+        life: Duration,
+        work: impl Future<Output = Result<T, BackendError>> + Send + 'static,
+    ) -> Result<(T, Pending), CallError> {
+        let deadline = self.deadline.into();
+        let making = tokio::spawn(async move {
+            let pending = self.pending(self.reserve(object, life).await?);
+            self.actor.announce(&self.ports, self.instance, attempt(object)).await?;
+            Ok((work.await?, pending))
+        });
+        let made =
+            timeout_at(deadline, making).await.map_err(|_| BackendError::DeadlineExceeded)?;
+        made.map_err(|_| BackendError::from(Failure::WorkerLost))?
+    }
+
+    /// Takes a reserved object for one last use. Of callers who try together, on whatever nodes, one gets it.
+    pub(crate) async fn claim(&self, reserved: Reservation) -> Result<Pending, CallError> {
+        let Reservation { key, version, .. } = reserved;
+        match propose(&self.ports, Change::Abandon { key, version }).await? {
+            Applied::Reserved(_) => Ok(self.pending(reserved)),
+            _ => Err(Refusal::NotReserved(version).into()),
+        }
+    }
+
+    fn pending(&self, reserved: Reservation) -> Pending {
+        Pending { reserved, factory: Some(self.clone()) }
+    }
+
+    /// Destroys an object, once the log says that no key has it or ever will.
+    pub(crate) async fn discard(&self, object: Object) -> Result<(), CallError> {
+        propose(&self.ports, Change::Abandon { key: object.key, version: object.id }).await?;
+        self.destroy(object).await
+    }
+
+    /// Destroys an object that nothing may use any more.
+    pub(crate) async fn destroy(&self, object: Object) -> Result<(), CallError> {
+        self.actor.announce(&self.ports, self.instance, Attempt::Destroy(object)).await?;
+        Ok(self.hsm.destroy_object(Call::within(WORK_MAX), object).await?)
+    }
+
+    async fn reserve(&self, object: Object, life: Duration) -> Result<Reservation, CallError> {
+        let life_ms = life.as_millis() as u64;
+        let change = Change::Reserve {
+            instance: self.instance,
+            key: object.key,
+            version: object.id,
+            life_ms,
+        };
+        match propose(&self.ports, change).await? {
+            Applied::Reserved(reserved) => Ok(*reserved),
+            other => Err(strange(other)),
+        }
+    }
+}
+
+impl Pending {
+    /// Leaves the object in the HSM.
+    pub(crate) fn keep(mut self) {
+        self.factory = None;
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        let (Some(factory), Ok(runtime)) =
+            (self.factory.take(), tokio::runtime::Handle::try_current())
+        else {
+            return;
+        };
+        let object = Object { key: self.reserved.key, id: self.reserved.version };
+        runtime.spawn(async move {
+            if let Err(error) = factory.discard(object).await {
+                tracing::debug!(object = %object.id, %error, "an object stays: a key has it, or the sweep will find it");
+            }
+        });
+    }
+}

@@ -1,0 +1,30 @@
+//! Key material in HSMs: creating and destroying objects, and counting their encryptions.
+
+mod counter;
+mod factory;
+
+use std::time::Instant;
+
+use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::outcome::{Applied, Outcome};
+
+pub(crate) use self::counter::{EncryptionCounter, may_exist_elsewhere, next_version};
+pub(crate) use self::factory::{ObjectFactory, Pending, WORK_MAX};
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+use crate::ports::limits::DEADLINE_DEFAULT;
+
+/// Makes a change in the cluster's own name, and waits until this node shows it.
+pub(crate) async fn propose(
+    ports: &Ports,
+    change: impl Into<Command>,
+) -> Result<Applied, CallError> {
+    let deadline = Instant::now() + DEADLINE_DEFAULT;
+    let proposal = Proposal { actor: None, token: None, command: change.into() };
+    let committed = ports.control.propose(proposal, deadline).await?;
+    ports.control.wait_applied(committed.reached.index, deadline).await?;
+    match committed.outcome {
+        Outcome::Applied(applied) => Ok(applied),
+        Outcome::Refused(refusal) => Err(refusal.into()),
+    }
+}

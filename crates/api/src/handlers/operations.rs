@@ -1,0 +1,229 @@
+//! The operation layer's entry point, which all front ends share.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join};
+use prost::{DecodeError, Message};
+use twinkeep_core::id::{ClusterId, NodeId, RequestId};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_proto::v1;
+use twinkeep_proto::v1::method::{self, Method};
+use zeroize::Zeroizing;
+
+use super::access::Access;
+use super::audit::AuditLog;
+use super::cluster::Cluster;
+use super::crypto::Crypto;
+use super::hsm::{self, Hardware};
+use super::instances::Instances;
+use super::keys::Keys;
+use super::objects::EncryptionCounter;
+use super::scheduler;
+use crate::pipeline::{Gate, RequestContext, Responses, operation as op};
+use crate::ports::Ports;
+use crate::ports::failure::Failure;
+use crate::state::Caches;
+
+/// All operations of a node.
+pub struct Operations {
+    pub(crate) ports: Ports,
+    pub(crate) gate: Arc<Gate>,
+    caches: Arc<Caches>,
+    counter: Arc<EncryptionCounter>,
+    records_https: AtomicBool,
+    access: Access,
+    audit: AuditLog,
+    cluster: Cluster,
+    pub(crate) crypto: Crypto,
+    hsm: Hardware,
+    instances: Instances,
+    keys: Keys,
+}
+
+/// The request id with the response, or why there is none.
+type Outcome<T> = Result<(RequestId, T), Failure>;
+
+impl Operations {
+    /// Creates the operations of a node of a cluster.
+    #[must_use]
+    pub fn new(cluster: ClusterId, ports: Ports) -> Arc<Self> {
+        let caches = Arc::new(Caches::new(&ports));
+        let counter = Arc::new(EncryptionCounter::new(Arc::clone(&ports.control)));
+        Arc::new(Self {
+            gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
+            records_https: AtomicBool::new(false),
+            access: Access::new(&ports),
+            audit: AuditLog::new(&ports),
+            cluster: Cluster::new(Arc::clone(&caches), &ports),
+            crypto: Crypto::new(Arc::clone(&counter), &ports),
+            hsm: Hardware::new(&ports),
+            instances: Instances::new(&ports),
+            keys: Keys::new(&ports),
+            caches,
+            counter,
+            ports,
+        })
+    }
+
+    /// Authenticates, authorizes, runs and audits one unary call.
+    pub fn call<R: Rpc>(
+        &self,
+        context: RequestContext,
+        request: R,
+    ) -> impl Future<Output = Outcome<R::Response>> + Send {
+        request.run(self, context)
+    }
+
+    /// Tells whether the cluster version allows audit records of HTTPS calls. The previous release could not read them.
+    #[must_use]
+    pub fn records_https(&self) -> bool {
+        self.records_https.load(Ordering::Relaxed) || {
+            let cluster = ClusterRecord::load(&*self.ports.control.view(), &()).ok().flatten();
+            let allowed =
+                cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::LIFECYCLE);
+            self.records_https.fetch_or(allowed, Ordering::Relaxed) || allowed
+        }
+    }
+
+    /// Returns the background work of the node `me`: the scheduler and HSM maintenance. It runs until the node stops.
+    pub fn background(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
+        let hardware = hsm::upkeep(self.ports.clone(), Arc::clone(&self.counter), me);
+        join(hardware, scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me)).map(drop)
+    }
+
+    /// Drops all open keys. Call it after the vault was sealed by other means than the `Seal` call.
+    pub fn forget_open_keys(&self) {
+        self.caches.open_keys.forget_all();
+    }
+}
+
+impl fmt::Debug for Operations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operations").finish_non_exhaustive()
+    }
+}
+
+/// The request of a unary RPC. Implemented for each one from the protos.
+pub trait Rpc: Message + Default + 'static {
+    /// Its response.
+    type Response: Message;
+
+    /// Use [`Operations::call`].
+    #[doc(hidden)]
+    fn run(
+        self,
+        operations: &Operations,
+        context: RequestContext,
+    ) -> impl Future<Output = Outcome<Self::Response>> + Send;
+}
+
+/// The request of an RPC that responds with a stream.
+pub(crate) trait StreamRpc {
+    type Response;
+
+    async fn open(
+        self,
+        operations: &Operations,
+        context: RequestContext,
+    ) -> Outcome<Responses<Self::Response>>;
+}
+
+type EncodedCall<'a> = Result<BoxFuture<'a, Outcome<Zeroizing<Vec<u8>>>>, DecodeError>;
+
+/// A unary RPC whose messages are given as protobuf bytes, for front ends that pick the RPC at run time.
+#[derive(Debug, Clone, Copy)]
+pub struct EncodedRpc {
+    /// Which RPC.
+    pub method: Method,
+    start: for<'a> fn(&'a Operations, RequestContext, Bytes) -> EncodedCall<'a>,
+}
+
+impl EncodedRpc {
+    /// Returns all unary RPCs.
+    pub fn all() -> impl Iterator<Item = Self> {
+        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY]
+            .into_iter()
+            .flatten()
+            .copied()
+    }
+
+    /// Decodes a request and returns its call.
+    ///
+    /// # Errors
+    /// When the bytes are not this RPC's request.
+    pub fn call<'a>(
+        &self,
+        operations: &'a Operations,
+        context: RequestContext,
+        request: Bytes,
+    ) -> EncodedCall<'a> {
+        (self.start)(operations, context, request)
+    }
+}
+
+fn start<R: Rpc>(
+    operations: &Operations,
+    context: RequestContext,
+    request: Bytes,
+) -> EncodedCall<'_> {
+    let call = operations.call(context, R::decode(request)?);
+    Ok(call
+        .map(|outcome| outcome.map(|(id, response)| (id, Zeroizing::new(response.encode_to_vec()))))
+        .boxed())
+}
+
+/// Routes the RPCs of one service to a handler, and lists the unary ones in a constant.
+macro_rules! route {
+    (
+        { $list:ident to $handler:ident }
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+    ) => {
+        const $list: &[EncodedRpc] = &[
+            $(EncodedRpc { method: method::$method, start: start::<v1::$request> },)*
+            $(EncodedRpc { method: method::$b_method, start: start::<v1::$b_request> },)*
+        ];
+
+        $(impl Rpc for v1::$request {
+            type Response = v1::$response;
+
+            fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$response>> + Send {
+                let gate = &operations.gate;
+                gate.call::<op::$name, _>(&operations.$handler, context, self).map(|(id, result)| match result {
+                    Ok(response) => Ok((id, response)),
+                    Err(error) => Err(gate.failure(&error, id, method::$method)),
+                })
+            }
+        })*
+
+        $(impl Rpc for v1::$b_request {
+            type Response = v1::$b_response;
+
+            fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$b_response>> + Send {
+                operations.gate.batch::<op::$b_name, _>(&operations.$handler, context, self)
+            }
+        })*
+
+        $(impl StreamRpc for v1::$s_request {
+            type Response = v1::$s_response;
+
+            async fn open(self, operations: &Operations, context: RequestContext) -> Outcome<Responses<v1::$s_response>> {
+                operations.gate.stream::<op::$s_name, _>(&operations.$handler, context, self).await
+            }
+        })*
+    };
+}
+
+twinkeep_proto::access_service_rpcs!(route { ACCESS to access });
+twinkeep_proto::audit_service_rpcs!(route { AUDIT to audit });
+twinkeep_proto::cluster_service_rpcs!(route { CLUSTER to cluster });
+twinkeep_proto::crypto_service_rpcs!(route { CRYPTO to crypto });
+twinkeep_proto::data_key_service_rpcs!(route { DATA_KEY to crypto });
+twinkeep_proto::hsm_service_rpcs!(route { HSM to hsm });
+twinkeep_proto::instance_service_rpcs!(route { INSTANCE to instances });
+twinkeep_proto::key_service_rpcs!(route { KEY to keys });

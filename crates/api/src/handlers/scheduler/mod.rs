@@ -1,0 +1,159 @@
+//! The scheduler. The leader advances the replicated clock and proposes the work that is due. Every node reports the keys it uses.
+//!
+//! Each command names the key's revision, and `apply` checks again that a destruction is due. Work therefore happens once, whichever
+//! nodes believe that they lead.
+
+mod tasks;
+mod usage;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, join4};
+use futures::{StreamExt as _, stream};
+use metrics::{counter, gauge};
+use tokio::time::{Instant, sleep};
+use twinkeep_core::apply::now_ms;
+use twinkeep_core::command::Command;
+use twinkeep_core::id::{KeyId, NodeId};
+use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
+use twinkeep_core::outcome::Refusal;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
+
+use super::objects::propose;
+use crate::ports::error::CallError;
+use crate::ports::metrics::{DELETIONS_HELD, SCHEDULED_TASKS_TOTAL};
+use crate::ports::{Freshness, Ports};
+use crate::state::Caches;
+
+/// How often each loop looks for work.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How far the replicated clock of an idle cluster may fall behind.
+const CLOCK_LAG: Duration = Duration::from_secs(10);
+/// Wait before work on a key is tried again after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// Index entries that are read at a time.
+const PAGE: usize = 256;
+/// Keys that one task works on at a time.
+const CONCURRENCY: usize = 16;
+
+struct Scheduler {
+    ports: Ports,
+    caches: Arc<Caches>,
+    me: NodeId,
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
+    let scheduler = Scheduler { ports, caches, me };
+    // One loop for each task: an HSM that hangs in a rotation must not delay deletions.
+    let tasks = join_all(Task::ALL.iter().map(|task| scheduler.work_on(*task)));
+    let all =
+        join4(scheduler.advance_clock(), scheduler.follow_state(), scheduler.report_usage(), tasks);
+    scheduler.ports.stop.run_until_cancelled(all).await;
+}
+
+impl Scheduler {
+    /// Reads a record of which there is one. A store that fails stops the node.
+    fn load<R: Record<Id = ()>>(&self) -> Option<R> {
+        R::load(&*self.ports.control.view(), &()).ok().flatten()
+    }
+
+    fn can_propose(&self) -> bool {
+        self.ports.vault.generation().is_some()
+            && self.ports.control.freshness() == Freshness::Fresh
+            && self
+                .load::<ClusterRecord>()
+                .is_some_and(|cluster| cluster.version >= ClusterVersion::LIFECYCLE)
+    }
+
+    fn leads(&self) -> bool {
+        self.ports.control.leader().is_some_and(|leader| leader.node == self.me)
+            && self.can_propose()
+    }
+
+    fn clock_lags(&self) -> bool {
+        let lag = |replicated| {
+            Duration::from_millis(self.ports.clock.unix_ms().saturating_sub(replicated))
+        };
+        now_ms(&*self.ports.control.view()).is_ok_and(|replicated| lag(replicated) > CLOCK_LAG)
+    }
+
+    async fn advance_clock(&self) {
+        loop {
+            sleep(INTERVAL).await;
+            if self.leads() && self.clock_lags() {
+                // This command changes nothing. The leader puts its time in front of it if other nodes' clocks agree.
+                let proposed = propose(&self.ports, Command::Clock { unix_ms: 0 }).await;
+                if proposed.is_ok() && self.clock_lags() {
+                    sleep(CLOCK_LAG).await;
+                }
+            }
+        }
+    }
+
+    /// On every node: drops deleted material from memory, and shows the hold as a metric.
+    async fn follow_state(&self) {
+        let (held, mut seen) = (gauge!(DELETIONS_HELD), None);
+        loop {
+            sleep(INTERVAL).await;
+            held.set(u8::from(self.load::<Hold>().is_some()));
+            let erasure = self.load::<Erasure>();
+            if std::mem::replace(&mut seen, erasure) != erasure {
+                self.caches.open_keys.forget_erased();
+            }
+        }
+    }
+
+    async fn work_on(&self, task: Task) {
+        // Registered at zero, so that an alert sees the first failure as an increase.
+        let count = |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => task.as_str(), "outcome" => outcome);
+        let (done, failed) = (count("done"), count("failed"));
+        let mut retry_at: HashMap<KeyId, Instant> = HashMap::new();
+        loop {
+            sleep(INTERVAL).await;
+            retry_at.retain(|_, at| *at > Instant::now());
+            let mut after = None;
+            while let Some(due) = self.next_due(task, after.as_ref()) {
+                after = due.last().copied();
+                let keys: Vec<_> = due
+                    .iter()
+                    .map(|due| due.key)
+                    .filter(|key| !retry_at.contains_key(key))
+                    .collect();
+                let runs = stream::iter(keys)
+                    .map(|key| async move { (key, self.run_task(task, key).await) });
+                for (key, result) in runs.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
+                    match result {
+                        Ok(()) => done.increment(1),
+                        // The key or the leader changed meanwhile. The next pass sees whether work is left.
+                        Err(
+                            CallError::Refused(
+                                Refusal::RevisionMismatch { .. } | Refusal::Lifecycle(_),
+                            )
+                            | CallError::Control(_),
+                        ) => {}
+                        Err(error) => {
+                            tracing::warn!(%key, %task, %error, "scheduled work failed and will be retried");
+                            failed.increment(1);
+                            retry_at.insert(key, Instant::now() + RETRY_AFTER);
+                        }
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Returns the next entries that this node should work on, if there are any.
+    fn next_due(&self, task: Task, after: Option<&Due>) -> Option<Vec<Due>> {
+        if !self.leads() || (Task::HELD.contains(&task) && self.load::<Hold>().is_some()) {
+            return None;
+        }
+        let view = self.ports.control.view();
+        let (now, mut due) = (now_ms(&*view).ok()?, Due::page(&*view, task, after, PAGE).ok()?);
+        due.retain(|due| due.at_ms <= now);
+        (!due.is_empty()).then_some(due)
+    }
+}

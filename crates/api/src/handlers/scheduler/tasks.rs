@@ -1,0 +1,73 @@
+//! Scheduled work on one key. It is audited in the cluster's name.
+
+use std::time::Instant;
+
+use twinkeep_audit::call::ATTEMPTED;
+use twinkeep_core::apply::now_ms;
+use twinkeep_core::id::{KeyId, RequestId};
+use twinkeep_core::lifecycle::{Change, Edit, Refusal, Task};
+use twinkeep_core::outcome::Applied;
+use twinkeep_core::record::KeyRecord;
+use twinkeep_crypto::hsm::Object;
+
+use super::Scheduler;
+use crate::handlers::keys::prepare_rotation;
+use crate::handlers::material::drawn;
+use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};
+use crate::pipeline::Actor;
+use crate::pipeline::change::strange;
+use crate::ports::error::CallError;
+
+impl Scheduler {
+    pub(super) async fn run_task(&self, task: Task, id: KeyId) -> Result<(), CallError> {
+        let (ports, records) = (&self.ports, &self.caches.records);
+        let key = records.key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
+        // By the revision that the command will name: the index entry may be older.
+        let now = now_ms(&*ports.control.view())?;
+        if task.due_ms(&key).is_none_or(|due_ms| due_ms > now) {
+            return Err(Refusal::NotDue.into());
+        }
+        let actor = Actor::cluster(RequestId::from_bytes(drawn()?));
+        let edit = |edit| propose(ports, Change::Edit { key: id, edit, expected: key.revision });
+        let applied = match task {
+            Task::Rotate => {
+                let (command, pending) = prepare_rotation(
+                    ports,
+                    records,
+                    &key,
+                    actor.clone(),
+                    Instant::now() + 2 * WORK_MAX,
+                )
+                .await?;
+                let applied = propose(ports, command).await?;
+                pending.into_iter().for_each(|pending| pending.keep());
+                applied
+            }
+            Task::Destroy | Task::ExpireMaterial => {
+                // First, because this node may fail before it learns the outcome.
+                actor.record_task(ports, &key, task, ATTEMPTED).await?;
+                edit(if task == Task::Destroy { Edit::Destroy } else { Edit::ExpireMaterial })
+                    .await?
+            }
+            Task::DestroyHsmObjects => {
+                self.destroy_objects(&key, actor).await?;
+                return edit(Edit::HsmObjectsDestroyed).await.map(drop);
+            }
+        };
+        let Applied::Key(key) = applied else { return Err(strange(applied)) };
+        tracing::info!(key = %id, %task, "scheduled work is done");
+        actor.record_task(ports, &key, task, "OK").await
+    }
+
+    async fn destroy_objects(&self, key: &KeyRecord, actor: Actor) -> Result<(), CallError> {
+        // The HSM cannot undo this, so the deletion must survive the loss of a zone first.
+        self.ports.control.acknowledged(Instant::now() + WORK_MAX).await?;
+        let instance = self.caches.records.instance_of(key)?;
+        let factory =
+            ObjectFactory::new(&self.ports, &instance, actor, Instant::now() + WORK_MAX).await?;
+        for version in self.caches.records.versions(key.id)? {
+            factory.destroy(Object { key: key.id, id: version.id }).await?;
+        }
+        Ok(())
+    }
+}

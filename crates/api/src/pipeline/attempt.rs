@@ -1,0 +1,140 @@
+//! The audit record that goes before an effect in an HSM. A node may die between the effect and the record of its call; then this
+//! one is all that tells where an object came from, or where it went.
+
+use std::net::SocketAddr;
+
+use twinkeep_audit::call::{
+    ATTEMPTED, Call, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
+};
+use twinkeep_audit::{Text, Wait};
+use twinkeep_core::id::{InstanceId, RequestId};
+use twinkeep_core::lifecycle::Task;
+use twinkeep_core::record::{BackendKind, KeyRecord};
+use twinkeep_crypto::hsm::Object;
+
+use crate::ports::Ports;
+use crate::ports::error::CallError;
+
+/// In whose name something is done. Outlives the call, as work in an HSM may.
+#[derive(Clone)]
+pub(crate) struct Actor {
+    pub(super) request: RequestId,
+    pub(super) client_trace: Option<Text<64>>,
+    pub(super) principal: Principal,
+    pub(super) source: Option<SocketAddr>,
+    pub(super) surface: Surface,
+}
+
+/// What is about to be asked of an HSM.
+#[derive(Clone, Copy)]
+pub(crate) enum Attempt {
+    /// A login with a new password, and at first a probe key.
+    Connect,
+    Seal,
+    Generate(Object),
+    Unwrap(Object),
+    Destroy(Object),
+}
+
+impl Actor {
+    /// The cluster, in work that nobody asked for.
+    pub(crate) fn cluster(request: RequestId) -> Self {
+        let principal = Principal {
+            kind: PrincipalKind::Cluster,
+            name: Text::new("cluster"),
+            credential: None,
+        };
+        Self { request, client_trace: None, principal, source: None, surface: Surface::Internal }
+    }
+
+    /// Writes the record and waits until it is synced. Where this fails, the HSM must not be asked.
+    pub(crate) async fn announce(
+        &self,
+        ports: &Ports,
+        instance: InstanceId,
+        attempt: Attempt,
+    ) -> Result<(), CallError> {
+        let (operation, object) = match attempt {
+            Attempt::Connect => ("HsmConnect", None),
+            Attempt::Seal => ("HsmMakeSeal", None),
+            Attempt::Generate(object) => ("HsmGenerateKey", Some(object)),
+            Attempt::Unwrap(object) => ("HsmUnwrapKey", Some(object)),
+            Attempt::Destroy(object) => ("HsmDestroyObject", Some(object)),
+        };
+        let named = |Object { key, id }| {
+            vec![
+                Resource::Key { id: key, version: None },
+                Resource::Named { kind: Text::new("hsm-object"), name: Text::new(id.to_string()) },
+            ]
+        };
+        let resources = object.map(named).unwrap_or_default();
+        let backend = Some(Text::new(BackendKind::Pkcs11.as_str()));
+        write(
+            ports,
+            Call { backend, ..self.record(ports, instance, operation, resources, ATTEMPTED) },
+        )
+        .await
+    }
+
+    /// Records scheduled work on a key, and waits until the record is synced.
+    pub(crate) async fn record_task(
+        &self,
+        ports: &Ports,
+        key: &KeyRecord,
+        task: Task,
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        let (operation, version) = match task {
+            Task::Rotate => ("ScheduledRotation", Some(key.primary)),
+            Task::Destroy | Task::DestroyHsmObjects => ("ScheduledDeletion", None),
+            Task::ExpireMaterial => ("ExpireKeyMaterial", None),
+        };
+        write(
+            ports,
+            self.record(
+                ports,
+                key.instance,
+                operation,
+                vec![Resource::Key { id: key.id, version }],
+                outcome,
+            ),
+        )
+        .await
+    }
+
+    fn record(
+        &self,
+        ports: &Ports,
+        instance: InstanceId,
+        operation: &'static str,
+        resources: Vec<Resource>,
+        outcome: &'static str,
+    ) -> Call {
+        let Self { request, client_trace, principal, source, surface } = self.clone();
+        Call {
+            time_unix_ns: ports.clock.unix_ms().saturating_mul(1_000_000),
+            request,
+            client_trace,
+            instance,
+            principal,
+            source,
+            surface,
+            operation: Text::new(operation),
+            resources: Resources::new(resources),
+            algorithm: None,
+            context: None,
+            input_bytes: 0,
+            output_bytes: 0,
+            decision: Decision::Allow,
+            outcome: Text::new(outcome),
+            backend: None,
+            latency_us: 0,
+            retries: 0,
+            state_age_ms: None,
+        }
+    }
+}
+
+async fn write(ports: &Ports, record: Call) -> Result<(), CallError> {
+    Ok(ports.audit.append(record)?.wait(Wait::Durable).await?)
+}

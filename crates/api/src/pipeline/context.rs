@@ -1,0 +1,61 @@
+//! What a front end knows about a call besides its message.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use twinkeep_audit::Text;
+use twinkeep_audit::call::Surface;
+
+use super::deadline;
+use super::principal::Peer;
+use crate::ports::limits::TRACE_BYTES_MAX;
+
+/// The protocol that carried a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FrontEnd {
+    /// A gRPC call.
+    Grpc,
+    /// A message on a gRPC crypto stream.
+    GrpcStream,
+    /// The JSON API. Check [`Operations::records_https`](crate::Operations::records_https) first.
+    Https,
+}
+
+impl From<FrontEnd> for Surface {
+    fn from(front_end: FrontEnd) -> Self {
+        match front_end {
+            FrontEnd::Grpc => Self::Grpc,
+            FrontEnd::GrpcStream => Self::GrpcStream,
+            FrontEnd::Https => Self::Https,
+        }
+    }
+}
+
+/// Who calls, from where, through which front end and until when. The pipeline assigns the request id.
+#[derive(Debug)]
+pub struct RequestContext {
+    pub(super) peer: Arc<Peer>,
+    pub(super) front_end: FrontEnd,
+    pub(super) trace: Option<Text<TRACE_BYTES_MAX>>,
+    pub(super) waited: Duration,
+    pub(super) deadline: Instant,
+}
+
+impl RequestContext {
+    /// Describes a call with the `timeout` that its caller asked for, which has `waited` for its thread so far.
+    #[must_use]
+    pub fn new(
+        peer: Arc<Peer>,
+        front_end: FrontEnd,
+        timeout: Option<Duration>,
+        waited: Duration,
+    ) -> Self {
+        Self { peer, front_end, trace: None, waited, deadline: deadline::of(timeout, waited) }
+    }
+
+    /// Adds the caller's `traceparent`, for the audit record.
+    #[must_use]
+    pub fn with_trace(self, traceparent: Option<String>) -> Self {
+        Self { trace: traceparent.map(Text::new), ..self }
+    }
+}

@@ -1,0 +1,260 @@
+//! A call that has entered, and the proof that it may go on.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use twinkeep_core::access::{Permission, Resource};
+use twinkeep_core::id::KeyId;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{InstanceRecord, KeyRecord};
+
+use super::audit::PendingRecord;
+use super::permits::Permit;
+use super::recheck::KeyDependency;
+use crate::pipeline::operation::Operation;
+use crate::ports::error::{CallError, OverLimit};
+use crate::ports::limits::BATCH_COST_MAX;
+use crate::ports::reference::{AliasRef, InstanceRef, KeyRef};
+use crate::state::Caches;
+use crate::state::records::{Cached, Caller, Records};
+
+/// A call of operation `O` whose caller is known and holds the permission *somewhere*. It becomes an
+/// [`Authorized`] for each resource that it is to touch.
+pub(crate) struct Entered<O> {
+    pub(super) draft: PendingRecord,
+    pub(super) caller: Cached<Caller>,
+    /// `None` for what is not counted: streams, and calls that repair a node.
+    pub(super) _place: Option<Permit>,
+    pub(super) caches: Arc<Caches>,
+    /// The keys that the handler has used so far.
+    pub(super) dependencies: Mutex<Vec<KeyDependency>>,
+    pub(super) deadline: Instant,
+    /// When the call entered, or the batch that it is an item of.
+    pub(super) entered: Instant,
+    /// What this node had applied when the call entered.
+    pub(super) state_index: u64,
+    /// The state that the answer rests on; 0 while nothing said that it rests on less than all of it.
+    pub(super) rests_on: AtomicU64,
+    pub(super) budget: Option<Arc<Budget>>,
+    pub(super) operation: PhantomData<O>,
+}
+
+/// What the items of a batch may still cost.
+#[derive(Debug)]
+pub(crate) struct Budget(AtomicU32);
+
+impl Budget {
+    pub(super) fn of_a_batch() -> Arc<Self> {
+        Arc::new(Self(AtomicU32::new(BATCH_COST_MAX)))
+    }
+
+    fn charge(&self, cost: u32) -> Result<(), OverLimit> {
+        let left = |left: u32| left.checked_sub(cost);
+        match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left) {
+            Ok(_) => Ok(()),
+            Err(left) => Err(OverLimit {
+                field: "cost of the batch",
+                len: (BATCH_COST_MAX - left + cost) as usize,
+                max: BATCH_COST_MAX as usize,
+                way_out: "send this item again in another batch",
+            }),
+        }
+    }
+}
+
+/// Proof that the caller may do operation `O` on a resource. Only [`Entered`] makes one, and no
+/// handler gets at a key, an instance or the cluster without.
+pub(crate) struct Authorized<'a, O, R> {
+    entered: &'a Entered<O>,
+    resource: R,
+}
+
+/// The cluster itself, or everything in it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cluster;
+
+impl<O: Operation> Entered<O> {
+    /// Makes the call of one item of a batch.
+    pub(super) fn item(&self, budget: Arc<Budget>) -> Self {
+        Self {
+            draft: self.draft.item(),
+            caller: self.caller.clone(),
+            // The batch has one, for all of its items.
+            _place: None,
+            caches: Arc::clone(&self.caches),
+            dependencies: Mutex::default(),
+            deadline: self.deadline,
+            entered: self.entered,
+            state_index: self.state_index,
+            rests_on: AtomicU64::new(0),
+            budget: Some(budget),
+            operation: PhantomData,
+        }
+    }
+
+    /// Authorises the operation on the cluster.
+    pub(crate) fn on_cluster(&self) -> Result<Authorized<'_, O, Cluster>, CallError> {
+        self.require(Resource::Cluster)?;
+        Ok(Authorized { entered: self, resource: Cluster })
+    }
+
+    /// Authorises the operation on an instance. A missing one is answered like a forbidden one, except to
+    /// those who may list all instances.
+    pub(crate) fn on_instance(
+        &self,
+        instance: impl Into<InstanceRef>,
+    ) -> Result<Authorized<'_, O, Cached<InstanceRecord>>, CallError> {
+        let id = match instance.into() {
+            InstanceRef::Id(id) => id,
+            InstanceRef::Name(name) => {
+                let missing =
+                    || self.missing("instance", name.to_string(), Permission::ListInstances);
+                let id = self.records().instance_named(&name)?.ok_or_else(missing)?;
+                self.draft.tell(|about| about.resolved_instance(id));
+                id
+            }
+        };
+        let Some(instance) = self.records().instance(id)? else {
+            return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
+        };
+        self.draft.tell(|about| about.instance = Some(id));
+        self.require(Resource::Instance(id))?;
+        self.draft.works_on(instance.kind);
+        Ok(Authorized { entered: self, resource: instance })
+    }
+
+    /// Authorises the operation on a key. A missing one is answered like a forbidden one, except to
+    /// those who may list all keys.
+    pub(crate) fn on_key(
+        &self,
+        key: impl Into<KeyRef>,
+    ) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
+        let id = match key.into() {
+            KeyRef::Id(id) => id,
+            KeyRef::Alias(alias) => self.resolve(&alias)?,
+        };
+        let Some(key) = self.records().key(id)? else {
+            return Err(self.missing("key", id.to_string(), Permission::ListKeys));
+        };
+        self.draft.tell(|about| about.instance = Some(key.instance));
+        self.require(Resource::Key(key.instance, id))?;
+        Ok(Authorized { entered: self, resource: key })
+    }
+
+    /// Finds the key of an alias. Keys on which the caller lacks the permission do not make it ambiguous, so another tenant's
+    /// aliases neither show nor interfere.
+    fn resolve(&self, alias: &AliasRef) -> Result<KeyId, CallError> {
+        let (mut allowed, mut denied) = ((0, None), (0, None));
+        self.records().alias_targets(alias, |instance, key| {
+            let found =
+                if self.sees(Resource::Key(instance, key)) { &mut allowed } else { &mut denied };
+            *found = (found.0 + 1, Some(key));
+        })?;
+        match (allowed, denied) {
+            // A denied key is returned too, so that the audit record names it.
+            ((1, Some(key)), _) | ((0, _), (1, Some(key))) => {
+                self.draft.tell(|about| about.resolved_key(key));
+                Ok(key)
+            }
+            ((0, _), _) => Err(self.missing("alias", alias.to_string(), Permission::ListKeys)),
+            _ => Err(CallError::AmbiguousAlias(alias.name.clone())),
+        }
+    }
+
+    /// Authorises the operation on what a list shows: the caller asks for each entry.
+    pub(crate) fn sees(&self, resource: Resource) -> bool {
+        self.caller.rights.allow(O::PERMISSION, resource)
+    }
+
+    fn require(&self, resource: Resource) -> Result<(), CallError> {
+        if self.sees(resource) { Ok(()) } else { Err(CallError::Denied(O::PERMISSION)) }
+    }
+
+    fn missing(&self, what: &'static str, id: String, sees_all: Permission) -> CallError {
+        let may_know =
+            self.sees(Resource::Cluster) && self.caller.rights.allow(sees_all, Resource::Cluster);
+        if may_know { CallError::NotFound { what, id } } else { CallError::Denied(O::PERMISSION) }
+    }
+
+    pub(crate) fn draft(&self) -> &PendingRecord {
+        &self.draft
+    }
+
+    pub(crate) fn caller(&self) -> &CallerName {
+        &self.caller.name
+    }
+
+    /// Returns a number that stands for the caller where callers share slow workers.
+    pub(crate) fn share(&self) -> u64 {
+        self.caller.share
+    }
+
+    pub(crate) fn records(&self) -> &Records {
+        &self.caches.records
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Returns until when the call may wait for something that is about to happen, `longest` after it entered.
+    pub(crate) fn patience(&self, longest: Duration) -> Instant {
+        self.deadline.min(self.entered + longest)
+    }
+
+    /// Notes that the answer rests on the caller's roles and on what is shown by the state at `index`, and on nothing
+    /// newer. May be told several times, of several things.
+    ///
+    /// What a client has seen it asks of every node. Were that all that a node has applied, no use of a key could be
+    /// answered elsewhere while the newest entries are on their way, or held up by the loss of a leader.
+    pub(crate) fn rest_on(&self, index: u64) {
+        self.rests_on.fetch_max(self.caller.shown_at().max(index), Ordering::Relaxed);
+    }
+
+    /// Returns the state that an answer rests on: that when the call entered, unless it rests on less.
+    pub(super) fn rested_on(&self) -> u64 {
+        match self.rests_on.load(Ordering::Relaxed) {
+            0 => self.state_index,
+            index => index,
+        }
+    }
+
+    /// Charges work to the batch that the call is an item of.
+    pub(crate) fn charge(&self, cost: u32) -> Result<(), OverLimit> {
+        self.budget.as_ref().map_or(Ok(()), |budget| budget.charge(cost))
+    }
+
+    /// Tells whether the caller's roles are still those that the call was authorised by.
+    pub(crate) fn roles_unchanged(&self) -> Result<bool, CallError> {
+        if self.records().is_current(&self.caller) {
+            return Ok(true);
+        }
+        let now = self.records().caller(&self.caller.name)?;
+        Ok(now.is_some_and(|now| now.revision == self.caller.revision))
+    }
+}
+
+impl<'a, O: Operation, R> Authorized<'a, O, R> {
+    /// Returns the resource.
+    pub(crate) fn resource(&self) -> &R {
+        &self.resource
+    }
+
+    /// Returns the call.
+    pub(crate) fn call(&self) -> &'a Entered<O> {
+        self.entered
+    }
+}
+
+impl<O, R: fmt::Debug> fmt::Debug for Authorized<'_, O, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authorized")
+            .field("caller", &self.entered.caller.name)
+            .field("resource", &self.resource)
+            .finish_non_exhaustive()
+    }
+}

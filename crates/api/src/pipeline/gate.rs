@@ -1,0 +1,498 @@
+//! The way of every call: who calls, may they, the handler, the audit record, the answer.
+
+use std::future::Future;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
+use twinkeep_audit::Log;
+use twinkeep_core::clock::Clock;
+use twinkeep_core::id::{ClusterId, RequestId};
+use twinkeep_proto::v1::ItemError;
+use twinkeep_proto::v1::method::Method;
+
+use super::audit::PendingRecord;
+use super::batch;
+use super::context::RequestContext;
+use super::entered::{Budget, Entered};
+use super::message::{AnswerMessage as _, RequestMessage, Wiped};
+use super::meter::Meter;
+use super::operation::{AuditClass, Batched, Guarded, Operation};
+use super::permits::{CallerPermits, Permit};
+use super::session::Session;
+use super::trace;
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::failure::{self, Failure};
+use crate::ports::limits::{
+    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, BEGUN_WITHIN_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX,
+    RECHECK_ATTEMPTS_MAX, check,
+};
+use crate::ports::{ControlPlane, Ports};
+use crate::state::Caches;
+use crate::state::records::{Cached, Caller};
+
+/// Does one operation. It may be asked again with the same request when what it rested on changed
+/// meanwhile ([`CallError::ConcurrentChange`]).
+pub(crate) trait Handle<O: Operation>: Send + Sync {
+    /// Answers a call that has entered.
+    fn handle(
+        &self,
+        call: &Entered<O>,
+        request: &O::Request,
+    ) -> impl Future<Output = Result<O::Answer, CallError>> + Send;
+}
+
+/// Opens the stream of one operation.
+pub(crate) trait HandleStream<O: Operation>: Send + Sync {
+    /// Answers a call that has entered with a stream. The gate asks before each message whether the
+    /// caller still may.
+    fn open(
+        &self,
+        call: &Entered<O>,
+        request: &O::Request,
+    ) -> impl Future<Output = Result<Answers<O>, CallError>> + Send;
+}
+
+/// The messages of a stream.
+pub(crate) type Answers<O> =
+    Pin<Box<dyn Stream<Item = Result<<O as Operation>::Answer, CallError>> + Send>>;
+
+/// The same as a front end gets them.
+pub(crate) type Responses<T> = BoxStream<'static, Result<T, Failure>>;
+
+/// The one way in. Shared by all services of a node.
+pub(crate) struct Gate {
+    cluster: ClusterId,
+    control: Arc<dyn ControlPlane>,
+    caches: Arc<Caches>,
+    audit: Arc<Log>,
+    clock: Arc<dyn Clock>,
+    places: CallerPermits,
+    /// Of streams of calls.
+    streams: CallerPermits,
+    requests: RequestIds,
+    meter: Meter,
+}
+
+impl Gate {
+    pub(crate) fn new(cluster: ClusterId, ports: &Ports, caches: Arc<Caches>) -> Self {
+        Self {
+            cluster,
+            control: Arc::clone(&ports.control),
+            caches,
+            audit: Arc::clone(&ports.audit),
+            clock: Arc::clone(&ports.clock),
+            places: CallerPermits::new(CALLER_CALLS_MAX, || CallError::Busy),
+            streams: CallerPermits::new(CALLER_STREAMS_MAX, || CallError::TooManyStreams),
+            requests: RequestIds::default(),
+            meter: Meter::default(),
+        }
+    }
+
+    /// Answers one call, whatever carried it here. Its audit record is written when this returns.
+    pub(crate) async fn call<O, H>(
+        &self,
+        handler: &H,
+        context: RequestContext,
+        message: O::Request,
+    ) -> (RequestId, Result<O::Answer, CallError>)
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        let message = Wiped(message);
+        let draft = self.draft::<O>(O::METHOD, context);
+        draft.tell(|about| message.tell(about));
+        let id = draft.request;
+        let result = match self.enter::<O>(draft, message.min_state_index()).await {
+            Ok(entered) => {
+                let result = self.work(handler, &entered, &message).await;
+                self.finish(&entered, result).await
+            }
+            Err((draft, error)) => Err(recorded(&draft, error).await),
+        };
+        trace::end(result.as_ref().err());
+        (id, result)
+    }
+
+    /// Lets a caller open a stream of calls. The opening has an audit record of its own, and each call on
+    /// the stream goes through [`Self::call`].
+    pub(crate) async fn open<O: Guarded>(
+        self: &Arc<Self>,
+        context: RequestContext,
+    ) -> Result<(RequestId, Session), Failure> {
+        let peer = Arc::clone(&context.peer);
+        let draft = self.draft::<O>(O::METHOD, context);
+        let id = draft.request;
+        match self.enter::<O>(draft, 0).await {
+            Ok(entered) => {
+                let permit = self.streams.take(&entered.caller.name);
+                let error = permit.as_ref().err();
+                if let Err(unrecorded) = entered.draft.answered(error, 0).await {
+                    return Err(self.status(&entered.draft, &unrecorded));
+                }
+                match permit {
+                    Ok(permit) => {
+                        Ok((id, Session { gate: Arc::clone(self), peer, _permit: permit }))
+                    }
+                    Err(error) => Err(self.status(&entered.draft, &error)),
+                }
+            }
+            Err((draft, error)) => Err(self.refuse(&draft, error).await),
+        }
+    }
+
+    /// Answers each item of a batch on its own.
+    pub(crate) async fn batch<O, H>(
+        &self,
+        handler: &H,
+        context: RequestContext,
+        batch: O::Batch,
+    ) -> Result<(RequestId, O::Results), Failure>
+    where
+        O: Batched,
+        H: Handle<O>,
+    {
+        let draft = self.draft::<O>(O::BATCH, context);
+        let id = draft.request;
+        let (items, min_state_index) = O::items(batch);
+        let min_state_index =
+            items.iter().map(|item| item.min_state_index()).fold(min_state_index, u64::max);
+        let entered = match self.enter::<O>(draft, min_state_index).await {
+            Ok(entered) => entered,
+            Err((draft, error)) => return Err(self.refuse(&draft, error).await),
+        };
+        if let Err(error) = check_batch(&items) {
+            return Err(self.refuse(&entered.draft, error).await);
+        }
+        let budget = Budget::of_a_batch();
+        // Each item leaves a record of its own; the batch as a whole leaves none beside them.
+        entered.draft.forget(items.len());
+        let calls =
+            items.iter().map(|item| self.item(handler, entered.item(Arc::clone(&budget)), item));
+        let mut results = batch::answer_all(calls).await;
+        let rested_on = results.iter_mut().flatten().map(|answer| *answer.state_index()).max();
+        let results = O::results(results, rested_on.unwrap_or(entered.state_index));
+        trace::end(None);
+        Ok((id, results))
+    }
+
+    async fn item<O, H>(
+        &self,
+        handler: &H,
+        entered: Entered<O>,
+        item: &O::Request,
+    ) -> Result<O::Answer, ItemError>
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        entered.draft.tell(|about| item.tell(about));
+        let result = match entered.draft.take_permit(&self.audit) {
+            Ok(()) => self.work(handler, &entered, item).await,
+            Err(error) => Err(error),
+        };
+        self.finish(&entered, result).await.map_err(|error| {
+            failure::item_error(&error, entered.draft.request, entered.draft.method)
+        })
+    }
+
+    /// Answers a call with a stream. Its audit record is written before the first message.
+    pub(crate) async fn stream<O, H>(
+        self: &Arc<Self>,
+        handler: &H,
+        context: RequestContext,
+        message: O::Request,
+    ) -> Result<(RequestId, Responses<O::Answer>), Failure>
+    where
+        O: Operation,
+        H: HandleStream<O>,
+    {
+        let message = Wiped(message);
+        let draft = self.draft::<O>(O::METHOD, context);
+        draft.tell(|about| message.tell(about));
+        let entered = match self.enter::<O>(draft, message.min_state_index()).await {
+            Ok(entered) => entered,
+            Err((draft, error)) => return Err(self.refuse(&draft, error).await),
+        };
+        let id = entered.draft.request;
+        let opened = handler.open(&entered, &message).await;
+        let error = opened.as_ref().err();
+        if let Err(unrecorded) = entered.draft.answered(error, 0).await {
+            return Err(self.status(&entered.draft, &unrecorded));
+        }
+        trace::end(error);
+        match opened {
+            Ok(answers) => {
+                let outgoing = Arc::clone(self).watched(entered, answers);
+                Ok((id, outgoing))
+            }
+            Err(error) => Err(self.status(&entered.draft, &error)),
+        }
+    }
+
+    /// Hands on the messages of a stream for as long as its caller may see them.
+    fn watched<O: Operation>(
+        self: Arc<Self>,
+        entered: Entered<O>,
+        answers: Answers<O>,
+    ) -> Responses<O::Answer> {
+        Box::pin(stream::unfold(Some((self, entered, answers)), |state| async move {
+            let (gate, entered, mut answers) = state?;
+            let message = match answers.next().await? {
+                Ok(message) => gate.still_allowed(&entered).map(|()| message),
+                Err(error) => Err(error),
+            };
+            Some(match message {
+                Ok(message) => (Ok(message), Some((gate, entered, answers))),
+                Err(error) => (Err(gate.status(&entered.draft, &error)), None),
+            })
+        }))
+    }
+
+    fn still_allowed<O: Operation>(&self, entered: &Entered<O>) -> Result<(), CallError> {
+        entered.draft.peer.caller(self.cluster, self.now_unix_s())?;
+        if entered.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
+    }
+
+    fn draft<O: Guarded>(&self, method: Method, context: RequestContext) -> PendingRecord {
+        let (request, clock) = (self.requests.next(), Arc::clone(&self.clock));
+        trace::name(request);
+        PendingRecord::new(method, O::AUDIT, request, context, clock, self.meter.clone())
+    }
+
+    /// Finds out who calls and whether they hold the permission at all, before the request is looked at.
+    async fn enter<O: Guarded>(
+        &self,
+        draft: PendingRecord,
+        min_state_index: u64,
+    ) -> Result<Entered<O>, (PendingRecord, CallError)> {
+        let deadline = draft.deadline;
+        let admitted = self.admit::<O>(&draft, deadline, min_state_index).await;
+        let Admitted { caller, place, state_index } = match admitted {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                // An overloaded node refuses without reading its state.
+                if !matches!(error, CallError::Overloaded | CallError::Busy) {
+                    self.tell_instance(&draft);
+                }
+                return Err((draft, error));
+            }
+        };
+        Ok(Entered {
+            draft,
+            caller,
+            _place: place,
+            caches: Arc::clone(&self.caches),
+            dependencies: Mutex::default(),
+            deadline,
+            entered: Instant::now(),
+            state_index,
+            rests_on: AtomicU64::new(0),
+            budget: None,
+            operation: PhantomData,
+        })
+    }
+
+    /// Records the instance of the key that a refused call names.
+    fn tell_instance(&self, draft: &PendingRecord) {
+        draft.tell(|about| {
+            let records = &self.caches.records;
+            let mut targets = Vec::new();
+            if let Some(alias) = about.first_alias()
+                && records.alias_targets(&alias, |_, key| targets.push(key)).is_ok()
+                && let [only] = targets[..]
+            {
+                about.resolved_key(only);
+            }
+            let key = about.first_key().and_then(|id| records.key(id).ok().flatten());
+            about.instance = about.instance.or(key.map(|key| key.instance));
+        });
+    }
+
+    async fn admit<O: Guarded>(
+        &self,
+        draft: &PendingRecord,
+        deadline: Instant,
+        min_state_index: u64,
+    ) -> Result<Admitted, CallError> {
+        draft.take_permit(&self.audit)?;
+        let name = draft.peer.caller(self.cluster, self.now_unix_s())?;
+        draft.set_principal(draft.peer.principal(Some(&name)));
+        if is_too_late::<O>(draft.waited) {
+            return Err(CallError::Overloaded);
+        }
+        // Before roles and keys are looked up: that an old copy lacks one would be a final answer.
+        if !self.control.is_disk_confirmed() && needs_confirmed_disk(O::METHOD) {
+            return Err(CallError::DiskUnconfirmed);
+        }
+        // Before the wait below, which is for anybody with a certificate.
+        let is_counted = !O::METHOD.server_streaming && O::AUDIT != AuditClass::BestEffort;
+        let place = is_counted.then(|| self.places.take(&name)).transpose()?;
+        if min_state_index > self.control.applied_index() {
+            self.control.wait_applied(min_state_index, deadline).await?;
+        }
+        // Read before the state, so that the answer never claims more than it rests on.
+        let state_index = self.control.applied_index();
+        let denied = || CallError::Denied(O::PERMISSION);
+        let caller = self.caches.records.caller(&name)?.ok_or_else(denied)?;
+        if caller.rights.hold(O::PERMISSION) {
+            draft.admitted();
+            Ok(Admitted { caller, place, state_index })
+        } else {
+            Err(denied())
+        }
+    }
+
+    /// Lets the handler work, again if what it rested on moved.
+    async fn work<O, H>(
+        &self,
+        handler: &H,
+        entered: &Entered<O>,
+        message: &O::Request,
+    ) -> Result<O::Answer, CallError>
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        let mut attempt = 1;
+        loop {
+            let result = handler.handle(entered, message).await;
+            match entered.recheck(result) {
+                Err(CallError::ConcurrentChange) if attempt < RECHECK_ATTEMPTS_MAX => {
+                    attempt += 1;
+                    entered.draft.retried();
+                    if !entered.roles_unchanged()? {
+                        return Err(CallError::ConcurrentChange);
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Writes the audit record; only then the result may leave.
+    async fn finish<O: Operation>(
+        &self,
+        entered: &Entered<O>,
+        result: Result<O::Answer, CallError>,
+    ) -> Result<O::Answer, CallError> {
+        let output_bytes = result.as_ref().map_or(0, |answer| answer.output_bytes());
+        if let Ok(answer) = &result {
+            entered.draft.tell(|about| answer.tell(about));
+        }
+        entered.draft.answered(result.as_ref().err(), output_bytes).await?;
+        let mut answer = result?;
+        let state_index = answer.state_index();
+        *state_index = entered.rested_on().max(*state_index);
+        if let Some(state_age_ms) = answer.state_age_ms() {
+            *state_age_ms = entered.draft.state_age_ms();
+        }
+        Ok(answer)
+    }
+
+    async fn refuse(&self, draft: &PendingRecord, error: CallError) -> Failure {
+        let error = recorded(draft, error).await;
+        trace::end(Some(&error));
+        self.status(draft, &error)
+    }
+
+    fn status(&self, draft: &PendingRecord, error: &CallError) -> Failure {
+        self.failure(error, draft.request, draft.method)
+    }
+
+    pub(crate) fn failure(&self, error: &CallError, request: RequestId, method: Method) -> Failure {
+        Failure::new(error, request, method, self.control.leader())
+    }
+
+    pub(super) fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    pub(super) fn now_unix_s(&self) -> u64 {
+        self.clock.unix_ms() / 1000
+    }
+}
+
+/// Who was let in.
+struct Admitted {
+    caller: Cached<Caller>,
+    place: Option<Permit>,
+    state_index: u64,
+}
+
+/// Tells whether a call is refused while the node's disk may be an old copy. Operators may still look at the node and unseal it,
+/// and the calls of a stream are refused one by one.
+fn needs_confirmed_disk(method: Method) -> bool {
+    !matches!(method.service, "ClusterService" | "AuditService") && !method.client_streaming
+}
+
+/// Writes the audit record of a refusal, and returns why the call fails.
+async fn recorded(draft: &PendingRecord, error: CallError) -> CallError {
+    match draft.answered(Some(&error), 0).await {
+        Ok(()) => error,
+        Err(unrecorded) => unrecorded,
+    }
+}
+
+/// Tells whether a call that uses keys has waited too long to begin. Opening a stream costs little, and flow control bounds what
+/// comes on it.
+fn is_too_late<O: Guarded>(waited: Duration) -> bool {
+    waited > BEGUN_WITHIN_MAX
+        && matches!(O::METHOD.service, "CryptoService" | "DataKeyService")
+        && !O::METHOD.client_streaming
+}
+
+fn check_batch<R: RequestMessage>(items: &[R]) -> Result<(), CallError> {
+    if items.is_empty() {
+        let way_out = "give at least one item";
+        return Err(Invalid::Missing { field: "items", way_out }.into());
+    }
+    check("items", items.len(), BATCH_ITEMS_MAX, "split the batch")?;
+    let bytes = items.iter().map(prost::Message::encoded_len).sum();
+    Ok(check("bytes of all items", bytes, BATCH_BYTES_MAX, "split the batch")?)
+}
+
+/// Gives each request an id: eight random bytes of the process, then a counter.
+struct RequestIds {
+    process: u64,
+    next: AtomicU64,
+}
+
+impl Default for RequestIds {
+    fn default() -> Self {
+        // The standard library seeds its hasher from the operating system; ids are names, not secrets.
+        use std::hash::{BuildHasher as _, RandomState};
+        Self { process: RandomState::new().hash_one(0_u8), next: AtomicU64::new(0) }
+    }
+}
+
+impl RequestIds {
+    fn next(&self) -> RequestId {
+        let count = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut bytes = [0; 16];
+        bytes[..8].copy_from_slice(&self.process.to_be_bytes());
+        bytes[8..].copy_from_slice(&count.to_be_bytes());
+        RequestId::from_bytes(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::operation::{CreateKey, CryptoStream, Encrypt, Seal};
+
+    #[test]
+    fn use_of_keys_is_shed_and_control_is_not() {
+        let late = BEGUN_WITHIN_MAX + Duration::from_millis(1);
+        assert!(is_too_late::<Encrypt>(late));
+        assert!(!is_too_late::<Encrypt>(BEGUN_WITHIN_MAX));
+        assert!(!is_too_late::<CreateKey>(late) && !is_too_late::<Seal>(late));
+        assert!(!is_too_late::<CryptoStream>(late));
+    }
+}

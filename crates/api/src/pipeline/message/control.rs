@@ -1,0 +1,178 @@
+//! Messages of the services that manage.
+
+use super::{answer, request};
+
+request!(CreateKeyRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.new_key(m.spec(), m.usage(), m.when_stale.as_ref());
+});
+answer!(CreateKeyResponse);
+request!(DescribeKeyRequest, |m, a| a.key(&m.key_id));
+answer!(DescribeKeyResponse);
+request!(ListKeysRequest, |m, a| a.instance(&m.instance_id));
+answer!(ListKeysResponse);
+request!(EnableKeyRequest, |m, a| a.key(&m.key_id));
+answer!(EnableKeyResponse);
+request!(DisableKeyRequest, |m, a| a.key(&m.key_id));
+answer!(DisableKeyResponse);
+request!(RotateKeyRequest, |m, a| a.key(&m.key_id));
+answer!(RotateKeyResponse);
+request!(UpdateKeyDescriptionRequest, |m, a| {
+    a.key(&m.key_id);
+    a.description(&m.description);
+});
+answer!(UpdateKeyDescriptionResponse);
+request!(UpdateRotationPolicyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.detail("period-days", m.period_days);
+});
+answer!(UpdateRotationPolicyResponse);
+request!(ScheduleKeyDeletionRequest, |m, a| {
+    a.key(&m.key_id);
+    a.detail("window-days", m.pending_window_days);
+});
+answer!(ScheduleKeyDeletionResponse);
+request!(CancelKeyDeletionRequest, |m, a| a.key(&m.key_id));
+answer!(CancelKeyDeletionResponse);
+request!(SetDeletionProtectionRequest, |m, a| {
+    a.key(&m.key_id);
+    a.detail("protection", if m.enabled { "on" } else { "off" });
+});
+answer!(SetDeletionProtectionResponse);
+request!(DeleteKeyMaterialRequest, |m, a| a.key(&m.key_id));
+answer!(DeleteKeyMaterialResponse);
+request!(TagKeyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.tags(&m.tags);
+});
+answer!(TagKeyResponse);
+request!(UntagKeyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.tag_keys(&m.tag_keys);
+});
+answer!(UntagKeyResponse);
+request!(CreateAliasRequest, |m, a| {
+    a.key(&m.key_id);
+    a.key(&m.alias);
+});
+answer!(CreateAliasResponse);
+request!(UpdateAliasRequest, |m, a| {
+    a.key(&m.key_id);
+    a.key(&m.alias);
+});
+answer!(UpdateAliasResponse);
+request!(DeleteAliasRequest, |m, a| a.key(&m.alias));
+answer!(DeleteAliasResponse);
+request!(ListAliasesRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.key(&m.key_id);
+});
+answer!(ListAliasesResponse);
+
+request!(CreateInstanceRequest, |m, a| a.new_instance(m));
+answer!(CreateInstanceResponse, |m, a| m
+    .instance
+    .iter()
+    .for_each(|new| a.instance(&new.instance_id)));
+request!(DescribeInstanceRequest, |m, a| a.instance(&m.instance_id));
+answer!(DescribeInstanceResponse);
+request!(ListInstancesRequest, |_m, _a| ());
+answer!(ListInstancesResponse);
+
+request!(IssueCallerCertificateRequest, |m, a| a.caller(&m.caller));
+answer!(IssueCallerCertificateResponse, |m, a| a.certificate(m));
+request!(GrantRolesRequest, |m, a| {
+    a.caller(&m.caller);
+    a.grants(&m.grants);
+});
+answer!(GrantRolesResponse);
+request!(RevokeRolesRequest, |m, a| {
+    a.caller(&m.caller);
+    a.grants(&m.grants);
+});
+answer!(RevokeRolesResponse);
+request!(ListRoleBindingsRequest, |_m, _a| ());
+answer!(ListRoleBindingsResponse);
+
+request!(GetStatusRequest, |_m, _a| ());
+answer!(GetStatusResponse);
+request!(DiagnoseRequest, |_m, _a| ());
+answer!(DiagnoseResponse);
+request!(ListMembersRequest, |_m, _a| ());
+answer!(ListMembersResponse);
+request!(WatchTopologyRequest, |_m, _a| ());
+answer!(WatchTopologyResponse);
+request!(AdmitNodeRequest, |m, a| a.admission(m));
+answer!(AdmitNodeResponse);
+request!(PromoteNodesRequest, |m, a| m.node_ids.iter().for_each(|id| a.node(*id)));
+answer!(PromoteNodesResponse);
+request!(RemoveNodeRequest, |m, a| a.node(m.node_id));
+answer!(RemoveNodeResponse);
+request!(UnsealRequest, |m, a| match (m.forget_shares, m.share.is_empty()) {
+    (true, _) => a.detail("action", "forget-shares"),
+    (false, false) => a.detail("action", "share"),
+    (false, true) => a.detail("action", "passphrase"),
+}, wiping share, passphrase);
+answer!(UnsealResponse, |m, a| a.detail("state", if m.sealed { "sealed" } else { "unsealed" }));
+request!(SealRequest, |_m, _a| ());
+answer!(SealResponse, |_m, a| a.detail("state", "sealed"));
+request!(DrainZoneRequest, |m, a| a.zone(&m.zone));
+answer!(DrainZoneResponse);
+request!(UndrainZoneRequest, |m, a| a.zone(&m.zone));
+answer!(UndrainZoneResponse);
+request!(PreferZoneRequest, |m, a| match m.zone.as_str() {
+    "" => a.detail("action", "prefer-none"),
+    zone => a.zone(zone),
+});
+answer!(PreferZoneResponse);
+request!(RaiseClusterVersionRequest, |_m, _a| ());
+answer!(RaiseClusterVersionResponse, |m, a| {
+    a.detail("from-version", m.from);
+    a.detail("to-version", m.to);
+});
+request!(SetClusterClockRequest, |_m, _a| ());
+answer!(SetClusterClockResponse, |m, a| {
+    a.detail("from-unix-ms", m.from_unix_ms);
+    a.detail("to-unix-ms", m.to_unix_ms);
+});
+request!(ConfirmKeyDeletionsRequest, |m, a| a.detail("hold", m.hold_id));
+answer!(ConfirmKeyDeletionsResponse);
+request!(SaveSnapshotRequest, |_m, _a| ());
+answer!(SaveSnapshotResponse);
+
+request!(TailAuditRequest, |_m, _a| ());
+answer!(TailAuditResponse);
+
+request!(ConnectHsmRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.hsm_connection(m);
+}, wiping password);
+answer!(ConnectHsmResponse);
+request!(DisconnectHsmRequest, |m, a| a.instance(&m.instance_id));
+answer!(DisconnectHsmResponse);
+request!(DescribeHsmRequest, |m, a| a.instance(&m.instance_id));
+answer!(DescribeHsmResponse);
+request!(ListHsmOrphansRequest, |m, a| a.instance(&m.instance_id));
+answer!(ListHsmOrphansResponse);
+request!(DestroyHsmOrphanRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.word("hsm-object", &m.object_id);
+});
+answer!(DestroyHsmOrphanResponse);
+request!(BeginImportRequest, |m, a| a.instance(&m.instance_id));
+answer!(BeginImportResponse, |m, a| a.word("import", &m.import_id));
+request!(ImportKeyRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.word("import", &m.import_id);
+    a.new_key(m.spec(), m.usage(), m.when_stale.as_ref());
+    if m.material_expires_unix_ms != 0 {
+        a.detail("expires-unix-ms", m.material_expires_unix_ms);
+    }
+    a.key(&m.key_id);
+});
+answer!(ImportKeyResponse);
+request!(SetHsmSealRequest, |m, a| a.detail("action", if m.remove { "remove" } else { "add" }));
+answer!(SetHsmSealResponse, |m, a| {
+    a.word("hsm-object", &m.object_id);
+    a.word("former-hsm-object", &m.former_object_id);
+});

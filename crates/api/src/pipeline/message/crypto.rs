@@ -1,0 +1,103 @@
+//! Messages of the crypto service.
+
+use super::{product, request};
+
+request!(EncryptRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.plaintext.len();
+});
+product!(EncryptResponse, |m| m.ciphertext.len());
+
+request!(DecryptRequest, |m, a| {
+    a.key_of(&m.key_id, &m.ciphertext);
+    a.context(&m.encryption_context, &m.aad);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.ciphertext.len();
+});
+product!(DecryptResponse, |m| m.plaintext.len());
+
+// Of the two contexts the record has the old one, which says what was opened.
+request!(ReEncryptRequest, |m, a| {
+    a.key_of(&m.source_key_id, &m.ciphertext);
+    a.key(&m.destination_key_id);
+    a.context(&m.source_encryption_context, &m.source_aad);
+    a.algorithm(m.source_algorithm);
+    a.input_bytes = m.ciphertext.len();
+});
+product!(ReEncryptResponse, |m| m.ciphertext.len());
+
+request!(GenerateDataKeyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+});
+product!(GenerateDataKeyResponse, |m| m.plaintext.len() + m.ciphertext.len());
+
+request!(GenerateDataKeyWithoutPlaintextRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+});
+product!(GenerateDataKeyWithoutPlaintextResponse, |m| m.ciphertext.len());
+
+request!(SignRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.message.len();
+});
+product!(SignResponse, |m| m.signature.len());
+
+request!(VerifyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.message.len() + m.signature.len();
+});
+product!(VerifyResponse);
+
+request!(GenerateMacRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.message.len();
+});
+product!(GenerateMacResponse, |m| m.mac.len());
+
+request!(VerifyMacRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.message.len() + m.mac.len();
+});
+product!(VerifyMacResponse);
+
+request!(GetPublicKeyRequest, |m, a| a.key(&m.key_id));
+product!(GetPublicKeyResponse, |m| m.public_key_der.len());
+
+request!(GenerateRandomRequest, |_m, _a| ());
+product!(GenerateRandomResponse, |m| m.data.len());
+
+request!(GenerateDataKeyPairRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+    a.choice("spec", m.key_pair_spec().as_str_name(), "KEY_SPEC_");
+});
+product!(GenerateDataKeyPairResponse, |m| m.private_key_plaintext.len()
+    + m.private_key_ciphertext.len());
+
+request!(GenerateDataKeyPairWithoutPlaintextRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+    a.choice("spec", m.key_pair_spec().as_str_name(), "KEY_SPEC_");
+});
+product!(GenerateDataKeyPairWithoutPlaintextResponse, |m| m.private_key_ciphertext.len());
+
+request!(GenerateAndExportDataKeyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.context(&m.encryption_context, &m.aad);
+});
+product!(GenerateAndExportDataKeyResponse, |m| m.exported_data_key.len() + m.ciphertext.len());
+
+request!(ExportDataKeyRequest, |m, a| {
+    a.key_of(&m.key_id, &m.ciphertext);
+    a.context(&m.encryption_context, &m.aad);
+    a.input_bytes = m.ciphertext.len();
+});
+product!(ExportDataKeyResponse, |m| m.exported_data_key.len());

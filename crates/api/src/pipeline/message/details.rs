@@ -1,0 +1,141 @@
+//! What a change asked for, as named resources of its audit record.
+//!
+//! Requests are recorded before they are validated. Each value is therefore parsed here first, so that a secret pasted into the
+//! wrong field does not reach the log.
+
+use std::fmt::Display;
+
+use twinkeep_audit::Text;
+use twinkeep_audit::call::Resource;
+use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
+use twinkeep_core::record::Binding;
+use twinkeep_core::tag::{TAGS_MAX, TagKey};
+use twinkeep_pki::{Facts, pem};
+use twinkeep_proto::v1;
+
+use super::About;
+use crate::ports::field;
+use crate::ports::reference::{InstanceRef, KeyRef};
+
+/// Most items of a repeated field that are recorded. Requests with more are refused.
+const ITEMS_MAX: usize = 16;
+
+impl About {
+    /// Adds a value that the node produced or has validated.
+    pub(crate) fn detail(&mut self, kind: &'static str, value: impl Display) {
+        self.resources
+            .push(Resource::Named { kind: Text::new(kind), name: Text::new(value.to_string()) });
+    }
+
+    /// Adds an identifier: 1 to 64 letters, digits, `-`, `.` and `_`.
+    pub(super) fn word(&mut self, kind: &'static str, text: &str) {
+        let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        if (1..=64).contains(&text.len()) && text.bytes().all(fits) {
+            self.detail(kind, text);
+        }
+    }
+
+    /// Adds an enum value by its name without the prefix, unless it is unspecified.
+    pub(super) fn choice(&mut self, kind: &'static str, name: &str, prefix: &str) {
+        if let Some(name) = name.strip_prefix(prefix).filter(|name| *name != "UNSPECIFIED") {
+            self.detail(kind, name);
+        }
+    }
+
+    pub(super) fn zone(&mut self, name: &str) {
+        if let Ok(zone) = name.parse::<ZoneName>() {
+            self.detail("zone", zone);
+        }
+    }
+
+    pub(super) fn description(&mut self, text: &str) {
+        if Description::parse(text).is_ok() {
+            self.detail("description", text);
+        }
+    }
+
+    pub(super) fn tags(&mut self, tags: &[v1::Tag]) {
+        for (key, value) in field::tags(tags).unwrap_or_default() {
+            self.detail("tag", format!("{}={}", key.as_str(), value.as_str()));
+        }
+    }
+
+    pub(super) fn tag_keys(&mut self, keys: &[String]) {
+        for key in keys.iter().take(TAGS_MAX).filter_map(|key| key.parse::<TagKey>().ok()) {
+            self.detail("tag", key.as_str());
+        }
+    }
+
+    pub(super) fn new_key(
+        &mut self,
+        spec: v1::KeySpec,
+        usage: v1::KeyUsage,
+        when_stale: Option<&v1::WhenStale>,
+    ) {
+        self.choice("spec", spec.as_str_name(), "KEY_SPEC_");
+        self.choice("usage", usage.as_str_name(), "KEY_USAGE_");
+        self.when_stale(when_stale);
+    }
+
+    pub(super) fn new_instance(&mut self, request: &v1::CreateInstanceRequest) {
+        if let Ok(name) = request.name.parse::<InstanceName>() {
+            self.detail("name", name);
+        }
+        self.choice("type", request.r#type().as_str_name(), "INSTANCE_TYPE_");
+        self.when_stale(request.when_stale.as_ref());
+    }
+
+    fn when_stale(&mut self, when_stale: Option<&v1::WhenStale>) {
+        match when_stale.and_then(|when_stale| when_stale.choice) {
+            Some(v1::when_stale::Choice::FailClosed(_)) => self.detail("when-stale", "fail-closed"),
+            Some(v1::when_stale::Choice::GraceS(seconds)) => {
+                self.detail("when-stale", format!("{seconds}s"))
+            }
+            None => {}
+        }
+    }
+
+    /// Adds each grant as `ROLE@scope`.
+    pub(super) fn grants(&mut self, grants: &[v1::Grant]) {
+        for grant in grants.iter().take(Binding::GRANTS_MAX) {
+            let scope = match (grant.instance_id.as_str(), grant.key_id.as_str()) {
+                ("", "") => Some("cluster".to_owned()),
+                (instance, "") => instance.parse::<InstanceRef>().ok().map(|id| id.to_string()),
+                (_, key) => key.parse::<KeyRef>().ok().map(|id| id.to_string()),
+            };
+            let role = grant.role().as_str_name().trim_start_matches("ROLE_");
+            self.detail("grant", format!("{role}@{}", scope.as_deref().unwrap_or("invalid")));
+        }
+    }
+
+    pub(super) fn admission(&mut self, request: &v1::AdmitNodeRequest) {
+        self.choice("role", request.role().as_str_name(), "NODE_ROLE_");
+        self.zone(&request.zone);
+        for approval in request.approvals.iter().take(ITEMS_MAX) {
+            if let Ok(operator) = CallerName::parse(&approval.operator) {
+                self.detail("operator", operator);
+            }
+        }
+    }
+
+    pub(super) fn hsm_connection(&mut self, request: &v1::ConnectHsmRequest) {
+        for zone in request.zones.iter().take(ITEMS_MAX) {
+            self.zone(&zone.zone);
+            zone.endpoints.iter().take(ITEMS_MAX).for_each(|name| self.word("endpoint", name));
+        }
+        self.word("hsm-user", &request.user);
+        if request.rotate_after != 0 {
+            self.detail("rotate-after", request.rotate_after);
+        }
+    }
+
+    /// Adds the key digest by which later records identify the holder of a new certificate, and its expiry.
+    pub(super) fn certificate(&mut self, issued: &v1::IssueCallerCertificateResponse) {
+        let chain =
+            pem::read_certificates(issued.certificate_chain_pem.as_bytes()).unwrap_or_default();
+        if let Some(Ok(facts)) = chain.first().map(Facts::of) {
+            self.detail("credential", facts.spki_sha256.map(|byte| format!("{byte:02x}")).concat());
+        }
+        self.detail("not-after-unix-ms", issued.not_after_unix_ms);
+    }
+}

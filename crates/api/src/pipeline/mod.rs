@@ -1,0 +1,30 @@
+//! The steps of every call, whichever front end carried it.
+//!
+//! [`Gate`] runs them in this order: audit permit, principal, the caller's limit of open calls, the state that the caller has
+//! seen, the permission in any scope, the handler, the freshness recheck, the audit record. A handler gets an [`Entered`] call and
+//! must authorize each resource that it touches. A caller without the permission learns nothing about its request.
+
+mod attempt;
+mod audit;
+mod batch;
+pub(crate) mod change;
+mod context;
+mod deadline;
+mod entered;
+mod gate;
+pub(crate) mod message;
+mod meter;
+pub(crate) mod operation;
+mod permits;
+mod principal;
+pub(crate) mod recheck;
+mod session;
+pub(crate) mod trace;
+
+pub use context::{FrontEnd, RequestContext};
+pub use principal::{Peer, Principal};
+
+pub(crate) use attempt::{Actor, Attempt};
+pub(crate) use entered::{Authorized, Entered};
+pub(crate) use gate::{Answers, Gate, Handle, HandleStream, Responses};
+pub(crate) use session::{Session, Terms};

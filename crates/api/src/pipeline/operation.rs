@@ -1,0 +1,151 @@
+//! The operations: one marker type for each call, tied to its method, messages and audit class.
+//!
+//! They are generated from the proto files, which declare each one's permission and audit class.
+
+use twinkeep_core::access::Permission;
+use twinkeep_proto::v1;
+use twinkeep_proto::v1::method::{self, Method};
+
+use crate::pipeline::message::{AnswerMessage, RequestMessage, Tokened};
+use crate::ports::wire;
+
+/// When an answer may leave, measured by its audit record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AuditClass {
+    /// When the record is in the log's queue.
+    Queued,
+    /// When the record is synced.
+    Synced,
+    /// When the record has been tried: what repairs a node must work while its audit log does not.
+    BestEffort,
+}
+
+/// What the gate asks of everybody who comes with a call.
+pub(crate) trait Guarded: Send + Sync + 'static {
+    /// The method in the proto files.
+    const METHOD: Method;
+    /// What a caller must be allowed to do.
+    const PERMISSION: Permission = wire::permission(Self::METHOD.permission);
+    /// When an answer may leave.
+    const AUDIT: AuditClass;
+}
+
+/// One call of a service.
+pub(crate) trait Operation: Guarded {
+    /// What comes in.
+    type Request: RequestMessage;
+    /// What goes out; of a stream, one message.
+    type Answer: AnswerMessage;
+}
+
+/// An operation that has a batch form.
+pub(crate) trait Batched: Operation {
+    /// The method of the batch form. It declares the same permission.
+    const BATCH: Method;
+    /// The batch that comes in.
+    type Batch: Send + 'static;
+    /// The batch of results that goes out.
+    type Results: Send + 'static;
+
+    /// Takes a batch apart: its items and the state that it asks for.
+    fn items(batch: Self::Batch) -> (Vec<Self::Request>, u64);
+
+    /// Puts results together, in the order of the items.
+    fn results(
+        results: Vec<Result<Self::Answer, v1::ItemError>>,
+        state_index: u64,
+    ) -> Self::Results;
+}
+
+macro_rules! operations {
+    ($($name:ident, $method:ident, $request:ident => $answer:ident, $audit:ident;)*) => {$(
+        #[doc = concat!("`", stringify!($name), "`.")]
+        #[derive(Debug)]
+        pub(crate) enum $name {}
+
+        impl Guarded for $name {
+            const METHOD: Method = method::$method;
+            const AUDIT: AuditClass = AuditClass::$audit;
+        }
+
+        impl Operation for $name {
+            type Request = v1::$request;
+            type Answer = v1::$answer;
+        }
+    )*};
+}
+
+macro_rules! batched {
+    ($($name:ident, $method:ident, $batch:ident => $results:ident, $result:ident, $module:ident;)*) => {$(
+        impl Batched for $name {
+            const BATCH: Method = method::$method;
+            type Batch = v1::$batch;
+            type Results = v1::$results;
+
+            fn items(batch: v1::$batch) -> (Vec<Self::Request>, u64) {
+                (batch.items, batch.min_state_index)
+            }
+
+            fn results(
+                results: Vec<Result<Self::Answer, v1::ItemError>>,
+                state_index: u64,
+            ) -> v1::$results {
+                use v1::$module::Result as Outcome;
+                let one = |result| v1::$result {
+                    result: Some(match result {
+                        Ok(answer) => Outcome::Ok(answer),
+                        Err(error) => Outcome::Error(error),
+                    }),
+                };
+                v1::$results { results: results.into_iter().map(one).collect(), state_index }
+            }
+        }
+    )*};
+}
+
+/// Declares the operations of one service.
+macro_rules! service {
+    (
+        {}
+        unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
+        stream { $($(#[$s_doc:meta])* $s_call:ident $s_name:ident $s_method:ident $s_request:ident $s_response:ident $s_audit:ident $s_type:ident;)* }
+    ) => {
+        operations! {
+            $($name, $method, $request => $response, $audit;)*
+            $($s_name, $s_method, $s_request => $s_response, $s_audit;)*
+        }
+        batched! { $($b_name, $b_method, $b_request => $b_response, $result, $module;)* }
+        $(tokened!($retry $request);)*
+    };
+}
+
+macro_rules! tokened {
+    (WithToken $request:ident) => {
+        impl Tokened for v1::$request {
+            fn take_token(&mut self) -> bytes::Bytes {
+                self.min_state_index = 0;
+                std::mem::take(&mut self.idempotency_token)
+            }
+        }
+    };
+    ($other:ident $request:ident) => {};
+}
+
+twinkeep_proto::access_service_rpcs!(service {});
+twinkeep_proto::audit_service_rpcs!(service {});
+twinkeep_proto::cluster_service_rpcs!(service {});
+twinkeep_proto::crypto_service_rpcs!(service {});
+twinkeep_proto::data_key_service_rpcs!(service {});
+twinkeep_proto::hsm_service_rpcs!(service {});
+twinkeep_proto::instance_service_rpcs!(service {});
+twinkeep_proto::key_service_rpcs!(service {});
+
+/// `CryptoStream`: the opening. Each call on the stream is an operation of its own.
+#[derive(Debug)]
+pub(crate) enum CryptoStream {}
+
+impl Guarded for CryptoStream {
+    const METHOD: Method = method::CRYPTO_STREAM;
+    const AUDIT: AuditClass = AuditClass::Queued;
+}

@@ -1,0 +1,119 @@
+//! Who calls, as the front end has verified it.
+
+use std::net::SocketAddr;
+
+use twinkeep_audit::Text;
+use twinkeep_audit::call::{self, PrincipalKind};
+use twinkeep_core::id::ClusterId;
+use twinkeep_core::name::CallerName;
+use twinkeep_pki::{ConnectInfo, Facts, Identity};
+
+use crate::ports::error::Unauthenticated;
+
+/// The credential that a call comes with. The pipeline resolves it to a caller.
+#[derive(Debug, Clone, Default)]
+pub enum Principal {
+    /// None.
+    #[default]
+    Anonymous,
+    /// A client certificate that TLS has verified.
+    Certificate(Facts),
+}
+
+/// The sender of a call.
+#[derive(Debug, Clone, Default)]
+pub struct Peer {
+    /// The TCP peer; `None` on a local socket.
+    pub remote: Option<SocketAddr>,
+    /// Its credential.
+    pub principal: Principal,
+}
+
+impl From<&ConnectInfo> for Peer {
+    fn from(info: &ConnectInfo) -> Self {
+        Self {
+            remote: Some(info.remote()),
+            principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
+        }
+    }
+}
+
+impl Peer {
+    pub(super) const fn certificate(&self) -> Option<&Facts> {
+        match &self.principal {
+            Principal::Anonymous => None,
+            Principal::Certificate(facts) => Some(facts),
+        }
+    }
+
+    /// Returns the caller, if the certificate is a caller's of this cluster and valid now. Asked for
+    /// each message: a connection may outlive its certificate.
+    pub(crate) fn caller(
+        &self,
+        cluster: ClusterId,
+        now_unix_s: u64,
+    ) -> Result<CallerName, Unauthenticated> {
+        let facts = self.certificate().ok_or(Unauthenticated::NoCertificate)?;
+        if facts.identity.cluster() != cluster {
+            return Err(Unauthenticated::OtherCluster);
+        }
+        let Identity::Caller { name, .. } = &facts.identity else {
+            return Err(Unauthenticated::NotACaller);
+        };
+        if !facts.valid_at(now_unix_s) {
+            return Err(Unauthenticated::NotValidNow);
+        }
+        Ok(name.clone())
+    }
+
+    /// Returns the principal of an audit record.
+    pub(crate) fn principal(&self, caller: Option<&CallerName>) -> call::Principal {
+        let credential = self.certificate().map(|facts| facts.spki_sha256);
+        match caller {
+            Some(name) => call::Principal {
+                kind: PrincipalKind::Caller,
+                name: Text::shared(name.to_shared()),
+                credential,
+            },
+            None => {
+                call::Principal { kind: PrincipalKind::Nobody, name: Text::new(""), credential }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_core::id::{Incarnation, NodeId};
+
+    use super::*;
+
+    const OURS: ClusterId = ClusterId::from_bytes([1; 16]);
+    const OTHER: ClusterId = ClusterId::from_bytes([2; 16]);
+
+    fn peer(identity: Identity) -> Peer {
+        let certificate =
+            Facts { identity, spki_sha256: [7; 32], not_before_unix: 100, not_after_unix: 200 };
+        Peer { remote: None, principal: Principal::Certificate(certificate) }
+    }
+
+    fn caller(cluster: ClusterId) -> Peer {
+        peer(Identity::Caller { cluster, name: CallerName::parse("app").unwrap() })
+    }
+
+    #[test]
+    fn only_a_valid_caller_certificate_of_this_cluster_names_a_caller() {
+        assert_eq!(caller(OURS).caller(OURS, 150).unwrap().as_str(), "app");
+        let node =
+            Identity::Node { cluster: OURS, node: NodeId::FIRST, incarnation: Incarnation::FIRST };
+        for (peer, now, refused) in [
+            (Peer::default(), 150, Unauthenticated::NoCertificate),
+            (peer(node), 150, Unauthenticated::NotACaller),
+            (caller(OTHER), 150, Unauthenticated::OtherCluster),
+            (caller(OURS), 99, Unauthenticated::NotValidNow),
+            (caller(OURS), 201, Unauthenticated::NotValidNow),
+        ] {
+            assert_eq!(peer.caller(OURS, now), Err(refused));
+        }
+    }
+}

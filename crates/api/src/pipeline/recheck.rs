@@ -1,0 +1,175 @@
+//! The use of keys, and the check that follows every handler.
+//!
+//! A key may be disabled, a role revoked or the node sealed while a call runs. A result is discarded unless key, material, instance,
+//! roles and vault are unchanged afterwards, and the node's state is fresh enough for the key. A process that was suspended in
+//! between may find all of them unchanged here and changed everywhere else.
+//!
+//! Opening a key registers it for this check, so a handler cannot skip it.
+
+use twinkeep_core::access::Permission;
+use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::key::KeyState;
+use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
+use twinkeep_crypto::{Call, KeyHandle};
+
+use super::operation::Operation;
+use super::{Authorized, Entered};
+use crate::ports::error::CallError;
+use crate::ports::{Backend, Backends, Freshness, check_connected};
+use crate::state::open_keys::{OpenKeys, Opened};
+use crate::state::records::Cached;
+
+/// The state of one key as a call found it.
+pub(super) struct KeyDependency {
+    key: Cached<KeyRecord>,
+    /// An index that shows the key version.
+    version_shown_at: u64,
+    instance: Cached<InstanceRecord>,
+    /// `None` for a call that needs only the public key.
+    opened: Option<Opened>,
+}
+
+impl<O: Operation> Authorized<'_, O, Cached<KeyRecord>> {
+    /// Fails unless the key's state allows its use.
+    pub(crate) fn check_enabled(&self) -> Result<(), CallError> {
+        let key = self.resource();
+        // By this node's clock, so that material also expires on a node that is cut off, and while its deletion is held.
+        let has_expired = |at_ms| at_ms <= self.call().draft.clock.unix_ms();
+        match key.state {
+            KeyState::Enabled if key.lifecycle.material_expires_ms.is_some_and(has_expired) => {
+                Err(CallError::KeyUnusable { key: key.id, state: KeyState::PendingImport })
+            }
+            KeyState::Enabled => Ok(()),
+            state => Err(CallError::KeyUnusable { key: key.id, state }),
+        }
+    }
+
+    /// Opens a version of the key in its instance's backend.
+    pub(crate) async fn open<'b>(
+        &self,
+        backends: &'b Backends,
+        limit: Call,
+        version: &Cached<KeyVersionRecord>,
+    ) -> Result<(Backend<'b>, KeyHandle), CallError> {
+        let mut dependency = self.dependency(version)?;
+        let (call, backend) = (self.call(), backends.of(&dependency.instance)?);
+        let opened =
+            call.caches.open_keys.open(limit, &**backend, self.resource(), version).await?;
+        let handle = opened.handle.clone();
+        dependency.opened = Some(opened);
+        call.dependencies.lock().push(dependency);
+        Ok((backend, handle))
+    }
+
+    /// Declares that the response contains the public key of a version.
+    pub(crate) fn use_public_key(
+        &self,
+        version: &Cached<KeyVersionRecord>,
+    ) -> Result<(), CallError> {
+        let dependency = self.dependency(version)?;
+        self.call().dependencies.lock().push(dependency);
+        Ok(())
+    }
+
+    fn dependency(&self, version: &Cached<KeyVersionRecord>) -> Result<KeyDependency, CallError> {
+        self.check_enabled()?;
+        let instance = self.call().records().instance_of(self.resource())?;
+        check_connected(&instance)?;
+        Ok(KeyDependency {
+            key: self.resource().clone(),
+            version_shown_at: version.shown_at(),
+            instance,
+            opened: None,
+        })
+    }
+}
+
+impl<O: Operation> Entered<O> {
+    /// Lets a handler's result pass if everything that it depends on is unchanged and fresh enough.
+    pub(super) fn recheck<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
+        let dependencies = std::mem::take(&mut *self.dependencies.lock());
+        let response = result?;
+        for dependency in &dependencies {
+            dependency.check(self, &self.caches.open_keys)?;
+            self.caches.usage.note(dependency.key.id);
+        }
+        // No key grants a grace period for this secret. Random bytes are the exception: they reveal nothing.
+        if dependencies.is_empty()
+            && O::METHOD.returns_secret
+            && O::PERMISSION != Permission::GenerateRandom
+        {
+            if let Freshness::Stale { age } = self.records().control().freshness() {
+                return Err(CallError::StaleState { age });
+            }
+            if !self.roles_unchanged()? {
+                return Err(CallError::ConcurrentChange);
+            }
+        }
+        Ok(response)
+    }
+}
+
+impl KeyDependency {
+    /// Checks that nothing has moved, and notes the state that shows it. Costs a few loads from memory unless a row has
+    /// changed; then the row is read again, since it may be another that shares its place.
+    ///
+    /// # Errors
+    /// [`CallError::ConcurrentChange`] or [`CallError::StaleState`]: the result of the call must be discarded.
+    fn check<O: Operation>(&self, call: &Entered<O>, handles: &OpenKeys) -> Result<(), CallError> {
+        // A lease vouches for what is read after it. Read last, it could be one that a node which was cut off has got by
+        // applying the very change that the comparisons below came too early for.
+        let freshness = call.records().control().freshness();
+        let holds = call.roles_unchanged()?
+            && self.same_key(call)?
+            && self.same_instance(call)?
+            && self.same_material(handles)?;
+        if !holds && !is_off(Guarantee::SecondCheck) {
+            return Err(CallError::ConcurrentChange);
+        }
+        call.rest_on(self.key.shown_at().max(self.version_shown_at).max(self.instance.shown_at()));
+        self.check_freshness(call, freshness)
+    }
+
+    /// Refuses what rests on a state that is too old for the key, and notes the age of one that is not.
+    fn check_freshness<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        freshness: Freshness,
+    ) -> Result<(), CallError> {
+        let Freshness::Stale { age } = freshness else { return Ok(()) };
+        let when_stale = when_stale(&self.key, &self.instance);
+        match age.filter(|age| *age < when_stale.grace()) {
+            Some(age) => {
+                call.draft().stale(age);
+                Ok(())
+            }
+            None => Err(CallError::StaleState { age }),
+        }
+    }
+
+    fn same_key<O: Operation>(&self, call: &Entered<O>) -> Result<bool, CallError> {
+        if call.records().is_current(&self.key) {
+            return Ok(true);
+        }
+        let now = call.records().key(self.key.id)?;
+        Ok(now.is_some_and(|now| now.revision == self.key.revision))
+    }
+
+    fn same_instance<O: Operation>(&self, call: &Entered<O>) -> Result<bool, CallError> {
+        if call.records().is_current(&self.instance) {
+            return Ok(true);
+        }
+        let now = call.records().instance(self.instance.id)?;
+        Ok(now.is_some_and(|now| now.revision == self.instance.revision))
+    }
+
+    fn same_material(&self, handles: &OpenKeys) -> Result<bool, CallError> {
+        self.opened.as_ref().map_or(Ok(true), |opened| handles.still_good(&self.key, opened))
+    }
+}
+
+/// Returns whether a key is used on a node whose state may be old.
+pub(crate) fn when_stale(key: &KeyRecord, instance: &InstanceRecord) -> WhenStale {
+    key.when_stale.or(instance.when_stale).unwrap_or(WhenStale::DEFAULT)
+}

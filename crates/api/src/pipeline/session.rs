@@ -1,0 +1,74 @@
+//! A stream of calls that a caller was let open.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tracing::Instrument as _;
+use twinkeep_core::id::RequestId;
+use twinkeep_proto::v1;
+
+use super::context::{FrontEnd, RequestContext};
+use super::gate::{Gate, Handle};
+use super::operation::Operation;
+use super::permits::Permit;
+use super::principal::Peer;
+use super::trace;
+use crate::ports::error::Unauthenticated;
+use crate::ports::failure;
+
+/// Who opened a stream, and the gate that each call on it has to pass.
+pub(crate) struct Session {
+    pub(super) gate: Arc<Gate>,
+    pub(super) peer: Arc<Peer>,
+    /// Given back when the stream ends.
+    pub(super) _permit: Permit,
+}
+
+/// What a message of the stream says of the call in it.
+pub(crate) struct Terms {
+    /// Time for the call in milliseconds; 0 takes the default.
+    pub(crate) timeout_ms: u32,
+    /// What the caller calls its request; may be empty.
+    pub(crate) trace: String,
+}
+
+impl Session {
+    /// Answers one call. Its audit record is written when this returns.
+    pub(crate) fn call<'a, O, H>(
+        &'a self,
+        handler: &'a H,
+        terms: Terms,
+        message: O::Request,
+    ) -> impl Future<Output = (RequestId, Result<O::Answer, v1::CallError>)> + Send + 'a
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        let span = trace::on_stream(&terms.trace, O::METHOD.name);
+        let timeout =
+            (terms.timeout_ms != 0).then(|| Duration::from_millis(terms.timeout_ms.into()));
+        let context = RequestContext::new(
+            Arc::clone(&self.peer),
+            FrontEnd::GrpcStream,
+            timeout,
+            Duration::ZERO,
+        );
+        let context = context.with_trace(Some(terms.trace).filter(|trace| !trace.is_empty()));
+        // Not awaited here: the message would be copied once more.
+        let calling = self.gate.call::<O, H>(handler, context, message).instrument(span);
+        let failed = |id, error| failure::call_error(&error, id, O::METHOD);
+        calling.map(move |(id, result)| (id, result.map_err(|error| failed(id, error))))
+    }
+
+    /// Returns how long the caller's certificate is still valid.
+    ///
+    /// # Errors
+    /// [`Unauthenticated`] when it is not valid now.
+    pub(crate) fn certificate_left(&self) -> Result<Duration, Unauthenticated> {
+        let now_unix_s = self.gate.now_unix_s();
+        self.peer.caller(self.gate.cluster(), now_unix_s)?;
+        let facts = self.peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
+        Ok(Duration::from_secs(facts.not_after_unix.saturating_sub(now_unix_s) + 1))
+    }
+}

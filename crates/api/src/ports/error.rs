@@ -1,0 +1,331 @@
+//! Why a call was not answered, built from facts. `reason.rs` gives each its reason and code.
+
+use std::time::Duration;
+
+use twinkeep_audit::{AppendError, Outage, TailError};
+use twinkeep_core::access::{Permission, Role};
+use twinkeep_core::id::{KeyId, KeyVersionNumber, NodeId};
+use twinkeep_core::key::{KeyState, KeyUsage};
+use twinkeep_core::lifecycle::AliasName;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::state::Fault;
+
+use crate::ports::limits::{BEGUN_WITHIN_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX};
+use crate::ports::{ClusterError, ControlError, IssueError, VaultError};
+
+/// Names the roles that have a permission, as requests name them.
+fn roles_with(permission: Permission) -> String {
+    let roles = Role::ALL.iter().filter(|role| role.permits(permission));
+    let names = roles.map(|role| role.as_str().to_uppercase().replace('-', "_"));
+    names.collect::<Vec<_>>().join(", ")
+}
+
+/// Why a call was not answered.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// It cannot be told who calls.
+    #[error(transparent)]
+    Unauthenticated(#[from] Unauthenticated),
+    /// The caller may not, or what it names does not exist: one text for both.
+    #[error(
+        "permission {0} is missing on what the call names, or that does not exist; an admin can grant a role that has it: \
+         {roles}",
+        roles = roles_with(*.0)
+    )]
+    Denied(Permission),
+    /// A field of the request is wrong.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// A field of the request is over its limit.
+    #[error(transparent)]
+    OverLimit(#[from] OverLimit),
+    /// The caller has as many calls open as it may.
+    #[error(
+        "the caller has {CALLER_CALLS_MAX} calls open on this node already; send the call again when one is \
+         answered"
+    )]
+    Busy,
+    /// The call waited too long to be begun.
+    #[error(
+        "this node is overloaded: the call was not begun within {} ms; send it again later, or call another \
+         node",
+        BEGUN_WITHIN_MAX.as_millis()
+    )]
+    Overloaded,
+    /// The caller has as many streams open as it may.
+    #[error(
+        "the caller has {CALLER_STREAMS_MAX} crypto streams open on this node already; send calls over those, or \
+         call another node"
+    )]
+    TooManyStreams,
+    /// A field was damaged on its way.
+    #[error(
+        "{field} does not match {field}_crc32c: it was damaged on its way, send the call again"
+    )]
+    Checksum {
+        /// The field.
+        field: &'static str,
+    },
+    /// What the call names does not exist. Only for callers who may see all of its kind.
+    #[error("{what} {id} does not exist")]
+    NotFound {
+        /// `key`, `instance`, `node` or `key version`.
+        what: &'static str,
+        /// Its id as the caller wrote it, checked.
+        id: String,
+    },
+    /// The caller may use aliases of this name in several instances.
+    #[error("{0} exists in several instances; write INSTANCE/{0}")]
+    AmbiguousAlias(AliasName),
+    /// A re-import brings other material.
+    #[error(
+        "the material differs from what was first imported into key {0}; import it as a new key instead"
+    )]
+    IncorrectMaterial(KeyId),
+    /// The key's state forbids its use.
+    #[error("key {key} is {state}; {way_out}", way_out = way_out(*.state))]
+    KeyUnusable {
+        /// The key.
+        key: KeyId,
+        /// Its state.
+        state: KeyState,
+    },
+    /// The key version was created a moment ago and may not survive the loss of a zone yet.
+    #[error(
+        "version {version} of key {key} is not durable in every zone yet and may not be used before; send the call \
+         again"
+    )]
+    NotDurableYet {
+        /// The key.
+        key: KeyId,
+        /// Its version.
+        version: KeyVersionNumber,
+    },
+    /// A ciphertext names a version that this node does not have, and the node cannot find out whether it exists.
+    #[error(
+        "this node has not seen version {version} of key {key} and cannot reach the leader; retry on another node"
+    )]
+    VersionNotSeen {
+        /// The key.
+        key: KeyId,
+        /// The version in the ciphertext.
+        version: KeyVersionNumber,
+    },
+    /// The key is not of a kind that can be rotated.
+    #[error("key {key} cannot be rotated: {why}; create a new key instead")]
+    NotRotatable {
+        /// The key.
+        key: KeyId,
+        /// Why not.
+        why: &'static str,
+    },
+    /// The key is for something else.
+    #[error("key {key} is for {usage}; this call takes a key for {wanted}")]
+    WrongUsage {
+        /// The key.
+        key: KeyId,
+        /// What it is for.
+        usage: KeyUsage,
+        /// What the call needs.
+        wanted: KeyUsage,
+    },
+    /// An administrator would give up that role. Others who hold it may be names that nobody can call as.
+    #[error(
+        "the role admin is taken from an administrator by another one, so that somebody who can call is left: grant it \
+         to another one first, who then takes yours"
+    )]
+    OwnAdmin,
+    /// Data nodes disagree about the time, so none of their clocks can replace the replicated one.
+    #[error(
+        "the clock of node {node} differs from this node's by {seconds} s; correct the clocks of all data nodes first"
+    )]
+    ClocksDisagree {
+        /// The other node.
+        node: NodeId,
+        /// The difference.
+        seconds: u64,
+    },
+    /// The ciphertext does not open, for whatever cause.
+    #[error("the ciphertext does not open under this key and encryption context")]
+    InvalidCiphertext,
+    /// What the call rested on changed while it was worked on.
+    #[error("the key or the caller's roles changed during the call; send the call again")]
+    ConcurrentChange,
+    /// The node does not know what may have changed since, and the key is not to be used then.
+    #[error(
+        "this node has not heard from a leader {}, and the key is not used by a state that old; call another node",
+        for_how_long(*.age)
+    )]
+    StaleState {
+        /// Time since the state was last known to be new; `None` on a node that never knew.
+        age: Option<Duration>,
+    },
+    /// The node's state may be an old copy, with keys and roles that were taken away since.
+    #[error(
+        "this node has started, and no other has confirmed yet that its disk is no old copy; call another node, or see its \
+         messages if there is none"
+    )]
+    DiskUnconfirmed,
+    /// The replicated state refused the change.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The replicated state could not be asked or changed.
+    #[error(transparent)]
+    Control(#[from] ControlError),
+    /// A record was neither sealed nor opened.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    /// The key's backend gave no answer.
+    #[error(transparent)]
+    Backend(#[from] twinkeep_crypto::Error),
+    /// The backend refuses material that the store holds.
+    #[error("the key's backend refuses its stored material")]
+    BadMaterial(#[source] twinkeep_crypto::Error),
+    /// An HSM was not connected. Never sent again by clients: each attempt may cost its user a try.
+    #[error("the HSM was not connected: {0}")]
+    NotConnected(String),
+    /// The same before a password was sent: another node may do better.
+    #[error("the HSM was not connected, and no password was tried: {0}")]
+    HsmNotReached(String),
+    /// The HSM or the cluster failed during an import's one try. Sent again, the call would only hear that there is no such import.
+    #[error("the import has had its one try, so begin another: {0}")]
+    ImportSpent(String),
+    /// The cluster was not changed.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// There is no certificate.
+    #[error(transparent)]
+    Issue(#[from] IssueError),
+    /// The audit log does not work.
+    #[error("the audit log of this node takes no record; call another node")]
+    Audit(#[from] AppendError),
+    /// The audit log cannot be read.
+    #[error("the audit log of this node cannot be read")]
+    AuditTail(#[from] TailError),
+    /// The state store failed.
+    #[error(transparent)]
+    State(#[from] Fault),
+    /// A change came back as another kind of change.
+    #[error("a change came back as {0:?}")]
+    StrangeOutcome(Box<Applied>),
+    /// The replicated state lacks a record that another one names.
+    #[error("the replicated state lacks {0}")]
+    Missing(String),
+}
+
+const fn way_out(state: KeyState) -> &'static str {
+    match state {
+        KeyState::Enabled => "it may be used",
+        KeyState::Disabled => "a key admin can enable it again",
+        KeyState::PendingDeletion => "a key admin can cancel its deletion",
+        KeyState::Destroyed => "its material no longer exists",
+        KeyState::PendingImport => {
+            "its material has expired or was deleted, and a key admin can import it again"
+        }
+    }
+}
+
+/// Why it cannot be told who calls.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unauthenticated {
+    /// No certificate was shown.
+    #[error(
+        "the connection shows no client certificate; connect with one that the cluster's caller authority \
+         issued (IssueCallerCertificate, `twinkeep access issue-certificate`)"
+    )]
+    NoCertificate,
+    /// The certificate is a node's.
+    #[error("the certificate is a node's; callers need one of the caller authority")]
+    NotACaller,
+    /// The certificate is of another cluster.
+    #[error("the certificate is of another cluster")]
+    OtherCluster,
+    /// The certificate is not valid now.
+    #[error("the certificate is not valid now; renew it, and check the clock on both sides")]
+    NotValidNow,
+}
+
+/// What is wrong with a field of a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    /// The field is needed and empty.
+    #[error("{field} is missing; {way_out}")]
+    Missing {
+        /// The field.
+        field: &'static str,
+        /// What to give.
+        way_out: &'static str,
+    },
+    /// The field is not written as it should be.
+    #[error("{field}: {problem}")]
+    Text {
+        /// The field.
+        field: &'static str,
+        /// What is wrong and how it is written.
+        problem: String,
+    },
+    /// The number names no value of the field's enum.
+    #[error("{field} has the value {number}, which this version does not know")]
+    UnknownValue {
+        /// The field.
+        field: &'static str,
+        /// The number on the wire.
+        number: i32,
+    },
+    /// The number is outside the field's range.
+    #[error("{field} is {number}; {range}")]
+    OutOfRange {
+        /// The field.
+        field: &'static str,
+        /// The number.
+        number: u64,
+        /// What is allowed.
+        range: &'static str,
+    },
+    /// Two fields do not go together.
+    #[error("{one} and {other} do not go together; {way_out}")]
+    Both {
+        /// One field.
+        one: &'static str,
+        /// The other.
+        other: &'static str,
+        /// What to do.
+        way_out: &'static str,
+    },
+}
+
+/// A field is over its limit.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field} of {len} is over the limit of {max}; {way_out}")]
+pub struct OverLimit {
+    /// The field.
+    pub field: &'static str,
+    /// How long or how many it is.
+    pub len: usize,
+    /// How long or how many it may be.
+    pub max: usize,
+    /// What to do instead.
+    pub way_out: &'static str,
+}
+
+impl From<twinkeep_core::hsm::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::hsm::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_core::lifecycle::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::lifecycle::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<Outage> for CallError {
+    fn from(outage: Outage) -> Self {
+        Self::Audit(outage.into())
+    }
+}
+
+fn for_how_long(age: Option<Duration>) -> String {
+    age.map_or_else(|| "since it started".to_owned(), |age| format!("for {} s", age.as_secs()))
+}

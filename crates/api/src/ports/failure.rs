@@ -1,0 +1,204 @@
+//! Errors as callers see them. `reason.rs` decides their reasons and codes.
+//!
+//! An internal failure reaches the caller as fixed text with the request id; its causes go to the log.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use tonic::Code;
+use twinkeep_core::id::RequestId;
+use twinkeep_core::outcome::Refusal;
+use twinkeep_crypto::{Error as BackendError, InvalidInput, Unavailable};
+use twinkeep_proto::v1::method::Method;
+use twinkeep_proto::v1::{CallError as CallFailure, ErrorReason, ItemError};
+
+use crate::ports::error::CallError;
+use crate::ports::limits::{BUSY_RETRY, OVERLOADED_RETRY};
+use crate::ports::log_limit::LogLimit;
+use crate::ports::reason::{Coded as _, code_of};
+use crate::ports::{ClusterError, ControlError, Leader, VaultError};
+
+/// Returns a code's name as the protocol writes it.
+#[must_use]
+pub const fn name(code: Code) -> &'static str {
+    match code {
+        Code::Ok => "OK",
+        Code::Cancelled => "CANCELLED",
+        Code::Unknown => "UNKNOWN",
+        Code::InvalidArgument => "INVALID_ARGUMENT",
+        Code::DeadlineExceeded => "DEADLINE_EXCEEDED",
+        Code::NotFound => "NOT_FOUND",
+        Code::AlreadyExists => "ALREADY_EXISTS",
+        Code::PermissionDenied => "PERMISSION_DENIED",
+        Code::ResourceExhausted => "RESOURCE_EXHAUSTED",
+        Code::FailedPrecondition => "FAILED_PRECONDITION",
+        Code::Aborted => "ABORTED",
+        Code::OutOfRange => "OUT_OF_RANGE",
+        Code::Unimplemented => "UNIMPLEMENTED",
+        Code::Internal => "INTERNAL",
+        Code::Unavailable => "UNAVAILABLE",
+        Code::DataLoss => "DATA_LOSS",
+        Code::Unauthenticated => "UNAUTHENTICATED",
+    }
+}
+
+/// Returns the number of a code's name; 2, `UNKNOWN`, for a name that is none, such as the outcome of a call without
+/// an answer.
+pub(crate) fn number(name_of: &str) -> i32 {
+    let named = (0..=16).find(|number| name(Code::from_i32(*number)) == name_of);
+    named.unwrap_or(Code::Unknown as i32)
+}
+
+/// A failed call, as any front end reports it.
+#[derive(Debug, Clone)]
+pub struct Failure {
+    /// The call's id in the audit log.
+    pub request: RequestId,
+    /// Why it failed, for programs.
+    pub reason: ErrorReason,
+    /// Why it failed, for people.
+    pub message: String,
+    /// The leader's gRPC address, with `UNAVAILABLE`.
+    pub leader: Option<SocketAddr>,
+    /// When the same call may succeed, if that is known.
+    pub retry_after: Option<Duration>,
+    /// Whether the call exceeds a limit that no retry can meet.
+    pub is_permanent_limit: bool,
+    /// Whether the call is known to have changed nothing, although its code leaves that open.
+    pub not_done: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(
+        error: &CallError,
+        request: RequestId,
+        method: Method,
+        leader: Option<Leader>,
+    ) -> Self {
+        Self {
+            request,
+            reason: error.reason(),
+            message: text(error, request, method),
+            leader: leader
+                .filter(|_| error.code() == Code::Unavailable)
+                .map(|leader| leader.address),
+            retry_after: retry_after(error),
+            is_permanent_limit: is_permanent_limit(error),
+            not_done: never_proposed(error),
+        }
+    }
+
+    /// Returns the status code of a reason.
+    #[must_use]
+    pub const fn code_of(reason: ErrorReason) -> Code {
+        code_of(reason)
+    }
+}
+
+/// Tells whether the same request would exceed the same limit again.
+fn is_permanent_limit(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::OverLimit(_)
+            | CallError::Refused(Refusal::LimitReached { .. })
+            | CallError::Cluster(ClusterError::Refused(Refusal::LimitReached { .. }))
+            | CallError::Backend(BackendError::InvalidInput(InvalidInput::TooLong { .. }))
+    )
+}
+
+/// Tells whether a change was refused before it was proposed, as [`ControlError`] says of each variant. Calls
+/// that change the cluster itself take several steps, so of them nothing is said.
+pub(crate) fn never_proposed(error: &CallError) -> bool {
+    let error = match error {
+        CallError::Control(error) => error,
+        // The vault is asked for what goes into a change, before there is one.
+        CallError::Vault(VaultError::Sealed) => return true,
+        // So is the backend. What it has made by then belongs to no key.
+        CallError::Backend(BackendError::Unavailable(_)) | CallError::HsmNotReached(_) => {
+            return true;
+        }
+        // Said before the first of those steps.
+        CallError::Cluster(ClusterError::Control(ControlError::AskLeader(_))) => return true,
+        _ => return false,
+    };
+    match error {
+        ControlError::NoLeader
+        | ControlError::AskLeader(_)
+        | ControlError::Sealed
+        | ControlError::Busy { .. }
+        | ControlError::Stopping => true,
+        ControlError::Unknown | ControlError::Lagging { .. } | ControlError::Fault(_) => false,
+    }
+}
+
+/// Returns the error of one call of a stream.
+pub(crate) fn call_error(error: &CallError, request: RequestId, method: Method) -> CallFailure {
+    CallFailure {
+        code: error.code() as i32,
+        reason: error.reason() as i32,
+        message: text(error, request, method),
+        retry_after_ms: retry_after(error).map_or(0, |after| after.as_millis() as u32),
+    }
+}
+
+/// Returns when the same call may succeed, where that is known. For an HSM that is away or lacks the key it is short: gRPC's
+/// own retries wait so long before they go to another node.
+fn retry_after(error: &CallError) -> Option<Duration> {
+    let is_busy = matches!(
+        error,
+        CallError::Busy
+            | CallError::HsmNotReached(_)
+            | CallError::Backend(BackendError::Unavailable(
+                Unavailable::Busy { .. }
+                    | Unavailable::Throttled
+                    | Unavailable::Unreachable(_)
+                    | Unavailable::KeyNotFound
+            ))
+    );
+    if matches!(error, CallError::Overloaded) {
+        return Some(OVERLOADED_RETRY);
+    }
+    is_busy.then_some(BUSY_RETRY)
+}
+
+/// Returns the error of one item of a batch.
+pub(crate) fn item_error(error: &CallError, request: RequestId, method: Method) -> ItemError {
+    let CallFailure { code, message, retry_after_ms, reason } = call_error(error, request, method);
+    ItemError { code, message, retry_after_ms, reason }
+}
+
+/// Returns what the caller reads, and logs what only the operator may read.
+fn text(error: &CallError, request: RequestId, method: Method) -> String {
+    let operation = method.name;
+    match error.code() {
+        Code::Internal => {
+            tracing::error!(%request, operation, error = error as &dyn Error, "call failed inside");
+            format!("the service failed; tell its operator the request id {request}")
+        }
+        // A caller may ask for a state that will never come, as often as it likes.
+        Code::Unavailable if !matches!(error, CallError::Control(ControlError::Lagging { .. })) => {
+            log_not_served(error, request, operation);
+            match error {
+                CallError::Control(ControlError::NoLeader | ControlError::Busy { .. }) => {
+                    format!("{error}: this attempt changed nothing")
+                }
+                _ => error.to_string(),
+            }
+        }
+        _ => {
+            tracing::debug!(%request, operation, error = error as &dyn Error, "call refused");
+            error.to_string()
+        }
+    }
+}
+
+/// Warns of a call that the node could not serve; in a flood, of the first few in each second.
+fn log_not_served(error: &(dyn Error + 'static), request: RequestId, operation: &str) {
+    // One for the process, as its log is.
+    static WARNINGS: LogLimit = LogLimit::new();
+    match WARNINGS.draw(Instant::now()) {
+        Some(left_out) => tracing::warn!(%request, operation, error, left_out, "call not served"),
+        None => tracing::debug!(%request, operation, error, "call not served"),
+    }
+}

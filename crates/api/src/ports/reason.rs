@@ -1,0 +1,306 @@
+//! The stable reason of each error, and the status code of each reason.
+//!
+//! No `match` has a `_` arm, so a new error has to choose its reason. Errors that a caller must not tell apart share one.
+
+use tonic::Code;
+use twinkeep_core::hsm::Refusal as HsmRefusal;
+use twinkeep_core::key::KeyState;
+use twinkeep_core::lifecycle::Refusal as LifecycleRefusal;
+use twinkeep_core::outcome::Refusal;
+use twinkeep_crypto::{Blocked, Error as BackendError, InvalidInput, Unavailable};
+use twinkeep_proto::v1::ErrorReason as R;
+
+use crate::ports::error::{CallError, Unauthenticated};
+use crate::ports::{ClusterError, ControlError, IssueError, VaultError};
+
+/// An error that a caller may see.
+pub(crate) trait Coded {
+    /// Returns the reason.
+    fn reason(&self) -> R;
+
+    /// Returns the status code.
+    fn code(&self) -> Code {
+        code_of(self.reason())
+    }
+}
+
+/// Returns the status code of a reason.
+pub(crate) const fn code_of(reason: R) -> Code {
+    match reason {
+        R::Unspecified => Code::Unknown,
+        R::InvalidField
+        | R::InvalidCiphertext
+        | R::WrongKeyUsage
+        | R::TokenReused
+        | R::IncorrectKeyMaterial
+        | R::AmbiguousName
+        | R::InvalidApproval
+        | R::InvalidUnsealSecret => Code::InvalidArgument,
+        R::NoCredential | R::InvalidCredential | R::CredentialExpired => Code::Unauthenticated,
+        R::PermissionDenied => Code::PermissionDenied,
+        R::NotFound => Code::NotFound,
+        R::AlreadyExists => Code::AlreadyExists,
+        R::KeyDisabled
+        | R::InvalidKeyState
+        | R::KeyPendingDeletion
+        | R::KeyPendingImport
+        | R::KeyDestroyed
+        | R::DeletionProtected
+        | R::KeyNotRotatable
+        | R::KeyVersionExhausted
+        | R::LastAdmin
+        | R::ClusterVersionTooLow
+        | R::ClusterState
+        | R::AdmissionRequired
+        | R::InstanceState
+        | R::HsmRejected
+        | R::ImportFailed => Code::FailedPrecondition,
+        R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
+        R::RequestTooLarge | R::QuotaExceeded | R::Throttled => Code::ResourceExhausted,
+        R::NoLeader
+        | R::OutcomeUnknown
+        | R::Sealed
+        | R::StaleState
+        | R::KeyVersionNotReady
+        | R::HsmUnavailable
+        | R::AuditUnavailable
+        | R::NodeUnavailable => Code::Unavailable,
+        R::DeadlineExceeded => Code::DeadlineExceeded,
+        R::ChecksumMismatch => Code::DataLoss,
+        R::Cancelled => Code::Cancelled,
+        R::Unimplemented => Code::Unimplemented,
+        R::Internal => Code::Internal,
+    }
+}
+
+impl Coded for CallError {
+    fn reason(&self) -> R {
+        match self {
+            Self::Unauthenticated(error) => error.reason(),
+            Self::Denied(_) => R::PermissionDenied,
+            Self::Invalid(_) => R::InvalidField,
+            Self::WrongUsage { .. } => R::WrongKeyUsage,
+            Self::InvalidCiphertext => R::InvalidCiphertext,
+            Self::OverLimit(_) => R::RequestTooLarge,
+            Self::Busy | Self::Overloaded | Self::TooManyStreams => R::Throttled,
+            Self::Checksum { .. } => R::ChecksumMismatch,
+            Self::NotFound { .. } => R::NotFound,
+            Self::KeyUnusable { state, .. } => state.reason(),
+            Self::AmbiguousAlias(_) => R::AmbiguousName,
+            Self::IncorrectMaterial(_) => R::IncorrectKeyMaterial,
+            Self::NotRotatable { .. } => R::KeyNotRotatable,
+            Self::OwnAdmin => R::LastAdmin,
+            Self::ClocksDisagree { .. } => R::ClusterState,
+            Self::NotConnected(_) => R::HsmRejected,
+            Self::ImportSpent(_) => R::ImportFailed,
+            Self::ConcurrentChange => R::ConcurrentChange,
+            Self::NotDurableYet { .. } | Self::VersionNotSeen { .. } => R::KeyVersionNotReady,
+            Self::StaleState { .. } | Self::DiskUnconfirmed => R::StaleState,
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Control(error) => error.reason(),
+            Self::Vault(error) => error.reason(),
+            Self::Backend(error) => error.reason(),
+            Self::Cluster(error) => error.reason(),
+            Self::Issue(error) => error.reason(),
+            Self::Audit(_) => R::AuditUnavailable,
+            Self::HsmNotReached(_) => R::HsmUnavailable,
+            Self::BadMaterial(_)
+            | Self::AuditTail(_)
+            | Self::State(_)
+            | Self::StrangeOutcome(_)
+            | Self::Missing(_) => R::Internal,
+        }
+    }
+}
+
+impl Coded for Unauthenticated {
+    fn reason(&self) -> R {
+        match self {
+            Self::NoCertificate => R::NoCredential,
+            Self::NotACaller | Self::OtherCluster => R::InvalidCredential,
+            Self::NotValidNow => R::CredentialExpired,
+        }
+    }
+}
+
+impl Coded for Refusal {
+    fn reason(&self) -> R {
+        match self {
+            // Only a node can cause these.
+            Self::Malformed
+            | Self::Unsigned
+            | Self::AlreadyBegun
+            | Self::SealedElsewhere
+            | Self::OperatorsUnfit
+            | Self::IllegalMode { .. }
+            | Self::MarkerAhead { .. }
+            | Self::NoActor => R::Internal,
+            Self::Expired { .. } => R::NodeUnavailable,
+            Self::RevisionMismatch { .. } => R::RevisionMismatch,
+            Self::NodeIdTaken(_) | Self::ClockMoved => R::ConcurrentChange,
+            Self::NoKey(_) | Self::NoInstance(_) | Self::NoNode(_) | Self::NoDataZone(_) => {
+                R::NotFound
+            }
+            Self::KeyExists(_) | Self::InstanceExists { .. } | Self::KeyJoined => R::AlreadyExists,
+            Self::UsageMismatch { .. } => R::WrongKeyUsage,
+            Self::TokenReused => R::TokenReused,
+            Self::AdmissionTooLong { .. } => R::InvalidField,
+            Self::NoOperator(_) | Self::ApprovedTwice(_) | Self::WrongApproval(_) => {
+                R::InvalidApproval
+            }
+            Self::IllegalTransition(refused) => refused.from.reason(),
+            Self::LastAdmin => R::LastAdmin,
+            Self::NotAdmitted | Self::AdmissionLapsed { .. } | Self::TooFewApprovals { .. } => {
+                R::AdmissionRequired
+            }
+            Self::LastVoter
+            | Self::Misplaced(_)
+            | Self::LastDataZone(_)
+            | Self::OtherZoneDrained { .. }
+            | Self::ZoneNeeded { .. }
+            | Self::VersionNotRaised { .. } => R::ClusterState,
+            Self::VersionTooLow { .. } => R::ClusterVersionTooLow,
+            Self::LimitReached { .. } => R::QuotaExceeded,
+            Self::Hsm(refusal) => refusal.reason(),
+            Self::Lifecycle(refusal) => refusal.reason(),
+        }
+    }
+}
+
+/// The reason when a key's state forbids a call.
+impl Coded for KeyState {
+    fn reason(&self) -> R {
+        match self {
+            Self::Enabled => R::InvalidKeyState,
+            Self::Disabled => R::KeyDisabled,
+            Self::PendingDeletion => R::KeyPendingDeletion,
+            Self::PendingImport => R::KeyPendingImport,
+            Self::Destroyed => R::KeyDestroyed,
+        }
+    }
+}
+
+impl Coded for LifecycleRefusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::State(_, state) => state.reason(),
+            Self::Protected(_) => R::DeletionProtected,
+            Self::NotImported(_) | Self::AliasKind(_) => R::WrongKeyUsage,
+            Self::NotDue => R::InvalidKeyState,
+            Self::AliasExists(_) => R::AlreadyExists,
+            Self::NoAlias(_) => R::NotFound,
+            Self::NoImport(_) => R::ImportFailed,
+            Self::OtherHold(_) => R::RevisionMismatch,
+        }
+    }
+}
+
+impl Coded for HsmRefusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::Recounted => R::ConcurrentChange,
+            Self::NotTwoZones | Self::NoVswitch { .. } => R::InvalidField,
+            Self::NotHardware(_)
+            | Self::Status { .. }
+            | Self::AddressesLacking { .. }
+            | Self::NotReserved(_)
+            | Self::InUse(_)
+            | Self::AddressHeld { .. } => R::InstanceState,
+        }
+    }
+}
+
+impl Coded for ControlError {
+    fn reason(&self) -> R {
+        match self {
+            Self::NoLeader | Self::AskLeader(_) => R::NoLeader,
+            Self::Unknown => R::OutcomeUnknown,
+            Self::Sealed => R::Sealed,
+            Self::Lagging { .. } => R::StaleState,
+            Self::Busy { .. } | Self::Stopping => R::NodeUnavailable,
+            Self::Fault(_) => R::Internal,
+        }
+    }
+}
+
+impl Coded for VaultError {
+    fn reason(&self) -> R {
+        match self {
+            Self::Sealed => R::Sealed,
+            Self::Damaged(_) | Self::Failed(_) | Self::Fault(_) => R::Internal,
+        }
+    }
+}
+
+impl Coded for BackendError {
+    fn reason(&self) -> R {
+        match self {
+            Self::InvalidInput(InvalidInput::TooLong { .. }) => R::RequestTooLarge,
+            Self::InvalidInput(InvalidInput::WrongLength { .. } | InvalidInput::Unfit { .. }) => {
+                R::InvalidField
+            }
+            Self::InvalidCiphertext => R::InvalidCiphertext,
+            Self::Unsupported { .. } => R::WrongKeyUsage,
+            Self::Blocked(Blocked::WornOut) => R::KeyVersionExhausted,
+            Self::Blocked(Blocked::Credential(_) | Blocked::Unprotected(_)) => R::HsmRejected,
+            Self::Unavailable(Unavailable::Busy { .. } | Unavailable::Throttled) => R::Throttled,
+            Self::Unavailable(Unavailable::Unreachable(_) | Unavailable::KeyNotFound) => {
+                R::HsmUnavailable
+            }
+            Self::DeadlineExceeded => R::DeadlineExceeded,
+            Self::Internal(_) => R::Internal,
+        }
+    }
+}
+
+impl Coded for ClusterError {
+    fn reason(&self) -> R {
+        match self {
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Control(error) => error.reason(),
+            Self::NotReady { .. }
+            | Self::WouldNotUnderstand { .. }
+            | Self::WouldStop { .. }
+            | Self::Awaited { .. }
+            | Self::StillLeads(_)
+            | Self::NoSuchSeal { .. }
+            | Self::NoSuccessor(_)
+            | Self::NotDrained { .. } => R::ClusterState,
+            Self::BadRequest(_) => R::InvalidField,
+            Self::BadUnsealSecret(_) => R::InvalidUnsealSecret,
+            Self::AlreadySaving => R::Throttled,
+            Self::Failed(_) => R::Internal,
+        }
+    }
+}
+
+impl Coded for IssueError {
+    fn reason(&self) -> R {
+        match self {
+            Self::Sealed => R::Sealed,
+            Self::BadRequest(_) | Self::OutlivesAuthority { .. } => R::InvalidField,
+            Self::Failed(_) => R::Internal,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ports::failure;
+
+    #[test]
+    fn every_reason_has_the_code_that_its_comment_names() {
+        let proto = include_str!("../../../../proto/twinkeep/v1/common.proto");
+        let lines: Vec<_> = proto.lines().map(str::trim).collect();
+        let reasons: Vec<_> = (1..).map_while(|number| R::try_from(number).ok()).collect();
+        let declared = lines.iter().filter(|line| line.starts_with("ERROR_REASON_")).count();
+        assert_eq!(reasons.len() + 1, declared);
+        for reason in reasons {
+            let name = format!("{} =", reason.as_str_name());
+            let at = lines.iter().position(|line| line.starts_with(&name)).unwrap();
+            let code = failure::name(code_of(reason));
+            assert!(lines[at - 1].starts_with(&format!("// {code}: ")), "{reason:?} has {code}");
+        }
+    }
+}

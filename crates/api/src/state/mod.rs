@@ -1,0 +1,32 @@
+//! What a node keeps in memory about the replicated state.
+
+mod cache;
+mod keyed_locks;
+pub(crate) mod open_keys;
+pub(crate) mod page;
+pub(crate) mod records;
+pub(crate) mod usage;
+
+use std::sync::Arc;
+
+use self::open_keys::OpenKeys;
+use self::records::Records;
+use self::usage::UsedKeys;
+use crate::ports::Ports;
+
+/// Shared by all calls of a node.
+pub(crate) struct Caches {
+    pub(crate) records: Records,
+    pub(crate) open_keys: OpenKeys,
+    pub(crate) usage: UsedKeys,
+}
+
+impl Caches {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self {
+            records: Records::new(Arc::clone(&ports.control)),
+            open_keys: OpenKeys::new(ports),
+            usage: UsedKeys::default(),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Decoded records of the replicated state, kept for as long as their row has not changed.
+//!
+//! The stamp of a row is read before the record, so a kept record is at least as new as its stamp says; a
+//! record whose row has changed is read again. Whoever holds a record asks [`Records::is_current`] whether
+//! it still is the newest, at the price of one load from memory.
+//!
+//! Rows share stamps, so a stamp may move although its record has not. A record that is read again and found the same
+//! keeps the index that it was [shown at](Cached::shown_at). Clients ask that index of every node: if it moved with the stamp, a
+//! node without a leader would hold their calls until it has a change that is nothing to them.
+
+use std::hash::{BuildHasher as _, Hash};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use foldhash::fast::FixedState;
+use twinkeep_core::access::Rights;
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, Revision};
+use twinkeep_core::lifecycle::AliasTargets;
+use twinkeep_core::name::{CallerName, InstanceName};
+use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
+use twinkeep_core::state::{Fault, RowMark};
+
+use crate::ports::ControlPlane;
+use crate::ports::error::CallError;
+use crate::ports::limits::RECORDS_CACHED_MAX;
+use crate::ports::reference::{AliasRef, InstanceRef};
+use crate::state::cache::Bounded;
+
+pub(crate) struct Records {
+    control: Arc<dyn ControlPlane>,
+    keys: Cache<KeyRecord, KeyRecord>,
+    versions: Cache<KeyVersionRecord, KeyVersionRecord>,
+    instances: Cache<InstanceRecord, InstanceRecord>,
+    callers: Cache<Binding, Caller>,
+    aliases: Cache<AliasTargets, AliasTargets>,
+}
+
+type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
+
+/// A record, and the state of its row when it was read.
+pub(crate) struct Cached<V> {
+    value: Arc<V>,
+    row: Stamped,
+    shown_at: u64,
+}
+
+impl<V> Cached<V> {
+    /// Returns an index whose state shows the record as it is here, or newer: that of the entry that changed it last, or
+    /// of a later one.
+    pub(crate) const fn shown_at(&self) -> u64 {
+        self.shown_at
+    }
+}
+
+impl<V> Clone for Cached<V> {
+    fn clone(&self) -> Self {
+        Self { value: Arc::clone(&self.value), row: self.row, shown_at: self.shown_at }
+    }
+}
+
+impl<V> Deref for Cached<V> {
+    type Target = V;
+
+    fn deref(&self) -> &V {
+        &self.value
+    }
+}
+
+/// A row at a point in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamped {
+    mark: RowMark,
+    stamp: u64,
+}
+
+impl Stamped {
+    /// Notes a row as it is now. To be asked for before the row is read.
+    pub(crate) fn now(control: &dyn ControlPlane, mark: RowMark) -> Self {
+        Self { mark, stamp: control.changed_at(mark) }
+    }
+
+    /// Tells whether the row has not changed since.
+    pub(crate) fn holds(self, control: &dyn ControlPlane) -> bool {
+        control.changed_at(self.mark) == self.stamp
+    }
+}
+
+/// A caller: what its grants come to.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) name: CallerName,
+    pub(crate) rights: Rights,
+    /// Of the binding.
+    pub(crate) revision: Revision,
+    /// Stands for the caller where callers share workers. Two callers may have the same.
+    pub(crate) share: u64,
+}
+
+/// The rights are made of the binding, whose revision counts its changes.
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name && self.revision == other.revision
+    }
+}
+
+impl Records {
+    pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
+        Self {
+            control,
+            keys: Bounded::new("keys", RECORDS_CACHED_MAX),
+            versions: Bounded::new("versions", RECORDS_CACHED_MAX),
+            instances: Bounded::new("instances", RECORDS_CACHED_MAX),
+            callers: Bounded::new("callers", RECORDS_CACHED_MAX),
+            aliases: Bounded::new("aliases", RECORDS_CACHED_MAX),
+        }
+    }
+
+    pub(crate) fn key(&self, id: KeyId) -> Result<Option<Cached<KeyRecord>>, Fault> {
+        self.fetch(&self.keys, &id, |key| key)
+    }
+
+    pub(crate) fn version(
+        &self,
+        key: KeyId,
+        number: KeyVersionNumber,
+    ) -> Result<Option<Cached<KeyVersionRecord>>, Fault> {
+        self.fetch(&self.versions, &(key, number), |version| version)
+    }
+
+    pub(crate) fn instance(&self, id: InstanceId) -> Result<Option<Cached<InstanceRecord>>, Fault> {
+        self.fetch(&self.instances, &id, |instance| instance)
+    }
+
+    /// Returns the instance of a key, which always exists.
+    pub(crate) fn instance_of(&self, key: &KeyRecord) -> Result<Cached<InstanceRecord>, CallError> {
+        self.instance(key.instance)?.ok_or_else(|| CallError::Missing(key.instance.to_string()))
+    }
+
+    /// Returns the primary version of a key that this node has applied.
+    pub(crate) fn primary(&self, key: &KeyRecord) -> Result<Cached<KeyVersionRecord>, CallError> {
+        let record = self.version(key.id, key.primary)?;
+        record.ok_or_else(|| CallError::Missing(format!("{} version {}", key.id, key.primary)))
+    }
+
+    /// Returns all versions of a key, oldest first.
+    pub(crate) fn versions(&self, key: KeyId) -> Result<Vec<KeyVersionRecord>, Fault> {
+        KeyVersionRecord::list(&*self.control.view(), key.as_bytes(), &[], usize::MAX)
+    }
+
+    pub(crate) fn instance_named(&self, name: &InstanceName) -> Result<Option<InstanceId>, Fault> {
+        let all = InstanceRecord::all(&*self.control.view())?;
+        Ok(all.iter().find(|instance| instance.name == *name).map(|instance| instance.id))
+    }
+
+    /// Visits each key that an alias may mean, with its instance.
+    pub(crate) fn alias_targets(
+        &self,
+        alias: &AliasRef,
+        mut visit: impl FnMut(InstanceId, KeyId),
+    ) -> Result<(), Fault> {
+        let Some(targets) = self.fetch(&self.aliases, &alias.name, |targets| targets)? else {
+            return Ok(());
+        };
+        for &(instance, key) in &targets.keys {
+            let is_meant = match &alias.instance {
+                None => true,
+                Some(InstanceRef::Id(id)) => *id == instance,
+                Some(InstanceRef::Name(name)) => {
+                    self.instance(instance)?.is_some_and(|found| found.name == *name)
+                }
+            };
+            if is_meant {
+                visit(instance, key);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn caller(&self, name: &CallerName) -> Result<Option<Cached<Caller>>, Fault> {
+        self.fetch(&self.callers, name, |binding: Binding| Caller {
+            rights: Rights::of(&binding.grants),
+            share: FixedState::default().hash_one(binding.caller.as_str()),
+            name: binding.caller,
+            revision: binding.revision,
+        })
+    }
+
+    /// Tells whether a record is surely the newest. If not, it may be all the same: look it up again.
+    pub(crate) fn is_current<V>(&self, kept: &Cached<V>) -> bool {
+        kept.row.holds(&*self.control)
+    }
+
+    pub(crate) fn control(&self) -> &Arc<dyn ControlPlane> {
+        &self.control
+    }
+
+    fn fetch<R: Record, V: PartialEq>(
+        &self,
+        cache: &Cache<R, V>,
+        id: &R::Id,
+        compile: impl FnOnce(R) -> V,
+    ) -> Result<Option<Cached<V>>, Fault>
+    where
+        R::Id: Clone + Eq + Hash,
+    {
+        let before = match cache.get(id) {
+            Some(kept) if self.is_current(&kept) => return Ok(Some(kept)),
+            before => before,
+        };
+        let row = Stamped::now(&*self.control, RowMark::of(R::TABLE, &R::row(id)));
+        let Some(record) = R::load(&*self.control.view(), id)? else {
+            // What is missing is not kept: ids come from callers, and there is no end of those that are
+            // not there.
+            return Ok(None);
+        };
+        let value = compile(record);
+        let shown_at = match before {
+            // Equal means unchanged: a change that was undone has raised the revision, and key versions, which have none, are
+            // written once.
+            Some(before) if *before == value => before.shown_at,
+            // Asked for after the record was read: the index moves before its change shows.
+            _ => self.control.shown_at(row.mark),
+        };
+        let kept = Cached { value: Arc::new(value), row, shown_at };
+        cache.insert(id.clone(), kept.clone());
+        Ok(Some(kept))
+    }
+}

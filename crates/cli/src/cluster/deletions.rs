@@ -1,0 +1,106 @@
+//! `twinkeep cluster confirm-deletions`.
+
+use std::io::{self, Write};
+
+use serde::Serialize;
+use twinkeep_client::{Client, v1};
+
+use crate::output::{Format, Show, columns, said, show, time};
+
+/// Review and resume key deletions that a restore, a recovery or a clock step has paused.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConfirmDeletions {
+    /// Resume the deletions of this hold. Without it, the command only shows the hold and its keys.
+    #[arg(long, value_name = "ID")]
+    hold: Option<u64>,
+}
+
+impl ConfirmDeletions {
+    pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
+        if let Some(hold_id) = self.hold {
+            client
+                .confirm_key_deletions(v1::ConfirmKeyDeletionsRequest {
+                    hold_id,
+                    ..Default::default()
+                })
+                .await?;
+            return said(format, "deletions are not held; overdue keys are being destroyed");
+        }
+        let node = client.diagnose(v1::DiagnoseRequest::default()).await?;
+        let key = |key: v1::HeldKey| Key {
+            key_id: key.key_id,
+            action: if key.expiry { "delete expired material" } else { "destroy" },
+            due: time(key.due_unix_ms),
+            overdue: key.due_unix_ms <= node.cluster_time_unix_ms,
+        };
+        let hold = |hold: v1::DeletionHold| Hold {
+            id: hold.hold_id,
+            cause: hold.cause,
+            keys: hold.keys.into_iter().map(key).collect(),
+            more_keys: hold.more_keys,
+        };
+        show(
+            format,
+            &Review {
+                cluster_time: time(node.cluster_time_unix_ms),
+                hold: node.deletion_hold.map(hold),
+            },
+        )
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Review {
+    cluster_time: String,
+    hold: Option<Hold>,
+}
+
+#[derive(Debug, Serialize)]
+struct Hold {
+    id: u64,
+    cause: String,
+    keys: Vec<Key>,
+    more_keys: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Key {
+    key_id: String,
+    action: &'static str,
+    due: String,
+    overdue: bool,
+}
+
+impl Show for Review {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let Some(Hold { id, cause, keys, more_keys }) = &self.hold else {
+            return writeln!(out, "deletions are not held");
+        };
+        writeln!(
+            out,
+            "Deletions are held after a {cause}. The cluster time is {}.\n",
+            self.cluster_time
+        )?;
+        let row = |key: &Key| {
+            [
+                key.key_id.clone(),
+                key.action.to_owned(),
+                key.due.clone(),
+                if key.overdue { "yes" } else { "" }.to_owned(),
+            ]
+        };
+        columns(
+            out,
+            ["KEY", "ACTION", "DUE", "OVERDUE"],
+            &keys.iter().map(row).collect::<Vec<_>>(),
+        )?;
+        if *more_keys {
+            writeln!(out, "and more: see `twinkeep key list --state PENDING_DELETION`")?;
+        }
+        writeln!(
+            out,
+            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion`. Then run\n\
+             `twinkeep cluster confirm-deletions --hold {id}`, which destroys the overdue keys at once."
+        )
+    }
+}

@@ -1,0 +1,214 @@
+//! `twinkeep key …`.
+
+mod import;
+mod lifecycle;
+mod view;
+
+use anyhow::Context as _;
+use twinkeep_client::{Client, v1};
+
+use self::view::{Described, KeyView, Keys, NO_KEY, Versions};
+use crate::context::Context;
+use crate::instance;
+use crate::names::Named;
+use crate::output::show;
+use crate::stale::WhenStale;
+
+/// Create and manage keys.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Key {
+    /// Create a key.
+    Create(Create),
+    Import(import::Import),
+    /// Show a key with its versions and last use.
+    Describe(Which),
+    /// List the keys of an instance.
+    List(List),
+    /// Enable a disabled key.
+    Enable(Which),
+    /// Stop all use of a key, including decryption.
+    Disable(Which),
+    /// Add a new primary version to an AES key. Earlier versions keep decrypting.
+    Rotate(Which),
+    /// List the versions of a key.
+    Versions(Which),
+    /// Change the description of a key.
+    UpdateDescription {
+        /// The key's id or alias.
+        key: String,
+        /// The new description; empty removes it.
+        description: String,
+    },
+    #[command(flatten)]
+    Lifecycle(lifecycle::Lifecycle),
+}
+
+/// One key.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Which {
+    /// The key's id or alias.
+    key: String,
+}
+
+/// A new key.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Create {
+    /// The kind of key, for example AES_256, EC_P256, RSA_3072 or HMAC_256.
+    #[arg(long, value_parser = v1::KeySpec::parse, default_value = "AES_256")]
+    spec: v1::KeySpec,
+    #[command(flatten)]
+    properties: Properties,
+}
+
+/// What created and imported keys have in common.
+#[derive(Debug, clap::Args)]
+struct Properties {
+    /// ENCRYPT_DECRYPT, SIGN_VERIFY or GENERATE_VERIFY_MAC; required only for RSA.
+    #[arg(long, value_parser = v1::KeyUsage::parse)]
+    usage: Option<v1::KeyUsage>,
+    /// The instance's id or name; required if the cluster has several.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    instance: String,
+    /// Free text.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    description: String,
+    #[command(flatten)]
+    when_stale: WhenStale,
+}
+
+/// Which keys to list.
+#[derive(Debug, clap::Args)]
+pub(crate) struct List {
+    /// The instance's id or name; required if the cluster has several.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    instance: String,
+    /// Only keys of this spec.
+    #[arg(long, value_parser = v1::KeySpec::parse)]
+    spec: Option<v1::KeySpec>,
+    /// Only keys of this usage.
+    #[arg(long, value_parser = v1::KeyUsage::parse)]
+    usage: Option<v1::KeyUsage>,
+    /// Only keys in this state. Destroyed keys are listed only with DESTROYED.
+    #[arg(long, value_parser = v1::KeyState::parse)]
+    state: Option<v1::KeyState>,
+    /// Only keys with this tag; KEY alone matches any value. Repeat it to require several.
+    #[arg(long = "tag", value_name = "KEY[=VALUE]", value_parser = tag)]
+    tags: Vec<v1::Tag>,
+}
+
+/// Reads `KEY=VALUE` or `KEY`.
+pub(crate) fn tag(text: &str) -> Result<v1::Tag, std::convert::Infallible> {
+    let (key, value) = text.split_once('=').unwrap_or((text, ""));
+    Ok(v1::Tag { key: key.to_owned(), value: value.to_owned() })
+}
+
+async fn describe(
+    client: &Client,
+    key_id: &str,
+) -> Result<v1::DescribeKeyResponse, twinkeep_client::Error> {
+    client
+        .describe_key(v1::DescribeKeyRequest { key_id: key_id.to_owned(), ..Default::default() })
+        .await
+}
+
+/// Returns the id of a key that is given by id or alias.
+pub(crate) async fn id(client: &Client, key: &str) -> anyhow::Result<String> {
+    if !key.contains('/') {
+        return Ok(key.to_owned());
+    }
+    Ok(describe(client, key).await?.key.context(NO_KEY)?.key_id)
+}
+
+impl Key {
+    /// Runs the command.
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
+        let client = context.client()?;
+        let format = context.format();
+        let shown = match self {
+            Self::Create(Create { spec, properties }) => {
+                let request = properties.request(&client, spec).await?;
+                let is_slow = spec.short().starts_with("RSA");
+                let client = if is_slow { crate::hsm::patient(context, &client) } else { client };
+                let response = client.create_key(request).await?;
+                Described::changed(response.key, response.durability)?
+            }
+            Self::Import(import) => {
+                let response = import.run(context, &client).await?;
+                Described::changed(response.key, response.durability)?
+            }
+            Self::Describe(Which { key }) => Described::of(describe(&client, &key).await?)?,
+            Self::Versions(Which { key }) => {
+                return show(format, &Versions::of(Described::of(describe(&client, &key).await?)?));
+            }
+            Self::List(list) => return show(format, &list.all(&client).await?),
+            Self::Rotate(Which { key: key_id }) => {
+                let response = client
+                    .rotate_key(v1::RotateKeyRequest { key_id, ..Default::default() })
+                    .await?;
+                Described::changed(response.key, response.durability)?
+            }
+            Self::Enable(Which { key: key_id }) => {
+                let response = client
+                    .enable_key(v1::EnableKeyRequest { key_id, ..Default::default() })
+                    .await?;
+                Described::changed(response.key, response.durability)?
+            }
+            Self::Disable(Which { key: key_id }) => {
+                let response = client
+                    .disable_key(v1::DisableKeyRequest { key_id, ..Default::default() })
+                    .await?;
+                Described::changed(response.key, response.durability)?
+                    .revoked(response.effective_everywhere, response.pending_in)
+            }
+            Self::UpdateDescription { key: key_id, description } => {
+                let request =
+                    v1::UpdateKeyDescriptionRequest { key_id, description, ..Default::default() };
+                let response = client.update_key_description(request).await?;
+                Described::changed(response.key, response.durability)?
+            }
+            Self::Lifecycle(command) => command.run(&client).await?,
+        };
+        show(format, &shown)
+    }
+}
+
+impl Properties {
+    async fn request(
+        self,
+        client: &Client,
+        spec: v1::KeySpec,
+    ) -> anyhow::Result<v1::CreateKeyRequest> {
+        Ok(v1::CreateKeyRequest {
+            instance_id: instance::id(client, &self.instance).await?,
+            spec: spec.into(),
+            usage: self.usage.unwrap_or_default().into(),
+            description: self.description,
+            when_stale: self.when_stale.chosen(),
+            ..Default::default()
+        })
+    }
+}
+
+impl List {
+    async fn all(self, client: &Client) -> anyhow::Result<Keys> {
+        let mut request = v1::ListKeysRequest {
+            instance_id: instance::id(client, &self.instance).await?,
+            spec: self.spec.unwrap_or_default().into(),
+            usage: self.usage.unwrap_or_default().into(),
+            state: self.state.unwrap_or_default().into(),
+            tags: self.tags,
+            ..Default::default()
+        };
+        let mut keys = Vec::new();
+        loop {
+            let page = client.list_keys(request.clone()).await?;
+            // A node of an older release ignores the filter. Its keys have no tags.
+            let matches = |key: &&v1::Key| request.tags.is_empty() || !key.tags.is_empty();
+            keys.extend(page.keys.iter().filter(matches).map(KeyView::of));
+            if page.next_page_token.is_empty() {
+                return Ok(Keys { keys });
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The service's reason for an error.
+//!
+//! The released variants of [`Error`] hold only a text. The client therefore ends the service's message with ` [REASON]`, where people
+//! see it too, and reads it back from there. The service's own wording is never examined.
+
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
+use twinkeep_proto::v1::{ErrorReason, ItemError};
+
+use crate::error::{Error, Outcome, with_retry_after};
+
+const PREFIX: &str = "ERROR_REASON_";
+const DOMAIN: &str = "twinkeep";
+
+impl Error {
+    /// Returns the service's reason, to test instead of the message. `None` if no node gave one that this client knows.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        let message = match self {
+            Self::Invalid(message)
+            | Self::Unauthenticated(message)
+            | Self::Denied(message)
+            | Self::NotFound(message)
+            | Self::Exists(message)
+            | Self::Precondition(message)
+            | Self::Aborted(message)
+            | Self::Exhausted { message, .. }
+            | Self::Unavailable { message, .. }
+            | Self::DeadlineExceeded { message, .. }
+            | Self::Damaged { message, .. }
+            | Self::Internal { message, .. }
+            | Self::Other { message, .. } => message,
+            Self::CertificateRefused { .. } => return None,
+        };
+        // The last one: the client may have added text of its own behind it.
+        known(message.rsplit_once(" [")?.1.split_once(']')?.0)
+    }
+}
+
+/// The error that an item of a batch would have had as a single call.
+impl From<ItemError> for Error {
+    fn from(item: ItemError) -> Self {
+        let status = with_retry_after(
+            status(Code::from(item.code), item.reason(), &item.message),
+            item.retry_after_ms,
+        );
+        Self::of(&status, 1, Outcome::NotDone, std::time::Duration::ZERO)
+    }
+}
+
+fn known(name: &str) -> Option<ErrorReason> {
+    ErrorReason::from_str_name(&format!("{PREFIX}{name}"))
+        .filter(|reason| *reason != ErrorReason::Unspecified)
+}
+
+/// Builds the status of a failed item of a batch or stream.
+pub(crate) fn status(code: Code, reason: ErrorReason, message: &str) -> Status {
+    let details =
+        ErrorDetails::with_error_info(reason.as_str_name().trim_start_matches(PREFIX), DOMAIN, []);
+    Status::with_error_details(code, message, details)
+}
+
+/// Ends a message with the reason of its status, if it has one.
+pub(crate) fn append(message: String, status: &Status) -> String {
+    match status
+        .get_details_error_info()
+        .filter(|info| info.domain == DOMAIN && known(&info.reason).is_some())
+    {
+        Some(info) => format!("{message} [{}]", info.reason),
+        None => message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reason_is_the_one_in_the_details_whatever_the_message_says() {
+        let item = |reason: ErrorReason, message: &str| {
+            Error::from(ItemError {
+                code: Code::FailedPrecondition as i32,
+                message: message.to_owned(),
+                retry_after_ms: 0,
+                reason: reason as i32,
+            })
+        };
+        let disabled = item(ErrorReason::KeyDisabled, "no [SEALED]");
+        assert!(matches!(disabled, Error::Precondition(_)));
+        assert_eq!(disabled.reason(), Some(ErrorReason::KeyDisabled));
+        assert_eq!(item(ErrorReason::Unspecified, "an old node [1]").reason(), None);
+    }
+}

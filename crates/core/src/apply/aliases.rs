@@ -1,0 +1,84 @@
+//! Aliases and their indexes.
+
+use super::{Apply, Stop, now_ms};
+use crate::id::{InstanceId, KeyId};
+use crate::lifecycle::{self, ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias};
+use crate::outcome::Refusal;
+use crate::record::{KeyRecord, Record};
+use crate::state::{Fault, Write};
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn add_alias(&mut self, key: &mut KeyRecord, name: AliasName) -> Result<(), Stop> {
+        if InstanceAlias::load(self.state, &(key.instance, name.clone()))?.is_some() {
+            return Err(lifecycle::Refusal::AliasExists(name).into());
+        }
+        check_room(key)?;
+        let now = now_ms(self.state)?;
+        self.index_alias(key.instance, &name, Some(key.id))?;
+        key.lifecycle.aliases.insert(name, AliasTimes { created_ms: now, updated_ms: now });
+        Ok(())
+    }
+
+    pub(super) fn move_alias(&mut self, key: &mut KeyRecord, name: AliasName) -> Result<(), Stop> {
+        let missing = || lifecycle::Refusal::NoAlias(name.clone());
+        let current =
+            InstanceAlias::load(self.state, &(key.instance, name.clone()))?.ok_or_else(missing)?;
+        if current.key == key.id {
+            return Ok(());
+        }
+        let mut old = KeyRecord::load(self.state, &current.key)?.ok_or_else(missing)?;
+        let times = old.lifecycle.aliases.remove(&name).ok_or_else(missing)?;
+        if (old.usage, old.spec.is_asymmetric()) != (key.usage, key.spec.is_asymmetric()) {
+            return Err(lifecycle::Refusal::AliasKind(name).into());
+        }
+        check_room(key)?;
+        self.touch(&mut old)?;
+        self.save_key(&old)?;
+        self.index_alias(key.instance, &name, Some(key.id))?;
+        key.lifecycle.aliases.insert(name, AliasTimes { updated_ms: old.updated_ms, ..times });
+        Ok(())
+    }
+
+    pub(super) fn remove_alias(
+        &mut self,
+        key: &mut KeyRecord,
+        name: AliasName,
+    ) -> Result<(), Stop> {
+        if key.lifecycle.aliases.remove(&name).is_none() {
+            return Err(lifecycle::Refusal::NoAlias(name).into());
+        }
+        Ok(self.index_alias(key.instance, &name, None)?)
+    }
+
+    /// Points both indexes at a key, or removes the alias from them.
+    pub(super) fn index_alias(
+        &mut self,
+        instance: InstanceId,
+        name: &AliasName,
+        key: Option<KeyId>,
+    ) -> Result<(), Fault> {
+        let mut keys =
+            AliasTargets::load(self.state, name)?.map(|targets| targets.keys).unwrap_or_default();
+        keys.retain(|(owner, _)| *owner != instance);
+        keys.extend(key.map(|key| (instance, key)));
+        if keys.is_empty() {
+            self.state.delete(AliasTargets::TABLE, &AliasTargets::row(name));
+        } else {
+            AliasTargets { name: name.clone(), keys }.store(self.state);
+        }
+        match key {
+            Some(key) => InstanceAlias { instance, name: name.clone(), key }.store(self.state),
+            None => self
+                .state
+                .delete(InstanceAlias::TABLE, &InstanceAlias::row(&(instance, name.clone()))),
+        }
+        Ok(())
+    }
+}
+
+fn check_room(key: &KeyRecord) -> Result<(), Refusal> {
+    if key.lifecycle.aliases.len() < ALIASES_MAX {
+        return Ok(());
+    }
+    Err(Refusal::LimitReached { what: "aliases of a key".to_owned(), max: ALIASES_MAX as u64 })
+}

@@ -1,0 +1,167 @@
+//! Lifecycle commands. Each edit makes all its checks before it writes.
+
+use super::keys::restart_rotation_period;
+use super::{Apply, Stop, check_revision, needs_version, now_ms};
+use crate::clock::UnixMs;
+use crate::id::{KeyId, Revision};
+use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
+use crate::lifecycle::{
+    self, Change, DAY_MS, DELETION_DAYS, Due, Edit, Hold, LastUsed, Rotation, Task,
+};
+use crate::name::CallerName;
+use crate::outcome::{Applied, Refusal};
+use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record};
+use crate::state::{Fault, Write};
+use crate::tag::TAGS_MAX;
+
+impl From<lifecycle::Refusal> for Stop {
+    fn from(refusal: lifecycle::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+/// Returns the states in which a key accepts an edit.
+const fn allowed_states(edit: &Edit) -> &'static [KeyState] {
+    match edit {
+        Edit::SetRotation(_)
+        | Edit::ScheduleDeletion(_)
+        | Edit::Protect(_)
+        | Edit::Reimport { .. }
+        | Edit::Tag(_)
+        | Edit::Untag(_)
+        | Edit::AddAlias(_)
+        | Edit::MoveAlias(_) => &[Enabled, Disabled, PendingImport],
+        Edit::DeleteMaterial | Edit::ExpireMaterial | Edit::RemoveAlias(_) => {
+            &[Enabled, Disabled, PendingImport, PendingDeletion]
+        }
+        Edit::CancelDeletion | Edit::Destroy => &[PendingDeletion],
+        Edit::HsmObjectsDestroyed => &[Destroyed],
+    }
+}
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn lifecycle(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::LIFECYCLE)?;
+        match change {
+            Change::Edit { key, edit, expected } => return self.edit(key, edit, expected),
+            Change::ImportKey { new, fingerprint, expires_ms } => {
+                return self.import_key(*new, &fingerprint, expires_ms, actor, cluster);
+            }
+            Change::BeginImport(import) => self.begin_import(&import)?,
+            Change::ClaimImport { instance, id } => self.claim_import(instance, id)?,
+            Change::Used(keys) => {
+                let at_ms = now_ms(self.state)?;
+                keys.into_iter().for_each(|key| LastUsed { key, at_ms }.store(self.state));
+            }
+            Change::ConfirmDeletions(id) => match Hold::load(self.state, &())? {
+                Some(hold) if hold.id != id => {
+                    return Err(lifecycle::Refusal::OtherHold(hold.id).into());
+                }
+                _ => self.state.delete(Hold::TABLE, &Hold::row(&())),
+            },
+        }
+        Ok(Applied::Cluster)
+    }
+
+    fn edit(&mut self, id: KeyId, edit: Edit, expected: Revision) -> Result<Applied, Stop> {
+        let mut key = KeyRecord::load(self.state, &id)?.ok_or(Refusal::NoKey(id))?;
+        check_revision(key.revision, expected)?;
+        if !allowed_states(&edit).contains(&key.state) {
+            return Err(lifecycle::Refusal::State(id, key.state).into());
+        }
+        if key.lifecycle.protected
+            && matches!(edit, Edit::ScheduleDeletion(_) | Edit::DeleteMaterial)
+        {
+            return Err(lifecycle::Refusal::Protected(id).into());
+        }
+        match edit {
+            Edit::SetRotation(days) => {
+                let last_ms = self.primary(&key)?.created_ms.min(now_ms(self.state)?);
+                key.lifecycle.rotation = days.map(|period_days| Rotation { period_days, last_ms });
+            }
+            Edit::ScheduleDeletion(days) if !DELETION_DAYS.contains(&days) => {
+                return Err(Refusal::Malformed.into());
+            }
+            Edit::ScheduleDeletion(days) => {
+                // The replicated clock can be behind, which must not shorten the waiting period.
+                let now = now_ms(self.state)?.max(self.signed_ms);
+                key.lifecycle.deletion_ms = Some(now.saturating_add(u64::from(days) * DAY_MS));
+                suspend(&mut key, PendingDeletion);
+            }
+            Edit::CancelDeletion => {
+                key.lifecycle.deletion_ms = None;
+                key.state = key.lifecycle.idle_state();
+            }
+            Edit::Protect(protected) => key.lifecycle.protected = protected,
+            Edit::Destroy => {
+                self.check_due(Task::Destroy, &key)?;
+                self.destroy(&mut key)?;
+            }
+            Edit::HsmObjectsDestroyed => key.lifecycle.hsm_objects_left = false,
+            Edit::DeleteMaterial => self.delete_imported(&mut key)?,
+            Edit::ExpireMaterial => {
+                self.check_due(Task::ExpireMaterial, &key)?;
+                self.delete_imported(&mut key)?;
+            }
+            Edit::Reimport { sealed, expires_ms } => {
+                self.reimport(&mut key, &sealed, expires_ms)?
+            }
+            Edit::Tag(tags) => {
+                key.lifecycle.tags.extend(tags);
+                if key.lifecycle.tags.len() > TAGS_MAX {
+                    let what = "tags on a key".to_owned();
+                    return Err(Refusal::LimitReached { what, max: TAGS_MAX as u64 }.into());
+                }
+            }
+            Edit::Untag(names) => key.lifecycle.tags.retain(|name, _| !names.contains(name)),
+            Edit::AddAlias(name) => self.add_alias(&mut key, name)?,
+            Edit::MoveAlias(name) => self.move_alias(&mut key, name)?,
+            Edit::RemoveAlias(name) => self.remove_alias(&mut key, name)?,
+        }
+        self.touch(&mut key)?;
+        self.save_key(&key)?;
+        Ok(Applied::Key(Box::new(key)))
+    }
+
+    pub(super) fn primary(&self, key: &KeyRecord) -> Result<KeyVersionRecord, Fault> {
+        KeyVersionRecord::load(self.state, &(key.id, key.primary))?
+            .ok_or_else(|| Fault::new(format!("{} has no primary version", key.id)))
+    }
+
+    fn check_due(&self, task: Task, key: &KeyRecord) -> Result<(), Stop> {
+        let now = now_ms(self.state)?;
+        if task.due_ms(key).is_none_or(|due_ms| due_ms > now)
+            || Hold::load(self.state, &())?.is_some()
+        {
+            return Err(lifecycle::Refusal::NotDue.into());
+        }
+        Ok(())
+    }
+
+    /// After the clock was set back, counts rotation periods from no later than now.
+    pub(super) fn rewind_rotations(&mut self, now: UnixMs) -> Result<(), Fault> {
+        for due in Due::page(self.state, Task::Rotate, None, usize::MAX)? {
+            if let Some(mut key) = KeyRecord::load(self.state, &due.key)?
+                && key.lifecycle.rotation.is_some_and(|rotation| rotation.last_ms > now)
+            {
+                restart_rotation_period(&mut key, now);
+                self.touch(&mut key)?;
+                self.save_key(&key)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Moves a key to a pending state, and remembers whether it was disabled.
+pub(super) fn suspend(key: &mut KeyRecord, to: KeyState) {
+    if matches!(key.state, Enabled | Disabled) {
+        key.lifecycle.was_disabled = key.state == Disabled;
+    }
+    key.state = to;
+}

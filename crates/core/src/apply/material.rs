@@ -1,0 +1,141 @@
+//! Importing and destroying key material.
+
+use super::lifecycle::suspend;
+use super::{Apply, Stop, is_fresh, now_ms};
+use crate::clock::UnixMs;
+use crate::command::CreateKey;
+use crate::id::{InstanceId, KeyVersionId};
+use crate::key::KeyState;
+use crate::lifecycle::index::empty_row;
+use crate::lifecycle::{self, Erasure, Fingerprint, OpenImport};
+use crate::name::CallerName;
+use crate::outcome::{Applied, Refusal};
+use crate::record::{
+    BackendKind, ClusterRecord, KeyRecord, KeyVersionRecord, Origin, Record, RecordKind,
+    SealedRecord,
+};
+use crate::state::{Fault, Table, Write};
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn begin_import(&mut self, new: &OpenImport) -> Result<(), Stop> {
+        let now = now_ms(self.state)?;
+        let all = OpenImport::list(
+            self.state,
+            &OpenImport::prefix(new.wrapping_key.instance),
+            &[],
+            usize::MAX,
+        )?;
+        let (open, expired): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|import| import.expires_ms > now);
+        if open.len() >= OpenImport::MAX {
+            let what = "unfinished imports of an instance; finish one, or wait until it expires"
+                .to_owned();
+            return Err(Refusal::LimitReached { what, max: OpenImport::MAX as u64 }.into());
+        }
+        for import in expired {
+            self.state.delete(OpenImport::TABLE, &import.own_row());
+        }
+        new.store(self.state);
+        Ok(())
+    }
+
+    pub(super) fn claim_import(
+        &mut self,
+        instance: InstanceId,
+        id: KeyVersionId,
+    ) -> Result<(), Stop> {
+        let now = now_ms(self.state)?;
+        let open =
+            OpenImport::load(self.state, &(instance, id))?.filter(|import| import.expires_ms > now);
+        let import = open.ok_or(lifecycle::Refusal::NoImport(id))?;
+        self.state.delete(OpenImport::TABLE, &import.own_row());
+        Ok(())
+    }
+
+    pub(super) fn import_key(
+        &mut self,
+        new: CreateKey,
+        fingerprint: &Fingerprint,
+        expires_ms: Option<UnixMs>,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        if new.backend != BackendKind::Software || fingerprint.key != new.id {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        let mut applied = self.create_key(new, Some(Origin::External), actor, cluster)??;
+        if let Applied::Key(key) = &mut applied {
+            fingerprint.store(self.state);
+            key.lifecycle.material_expires_ms = expires_ms;
+            self.save_key(key)?;
+        }
+        Ok(applied)
+    }
+
+    pub(super) fn reimport(
+        &mut self,
+        key: &mut KeyRecord,
+        sealed: &SealedRecord,
+        expires_ms: Option<UnixMs>,
+    ) -> Result<(), Stop> {
+        self.check_imported(key)?;
+        let place = KeyVersionRecord::material_key(&key.id, key.primary);
+        if !is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &place) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        key.lifecycle.material_expires_ms = expires_ms;
+        if key.lifecycle.material_deleted {
+            sealed.store(self.state);
+            self.state.delete(Table::Cluster, &empty_row(key));
+            key.lifecycle.material_deleted = false;
+            key.state = key.lifecycle.idle_state();
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_imported(&mut self, key: &mut KeyRecord) -> Result<(), Stop> {
+        self.check_imported(key)?;
+        self.erase(key)?;
+        if key.state != KeyState::PendingDeletion {
+            suspend(key, KeyState::PendingImport);
+        }
+        Ok(())
+    }
+
+    /// Destroys a key. Its record and version metadata stay, so its id is not reused and grants on it can be revoked.
+    pub(super) fn destroy(&mut self, key: &mut KeyRecord) -> Result<(), Fault> {
+        self.erase(key)?;
+        for name in std::mem::take(&mut key.lifecycle.aliases).keys() {
+            self.index_alias(key.instance, name, None)?;
+        }
+        self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
+        key.lifecycle.hsm_objects_left = self.primary(key)?.backend == BackendKind::Pkcs11;
+        key.lifecycle.deletion_ms = Some(now_ms(self.state)?);
+        key.lifecycle.rotation = None;
+        key.state = KeyState::Destroyed;
+        Ok(())
+    }
+
+    /// Deletes the sealed material of all versions.
+    fn erase(&mut self, key: &mut KeyRecord) -> Result<(), Fault> {
+        key.lifecycle.material_expires_ms = None;
+        if std::mem::replace(&mut key.lifecycle.material_deleted, true) {
+            return Ok(());
+        }
+        let prefix =
+            SealedRecord::row(&(RecordKind::KeyMaterial, key.instance, key.id.as_bytes().to_vec()));
+        for (row, _) in self.state.scan(SealedRecord::TABLE, &prefix, &[], usize::MAX)? {
+            self.state.delete(SealedRecord::TABLE, &row);
+        }
+        self.state.put(Table::Cluster, &empty_row(key), Vec::new());
+        Erasure { index: self.index }.store(self.state);
+        Ok(())
+    }
+
+    fn check_imported(&self, key: &KeyRecord) -> Result<(), Stop> {
+        match Fingerprint::load(self.state, &key.id)? {
+            Some(_) => Ok(()),
+            None => Err(lifecycle::Refusal::NotImported(key.id).into()),
+        }
+    }
+}

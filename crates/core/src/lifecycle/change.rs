@@ -1,0 +1,194 @@
+//! The lifecycle's commands and refusals. Numbers are stored and signed; they are not reused.
+
+use super::{AliasName, Fingerprint, OpenImport};
+use crate::clock::UnixMs;
+use crate::command::{Command, CreateKey};
+use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
+use crate::key::KeyState;
+use crate::record::SealedRecord;
+use crate::tag::{TagKey, Tags};
+
+/// A lifecycle command.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Change {
+    /// Changes one key.
+    #[n(1)]
+    Edit {
+        /// The key.
+        #[n(0)]
+        key: KeyId,
+        /// The change.
+        #[n(1)]
+        edit: Edit,
+        /// The key's revision that the proposer saw.
+        #[n(2)]
+        expected: Revision,
+    },
+    /// Stores the wrapping key of an import.
+    #[n(2)]
+    BeginImport(#[n(0)] OpenImport),
+    /// Deletes the wrapping key. Only the node whose command succeeds may use it.
+    #[n(3)]
+    ClaimImport {
+        /// The instance.
+        #[n(0)]
+        instance: InstanceId,
+        /// The import.
+        #[n(1)]
+        id: KeyVersionId,
+    },
+    /// Creates a software key from imported material.
+    #[n(4)]
+    ImportKey {
+        /// The key.
+        #[n(0)]
+        new: Box<CreateKey>,
+        /// Recognizes its material later.
+        #[n(1)]
+        fingerprint: Fingerprint,
+        /// When the material expires.
+        #[n(2)]
+        expires_ms: Option<UnixMs>,
+    },
+    /// Records that keys were used just now.
+    #[n(5)]
+    Used(#[n(0)] Vec<KeyId>),
+    /// Ends the deletion hold with this id.
+    #[n(6)]
+    ConfirmDeletions(#[n(0)] u64),
+}
+
+/// A change to one key.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Edit {
+    /// Sets the rotation period in days, or turns automatic rotation off.
+    #[n(1)]
+    SetRotation(#[n(0)] Option<u32>),
+    /// Schedules deletion after this many days.
+    #[n(2)]
+    ScheduleDeletion(#[n(0)] u32),
+    /// Cancels deletion.
+    #[n(3)]
+    CancelDeletion,
+    /// Turns deletion protection on or off.
+    #[n(4)]
+    Protect(#[n(0)] bool),
+    /// Destroys the key, if that is due and not held.
+    #[n(5)]
+    Destroy,
+    /// Records that the HSM no longer holds the destroyed key.
+    #[n(6)]
+    HsmObjectsDestroyed,
+    /// Deletes imported material now.
+    #[n(7)]
+    DeleteMaterial,
+    /// Deletes imported material, if it has expired and that is not held.
+    #[n(8)]
+    ExpireMaterial,
+    /// Restores imported material. The proposer has compared its fingerprint.
+    #[n(9)]
+    Reimport {
+        /// The material.
+        #[n(0)]
+        sealed: SealedRecord,
+        /// When it expires.
+        #[n(1)]
+        expires_ms: Option<UnixMs>,
+    },
+    /// Sets tags.
+    #[n(10)]
+    Tag(#[n(0)] Tags),
+    /// Removes tags.
+    #[n(11)]
+    Untag(#[n(0)] Vec<TagKey>),
+    /// Creates an alias for the key.
+    #[n(12)]
+    AddAlias(#[n(0)] AliasName),
+    /// Points an existing alias at the key.
+    #[n(13)]
+    MoveAlias(#[n(0)] AliasName),
+    /// Deletes an alias of the key.
+    #[n(14)]
+    RemoveAlias(#[n(0)] AliasName),
+}
+
+impl From<Change> for Command {
+    fn from(change: Change) -> Self {
+        Self::Lifecycle(Box::new(change))
+    }
+}
+
+impl Change {
+    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+        match self {
+            Self::Edit { key, edit, .. } => (edit.summary(), Some(key.to_string())),
+            Self::BeginImport(import) => ("begin an import", Some(import.id.to_string())),
+            Self::ClaimImport { id, .. } => ("use an import", Some(id.to_string())),
+            Self::ImportKey { new, .. } => ("import a key", Some(new.id.to_string())),
+            Self::Used(_) => ("record the use of keys", None),
+            Self::ConfirmDeletions(_) => ("confirm deletions", None),
+        }
+    }
+}
+
+impl Edit {
+    const fn summary(&self) -> &'static str {
+        match self {
+            Self::SetRotation(_) => "set a rotation period",
+            Self::ScheduleDeletion(_) => "schedule a deletion",
+            Self::CancelDeletion => "cancel a deletion",
+            Self::Protect(_) => "set deletion protection",
+            Self::Destroy => "destroy a key",
+            Self::HsmObjectsDestroyed => "record destroyed HSM objects",
+            Self::DeleteMaterial | Self::ExpireMaterial => "delete key material",
+            Self::Reimport { .. } => "import key material",
+            Self::Tag(_) | Self::Untag(_) => "change tags",
+            Self::AddAlias(_) => "create an alias",
+            Self::MoveAlias(_) => "update an alias",
+            Self::RemoveAlias(_) => "delete an alias",
+        }
+    }
+}
+
+/// Why a lifecycle command changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+pub enum Refusal {
+    /// The key's state does not allow the change.
+    #[error("key {0} is {1}, which does not allow this change")]
+    #[n(1)]
+    State(#[n(0)] KeyId, #[n(1)] KeyState),
+    /// Deletion protection is on.
+    #[error("key {0} is protected against deletion; turn deletion protection off first")]
+    #[n(2)]
+    Protected(#[n(0)] KeyId),
+    /// Only imported software keys have material that can be deleted and restored.
+    #[error("key {0} was not imported into a software instance")]
+    #[n(3)]
+    NotImported(#[n(0)] KeyId),
+    /// The scheduler was early, or destruction is held.
+    #[error("the work is not due, or waits for an operator's confirmation")]
+    #[n(4)]
+    NotDue,
+    /// The name is taken.
+    #[error("{0} already exists in this instance; update it, or choose another name")]
+    #[n(5)]
+    AliasExists(#[n(0)] AliasName),
+    /// No such alias.
+    #[error("{0} does not exist in the key's instance")]
+    #[n(6)]
+    NoAlias(#[n(0)] AliasName),
+    /// Callers of the alias could not use the new key in the same way.
+    #[error(
+        "{0} can only move to a key with the same usage, symmetric or asymmetric like its current key"
+    )]
+    #[n(7)]
+    AliasKind(#[n(0)] AliasName),
+    /// The wrapping key is gone.
+    #[error("import {0} does not exist, has expired or was already used; begin another")]
+    #[n(8)]
+    NoImport(#[n(0)] KeyVersionId),
+    /// A newer hold replaced the one that the operator reviewed.
+    #[error("deletions are held by hold {0} now; review that one")]
+    #[n(9)]
+    OtherHold(#[n(0)] u64),
+}

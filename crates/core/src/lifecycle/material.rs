@@ -1,0 +1,119 @@
+//! Records about key material: imports, last use, and erasure from disk.
+
+use crate::clock::UnixMs;
+use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
+use crate::record::{Record, SealedRecord};
+use crate::state::Table;
+
+/// An import into a software instance that has begun. Row: `import/`, instance id, import id.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct OpenImport {
+    /// The import's id.
+    #[n(0)]
+    pub id: KeyVersionId,
+    /// The private wrapping key, sealed as the material of a random key id.
+    #[n(1)]
+    pub wrapping_key: SealedRecord,
+    /// When the import expires.
+    #[n(2)]
+    pub expires_ms: UnixMs,
+}
+
+impl OpenImport {
+    /// Most open imports of an instance.
+    pub const MAX: usize = 64;
+
+    pub(crate) fn prefix(instance: InstanceId) -> Vec<u8> {
+        [b"import/".as_slice(), instance.as_bytes()].concat()
+    }
+}
+
+impl Record for OpenImport {
+    const TABLE: Table = Table::Cluster;
+    type Id = (InstanceId, KeyVersionId);
+
+    fn row((instance, id): &Self::Id) -> Vec<u8> {
+        [Self::prefix(*instance).as_slice(), id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&(self.wrapping_key.instance, self.id))
+    }
+}
+
+/// Recognizes an imported key's material when it is imported again. Row: `fingerprint/`, key id.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Fingerprint {
+    /// The key.
+    #[n(0)]
+    pub key: KeyId,
+    /// A hash of the material. It is sealed so that weak material cannot be guessed from a disk.
+    #[n(1)]
+    pub sealed: SealedRecord,
+}
+
+impl Fingerprint {
+    /// Returns the version number that fingerprints are sealed for. No key reaches it.
+    #[must_use]
+    pub fn version() -> KeyVersionNumber {
+        KeyVersionNumber::new(u32::MAX).expect("it is not zero")
+    }
+}
+
+impl Record for Fingerprint {
+    const TABLE: Table = Table::Cluster;
+    type Id = KeyId;
+
+    fn row(key: &KeyId) -> Vec<u8> {
+        [b"fingerprint/".as_slice(), key.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.key)
+    }
+}
+
+/// When a node last reported the use of a key. Row: `used/`, key id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LastUsed {
+    /// The key.
+    #[n(0)]
+    pub key: KeyId,
+    /// When.
+    #[n(1)]
+    pub at_ms: UnixMs,
+}
+
+impl Record for LastUsed {
+    const TABLE: Table = Table::Cluster;
+    type Id = KeyId;
+
+    fn row(key: &KeyId) -> Vec<u8> {
+        [b"used/".as_slice(), key.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.key)
+    }
+}
+
+/// The last log entry that deleted key material. Each node removes older data from its files. Row: `erasure`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Erasure {
+    /// The entry's index.
+    #[n(0)]
+    pub index: u64,
+}
+
+impl Record for Erasure {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"erasure".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}

@@ -1,0 +1,155 @@
+//! The due-time index of scheduled work, and the hold that pauses destruction.
+
+use super::DAY_MS;
+use crate::clock::UnixMs;
+use crate::id::KeyId;
+use crate::key::{KeyState, closed_set};
+use crate::record::{KeyRecord, Record};
+use crate::state::{Fault, Read, Table, Write};
+
+closed_set! {
+    /// Work that the leader's scheduler does on a key.
+    Task, "task", {
+        /// Adds a version.
+        Rotate = 1, "rotate";
+        /// Destroys a key whose waiting period is over.
+        Destroy = 2, "destroy";
+        /// Deletes imported material that has expired.
+        ExpireMaterial = 3, "expire-material";
+        /// Destroys the HSM objects of a destroyed key.
+        DestroyHsmObjects = 4, "destroy-hsm-objects";
+    }
+}
+
+impl Task {
+    /// The tasks that a [`Hold`] pauses.
+    pub const HELD: [Self; 2] = [Self::Destroy, Self::ExpireMaterial];
+
+    /// Returns when the task is due for a key, if it is scheduled.
+    #[must_use]
+    pub fn due_ms(self, key: &KeyRecord) -> Option<UnixMs> {
+        let lifecycle = &key.lifecycle;
+        match self {
+            Self::Rotate => {
+                lifecycle.rotation.filter(|_| key.state == KeyState::Enabled).map(|rotation| {
+                    rotation.last_ms.saturating_add(u64::from(rotation.period_days) * DAY_MS)
+                })
+            }
+            Self::Destroy => {
+                lifecycle.deletion_ms.filter(|_| key.state == KeyState::PendingDeletion)
+            }
+            Self::ExpireMaterial => {
+                lifecycle.material_expires_ms.filter(|_| !lifecycle.material_deleted)
+            }
+            Self::DestroyHsmObjects => lifecycle.hsm_objects_left.then_some(0),
+        }
+    }
+
+    fn prefix(self) -> Vec<u8> {
+        [b"due/".as_slice(), &[self as u8]].concat()
+    }
+}
+
+/// An entry of the index. Row: `due/`, task, time as u64 big-endian, key id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Due {
+    /// The work.
+    #[n(0)]
+    pub task: Task,
+    /// When it is due, by the replicated clock.
+    #[n(1)]
+    pub at_ms: UnixMs,
+    /// The key.
+    #[n(2)]
+    pub key: KeyId,
+}
+
+impl Due {
+    /// Returns the entries of a key.
+    pub(crate) fn of(key: &KeyRecord) -> Vec<Self> {
+        let entry = |&task: &Task| Some(Self { task, at_ms: task.due_ms(key)?, key: key.id });
+        Task::ALL.iter().filter_map(entry).collect()
+    }
+
+    /// Reads up to `limit` entries of a task in time order, starting after `after`.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn page(
+        state: &(impl Read + ?Sized),
+        task: Task,
+        after: Option<&Self>,
+        limit: usize,
+    ) -> Result<Vec<Self>, Fault> {
+        let from = after.map(|due| [due.own_row(), vec![0]].concat()).unwrap_or_default();
+        Self::list(state, &task.prefix(), &from, limit)
+    }
+}
+
+impl Record for Due {
+    const TABLE: Table = Table::Cluster;
+    type Id = Self;
+
+    fn row(due: &Self) -> Vec<u8> {
+        [due.task.prefix().as_slice(), &due.at_ms.to_be_bytes(), due.key.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(self)
+    }
+}
+
+closed_set! {
+    /// Why destruction is paused.
+    HoldCause, "cause", {
+        /// The snapshot may predate a cancellation.
+        Restore = 1, "restore";
+        /// A cancellation may have been lost with the quorum.
+        Recovery = 2, "recovery";
+        /// The replicated clock advanced by more than a day at once.
+        ClockStep = 3, "clock step";
+    }
+}
+
+/// Pauses all destruction until an operator confirms it, or until none is scheduled any more. Row: `deletion-hold`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Hold {
+    /// The log index that placed it.
+    #[n(0)]
+    pub id: u64,
+    /// Why.
+    #[n(1)]
+    pub cause: HoldCause,
+}
+
+impl Hold {
+    /// Stores the hold if any destruction is scheduled.
+    pub(crate) fn place(self, state: &mut impl Write) -> Result<(), Fault> {
+        if Self::is_needed(state)? {
+            self.store(state);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_needed(state: &impl Read) -> Result<bool, Fault> {
+        for task in Task::HELD {
+            if !Due::page(state, task, None, 1)?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Record for Hold {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"deletion-hold".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}

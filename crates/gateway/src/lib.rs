@@ -1,0 +1,18 @@
+//! The HTTPS front end: every unary RPC as proto3 JSON, an OpenAPI document, and health checks for load balancers.
+//!
+//! It authenticates and translates. All decisions are those of [`twinkeep_api::Operations`].
+
+mod error;
+pub mod json;
+pub mod limits;
+pub mod openapi;
+mod routes;
+mod server;
+
+pub use self::routes::{Readiness, router};
+pub use self::server::serve;
+
+/// The start of every RPC's path; the RPC's name follows.
+const PATH_PREFIX: &str = "/v1/";
+/// Request header with the call's timeout in milliseconds.
+const TIMEOUT_HEADER: &str = "x-twinkeep-timeout-ms";

@@ -1,0 +1,18 @@
+//! Limits of the HTTPS listener. Those of the RPCs apply as well.
+
+use std::time::Duration;
+
+/// Largest request body: the largest batch in base64, with room for its field names.
+pub const BODY_BYTES_MAX: usize = 2 << 20;
+/// Deepest nesting of JSON objects and arrays.
+pub const NESTING_MAX: usize = 16;
+/// Most JSON values in one request. Each takes far more memory than its text.
+pub const VALUES_MAX: usize = 100_000;
+/// Largest request header section.
+pub const HEADER_BYTES_MAX: usize = 16 << 10;
+/// Longest wait for the headers of an HTTP/1.1 request, and so the longest idle time of such a connection.
+pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest wait for a request body.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most concurrent requests on one HTTP/2 connection.
+pub const STREAMS_MAX: u32 = 128;

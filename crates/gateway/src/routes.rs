@@ -1,0 +1,197 @@
+//! The routes, and the translation of one JSON call.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use prost_reflect::MessageDescriptor;
+use tokio::time::timeout;
+use twinkeep_api::{EncodedRpc, FrontEnd, Operations, Peer, Principal, RequestContext};
+use twinkeep_proto::metadata;
+use twinkeep_proto::v1::ErrorReason;
+use zeroize::Zeroizing;
+
+use crate::error::Error;
+use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
+use crate::{PATH_PREFIX, TIMEOUT_HEADER, json, openapi};
+
+const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
+
+/// Whether the node serves keys, for `/readyz`. Clones share the value.
+#[derive(Debug, Clone, Default)]
+pub struct Readiness(Arc<AtomicBool>);
+
+impl Readiness {
+    /// Sets it.
+    pub fn set(&self, is_ready: bool) {
+        self.0.store(is_ready, Ordering::Relaxed);
+    }
+}
+
+/// Returns all routes. Each request must carry its sender in an `Arc<Peer>` extension, or it is anonymous.
+pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
+    let document = Bytes::from(openapi::document().to_string());
+    let node = Arc::clone(operations);
+    let ready = move || async move {
+        match (readiness.0.load(Ordering::Relaxed), node.records_https()) {
+            (true, true) => (StatusCode::OK, "ready\n"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+        }
+    };
+    let mut router =
+        Router::new().route("/healthz", get(async || "ok\n")).route("/readyz", get(ready)).route(
+            "/openapi.json",
+            get(move || async move { json_response(StatusCode::OK, document) }),
+        );
+    for rpc in EncodedRpc::all() {
+        let descriptor = json::descriptor(rpc.method);
+        let route = Arc::new(Route {
+            operations: Arc::clone(operations),
+            rpc,
+            input: descriptor.input(),
+            output: descriptor.output(),
+        });
+        let handler =
+            move |request: Request| async move { route.call(request).await.into_response() };
+        router = router.route(&format!("{PATH_PREFIX}{}", rpc.method.name), post(handler));
+    }
+    let refuse = |status, message: &'static str| {
+        move || async move { Error::Request(status, ErrorReason::Unimplemented, message.to_owned()) }
+    };
+    router
+        .fallback(refuse(
+            StatusCode::NOT_FOUND,
+            "no such path; calls are POST /v1/NAME, and /openapi.json lists them",
+        ))
+        .method_not_allowed_fallback(refuse(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "calls use POST, and the other paths GET",
+        ))
+}
+
+struct Route {
+    operations: Arc<Operations>,
+    rpc: EncodedRpc,
+    input: MessageDescriptor,
+    output: MessageDescriptor,
+}
+
+impl Route {
+    async fn call(&self, request: Request) -> Result<Response, Error> {
+        if !self.operations.records_https() {
+            return Err(Error::Request(
+                StatusCode::BAD_REQUEST,
+                ErrorReason::ClusterVersionTooLow,
+                VERSION_TOO_LOW.to_owned(),
+            ));
+        }
+        let (mut head, body) = request.into_parts();
+        let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
+        let message = match peer.principal {
+            // The call will be refused and audited. A stranger's body gets no memory.
+            Principal::Anonymous => Vec::new(),
+            Principal::Certificate(_) => {
+                check_content_type(&head.headers)?;
+                json::to_protobuf(&self.input, &read(body).await?).map_err(invalid)?
+            }
+        };
+        let trace = head
+            .headers
+            .get("traceparent")
+            .and_then(|value| value.to_str().ok())
+            .map(str::to_owned);
+        let context = RequestContext::new(
+            peer,
+            FrontEnd::Https,
+            call_timeout(&head.headers)?,
+            Duration::ZERO,
+        )
+        .with_trace(trace);
+        let call =
+            self.rpc.call(&self.operations, context, Bytes::from_owner(Zeroizing::new(message)));
+        let (id, response) = call
+            .map_err(|_| invalid("the request cannot be decoded".to_owned()))?
+            .await
+            .map_err(Error::Call)?;
+        let body = json::from_protobuf(&self.output, &response).ok_or_else(|| {
+            tracing::error!(request = %id, "a response cannot be written as JSON");
+            Error::Request(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                ErrorReason::Internal,
+                format!("the service failed; request id {id}"),
+            )
+        })?;
+        let mut response = json_response(StatusCode::OK, Bytes::from_owner(Zeroizing::new(body)));
+        response.headers_mut().insert(
+            metadata::REQUEST_ID,
+            HeaderValue::try_from(id.to_string()).expect("an id is ASCII"),
+        );
+        Ok(response)
+    }
+}
+
+pub(crate) fn json_response(status: StatusCode, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    for (name, value) in [
+        (CONTENT_TYPE, "application/json"),
+        (CACHE_CONTROL, "no-store"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn invalid(message: String) -> Error {
+    Error::Request(StatusCode::BAD_REQUEST, ErrorReason::InvalidField, message)
+}
+
+/// A browser sends this type to another origin only after a CORS preflight, which fails here. A web page therefore cannot make calls
+/// with a client certificate that the browser holds.
+fn check_content_type(headers: &HeaderMap) -> Result<(), Error> {
+    let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    if given.is_some_and(|given| given.trim().eq_ignore_ascii_case("application/json")) {
+        return Ok(());
+    }
+    let message = "send the header `Content-Type: application/json`; curl's --json does".to_owned();
+    Err(Error::Request(StatusCode::UNSUPPORTED_MEDIA_TYPE, ErrorReason::InvalidField, message))
+}
+
+fn call_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
+    let Some(value) = headers.get(TIMEOUT_HEADER) else { return Ok(None) };
+    let ms = value.to_str().ok().and_then(|text| text.parse().ok()).filter(|ms| *ms > 0);
+    let ms = ms.ok_or_else(|| {
+        invalid(format!("{TIMEOUT_HEADER} must be a positive number of milliseconds"))
+    })?;
+    Ok(Some(Duration::from_millis(ms)))
+}
+
+async fn read(body: Body) -> Result<Bytes, Error> {
+    match timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+        Ok(Ok(collected)) => Ok(collected.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            let message =
+                format!("the body is over the limit of {BODY_BYTES_MAX} bytes; split the request");
+            Err(Error::Request(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                ErrorReason::RequestTooLarge,
+                message,
+            ))
+        }
+        Ok(Err(_)) => Err(invalid("the body is incomplete".to_owned())),
+        Err(_) => {
+            let message = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
+            Err(Error::Request(StatusCode::REQUEST_TIMEOUT, ErrorReason::DeadlineExceeded, message))
+        }
+    }
+}

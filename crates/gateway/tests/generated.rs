@@ -1,0 +1,225 @@
+//! Files that are generated from the protos. `TWINKEEP_BLESS=1 cargo test -p twinkeep-gateway` rewrites them.
+
+#![expect(clippy::unwrap_used, reason = "an unwrap that fails is a test that fails")]
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::{Value, json};
+use twinkeep_gateway::json::descriptor;
+use twinkeep_gateway::openapi::{comment, document};
+use twinkeep_proto::v1::method;
+
+fn check(file: &str, generated: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
+    if std::env::var_os("TWINKEEP_BLESS").is_some() {
+        std::fs::write(&path, generated).unwrap();
+    }
+    let stored = std::fs::read_to_string(path).unwrap_or_default();
+    assert!(
+        stored == generated,
+        "{file} is outdated: run `TWINKEEP_BLESS=1 cargo test -p twinkeep-gateway`"
+    );
+}
+
+fn methods() -> impl Iterator<Item = MethodDescriptor> {
+    method::ALL.iter().map(|method| descriptor(*method))
+}
+
+/// Returns an enum option of a method without its prefix.
+fn option(method: &MethodDescriptor, name: &str) -> String {
+    let extension =
+        method.parent_pool().get_extension_by_name(&format!("twinkeep.v1.{name}")).unwrap();
+    let number = method.options().get_extension(&extension).as_enum_number().unwrap();
+    let value = extension.kind().as_enum().unwrap().get_value(number).unwrap();
+    value.name().split_once('_').unwrap().1.to_owned()
+}
+
+/// Returns the group of the service config that a method belongs to, if gRPC may retry it.
+///
+/// Generic clients may not send an idempotency token. A change is therefore retried only if it takes access away, or is listed here.
+fn retry_group(method: &MethodDescriptor) -> Option<&'static str> {
+    let revokes = method.output().get_field_by_name("effective_everywhere").is_some();
+    match (method.parent_service().name(), method.name(), &*option(method, "retry")) {
+        (_, "CreateKey" | "RotateKey", _) | ("DataKeyService", ..) => Some("slow"),
+        (_, "UpdateKeyDescription" | "CreateInstance", _) => Some("change"),
+        (_, _, "WITH_TOKEN") if revokes => Some("revocation"),
+        // Reads of the other services describe the responding node.
+        ("KeyService" | "InstanceService", _, "READ") => Some("read"),
+        _ => None,
+    }
+}
+
+#[test]
+fn grpc_service_config_is_current() {
+    let policy = |attempts, (first, longest, factor), timeout: Option<&str>, codes: &[&str]| {
+        let mut policy = json!({
+            "maxAttempts": attempts, "initialBackoff": first, "maxBackoff": longest, "backoffMultiplier": factor,
+            "retryableStatusCodes": codes,
+        });
+        timeout.into_iter().for_each(|timeout| policy["perAttemptRecvTimeout"] = timeout.into());
+        policy
+    };
+    let (quick, patient, crypto) =
+        (("0.02s", "0.2s", 2), ("0.1s", "1s", 3), "twinkeep.v1.CryptoService");
+    let mut configs = vec![
+        json!({
+            "name": [{ "service": crypto }],
+            "waitForReady": true,
+            "retryPolicy": policy(5, quick, Some("0.5s"), &["UNAVAILABLE", "ABORTED", "RESOURCE_EXHAUSTED"]),
+        }),
+        json!({ "name": [{ "service": crypto, "method": "CryptoStream" }], "waitForReady": true }),
+    ];
+    for (group, attempts, backoff, timeout) in [
+        ("slow", 5, patient, None),
+        ("change", 5, patient, Some("2s")),
+        ("revocation", 5, patient, Some("6s")),
+        ("read", 4, quick, Some("0.5s")),
+    ] {
+        let members = methods().filter(|method| retry_group(method) == Some(group));
+        let names: Vec<_> = members.map(|method| json!({ "service": method.parent_service().full_name(), "method": method.name() })).collect();
+        configs.push(json!({ "name": names, "waitForReady": true, "retryPolicy": policy(attempts, backoff, timeout, &["UNAVAILABLE"]) }));
+    }
+    let config = json!({
+        "loadBalancingConfig": [{ "round_robin": {} }],
+        "healthCheckConfig": { "serviceName": crypto },
+        "retryThrottling": { "maxTokens": 1000, "tokenRatio": 0.1 },
+        "methodConfig": configs,
+    });
+    check("deploy/clients/grpc-service-config.json", &format!("{config:#}\n"));
+}
+
+/// Fields that mean the same in every message. The reference explains them once.
+const COMMON: [&str; 7] = [
+    "min_state_index",
+    "state_index",
+    "state_age_ms",
+    "durability",
+    "idempotency_token",
+    "effective_everywhere",
+    "pending_in",
+];
+
+/// Writes the fields of a message as a list, and collects the types that they use.
+fn fields(message: &MessageDescriptor, types: &mut BTreeMap<String, Kind>) -> String {
+    let (common, own): (Vec<_>, Vec<_>) =
+        message.fields().partition(|field| COMMON.contains(&field.name()));
+    let mut line = |field: &FieldDescriptor| {
+        let kind = field.kind();
+        let name = kind
+            .as_message()
+            .map(|found| found.name())
+            .or(kind.as_enum().map(|found| found.name()));
+        let shown = name.map_or_else(
+            || format!("{kind:?}"),
+            |name| format!("[{name}](#{})", name.to_lowercase()),
+        );
+        types.extend(name.map(|name| (name.to_owned(), kind.clone())));
+        let list = if field.is_list() { "list of " } else { "" };
+        format!(
+            "- `{}` ({list}{shown}): {}\n",
+            field.name(),
+            comment(&field.parent_file(), field.path())
+        )
+    };
+    let mut text: String = own.iter().map(&mut line).collect();
+    if !common.is_empty() {
+        text += &format!(
+            "- {}\n",
+            common.iter().map(|field| format!("`{}`", field.name())).collect::<Vec<_>>().join(", ")
+        );
+    }
+    text
+}
+
+#[test]
+fn api_reference_is_current() {
+    let mut text = include_str!("api-introduction.md").to_owned();
+    let (mut types, mut service) = (BTreeMap::new(), String::new());
+    for method in methods().filter(|method| !method.name().ends_with("Batch")) {
+        let parent = method.parent_service();
+        if service != parent.name() {
+            service = parent.name().to_owned();
+            text +=
+                &format!("\n## {service}\n\n{}\n", comment(&parent.parent_file(), parent.path()));
+        }
+        text += &format!(
+            "\n### {}\n\n{}\n\nPermission: `{}`.",
+            method.name(),
+            comment(&method.parent_file(), method.path()),
+            option(&method, "permission")
+        );
+        text += if method.is_server_streaming() { " Streaming; gRPC only.\n" } else { "\n" };
+        if !method.is_client_streaming() {
+            text += &format!(
+                "\nRequest:\n{}\nResponse:\n{}",
+                fields(&method.input(), &mut types),
+                fields(&method.output(), &mut types)
+            );
+        }
+    }
+    let pool = descriptor(method::ENCRYPT).parent_pool().clone();
+    types.extend(["ErrorReason", "Durability"].map(|name| {
+        (
+            name.to_owned(),
+            Kind::Enum(pool.get_enum_by_name(&format!("twinkeep.v1.{name}")).unwrap()),
+        )
+    }));
+    types.insert(
+        "PendingZone".to_owned(),
+        Kind::Message(pool.get_message_by_name("twinkeep.v1.PendingZone").unwrap()),
+    );
+    let mut sections = BTreeMap::new();
+    while let Some((name, kind)) = types.pop_first() {
+        sections.entry(name).or_insert_with(|| match kind {
+            Kind::Message(message) => format!(
+                "{}\n\n{}",
+                comment(&message.parent_file(), message.path()),
+                fields(&message, &mut types)
+            ),
+            Kind::Enum(set) => {
+                let values = set.values().skip(1).map(|value| {
+                    format!("- `{}`: {}\n", value.name(), comment(&set.parent_file(), value.path()))
+                });
+                format!(
+                    "{}\n\n{}",
+                    comment(&set.parent_file(), set.path()),
+                    values.collect::<String>()
+                )
+            }
+            _ => unreachable!("only named types are collected"),
+        });
+    }
+    text += "\n## Types\n";
+    text.extend(
+        sections.iter().map(|(name, section)| format!("\n### {name}\n\n{}\n", section.trim_end())),
+    );
+    check("docs/api.md", &text);
+}
+
+#[test]
+fn openapi_document_has_every_unary_rpc_and_no_dangling_reference() {
+    fn walk(root: &Value, value: &Value) {
+        if let Some(target) = value.get("$ref").and_then(Value::as_str) {
+            assert!(root.pointer(&target[1..]).is_some_and(Value::is_object), "{target}");
+        }
+        let children = value.as_object().into_iter().flat_map(|object| object.values());
+        children.chain(value.as_array().into_iter().flatten()).for_each(|child| walk(root, child));
+    }
+    let document = document();
+    walk(&document, &document);
+    for method in method::ALL {
+        let is_unary = !method.client_streaming && !method.server_streaming;
+        assert_eq!(
+            document["paths"][format!("/v1/{}", method.name)]["post"].is_object(),
+            is_unary,
+            "{}",
+            method.name
+        );
+    }
+    assert_eq!(
+        document["components"]["schemas"]["EncryptRequest"]["properties"]["plaintext"]["format"],
+        "byte"
+    );
+}

@@ -1,0 +1,57 @@
+//! A server certificate that the operator supplies, from any CA.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use crate::certificate::end_unix;
+use crate::credential::{CredentialError, certified, private_key_from_pem, read_file, read_key};
+use crate::pem;
+
+/// A certificate chain and its private key in PEM files.
+#[derive(Debug)]
+pub struct SuppliedCertificate {
+    chain: PathBuf,
+    key: PathBuf,
+    current: ArcSwap<CertifiedKey>,
+}
+
+impl SuppliedCertificate {
+    /// Reads the files. An expired certificate is accepted, so that it cannot keep a node from starting.
+    ///
+    /// # Errors
+    /// [`CredentialError`] with the first problem.
+    pub fn from_files(chain: PathBuf, key: PathBuf) -> Result<Self, CredentialError> {
+        Ok(Self { current: ArcSwap::from_pointee(read(&chain, &key)?), chain, key })
+    }
+
+    /// Reads the files again. After an error the current certificate stays in use.
+    ///
+    /// # Errors
+    /// [`CredentialError`] with the first problem.
+    pub fn reload(&self) -> Result<(), CredentialError> {
+        self.current.store(Arc::new(read(&self.chain, &self.key)?));
+        Ok(())
+    }
+
+    /// Returns the last second of the certificate's validity.
+    #[must_use]
+    pub fn not_after_unix(&self) -> Option<u64> {
+        end_unix(self.current.load().cert.first()?).ok()
+    }
+}
+
+impl ResolvesServerCert for SuppliedCertificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.current.load_full())
+    }
+}
+
+fn read(chain: &Path, key: &Path) -> Result<CertifiedKey, CredentialError> {
+    let chain =
+        pem::read_certificates(&read_file(chain)?).map_err(|_| CredentialError::NoCertificate)?;
+    certified(chain, &*private_key_from_pem(&read_key(key)?)?)
+}

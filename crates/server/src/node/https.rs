@@ -1,0 +1,65 @@
+//! Starts the HTTPS listener.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use tokio::signal::unix::{SignalKind, signal};
+use twinkeep_core::record::ClusterRecord;
+use twinkeep_pki::net::network;
+use twinkeep_pki::supplied::SuppliedCertificate;
+use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
+
+use crate::config::Config;
+use crate::resource_limits::Connections;
+
+/// Reads the operator's certificate, if one is configured, and reloads it on SIGHUP.
+pub(super) fn supplied_certificate(
+    config: &Config,
+) -> anyhow::Result<Option<Arc<SuppliedCertificate>>> {
+    let Some((chain, key)) =
+        config.https.certificate_file.clone().zip(config.https.key_file.clone())
+    else {
+        return Ok(None);
+    };
+    let supplied = SuppliedCertificate::from_files(chain, key)
+        .context("https.certificate-file and https.key-file cannot be used")?;
+    let supplied = Arc::new(supplied);
+    tokio::spawn(reload_on_hangup(Arc::clone(&supplied)));
+    Ok(Some(supplied))
+}
+
+/// Listens, and returns one lane of connections for each thread; none without `https.address`.
+pub(super) async fn listen(
+    config: &Config,
+    cluster: &ClusterRecord,
+    endpoint: Arc<Credential>,
+    supplied: Option<Arc<SuppliedCertificate>>,
+) -> anyhow::Result<Vec<Lane>> {
+    let Some(address) = config.https.address else { return Ok(Vec::new()) };
+    let listener = network()
+        .listen(address)
+        .await
+        .with_context(|| format!("cannot listen on https.address {address}"))?;
+    let roots = [cluster.roots.caller.clone().into()];
+    let tls = match supplied {
+        Some(supplied) => tls::https(supplied, &roots, cluster.id)?,
+        None => tls::https(endpoint, &roots, cluster.id)?,
+    };
+    tracing::info!(%address, "serving HTTPS");
+    let limits =
+        Limits { connections_max: Connections::grpc_and_https(config).1, ..Limits::default() };
+    Ok(lanes(listener, tls, limits, config.api.threads()))
+}
+
+async fn reload_on_hangup(supplied: Arc<SuppliedCertificate>) {
+    let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
+    while hangup.recv().await.is_some() {
+        match supplied.reload().map_err(anyhow::Error::from) {
+            Ok(()) => tracing::info!("the HTTPS certificate was reloaded"),
+            Err(error) => tracing::error!(
+                error = format!("{error:#}"),
+                "the old HTTPS certificate stays in use"
+            ),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Removes deleted key material from the state's files.
+//!
+//! The database records how far that is done. A snapshot copies the record along with the files, so any node can tell whether a
+//! snapshot may still contain the material.
+
+use twinkeep_core::state::{Fault, Table};
+
+use super::{OpenError, StateDb, damage_fault, put_meta, read_fault, unframe_meta};
+use crate::engine::{DEFAULT, Durable, Rows};
+use crate::snapshot::{Snapshot, SnapshotError};
+
+const SCRUBBED: &[u8] = &[0x03];
+
+impl StateDb {
+    /// Rewrites the files that may hold material which entries up to `index` deleted, unless that was done before.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails or has not applied `index`.
+    pub fn scrub(&self, index: u64) -> Result<(), Fault> {
+        let store = self.current();
+        if scrubbed(&*store.db)? >= index {
+            return Ok(());
+        }
+        if store.applied()?.is_none_or(|applied| applied.index < index) {
+            return Err(Fault::new(format!("entry {index} is not applied yet")));
+        }
+        let failed = |error| Fault::caused("removing deleted rows from the state's files", error);
+        // The cluster table holds the wrapping keys of imports.
+        for table in [Table::Sealed, Table::Cluster] {
+            store.db.scrub(table.name()).map_err(failed)?;
+        }
+        store.db.write(vec![put_meta(SCRUBBED, &index.to_be_bytes())], Durable::Now).map_err(failed)
+    }
+
+    /// Returns the index that the state was scrubbed up to.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn scrubbed(&self) -> Result<u64, Fault> {
+        scrubbed(&*self.current().db)
+    }
+
+    /// Returns the index that a snapshot's state was scrubbed up to when the snapshot was built.
+    ///
+    /// # Errors
+    /// [`SnapshotError`] when it cannot be read.
+    pub fn scrubbed_in(&self, snapshot: &Snapshot) -> Result<u64, SnapshotError> {
+        let rows = self.engines.look(snapshot.folder()).map_err(OpenError::from)?;
+        Ok(scrubbed(&*rows)?)
+    }
+}
+
+fn scrubbed(rows: &(impl Rows + ?Sized)) -> Result<u64, Fault> {
+    let Some(framed) = rows.get(DEFAULT, SCRUBBED).map_err(read_fault)? else { return Ok(0) };
+    let bytes = unframe_meta("scrub marker", SCRUBBED, &framed).map_err(damage_fault)?;
+    Ok(u64::from_be_bytes(
+        bytes.try_into().map_err(|_| Fault::new("the scrub marker is not 8 bytes"))?,
+    ))
+}
