@@ -1,6 +1,7 @@
 //! Whole clusters of real processes, started as a user starts them: `twinkeep dev up` in a folder of the
 //! test's own, on free ports. Two copies of the tests run side by side without meeting.
 
+pub mod clocks;
 pub mod network;
 mod process;
 mod programs;
@@ -55,6 +56,9 @@ pub struct Node {
     pub peer_address: SocketAddr,
     /// Where it shows its metrics.
     pub metrics_address: SocketAddr,
+    /// Where it serves the JSON API. The witness has none.
+    #[serde(default)]
+    pub https_address: Option<SocketAddr>,
 }
 
 #[derive(Deserialize)]

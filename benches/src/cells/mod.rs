@@ -4,6 +4,7 @@ mod batch;
 mod control;
 mod fairness;
 mod footprint;
+mod front_ends;
 mod hotpath;
 mod library;
 mod overload;
@@ -42,6 +43,7 @@ cells! {
     "grid" "Encrypt and Decrypt by size and calls in flight, beside the unary echo" unary::grid;
     "variants" "the echo with the node's allocator and runtime, beside the echo" variants::run;
     "follower" "Encrypt at a follower, beside the leader" unary::follower;
+    "front-ends" "Encrypt by alias and as JSON, beside gRPC by key id" front_ends::run;
     "stream" "one bidirectional stream" stream::run;
     "batch" "batches of 100 × 32 B beside the bare envelope" batch::run;
     "sign" "signatures and data keys, beside the bare library" sign::run;

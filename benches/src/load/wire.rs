@@ -92,12 +92,14 @@ impl Connection {
         Ok(Self { requests, authority })
     }
 
-    /// Prepares calls of a method, which is written `/package.Service/Method`.
+    /// Prepares calls of a method, which is written `/package.Service/Method`, or `/v1/Method` for the JSON API.
     pub(crate) fn prepare(&self, method: &str) -> anyhow::Result<Prepared> {
+        let content_type =
+            if method.starts_with("/v1/") { "application/json" } else { "application/grpc" };
         let head = Request::builder()
             .method(Method::POST)
             .uri(format!("http://{}{method}", self.authority))
-            .header(http::header::CONTENT_TYPE, "application/grpc")
+            .header(http::header::CONTENT_TYPE, content_type)
             .header(http::header::TE, "trailers")
             .body(())
             .with_context(|| format!("{method} is no method"))?;
@@ -170,6 +172,9 @@ impl Opened<'_> {
         send.send_data(frame, true)?;
         let answer = answer.await?;
         refuse(answer.headers())?;
+        if !answer.status().is_success() {
+            return Err(CallError::Connection(format!("HTTP status {}", answer.status())));
+        }
         let mut body = answer.into_body();
         let message = whole(&mut body).await?;
         let trailers = body.trailers().await?;

@@ -1,47 +1,10 @@
 //! Wall clocks that jump ahead and are corrected later.
 
-use std::fs;
-
 use anyhow::ensure;
 use twinkeep_client::v1::ReplicationMode;
 use twinkeep_pki::{Credential, Facts};
+use twinkeep_tests::clocks::{DAY_S, set_clocks, start_with_clocks};
 use twinkeep_tests::{Cluster, Node, eventually, faketime, unix_ms};
-
-const DAY_S: u64 = 86_400;
-
-/// Starts a cluster whose nodes read their clock offsets from files; `None` without libfaketime.
-async fn start() -> anyhow::Result<Option<Cluster>> {
-    let Some(library) = faketime() else {
-        println!("skipped: wrong clocks need libfaketime");
-        return Ok(None);
-    };
-    let cluster = Cluster::start().await?;
-    for node in cluster.nodes() {
-        set_clocks(&cluster, [node], 0)?;
-        let variables = format!(
-            "export LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE=$PWD/{}/clock FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1",
-            library.display(),
-            node.name
-        );
-        cluster.restart_after(node, &variables)?;
-    }
-    cluster.until_mode(ReplicationMode::Sync).await?;
-    eventually(|| cluster.succeeds("twinkeep doctor"))?;
-    Ok(Some(cluster))
-}
-
-fn set_clocks<'a>(
-    cluster: &Cluster,
-    nodes: impl IntoIterator<Item = &'a Node>,
-    ahead_s: u64,
-) -> anyhow::Result<()> {
-    for node in nodes {
-        let folder = cluster.path(&node.name);
-        fs::write(folder.join("clock.new"), format!("+{ahead_s}\n"))?;
-        fs::rename(folder.join("clock.new"), folder.join("clock"))?;
-    }
-    Ok(())
-}
 
 fn certificate(cluster: &Cluster, node: &Node, name: &str) -> anyhow::Result<Facts> {
     let file = |ending| cluster.data(node).join(format!("{name}.{ending}"));
@@ -52,7 +15,7 @@ fn certificate(cluster: &Cluster, node: &Node, name: &str) -> anyhow::Result<Fac
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_clocks_are_corrected_and_an_operator_sets_the_cluster_time_back()
 -> anyhow::Result<()> {
-    let Some(cluster) = start().await? else { return Ok(()) };
+    let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     // The leader's clock alone does not move the cluster time, not even before it has compared clocks again.
     let leader = cluster.until_mode(ReplicationMode::Sync).await?;
     let client = cluster.client_at("app", leader)?;
@@ -113,7 +76,7 @@ async fn writes_resume_after_clocks_are_corrected_and_an_operator_sets_the_clust
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_at_half_life_and_replaced_when_they_are_not_valid()
 -> anyhow::Result<()> {
-    let Some(cluster) = start().await? else { return Ok(()) };
+    let Some(cluster) = start_with_clocks(&[]).await? else { return Ok(()) };
     let b2 = cluster.node("b2")?;
     let first = certificate(&cluster, b2, "node")?;
 
