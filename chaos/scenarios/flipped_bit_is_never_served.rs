@@ -39,7 +39,7 @@ pub(super) fn play(scene: &mut Scene<'_>) -> anyhow::Result<()> {
     let words = if part == Part::Manifest {
         "`twinkeep heal`"
     } else {
-        "damaged files: type `twinkeep heal`"
+        "damaged files: run `twinkeep heal`"
     };
     scene.promise(
         "a node with flipped bits ends, and says what to do",

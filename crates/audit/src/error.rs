@@ -26,7 +26,10 @@ pub enum OpenError {
         source: io::Error,
     },
     /// Others than the owner may enter the directory.
-    #[error("audit directory {path} has mode {mode:o}; it is for its owner alone: chmod 700")]
+    #[error(
+        "audit directory {path} has mode {mode:o}, but must be accessible only to its owner: \
+         chmod 700"
+    )]
     Exposed {
         /// The directory.
         path: PathBuf,
@@ -41,7 +44,8 @@ pub enum OpenError {
     },
     /// The files belong to another cluster or node.
     #[error(
-        "audit segment {segment} is of {cluster}, node {node}: this is another node's directory"
+        "audit segment {segment} belongs to {cluster}, node {node}: this is another node's \
+         directory"
     )]
     Foreign {
         /// The segment.
@@ -52,7 +56,7 @@ pub enum OpenError {
         node: NodeId,
     },
     /// A segment's header does not hold.
-    #[error("audit segment {segment} is refused")]
+    #[error("audit segment {segment} is invalid")]
     Header {
         /// The segment.
         segment: u64,
@@ -62,8 +66,8 @@ pub enum OpenError {
     },
     /// A record is damaged although it was on the disk whole: a later commit stands behind it.
     #[error(
-        "audit segment {segment} is damaged or altered at byte {offset}, where record {sequence} stood: \
-         keep a copy, run audit-verify on it, and move the directory away to begin a new log"
+        "audit segment {segment} is damaged or altered at byte {offset}, at record {sequence}: \
+         keep a copy, run audit-verify on it, and move the directory away to start a new log"
     )]
     Damaged {
         /// The segment.
@@ -74,7 +78,7 @@ pub enum OpenError {
         sequence: u64,
     },
     /// The newest record is whole and cannot be read: later software wrote it.
-    #[error("audit record {sequence} is refused")]
+    #[error("audit record {sequence} is invalid")]
     Record {
         /// The record.
         sequence: u64,
@@ -84,8 +88,9 @@ pub enum OpenError {
     },
     /// The newest segment does not continue the one before.
     #[error(
-        "audit segment {segment} does not continue the one before: records were removed or altered; \
-         keep a copy, run audit-verify on it, and move the directory away to begin a new log"
+        "audit segment {segment} does not continue the previous segment: records were removed or \
+         altered; keep a copy, run audit-verify on it, and move the directory away to start a new \
+         log"
     )]
     Unlinked {
         /// The newest segment.
@@ -101,7 +106,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The opening records could not be written.
-    #[error("the audit log does not take records")]
+    #[error("the audit log is not accepting records")]
     Outage(#[source] Outage),
 }
 
@@ -109,7 +114,7 @@ pub enum OpenError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// More calls wait for their record than the queue holds. Passes by itself.
-    #[error("{records} audit records wait for the disk, which is all that may")]
+    #[error("the audit queue is full: {records} records are waiting for the disk")]
     QueueFull {
         /// The queue's limit.
         records: usize,
@@ -123,7 +128,7 @@ pub enum AppendError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Outage {
     /// The disk has no room and the reserve is used up. The log tries again by itself.
-    #[error("the disk is full and the audit reserve is used up: make room")]
+    #[error("the disk is full and the audit reserve is used up: free disk space")]
     Full,
     /// The disk failed. What reached it is unknown, so only a restart, which reads it, can go on.
     #[error("the disk failed to {what} ({kind}): repair it and restart the node")]
@@ -134,13 +139,13 @@ pub enum Outage {
         kind: io::ErrorKind,
     },
     /// The disk has not answered for [`crate::Options::stall_limit`]. The log goes on when it does.
-    #[error("the disk does not answer")]
+    #[error("the disk is not responding")]
     Stalled,
     /// The log was closed.
     #[error("the log is closed")]
     Closed,
     /// The thread that writes ended by a fault of this software; restart the node.
-    #[error("the audit thread ended unexpectedly: restart the node")]
+    #[error("the audit thread exited unexpectedly: restart the node")]
     Crashed,
 }
 

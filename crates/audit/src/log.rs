@@ -218,7 +218,7 @@ impl Log {
             options.reserve_bytes,
             listing.spares,
         )
-        .map_err(|source| io_error("look through the audit reserve", source))?;
+        .map_err(|source| io_error("scan the audit reserve", source))?;
 
         let head = end.as_ref().map_or(Head::START, recover::End::head);
         let crashed = end.as_ref().and_then(|end| end.crashed);
@@ -379,7 +379,8 @@ fn begin(writer: &mut Writer, crashed: Option<u64>) -> Result<(), Outage> {
 fn random() -> Result<u128, OpenError> {
     let mut bytes = [0; 16];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| io_error("draw random bytes", std::io::Error::other("no randomness")))?;
+    filled
+        .map_err(|_| io_error("generate random bytes", std::io::Error::other("no randomness")))?;
     Ok(u128::from_be_bytes(bytes))
 }
 

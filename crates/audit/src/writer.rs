@@ -271,7 +271,7 @@ impl Writer {
         let file = self
             .reserve
             .take(&header)
-            .map_err(|error| Outage::of_write("make an audit segment", &error))?;
+            .map_err(|error| Outage::of_write("create an audit segment", &error))?;
         let offset = segment::HEADER_BYTES as u64;
         let next = Open { file, number, offset, capacity: self.segment_bytes, ready: offset };
         self.head.chain = header.chain();

@@ -17,28 +17,31 @@ use crate::output::{Show, columns, show, time};
 /// Issues certificates to callers and binds roles to them.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Access {
-    /// Certifies a caller. The certificate alone allows nothing: give roles with `grant`.
+    /// Issue a caller certificate. The certificate grants no permissions; assign roles with
+    /// `grant`.
     IssueCertificate(Issue),
-    /// Gives a role to a caller.
+    /// Grant a role to a caller.
     Grant(Change),
-    /// Takes a role from a caller. Fails if the caller holds it only in another scope.
+    /// Revoke a role from a caller. Fails if the caller has the role only in another scope.
     Revoke(Revoke),
-    /// Lists who holds which roles.
+    /// List role grants.
     List,
 }
 
 /// Whom to certify.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Issue {
-    /// The caller's name: 1 to 64 of a-z, 0-9, `-`, `.` and `_`.
+    /// The caller's name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
     caller: String,
-    /// Folder for NAME.pem, endpoint-root.pem and, without `--csr`, NAME.key. Is made with mode 0700.
+    /// Directory for NAME.pem, endpoint-root.pem and, without `--csr`, NAME.key. Created with mode
+    /// 0700.
     #[arg(long, value_name = "FOLDER")]
     out: PathBuf,
-    /// The caller's own certificate signing request (PKCS#10, PEM); without it a key is made here.
+    /// The caller's certificate signing request (PKCS#10, PEM). If omitted, a key is generated
+    /// locally.
     #[arg(long, value_name = "FILE")]
     csr: Option<PathBuf>,
-    /// How long the certificate holds; at most 397.
+    /// Certificate validity in days, at most 397.
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=397), default_value_t = 30)]
     days: u64,
 }
@@ -48,7 +51,7 @@ pub(crate) struct Issue {
 pub(crate) struct Change {
     /// The caller's name.
     caller: String,
-    /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR; may be given several times.
+    /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR. Can be repeated.
     #[arg(long = "role", value_parser = v1::Role::parse, required = true)]
     roles: Vec<v1::Role>,
     #[command(flatten)]
@@ -60,12 +63,13 @@ pub(crate) struct Change {
 pub(crate) struct Revoke {
     /// The caller's name.
     caller: String,
-    /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR; may be given several times.
+    /// ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR. Can be repeated.
     #[arg(long = "role", value_parser = v1::Role::parse, required_unless_present = "all")]
     roles: Vec<v1::Role>,
     #[command(flatten)]
     scope: Scope,
-    /// Revokes the roles in every scope; without --role, every role. Needs a cluster-wide admin.
+    /// Revoke the roles in every scope; without --role, revoke every role. Requires a cluster-wide
+    /// admin.
     #[arg(long, conflicts_with_all = ["instance", "key"])]
     all: bool,
 }
@@ -73,10 +77,10 @@ pub(crate) struct Revoke {
 /// Where roles apply; the whole cluster without an option.
 #[derive(Debug, clap::Args)]
 struct Scope {
-    /// Limits the roles to an instance, given by id or name.
+    /// Limit the roles to an instance, by id or name.
     #[arg(long, value_parser = not_empty, conflicts_with = "key")]
     instance: Option<String>,
-    /// Limits the roles to a key.
+    /// Limit the roles to a key.
     #[arg(long, value_parser = not_empty)]
     key: Option<String>,
 }
@@ -84,7 +88,7 @@ struct Scope {
 /// An unset shell variable must not widen a grant to the whole cluster.
 fn not_empty(text: &str) -> Result<String, &'static str> {
     match text.trim() {
-        "" => Err("the value is empty; for the whole cluster, leave the option out"),
+        "" => Err("the value is empty; omit the option for cluster-wide scope"),
         text => Ok(text.to_owned()),
     }
 }
@@ -196,7 +200,7 @@ impl Revoke {
         let kept = left.iter().map(Grant::in_words).collect::<Vec<_>>().join(", ");
         if self.all && !left.is_empty() {
             return Err(Error::Aborted(format!(
-                "{caller} was granted {kept} meanwhile; run the command again"
+                "{caller} was granted {kept} concurrently; run the command again"
             ))
             .into());
         }
@@ -233,7 +237,7 @@ impl Issue {
         let file = |ending: &str| self.out.join(format!("{}.{ending}", self.caller));
         let (certificate, root) = (file("pem"), self.out.join("endpoint-root.pem"));
         if certificate.exists() {
-            bail!("{} exists; name another folder", certificate.display());
+            bail!("{} already exists; choose another directory", certificate.display());
         }
         let (csr_pem, private_key) = match &self.csr {
             Some(path) => {
@@ -241,7 +245,7 @@ impl Issue {
                 (read.with_context(|| format!("cannot read {}", path.display()))?, None)
             }
             None => {
-                let key = PrivateKey::generate().context("cannot make a key")?;
+                let key = PrivateKey::generate().context("cannot generate a key")?;
                 let csr = pem::certificate_request(&key.certificate_request()?);
                 // The key is on disk before its certificate exists.
                 write_private(&file("key"), pem::danger_private_key(&key).as_bytes())?;
@@ -291,8 +295,8 @@ impl Show for Issued {
         writeln!(out, "valid until  {}", self.not_after)?;
         writeln!(
             out,
-            "\nIt allows what the roles of {} allow; to see them, and to give one (ADMIN, OPERATOR, KEY_ADMIN, KEY_USER or \
-             AUDITOR):\n",
+            "\nPermissions come from the roles of {}. To list roles or grant one (ADMIN, \
+             OPERATOR, KEY_ADMIN, KEY_USER or AUDITOR):\n",
             self.caller
         )?;
         writeln!(out, "  twinkeep{} access list", self.options)?;
@@ -369,9 +373,10 @@ impl Binding {
     fn missing(&self, asked: &[v1::Grant]) -> Option<String> {
         let missing = asked.iter().map(Grant::of).find(|grant| !self.grants.contains(grant))?;
         let held: Vec<_> = self.grants.iter().map(Grant::in_words).collect();
-        let held = if held.is_empty() { "no role at all".to_owned() } else { held.join(", ") };
+        let held = if held.is_empty() { "no roles".to_owned() } else { held.join(", ") };
         Some(format!(
-            "{} was not seen to hold {} before, but {held}: if that is a surprise, check the name and the place",
+            "{} did not appear to have {} (it had {held}); if this is unexpected, check the \
+             caller name and the scope",
             self.caller,
             missing.in_words()
         ))
@@ -433,10 +438,10 @@ impl Revoked {
         }
         if self.effect.is_everywhere() {
             // `effective everywhere` would read as if something had happened. Whoever repeats a revocation waits for this.
-            let text = "nothing: the caller did not hold it, and no node lets keys be used by it";
+            let text = "nothing: the caller did not have this grant, and no node still honors it";
             return writeln!(out, "taken        {text}");
         }
-        writeln!(out, "taken        nothing: the caller did not hold it any more")?;
+        writeln!(out, "taken        nothing: the caller no longer had this grant")?;
         self.effect.table(out)
     }
 }

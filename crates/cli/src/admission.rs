@@ -32,16 +32,16 @@ const EARLY_MS: u64 = 60_000;
 /// Whom to admit.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Order {
-    /// The node's certificate signing request, as `twinkeepd identity` prints it.
+    /// The node's certificate signing request, from `twinkeepd identity`.
     #[arg(long, value_name = "FILE")]
     csr: PathBuf,
     /// `data` or `witness`.
     #[arg(long, value_parser = |text: &str| text.to_lowercase().parse::<NodeRole>(), default_value = "data")]
     role: NodeRole,
-    /// The zone that the node stands in.
+    /// The zone that the node is located in.
     #[arg(long)]
     zone: ZoneName,
-    /// How long the operators have, from now on. Once admitted the node has ten minutes.
+    /// Time allowed for operator approval. Once admitted, the node has ten minutes to join.
     #[arg(
         long,
         value_name = "SECONDS",
@@ -56,12 +56,13 @@ pub(crate) struct Order {
 impl Order {
     /// Writes the order.
     pub(crate) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
-        self.sink.check_new("operators may have it to approve")?;
+        self.sink.check_new("operators may already be approving it")?;
         let csr_pem = input::text(&self.csr)
             .with_context(|| format!("cannot read {}", self.csr.display()))?;
         if !stands_in(client, &self.zone).await? {
             eprintln!(
-                "no member stands in zone {} now: right for a new zone, and for the last node of one that is replaced",
+                "zone {} has no members; this is expected for a new zone, or when replacing a \
+                 zone's last node",
                 self.zone
             );
         }
@@ -72,8 +73,8 @@ impl Order {
             self.sink.write(order.as_bytes(), false)?;
         }
         eprintln!(
-            "{approvals_min} operators have to approve the order until {expires}, each with\n  \
-             twinkeep operator approve --key FILE --name NAME ORDER"
+            "{approvals_min} operators must approve the order by {expires}, each with\n  twinkeep \
+             operator approve --key FILE --name NAME ORDER"
         );
         match format {
             Format::Table => Ok(()),
@@ -88,10 +89,10 @@ impl Order {
 /// Which order, and who approved it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Admit {
-    /// The order, as `twinkeep cluster order` wrote it.
+    /// The order file from `twinkeep cluster order`.
     order: PathBuf,
-    /// An approval, as `twinkeep operator approve` printed it, or a file with approvals, one in a line; as
-    /// many as the cluster needs.
+    /// An approval from `twinkeep operator approve`, or a file with one per line. Repeat until the
+    /// approval threshold is met.
     #[arg(long = "approval", value_name = "FILE|TEXT", required = true)]
     approvals: Vec<String>,
     #[command(flatten)]
@@ -106,7 +107,7 @@ impl Admit {
         let text = input::text(&self.order)
             .with_context(|| format!("cannot read {}", self.order.display()))?;
         let order = OrderFile::parse(&text)
-            .with_context(|| format!("{} is not understood", self.order.display()))?;
+            .with_context(|| format!("cannot parse {}", self.order.display()))?;
         let approvals = self.approvals.iter().map(|argument| approvals_of(argument));
         let approvals = approvals.collect::<anyhow::Result<Vec<_>>>()?.concat();
         let answer = admit(client, &order, &approvals).await?;
@@ -120,7 +121,9 @@ impl Admit {
         }
         if self.sink.is_file() || !format.is_document() {
             self.sink.write(answer.pass.as_bytes(), false)?;
-            eprintln!("put the pass where the node's `join.pass-file` says, and start it");
+            eprintln!(
+                "copy the pass to the path in the node's `join.pass-file`, then start the node"
+            );
         }
         match format {
             Format::Table => Ok(()),
@@ -178,8 +181,8 @@ pub(crate) async fn admit(
     // The service would find the approvals wrong and could not say why.
     if (order.cluster, order.incarnation) != (cluster, incarnation) {
         bail!(
-            "the order is for {}, incarnation {}, and this is {cluster}, incarnation {incarnation}: write a new order \
-             with `twinkeep cluster order`",
+            "the order is for {}, incarnation {}, but this is {cluster}, incarnation \
+             {incarnation}; create a new order with `twinkeep cluster order`",
             order.cluster,
             order.incarnation
         );
@@ -220,11 +223,12 @@ fn ends_early(expires_ms: u64, order_expires_ms: u64, now_ms: u64) -> bool {
 async fn why_early(client: &Client) -> anyhow::Result<String> {
     let cluster_ms = client.get_status(v1::GetStatusRequest::default()).await?.cluster_time_unix_ms;
     if cluster_ms + EARLY_MS > now_ms()? {
-        return Ok("its key was admitted before, and that admission holds until then".to_owned());
+        return Ok("the node's key was already admitted, and the earlier expiry applies".to_owned());
     }
     Ok(format!(
-        "the cluster's time has stood still since {}: no other data node confirms the leader's clock. If the node does not \
-         join until then, bring a silent data node back, or take out one that is gone for good, and admit again",
+        "the cluster time has not advanced since {}: no other data node confirms the leader's \
+         clock. If the node does not join in time, restore an unreachable data node or remove a \
+         permanently lost one, then admit the node again",
         time(cluster_ms)
     ))
 }
@@ -236,7 +240,8 @@ fn now_ms() -> anyhow::Result<u64> {
 /// Asks the cluster who it is and how many approvals an admission needs.
 async fn identity_of(client: &Client) -> anyhow::Result<(ClusterId, Incarnation, u32)> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
-    let cluster = status.cluster_id.parse().context("the service names itself in a strange way")?;
+    let cluster =
+        status.cluster_id.parse().context("the service returned an invalid cluster identity")?;
     Ok((cluster, Incarnation::new(status.incarnation)?, status.approvals_min))
 }
 
@@ -246,13 +251,14 @@ pub(crate) fn approvals_of(argument: &str) -> anyhow::Result<Vec<Approval>> {
         return Ok(vec![approval]);
     }
     let text = input::text(argument).with_context(|| {
-        format!("`{argument}` is no approval, and no file with one that can be read")
+        format!("`{argument}` is neither an approval nor a readable file of approvals")
     })?;
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let approvals = lines.map(str::parse).collect::<Result<Vec<_>, _>>();
-    let approvals = approvals.with_context(|| format!("{argument} holds something else"))?;
+    let approvals =
+        approvals.with_context(|| format!("{argument} contains an invalid approval"))?;
     if approvals.is_empty() {
-        bail!("{argument} holds no approval");
+        bail!("{argument} contains no approval");
     }
     Ok(approvals)
 }
@@ -292,7 +298,7 @@ mod tests {
         let path = folder.path().join("approvals");
         let path = path.to_str().unwrap();
         let refused = |argument: &str| format!("{:#}", approvals_of(argument).unwrap_err());
-        assert!(refused("ann:0a").starts_with("`ann:0a` is no approval"));
+        assert!(refused("ann:0a").starts_with("`ann:0a` is neither an approval"));
         for text in ["", "\n", "ann:0a\n"] {
             std::fs::write(path, text).unwrap();
             assert!(refused(path).contains("approvals holds"), "{}", refused(path));

@@ -14,11 +14,11 @@ use crate::yaml;
 /// Reads and checks audit logs.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Audit {
-    /// Prints the audit records of one node, oldest first. Each node has a log of its own.
+    /// Print the audit records of one node, oldest first. Each node has its own log.
     Tail(Tail),
-    /// Checks the hash chain of a log in a folder, without any service.
+    /// Verify the hash chain of an audit log directory, offline.
     Verify {
-        /// The folder: `audit` in a node's data folder, or a copy of it.
+        /// The `audit` directory in a node's data directory, or a copy of it.
         folder: PathBuf,
     },
 }
@@ -26,16 +26,16 @@ pub(crate) enum Audit {
 /// Which records.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Tail {
-    /// The node, `address:port`; the first configured one without it.
+    /// The node, as `address:port`. Default: the first configured node.
     #[arg(long, value_name = "ADDRESS:PORT")]
     node: Option<String>,
-    /// Begins after the record of this number.
+    /// Start after the record with this sequence number.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     after: u64,
-    /// Ends after so many records.
+    /// Exit after this many records.
     #[arg(long, value_name = "RECORDS", default_value_t = 0, hide_default_value = true)]
     count: u64,
-    /// Goes on with new records as they are written.
+    /// Keep printing new records as they are written.
     #[arg(long, short)]
     follow: bool,
 }
@@ -58,7 +58,8 @@ impl Tail {
         let (client, configured) = context.connect()?;
         let address = self.node.or_else(|| configured.into_iter().next());
         let address = address.context("no node is configured")?;
-        let node = client.at(&address).with_context(|| format!("`{address}` is no address"))?;
+        let node =
+            client.at(&address).with_context(|| format!("`{address}` is not a valid address"))?;
         let request = v1::TailAuditRequest {
             after_sequence: self.after,
             record_count_max: self.count,
@@ -67,7 +68,7 @@ impl Tail {
         };
         let mut answers = node.any_state().tail_audit(request).await?;
         while let Some(answer) = answers.next().await? {
-            let record = answer.record.context("the answer holds no record")?;
+            let record = answer.record.context("the response has no record")?;
             match context.format() {
                 Format::Json => line(&safe_json(&record.json))?,
                 Format::Yaml => line(format!("---\n{}", yaml(&record)?).trim_end())?,

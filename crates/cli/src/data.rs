@@ -10,65 +10,68 @@ use crate::context::Context;
 use crate::crypto::input::pair;
 use crate::file::{self, Places, raw};
 
-/// Encrypts files of any size.
+/// Encrypt files of any size.
 ///
-/// `report.pdf` becomes `report.pdf.twinkeep` beside it, and stays. Of folders every regular file is taken, in
-/// folders below too; symbolic links in them are not followed, and sockets, pipes and devices are left alone. Without FILE,
-/// or with `-`, standard input goes to standard output. Mode and time of modification are kept.
+/// Encrypts `report.pdf` to `report.pdf.twinkeep` in the same directory, and keeps the original.
+/// Directories are processed recursively; symbolic links in them are not followed, and sockets,
+/// pipes and devices are skipped. Without FILE, or with `-`, reads standard input and writes
+/// standard output. File mode and modification time are preserved.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Encrypt {
     /// The key.
     #[arg(long)]
     key: String,
-    /// Public words that the ciphertext is bound to: the same must be given to decrypt. They appear in the
-    /// audit log. May be given several times.
+    /// Encryption context, required again to decrypt. It is not secret and appears in the audit
+    /// log. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
     #[command(flatten)]
     places: Places,
-    /// Has the service encrypt up to 64 KiB, and writes the bare ciphertext: for other programs, and for RSA
-    /// keys.
+    /// Encrypt up to 64 KiB in the service and write the raw ciphertext, for other programs or for
+    /// RSA keys.
     #[arg(long)]
     raw: bool,
-    /// Writes the bare ciphertext as base64 text.
+    /// Write the raw ciphertext as base64.
     #[arg(long)]
     base64: bool,
 }
 
-/// Decrypts what `encrypt` made.
+/// Decrypt files and raw ciphertexts.
 ///
-/// `report.pdf.twinkeep` becomes `report.pdf` beside it, with its mode and time, and only when all of it has been
-/// verified. One FILE of another name goes to standard output, as does standard input; whoever reads there has
-/// to see that the command ends well, since a file may be cut short. Of folders every file whose name
-/// ends in `.twinkeep` is taken.
+/// Decrypts `report.pdf.twinkeep` to `report.pdf` in the same directory, with its original mode and
+/// time, only after the whole file is verified. Standard input, or a single FILE with another name,
+/// is written to standard output; the reader must check the exit code, because the input may be
+/// truncated. In directories, every file ending in `.twinkeep` is decrypted.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Decrypt {
-    /// Refuses what is under another key. RSA ciphertexts need it; others name their key.
+    /// Reject input encrypted under any other key. Required for RSA; other ciphertexts identify
+    /// their key.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// The words that the ciphertext is bound to. May be given several times.
+    /// The encryption context that was used to encrypt. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
     #[command(flatten)]
     places: Places,
-    /// Reads a bare ciphertext as base64 text.
+    /// Read a raw ciphertext as base64.
     #[arg(long)]
     base64: bool,
 }
 
-/// Moves encrypted files to the newest version of their key, or to another key.
+/// Re-encrypt files under the newest version of their key, or under another key.
 ///
-/// Each file is decrypted and encrypted again in memory, and replaced only when the new one is complete. Of folders, every file
-/// whose name ends in `.twinkeep` is taken. For bare ciphertexts, use `twinkeep crypto re-encrypt`.
+/// Each file is decrypted and re-encrypted in memory, and replaced only when the new file is
+/// complete. In directories, every file ending in `.twinkeep` is rewrapped. For raw ciphertexts,
+/// use `twinkeep crypto re-encrypt`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rewrap {
-    /// The key to encrypt under; without it, each file's own key.
+    /// The key to encrypt under. Default: each file's current key.
     #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// The files' encryption context, which they keep. May be given several times.
+    /// The files' encryption context, which is preserved. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
-    /// Encrypted files, and folders.
+    /// Encrypted files or directories.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<std::path::PathBuf>,
 }

@@ -44,8 +44,8 @@ impl Effect {
         for Pending { zone, until } in &self.pending_in {
             writeln!(
                 out,
-                "effective    NOT in {zone}: a node there, perhaps a removed one, hears nothing and may go on until {until} at \
-                 the latest"
+                "effective    NOT in {zone}: a node there, possibly a removed one, is unreachable \
+                 and may use its old state until {until} at the latest"
             )?;
         }
         Ok(())
@@ -74,8 +74,8 @@ mod tests {
         let pending = vec![v1::PendingZone { zone: "zone-b".to_owned(), until_unix_ms }];
         assert_eq!(
             table(&Effect::of(false, pending)),
-            "effective    NOT in zone-b: a node there, perhaps a removed one, hears nothing and may go on until \
-             2027-01-15T08:00:00Z at the latest\n"
+            "effective    NOT in zone-b: a node there, possibly a removed one, is unreachable and \
+             may use its old state until 2027-01-15T08:00:00Z at the latest\n"
         );
     }
 }

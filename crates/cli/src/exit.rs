@@ -8,8 +8,9 @@ use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{BuildError, Error, Outcome};
 
 /// How a caller gets a certificate.
-pub(crate) const NEW_CERTIFICATE: &str = "an admin issues a new one with `twinkeep access issue-certificate`; in a \
-                                          development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order --help`";
+pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep access issue-certificate`; in a \
+     development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order \
+     --help`";
 
 /// What went wrong, with a way out that its place alone knows: context of an error.
 #[derive(Debug, Clone, Copy)]
@@ -87,26 +88,28 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
     let built = error.chain().find_map(|cause| cause.downcast_ref::<BuildError>());
     Some(match (called, built) {
         (Some(Error::Denied(_)), _) => {
-            "an admin sees roles with `twinkeep access list` and gives them with `twinkeep access grant`; in a \
-             development cluster add `--as admin` to those two"
+            "an admin can list roles with `twinkeep access list` and grant them with `twinkeep \
+             access grant`; in a development cluster add `--as admin` to both commands"
         }
         (Some(Error::Unauthenticated(_)), _) => NEW_CERTIFICATE,
         (Some(Error::CertificateRefused { .. }), _) => {
-            "`twinkeep context show` says which certificate, private key and root are used"
+            "`twinkeep context show` shows which certificate, private key and root are used"
         }
         (Some(error), _)
             if error.outcome() == Outcome::Unknown
                 && (error.is_retryable() || matches!(error, Error::Other { .. })) =>
         {
-            "it may have happened: look first, for example with `twinkeep key list`"
+            "the change may have been applied; check before retrying, for example with `twinkeep \
+             key list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::HsmUnavailable) => {
-            "`twinkeep doctor` says which nodes reach their HSM, and why the others do not"
+            "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot"
         }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
-            "is the cluster running and unsealed, with the majority that changes need? `twinkeep cluster status` shows it, and \
-             `twinkeep context show` where it is looked for; one for development starts again with `twinkeep dev up`. \
-             If it runs, `twinkeep doctor` looks further, at HSMs too"
+            "check that the cluster is running, unsealed and has a quorum with `twinkeep cluster \
+             status`, and check the endpoints with `twinkeep context show`. Restart a development \
+             cluster with `twinkeep dev up`. If the cluster is running, `twinkeep doctor` runs \
+             further checks, including HSMs"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::KeyPendingDeletion) => {
             "`twinkeep key cancel-deletion KEY` keeps the key"
@@ -118,14 +121,17 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep key unprotect KEY` turns it off"
         }
         (Some(Error::NotFound(_)), _) => {
-            "see what there is with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster members` or `twinkeep \
-             zone list`"
+            "list resources with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster \
+             members` or `twinkeep zone list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
-            "give the ciphertext whole and unchanged, with the key, algorithm and encryption context that it was made with"
+            "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \
+             context that were used to encrypt it"
         }
-        (Some(Error::Invalid(_)), _) => "`--help` says what the command takes",
-        (Some(Error::Aborted(_)), _) => "another change came first; look at it and try again",
+        (Some(Error::Invalid(_)), _) => "see `--help` for the command's arguments",
+        (Some(Error::Aborted(_)), _) => {
+            "a concurrent change was applied first; review it and try again"
+        }
         (None, Some(BuildError::Identity(_))) => NEW_CERTIFICATE,
         _ => return None,
     })
@@ -163,7 +169,7 @@ mod tests {
         let error = Error::Invalid(
             "the ciphertext does not open under this key [INVALID_CIPHERTEXT]".into(),
         );
-        assert!(advice(&error.into()).is_some_and(|advice| advice.contains("unchanged")));
+        assert!(advice(&error.into()).is_some_and(|advice| advice.contains("unmodified")));
     }
 
     #[test]

@@ -39,19 +39,21 @@ const HEARD_MAX: Duration = Duration::from_secs(3);
 /// Pause between two looks at the cluster.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Replaces the node of this machine, whose files are damaged, old or gone, with what its peers have.
+/// Rebuild this machine's node from its peers when its files are corrupt, outdated or missing.
 ///
-/// Type it as root, in a context with the role operator, once the node has ended. It writes an order and waits until the
-/// operators' approvals are pasted in. Nothing is deleted, and after an interruption it goes on where it was.
+/// Run it as root, in a context with the operator role, after the node has exited. The command
+/// writes an order and waits for the operators' approvals to be pasted in. Nothing is deleted, and
+/// an interrupted run resumes where it stopped.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Heal {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     node_config: PathBuf,
-    /// What the new node becomes. Needed unless it takes the place of a voter that is still a member.
+    /// Whether the new node is a voter or a learner. Required unless it replaces a voter that is
+    /// still a member.
     #[arg(long, value_enum)]
     standing: Option<Standing>,
-    /// Where the order for the operators is written.
+    /// Output file for the order that operators must approve.
     #[arg(long, value_name = "FILE", default_value = "heal.order")]
     order: PathBuf,
     /// The shell command that starts the node.
@@ -103,22 +105,22 @@ impl Heal {
                 if own.as_ref().is_some_and(|own| own.standing() == v1::Standing::Voter) {
                     return said(
                         context.format(),
-                        format!("node {node_id} runs here and votes: there is nothing to heal"),
+                        format!(
+                            "node {node_id} is running here as a voter: there is nothing to heal"
+                        ),
                     );
                 }
                 (node_id, standing_of(self.standing, own.as_ref())?)
             }
             (None, None) => bail!(
-                "a node runs here, and one that finds its files damaged ends by itself. To replace it all the same, stop it \
-                 first"
+                "a node is running here, and a node that detects corrupt files exits on its own. \
+                 To replace it anyway, stop it first"
             ),
         };
         self.finish(&client, node_id, standing).await?;
-        let does = if standing == Standing::Voter { "votes" } else { "catches up, as a learner" };
-        said(
-            context.format(),
-            format!("healed: node {node_id} stands in the place of the old one and {does}"),
-        )
+        let does =
+            if standing == Standing::Voter { "votes" } else { "is catching up as a learner" };
+        said(context.format(), format!("healed: node {node_id} replaced the old node and {does}"))
     }
 
     /// Has a new node admitted and the old one removed, and starts the new one. Returns its id.
@@ -136,11 +138,11 @@ impl Heal {
         let cluster = order.order().cluster;
         match old {
             Some(old) => eprintln!(
-                "node {} of cluster {cluster} is to be taken out for ever, and a new one let in",
+                "node {} of cluster {cluster} will be permanently removed and a new node admitted",
                 old.node_id
             ),
             None => eprintln!(
-                "cluster {cluster} has no member at {} any more, and a new one is to be let in",
+                "cluster {cluster} no longer has a member at {}; a new node will be admitted",
                 place.peer_address
             ),
         }
@@ -149,18 +151,19 @@ impl Heal {
         let admitted = admission::admit(client, &order, &approvals).await?;
         if let Some(node_id) = old.map(|old| old.node_id) {
             client.remove_node(v1::RemoveNodeRequest { node_id, ..Default::default() }).await?;
-            eprintln!("node {node_id} is out");
+            eprintln!("node {node_id} was removed");
         }
         let aside = self.twinkeepd("heal-switch", &admitted.pass)?;
         eprintln!(
-            "its files are in {}: keep the audit log, there or in an earlier such folder, and wipe the rest",
+            "the old node's files are in {}: keep the audit log, there or in an earlier such \
+             directory, and wipe the rest",
             aside.trim()
         );
         let mut start = Command::new("sh");
         let started = start.args(["-c", &self.start]).stdout(io::stderr()).status()?;
         ensure!(
             started.success(),
-            "`{}` has failed: start the node, and type `twinkeep heal` again",
+            "`{}` failed: start the node, then run `twinkeep heal` again",
             self.start
         );
         Ok(admitted.node_id)
@@ -173,13 +176,13 @@ impl Heal {
         node_id: u64,
         standing: Standing,
     ) -> anyhow::Result<()> {
-        eprintln!("node {node_id} joins and gets everything from its peers");
+        eprintln!("node {node_id} is joining and replicating from its peers");
         let began = Instant::now();
         loop {
             let Err(error) = take_in(client, node_id, standing).await else { return Ok(()) };
             if began.elapsed() > Duration::from_secs(self.wait) {
                 return Err(error.context(format!(
-                    "node {node_id} is not ready; look at what it says, and type `twinkeep heal` again"
+                    "node {node_id} is not ready; check its logs, then run `twinkeep heal` again"
                 )));
             }
             sleep(PAUSE).await;
@@ -209,7 +212,8 @@ async fn status_of(client: &Client, place: &Place) -> anyhow::Result<v1::GetStat
     let status = by_leader(client, false).await?;
     if let Some(own) = place.cluster_id.as_ref().filter(|own| **own != status.cluster_id) {
         bail!(
-            "this node is of cluster {own}, and the context names {}: see `twinkeep context list`",
+            "this node belongs to cluster {own}, but the context is for {}: see `twinkeep context \
+             list`",
             status.cluster_id
         );
     }
@@ -224,13 +228,13 @@ async fn silent_member_at(client: &Client, place: &Place) -> anyhow::Result<Opti
         let status = status_of(client, place).await?;
         ensure!(
             status.node_id == status.leader_node_id,
-            "no leader answers, and healing takes a majority: see `twinkeep doctor`"
+            "no leader is reachable, and healing requires a quorum: see `twinkeep doctor`"
         );
         match status.members.into_iter().find(|member| stands_at(member, place)) {
             Some(old) if old.reachable || old.node_id == status.node_id => ensure!(
                 began.elapsed() < HEARD_MAX,
-                "node {} of cluster {} has this machine's address and answers, from somewhere else: is this the right context, \
-                 and the right configuration?",
+                "node {} of cluster {} has this machine's address but is responding from \
+                 elsewhere; check the context and the node configuration",
                 old.node_id,
                 status.cluster_id
             ),
@@ -250,7 +254,10 @@ fn stands_at(member: &v1::Member, place: &Place) -> bool {
 fn standing_of(asked: Option<Standing>, member: Option<&v1::Member>) -> Result<Standing, Usage> {
     let votes = member.is_some_and(|member| member.standing() == v1::Standing::Voter);
     asked.or(votes.then_some(Standing::Voter)).ok_or_else(|| {
-        Usage("no voter stands here now: say what the new node becomes, with `--standing voter` or `--standing learner`".to_owned())
+        Usage(
+            "there is no voter to replace here; pass `--standing voter` or `--standing learner`"
+                .to_owned(),
+        )
     })
 }
 
@@ -259,9 +266,9 @@ fn ask_operators(order: &OrderFile, path: &Path, needed: u32) -> anyhow::Result<
     let shown = path.display();
     std::fs::write(path, order.to_text()).with_context(|| format!("cannot write {shown}"))?;
     eprintln!(
-        "{needed} operators have to approve {shown}, each on their own machine, with\n  \
-         twinkeep operator approve --key FILE --name NAME {shown}\n\
-         They compare `node's key` with {}. Paste their approvals here, one in a line:",
+        "{needed} operators must approve {shown}, each on their own machine, with\n  twinkeep \
+         operator approve --key FILE --name NAME {shown}\n\
+         They must compare `node's key` with {}. Paste their approvals here, one per line:",
         hex::encode(order.order().spki_sha256)
     );
     read_approvals(io::stdin().lock(), needed as usize)
@@ -286,15 +293,17 @@ fn read_approvals(input: impl io::BufRead, needed: usize) -> anyhow::Result<Vec<
         }
     }
     bail!(
-        "{} of {needed} approvals were given, and nothing has changed: type `twinkeep heal` again",
+        "received {} of {needed} approvals, and nothing was changed; run `twinkeep heal` again",
         approvals.len()
     )
 }
 
 async fn take_in(client: &Client, node_id: u64, standing: Standing) -> anyhow::Result<()> {
     let members = client.list_members(v1::ListMembersRequest::default()).await?.members;
-    let own =
-        members.iter().find(|member| member.node_id == node_id).context("it has not joined")?;
+    let own = members
+        .iter()
+        .find(|member| member.node_id == node_id)
+        .context("the node has not joined")?;
     if standing == Standing::Voter && own.standing() != v1::Standing::Voter {
         let request = v1::PromoteNodesRequest { node_ids: vec![node_id], ..Default::default() };
         client.promote_nodes(request).await?;

@@ -30,56 +30,60 @@ const ROOM: usize = 1 << 20;
 /// Begins a cluster on a fresh node.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Init {
-    /// The node's socket: `admin.sock` in its data folder.
+    /// The node's socket: `admin.sock` in its data directory.
     #[arg(long)]
     socket: PathBuf,
     /// Name of the first administrator.
     #[arg(long, default_value = "admin")]
     admin: String,
-    /// Folder for what only this command shows: key and certificate of the administrator, root of the
-    /// endpoints, shares, recovery bundle. Is made with mode 0700.
+    /// Directory for output that is shown only once: the administrator's key and certificate, the
+    /// endpoint root, the unseal shares and the recovery bundle. Created with mode 0700.
     #[arg(long)]
     out: PathBuf,
-    /// An operator and their public key, as `twinkeep operator key` printed it: their part of the recovery
-    /// bundle is encrypted to it, and their approvals are checked with it. Give two at least.
+    /// An operator and their public key, from `twinkeep operator key`. The key encrypts their share
+    /// of the recovery bundle and verifies their approvals. At least two are required.
     #[arg(long = "operator", value_name = "NAME=age1…:…", value_parser = operator, required = true)]
     operators: Vec<Operator>,
-    /// How many operators together open the recovery bundle, and how many have to approve an admission.
+    /// Number of operators required to decrypt the recovery bundle or approve an admission.
     #[arg(long, default_value_t = 2)]
     recovery_threshold: u32,
-    /// How many shares unseal a node, of how many.
+    /// The unseal threshold and the total number of shares.
     #[arg(long, value_name = "K/N", value_parser = shamir, default_value = "3/5")]
     shares: Shamir,
-    /// The domain that endpoints lie in.
+    /// The DNS domain of the endpoints.
     #[arg(long, default_value = "kms.internal")]
     domain: String,
-    /// The zone that may hold a majority of the voters, in a cluster without a third place.
+    /// The zone that may have a majority of the voters, in a cluster without a third site.
     #[arg(long, default_value = "")]
     preferred_zone: String,
-    /// How long a node may use keys after it last heard from a leader, in milliseconds, 1000 to 60000: a disable
-    /// waits so long for a node that nobody hears.
+    /// How long a node may use keys after its last leader contact, 1000 to 60000 milliseconds. A
+    /// disable waits this long for an unreachable node.
     #[arg(long, default_value_t = 5000)]
     freshness_lease_ms: u32,
-    /// The version that the cluster behaves as, if nodes with older software are to join it; the newest without it.
+    /// The initial cluster version, if nodes with an older release will join. Default: the newest
+    /// version.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     cluster_version: u32,
 }
 
 fn operator(text: &str) -> Result<Operator, String> {
-    let (name, public_key) = text.split_once('=').ok_or("write NAME=age1…:…")?;
+    let (name, public_key) = text.split_once('=').ok_or("expected NAME=age1…:…")?;
     Ok(Operator { name: name.to_owned(), public_key: public_key.to_owned() })
 }
 
 fn shamir(text: &str) -> Result<Shamir, String> {
-    let (threshold, shares) = text.split_once('/').ok_or("write K/N, for example 3/5")?;
+    let (threshold, shares) = text.split_once('/').ok_or("expected K/N, for example 3/5")?;
     let number = |text: &str| {
         let number = text.parse::<NonZeroU8>();
-        number.map(|n| n.get().into()).map_err(|_| format!("`{text}` is no number from 1 to 255"))
+        number
+            .map(|n| n.get().into())
+            .map_err(|_| format!("`{text}` is not a number from 1 to 255"))
     };
     let shamir = Shamir { threshold: number(threshold)?, shares: number(shares)? };
     if shamir.threshold < 2 || shamir.threshold > shamir.shares {
         return Err(
-            "two shares at least unseal a node, and no more than there are, such as 3/5".to_owned()
+            "the threshold must be at least 2 and at most the number of shares, such as 3/5"
+                .to_owned(),
         );
     }
     Ok(shamir)
@@ -91,8 +95,9 @@ impl Init {
         let (needed, operators) = (self.recovery_threshold, self.operators.len());
         if needed < 2 || operators < needed as usize {
             return Err(Usage(format!(
-                "--recovery-threshold {needed} with {operators} --operator: two at least decide together, and no more than \
-                 there are; add `--operator NAME=age1…:…` for each"
+                "--recovery-threshold {needed} with {operators} --operator: the threshold must be \
+                 at least 2 and at most the number of operators; add `--operator NAME=age1…:…` \
+                 for each"
             ))
             .into());
         }
@@ -116,7 +121,7 @@ impl Init {
             anyhow::Ok(begun.cluster_id)
         };
         // Ended between the node's beginning and the last file, it would leave a cluster that nobody can unseal.
-        let why = "the cluster begins; this ends when everything that it shows once is written";
+        let why = "initialization is in progress; exiting once the one-time output is written";
         let cluster_id = Interrupts::listen().hold(why, ceremony).await?;
         show(format, &Begun { cluster_id, folder })
     }
@@ -134,12 +139,13 @@ impl Show for Begun {
         let Self { cluster_id, folder } = self;
         writeln!(
             out,
-            "cluster {cluster_id} has begun; everything that only this command shows is in {}",
+            "cluster {cluster_id} is initialized; the one-time output is in {}",
             folder.display()
         )?;
         writeln!(
             out,
-            "give each share to another person, keep the recovery bundle elsewhere, and try it:"
+            "give each share to a different person, store the recovery bundle separately, and \
+             verify it:"
         )?;
         let bundle = folder.join("recovery-bundle");
         writeln!(out, "  twinkeep recovery verify {} --identity <file>…", bundle.display())
@@ -157,17 +163,17 @@ pub(crate) async fn begin(
     // What is written below is shown once. Nothing that lies here already may stand in its way.
     let entries = std::fs::read_dir(out).with_context(|| {
         format!(
-            "cannot look into --out {}: if it is another user's, name another folder",
+            "cannot read --out {}: if another user owns it, choose another directory",
             out.display()
         )
     });
     if entries?.next().is_some() {
-        bail!("{} is not empty; name another folder", out.display());
+        bail!("{} is not empty; choose another directory", out.display());
     }
     check_room(out)?;
     let admin = &request.admin.clone();
     let key_file = out.join(format!("{admin}.key"));
-    let key = PrivateKey::generate().context("cannot make the administrator's key")?;
+    let key = PrivateKey::generate().context("cannot generate the administrator's key")?;
     let admin_csr_pem = pem::certificate_request(&key.certificate_request()?);
     // The key is on disk before the certificate exists: were it lost, nobody could administer.
     write_private(&key_file, pem::danger_private_key(&key).as_bytes())?;
@@ -179,7 +185,7 @@ pub(crate) async fn begin(
         }
         Err(NotBegun::Unknown(error)) => {
             return Err(error.context(format!(
-                "it is not known whether the cluster has begun; the administrator's key stays in {}",
+                "the cluster may or may not be initialized; the administrator's key is kept in {}",
                 key_file.display()
             )));
         }
@@ -201,7 +207,8 @@ fn check_apart(out: &Path, socket: &Path) -> anyhow::Result<()> {
         && existing.starts_with(data)
     {
         bail!(
-            "--out {} lies in the node's data folder, beside what the shares unseal: name a folder elsewhere",
+            "--out {} is inside the node's data directory, next to the data that the shares \
+             unseal; choose a directory elsewhere",
             out.display()
         );
     }
@@ -215,7 +222,7 @@ fn check_room(folder: &Path) -> anyhow::Result<()> {
     let _ = std::fs::remove_file(&file);
     written.with_context(|| {
         format!(
-            "{} has no room for what a cluster shows once, and none has begun",
+            "{} has no room for the one-time output; no cluster was initialized",
             folder.display()
         )
     })
@@ -224,7 +231,8 @@ fn check_room(folder: &Path) -> anyhow::Result<()> {
 /// Writes a file of what is shown once.
 fn keep(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     write_private(path, bytes).context(
-        "the cluster has begun, and what it shows once is not kept: stop the node, empty its data folder, and begin again",
+        "the cluster was initialized, but its one-time output could not be saved: stop the node, \
+         empty its data directory, and initialize again",
     )
 }
 
@@ -265,7 +273,8 @@ pub(crate) async fn connect(socket: &Path) -> anyhow::Result<Channel> {
         .await
         .with_context(|| {
             format!(
-                "cannot reach the node at {}; is twinkeepd running, and are you its user?",
+                "cannot reach the node at {}; check that twinkeepd is running and that you are \
+                 running as its user",
                 socket.display()
             )
         })
@@ -279,7 +288,7 @@ pub(crate) fn private_folder(path: &Path) -> anyhow::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .with_context(|| format!("cannot make {}", path.display()))
+        .with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file that its owner alone can read, durably; an existing one is not touched.
@@ -315,7 +324,7 @@ mod tests {
         std::fs::write(&socket, "").unwrap();
         for inside in [data.clone(), data.join("ceremony"), data.join("new/ceremony")] {
             let refused = check_apart(&inside, &socket).unwrap_err().to_string();
-            assert!(refused.contains("name a folder elsewhere"), "{refused}");
+            assert!(refused.contains("choose a directory elsewhere"), "{refused}");
         }
         check_apart(&folder.path().join("ceremony"), &socket).unwrap();
         check_apart(&folder.path().join("data-ceremony"), &socket).unwrap();

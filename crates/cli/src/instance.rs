@@ -22,24 +22,24 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Makes and lists instances.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Instance {
-    /// Makes an instance with its own root of keys.
+    /// Create an instance with its own key hierarchy.
     Create {
-        /// Its name: 1 to 64 of a-z, 0-9, `-`, `.` and `_`.
+        /// The instance name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
         name: String,
-        /// Where its keys live: SOFTWARE, or HARDWARE for an HSM that `instance hsm connect` names.
+        /// Key storage: SOFTWARE, or HARDWARE for an HSM connected with `instance hsm connect`.
         #[arg(long = "type", value_parser = v1::InstanceType::parse, default_value = "SOFTWARE")]
         kind: v1::InstanceType,
         #[command(flatten)]
         when_stale: WhenStale,
     },
-    /// Says what an instance is.
+    /// Show an instance.
     Describe {
-        /// The instance: its id or its name.
+        /// The instance's id or name.
         instance: String,
     },
-    /// Lists the instances.
+    /// List instances.
     List,
-    /// Connects a hardware instance to its HSM cluster, and looks after that.
+    /// Manage a hardware instance's connection to its HSM cluster.
     #[command(subcommand)]
     Hsm(crate::hsm::Hsm),
 }
@@ -71,7 +71,7 @@ impl Instance {
     }
 }
 
-const NO_INSTANCE: &str = "the answer holds no instance";
+const NO_INSTANCE: &str = "the response has no instance";
 
 /// Returns the id of an instance that is given by id or by name; empty for none.
 pub(crate) async fn id(client: &Client, instance: &str) -> anyhow::Result<String> {
@@ -88,9 +88,7 @@ pub(crate) async fn id(client: &Client, instance: &str) -> anyhow::Result<String
         }
         ensure!(
             began.elapsed() < NEWS_MAX,
-            Error::NotFound(format!(
-                "no instance that you may see has the name or id `{instance}`"
-            ))
+            Error::NotFound(format!("no instance visible to you has the name or id `{instance}`"))
         );
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -6,14 +6,14 @@
 //!
 //! | exit code | meaning                                                                |
 //! |----------:|------------------------------------------------------------------------|
-//! | 0         | done                                                                   |
-//! | 1         | failed: a file, the configuration, the service's inside; a wrong signature; `doctor` warns |
-//! | 2         | wrong usage, or the service found the request wrong                    |
-//! | 3         | not allowed, the caller is unknown, or a certificate is refused        |
-//! | 4         | the state forbids it: not found, exists, disabled, changed by another  |
-//! | 5         | not available now and nothing happened: try again                      |
-//! | 6         | no answer, or one that does not tell, and it may have happened: look before trying again |
-//! | 128 + n   | ended by signal n, such as Ctrl-C; no file is left unfinished          |
+//! | 0         | success                                                                   |
+//! | 1         | file, configuration or internal service error; invalid signature; `doctor` warnings |
+//! | 2         | usage error, or the service rejected the request as invalid               |
+//! | 3         | permission denied, unknown caller, or certificate rejected                |
+//! | 4         | state conflict: not found, already exists, disabled, changed concurrently |
+//! | 5         | unavailable, and nothing was changed: retry                               |
+//! | 6         | outcome unknown, the operation may have been applied: check before retrying |
+//! | 128 + n   | terminated by signal n, such as Ctrl-C; no partial file is left           |
 
 /// Replaces the standard macro, which panics when standard error is closed: the work and its exit code matter more than a message.
 macro_rules! eprintln {
@@ -62,10 +62,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::context::Context;
 
-/// The command line of Twinkeep, a key management service in two zones.
+/// Command-line client for Twinkeep, a two-zone key management service.
 ///
-/// Which cluster it calls and as whom is a matter of the context: see `twinkeep context`. No secret is
-/// taken from arguments, which every process of the machine can read: they come from files or standard input.
+/// The context selects the cluster and the caller identity; see `twinkeep context`. Secrets are
+/// read from files or standard input, never from arguments, which other processes can read.
 #[derive(Debug, Parser)]
 #[command(name = "twinkeep", version, after_help = manual::EXIT_CODES)]
 struct Arguments {
@@ -77,61 +77,62 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Makes and manages keys.
+    /// Create and manage keys.
     #[command(subcommand)]
     Key(key::Key),
     #[command(subcommand)]
     Alias(alias::Alias),
-    /// Uses keys: encrypts, signs, makes codes, data keys and random bytes.
+    /// Encrypt, decrypt, sign, and generate MACs, data keys and random bytes.
     #[command(subcommand)]
     Crypto(crypto::Crypto),
     Encrypt(data::Encrypt),
     Decrypt(data::Decrypt),
     Rewrap(data::Rewrap),
-    /// Makes and lists instances.
+    /// Create and manage instances.
     #[command(subcommand)]
     Instance(instance::Instance),
-    /// Issues certificates to callers and binds roles to them.
+    /// Issue caller certificates and manage roles.
     #[command(subcommand)]
     Access(access::Access),
-    /// Shows and changes the cluster.
+    /// Inspect and manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Shows the zones and says which of them leads.
+    /// List zones and control leader placement.
     #[command(subcommand)]
     Zone(cluster::Zones),
     Doctor(cluster::Doctor),
     Heal(heal::Heal),
-    /// Gives nodes a share of the unseal key, or the passphrase.
+    /// Unseal nodes with an unseal share or the passphrase.
     Unseal(seal::Unseal),
-    /// Seals nodes: clears keys from memory until they are unsealed.
+    /// Seal nodes: clear keys from memory until unsealed.
     Seal(seal::Seal),
-    /// Reads and checks audit logs.
+    /// Read and verify audit logs.
     #[command(subcommand)]
     Audit(audit::Audit),
-    /// Names clusters and switches between them.
+    /// Manage and switch between cluster contexts.
     #[command(subcommand)]
     Context(context::command::Contexts),
-    /// Begins a cluster on a fresh node.
+    /// Initialize a cluster on a fresh node.
     Init(init::Init),
-    /// Works on recovery bundles.
+    /// Verify recovery bundles.
     #[command(subcommand)]
     Recovery(offline::Recovery),
-    /// Recovers a cluster after permanent quorum loss, or admin access after losing every admin certificate.
+    /// Recover a cluster after permanent quorum loss, or admin access after losing every admin
+    /// certificate.
     #[command(subcommand)]
     Recover(recover::Recover),
-    /// Makes operators' keys and approves orders with them.
+    /// Generate operator keys and approve orders.
     #[command(subcommand)]
     Operator(offline::Operator),
-    /// Runs a cluster of five processes on this machine.
+    /// Run a local five-process development cluster.
     Dev(dev::Dev),
-    /// Rehearses losses on that cluster and measures what callers notice.
+    /// Simulate failures in the development cluster and measure the impact on callers.
     #[command(subcommand)]
     Drill(drill::Drill),
     Testbed(testbed::Testbed),
-    /// Prints completions for a shell.
+    /// Print a shell completion script.
     Completions(manual::Completions),
-    /// Writes the manual pages.
+    /// Generate man pages.
     Man(manual::Man),
 }
 

@@ -12,20 +12,20 @@ use crate::output::{Format, said};
 /// The exit codes, for `--help` and the manual page; the same as in the table of `main.rs`.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  failed: a file, the configuration, the service's inside; a wrong signature; `doctor` warns
-  2  wrong usage, or the service found the request wrong
-  3  not allowed, the caller is unknown, or a certificate is refused
-  4  the state forbids it: not found, exists, disabled, changed by another
-  5  not available now and nothing happened: try again
-  6  no answer, or one that does not tell, and it may have happened: look before trying again
-  128 + n  ended by signal n, such as Ctrl-C; no file is left unfinished";
+  0  success
+  1  file, configuration or internal service error; invalid signature; `doctor` warnings
+  2  usage error, or the service rejected the request as invalid
+  3  permission denied, unknown caller, or certificate rejected
+  4  state conflict: not found, already exists, disabled, changed concurrently
+  5  unavailable, and nothing was changed: retry
+  6  outcome unknown, the operation may have been applied: check before retrying
+  128 + n  terminated by signal n, such as Ctrl-C; no partial file is left";
 
 /// Prints completions.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Completions {
-    /// The shell. For bash: `source <(twinkeep completions bash)`; for zsh, into a folder of `$fpath`, as
-    /// `_twinkeep`; for fish, into `~/.config/fish/completions/twinkeep.fish`.
+    /// The shell. For bash, run `source <(twinkeep completions bash)`. For zsh, save as `_twinkeep`
+    /// in a directory in `$fpath`. For fish, save as `~/.config/fish/completions/twinkeep.fish`.
     #[arg(value_enum)]
     shell: Shell,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Completions {
 /// Writes manual pages.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Man {
-    /// Folder for them; is made if need be. `man -l FOLDER/twinkeep.1` shows the first.
+    /// Output directory, created if missing. View the main page with `man -l FOLDER/twinkeep.1`.
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
 }
@@ -53,7 +53,7 @@ impl Man {
     /// Writes a page for each command.
     pub(crate) fn run(self, format: Format, command: Command) -> anyhow::Result<()> {
         let dir = &self.dir;
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         clap_mangen::generate_to(command, dir)
             .with_context(|| format!("cannot write into {}", dir.display()))?;
         said(

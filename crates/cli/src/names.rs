@@ -46,7 +46,9 @@ pub(crate) trait Named: Sized + Copy + TryFrom<i32> + 'static {
         let name = alias.map_or(name.as_str(), |(_, _, own)| own);
         Self::of_protocol(&format!("{}{name}", Self::PREFIX))
             .filter(|_| name != "UNSPECIFIED")
-            .ok_or_else(|| format!("`{text}` is no {}; there are {}", Self::WHAT, Self::all()))
+            .ok_or_else(|| {
+                format!("`{text}` is not a valid {}; possible values: {}", Self::WHAT, Self::all())
+            })
     }
 
     /// Lists all names.
@@ -119,7 +121,7 @@ mod tests {
         let error = v1::KeyUsage::parse("signing").unwrap_err();
         assert_eq!(
             error,
-            "`signing` is no key usage; there are ENCRYPT_DECRYPT, SIGN_VERIFY, GENERATE_VERIFY_MAC"
+            "`signing` is not a valid key usage; possible values: ENCRYPT_DECRYPT, SIGN_VERIFY, GENERATE_VERIFY_MAC"
         );
         assert!(v1::KeyUsage::parse("unspecified").is_err());
         assert!(v1::KeyUsage::parse("").is_err());

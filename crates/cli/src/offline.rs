@@ -13,11 +13,11 @@ use crate::output::{Format, document};
 /// Works on recovery bundles.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Recovery {
-    /// Opens a recovery bundle in a process of its own and says whether it would recover the cluster.
+    /// Decrypt a recovery bundle in a separate process and check that it can recover the cluster.
     Verify {
         /// The bundle.
         bundle: PathBuf,
-        /// An operator's key file; as many as the bundle needs.
+        /// An operator's key file. Repeat until the bundle's threshold is met.
         #[arg(long = "identity", required = true, value_name = "FILE")]
         identities: Vec<PathBuf>,
     },
@@ -38,21 +38,22 @@ impl Recovery {
 /// Makes operators' keys and approves orders with them.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Operator {
-    /// Makes an operator's key, or reads one, and prints its public half.
+    /// Generate or read an operator key, and print its public key.
     Key {
-        /// Where a new key goes; mode 0600, never overwritten.
+        /// File for a new key, mode 0600. Never overwritten.
         #[arg(long, value_name = "FILE", required_unless_present = "public")]
         out: Option<PathBuf>,
-        /// A key that was made before: its public half is printed again.
+        /// Print the public key of an existing key file.
         #[arg(long, value_name = "FILE", conflicts_with = "out")]
         public: Option<PathBuf>,
     },
-    /// Shows an order to admit a node, recover the cluster or recover admin access, signs it, and prints the approval.
+    /// Show and sign an order to admit a node, recover the cluster or recover admin access, and
+    /// print the approval.
     Approve {
         /// The operator's key file.
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
-        /// The operator's name, as the cluster has it.
+        /// The operator's name, as registered in the cluster.
         #[arg(long)]
         name: String,
         /// The order, from `twinkeep cluster order`, `recover plan` or `recover admin-order`.

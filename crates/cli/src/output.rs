@@ -18,12 +18,12 @@ use crate::yaml;
 /// How to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// For programs: one JSON document; a stream has one in each line.
+    /// One JSON document; streams print one per line.
     Json,
-    /// For programs and people: one YAML document; a stream has `---` before each.
+    /// One YAML document; streams print `---` before each.
     Yaml,
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn time(unix_ms: u64) -> String {
 /// Where bytes go.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Sink {
-    /// File to write instead of standard output (`-`). It is replaced as a whole.
+    /// Output file instead of standard output (`-`). An existing file is replaced.
     #[arg(short = 'o', long = "out", value_name = "FILE")]
     path: Option<std::path::PathBuf>,
 }
@@ -220,7 +220,7 @@ impl Sink {
     pub(crate) fn check_new(&self, why: &str) -> anyhow::Result<()> {
         match self.path() {
             Some(path) if path.is_file() => {
-                bail!("{} exists, and {why}: name another file, or delete it", shown(path))
+                bail!("{} exists, and {why}: choose another file, or delete it", shown(path))
             }
             _ => self.check_folder(),
         }
@@ -230,7 +230,7 @@ impl Sink {
     pub(crate) fn check_folder(&self) -> anyhow::Result<()> {
         let folder = self.path().and_then(Path::parent);
         match folder.filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-            Some(folder) => bail!("there is no folder {}: make it first", folder.display()),
+            Some(folder) => bail!("directory {} does not exist; create it first", folder.display()),
             None => Ok(()),
         }
     }

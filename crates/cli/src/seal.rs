@@ -21,17 +21,17 @@ use crate::output::{Show, columns, plain, said, show};
 /// Unseals.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Unseal {
-    /// Nodes to unseal, `address:port`; all configured ones without it.
+    /// Nodes to unseal, as `address:port`. Default: all configured nodes.
     #[arg(value_parser = address)]
     nodes: Vec<String>,
-    /// File with the share or passphrase; without it standard input, or a question on the terminal.
+    /// File with the share or passphrase. Default: standard input, or a terminal prompt.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Forgets the shares that were given so far, and gives none.
+    /// Discard the shares submitted so far, without submitting a new one.
     #[arg(long, conflicts_with = "from")]
     forget: bool,
-    /// Unseals the node behind this socket, `admin.sock` in its data folder: for a node that says that its
-    /// endpoint has no valid certificate.
+    /// Unseal through the node's local socket, `admin.sock` in its data directory. Use this when
+    /// the node's endpoint has no valid certificate.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "forget"])]
     socket: Option<PathBuf>,
 }
@@ -42,17 +42,17 @@ pub(crate) struct Seal {
     /// Nodes to seal, `address:port`.
     #[arg(required_unless_present = "all", value_parser = address)]
     nodes: Vec<String>,
-    /// Finds and seals every data node: the cluster then serves nobody. Fails unless all are sealed.
+    /// Discover and seal every data node, which stops all service. Fails unless all are sealed.
     #[arg(long, conflicts_with = "nodes", requires = "yes")]
     all: bool,
-    /// Says that `--all` is meant.
+    /// Confirm `--all`.
     #[arg(long)]
     yes: bool,
 }
 
 fn address(text: &str) -> Result<String, &'static str> {
     let port = text.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port.parse::<u16>());
-    if matches!(port, Some(Ok(_))) { Ok(text.to_owned()) } else { Err("write ADDRESS:PORT") }
+    if matches!(port, Some(Ok(_))) { Ok(text.to_owned()) } else { Err("expected ADDRESS:PORT") }
 }
 
 impl Unseal {
@@ -95,10 +95,10 @@ fn advise(
 
 /// What to do about a node that opens no endpoint.
 const NOBODY_LISTENS: Advice = Advice {
-    what: "nobody listens there",
-    way_out: "was it started just now? try again in some seconds; else it does not run, or it is sealed and has no valid \
-              certificate for callers: then, on its machine and as its user, `twinkeep unseal --socket <its data \
-              folder>/admin.sock`",
+    what: "nothing is listening at this address",
+    way_out: "if the node just started, retry in a few seconds. Otherwise it is not running, or it is \
+         sealed and has no valid endpoint certificate; in that case run `twinkeep unseal --socket \
+         <data directory>/admin.sock` on its host, as its user",
 };
 
 /// Whether a node was not there to be called. A sealed node may open no endpoint and wait on its socket.
@@ -170,8 +170,8 @@ async fn data_nodes(client: &Client) -> Result<Vec<String>, twinkeep_client::Err
 
 /// What to do about a node that could not be told to seal itself.
 const MAY_GO_ON: Advice = Advice {
-    what: "a node that was not reached may go on",
-    way_out: "try it again; a node that still does not say `sealed` is to be powered off",
+    what: "an unreachable node may still be serving",
+    way_out: "retry, and power off any node that still does not report `sealed`",
 };
 
 fn is_unreached(error: &anyhow::Error) -> bool {
@@ -192,7 +192,8 @@ async fn each(
 ) -> anyhow::Result<()> {
     let client = client.any_state();
     let calls = nodes.iter().map(async |address| {
-        let node = client.at(address).with_context(|| format!("`{address}` is no address"))?;
+        let node =
+            client.at(address).with_context(|| format!("`{address}` is not a valid address"))?;
         anyhow::Ok((address.clone(), call(node).await))
     });
     let results: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
@@ -214,7 +215,9 @@ async fn each(
     }
     show(context.format(), &NodeResults { nodes: shown })?;
     match failed {
-        Some(error) => Err(anyhow::Error::from(error).context("not every node did it")),
+        Some(error) => {
+            Err(anyhow::Error::from(error).context("the operation failed on some nodes"))
+        }
         None => Ok(()),
     }
 }
@@ -268,8 +271,8 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
     }
     if OTHERS.iter().any(|beginning| visible.starts_with(beginning)) {
         bail!(
-            "that is a key, a certificate or a recovery bundle, and opens no seal: give a share, which begins with \
-             `tkshare1`, or the passphrase"
+            "the input is a key, certificate or recovery bundle, and cannot unseal a node; \
+             provide a share, which starts with `tkshare1`, or the passphrase"
         );
     }
     Ok(secret)

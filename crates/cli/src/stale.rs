@@ -5,11 +5,12 @@ use twinkeep_client::v1::{self, when_stale::Choice};
 /// The choice, as it is typed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct WhenStale {
-    /// On a node that hears no leader: no use. A disable reaches everywhere within one freshness lease.
+    /// Refuse key use on a node without leader contact. A disable takes effect everywhere within
+    /// one freshness lease.
     #[arg(long, conflicts_with = "grace_s")]
     fail_closed: bool,
-    /// On a node that hears no leader: use for so many seconds, at most a day. An hour where neither the key nor its
-    /// instance says anything.
+    /// Allow key use for this many seconds on a node without leader contact, at most one day.
+    /// Default: one hour, if neither the key nor its instance sets a policy.
     #[arg(long)]
     grace_s: Option<u32>,
 }

@@ -8,10 +8,11 @@ use anyhow::Context;
 
 use crate::offline::beside;
 
-/// Runs a cluster in containers, and breaks its zones, links, disks and clocks.
+/// Run a cluster in containers and inject zone, link, disk and clock faults.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Testbed {
-    /// What to do, such as `up`, `cut a b`, `kill zone a` or `heal`; `twinkeep testbed help` lists everything.
+    /// The testbed command, such as `up`, `cut a b`, `kill zone a` or `heal`; see `twinkeep testbed
+    /// help`.
     #[arg(required = true, trailing_var_arg = true, value_name = "WORDS")]
     words: Vec<OsString>,
 }

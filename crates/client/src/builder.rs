@@ -57,7 +57,7 @@ pub enum BuildError {
     #[error("the caller's certificate and key")]
     Identity(#[from] CredentialError),
     /// The memory file cannot be used.
-    #[error("{}: {why}; give another path, or remove the file to have the client begin anew", path.display())]
+    #[error("{}: {why}; use another path, or remove the file to reset the client's saved state", path.display())]
     Memory {
         /// Which file.
         path: PathBuf,

@@ -147,7 +147,7 @@ pub(crate) fn checked<A>(
 ) -> Result<A, Status> {
     match check(&answer) {
         Ok(()) => Ok(answer),
-        Err(Mismatch(field)) => Err(Status::data_loss(format!("{field} was damaged"))),
+        Err(Mismatch(field)) => Err(Status::data_loss(format!("{field} was corrupted"))),
     }
 }
 

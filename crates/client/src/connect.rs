@@ -81,7 +81,7 @@ async fn first_word(connection: &mut Connection) -> io::Result<()> {
     match poll_fn(|cx| Pin::new(&mut *connection).poll_fill_buf(cx).map_ok(filled)).await? {
         true => Ok(()),
         false => {
-            let why = "the node closed the connection before its first word";
+            let why = "the node closed the connection before sending any data";
             Err(io::Error::new(io::ErrorKind::UnexpectedEof, why))
         }
     }

@@ -70,7 +70,7 @@ pub enum Error {
         outcome: Outcome,
     },
     /// There was no answer in time.
-    #[error("no answer within {limit:?}: {message}")]
+    #[error("no response within {limit:?}: {message}")]
     DeadlineExceeded {
         /// The time that the call had.
         limit: Duration,
@@ -80,7 +80,7 @@ pub enum Error {
         outcome: Outcome,
     },
     /// A checksum did not match, on several nodes.
-    #[error("{message}: the call was damaged on its way, again and again")]
+    #[error("{message}: the call was repeatedly corrupted in transit")]
     Damaged {
         /// What was damaged.
         message: String,
@@ -195,8 +195,8 @@ impl Error {
 fn in_vain(others: usize) -> String {
     match others {
         0 => String::new(),
-        1 => " (another node was tried in vain)".to_owned(),
-        others => format!(" ({others} other nodes were tried in vain)"),
+        1 => " (another node also failed)".to_owned(),
+        others => format!(" ({others} other nodes also failed)"),
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Life {
 pub(crate) enum NotRead {
     #[error("it cannot be read")]
     Io(#[from] io::Error),
-    #[error("it is not three lines `{TITLE}`, `cluster clu-…`, `incarnation NUMBER`")]
+    #[error("expected three lines: `{TITLE}`, `cluster clu-…`, `incarnation NUMBER`")]
     Text,
 }
 

@@ -99,22 +99,23 @@ impl Refusal {
                 "it has expired, or is not valid yet, by this machine's clock"
             }
             (Fault::UnknownIssuer, Refuser::Node) => {
-                "it was not issued by the caller authority of the node's cluster"
+                "it was not issued by the caller CA of the node's cluster"
             }
             (Fault::UnknownIssuer, Refuser::Client) => {
-                "it was not issued below the root certificates that this client was given"
+                "it does not chain to this client's root certificates"
             }
             (Fault::Revoked, _) => "it was revoked",
-            (Fault::NotACaller, _) => "it is not one of a caller of the node's cluster",
-            (Fault::Missing, _) => "none was shown",
+            (Fault::NotACaller, _) => "it is not a caller certificate of the node's cluster",
+            (Fault::Missing, _) => "no certificate was presented",
             (Fault::OtherName(text) | Fault::Other(text), _) => text,
             (Fault::OtherCluster { found, known }, _) => {
-                return format!("it is of cluster {found}, and this client knows {known}").into();
+                return format!("it belongs to cluster {found}, but this client expects {known}")
+                    .into();
             }
             (Fault::OldIncarnation { found, newest }, _) => {
                 return format!(
-                    "it is of incarnation {found} of the cluster, which was recovered since: this client has met \
-                     incarnation {newest}"
+                    "it belongs to incarnation {found} of the cluster, which has since been \
+                     recovered: this client has seen incarnation {newest}"
                 )
                 .into();
             }
@@ -126,36 +127,39 @@ impl Refusal {
     pub fn way_out(&self) -> &'static str {
         match (self.by, &self.fault) {
             (Refuser::Node, Fault::NotValidNow) => {
-                "an admin issues a new one with `twinkeep access issue-certificate NAME`; if this one has not \
-                 ended, compare the clocks of both machines"
+                "an admin can issue a new certificate with `twinkeep access issue-certificate \
+                 NAME`; if this one has not expired, compare the clocks of both machines"
             }
             (Refuser::Node, Fault::Revoked) => {
-                "an admin took it back, and issues a new one with `twinkeep access issue-certificate NAME`"
+                "an admin revoked the certificate, and can issue a new one with `twinkeep access \
+                 issue-certificate NAME`"
             }
             (Refuser::Node, Fault::Missing) => {
                 "call with a certificate and its private key, which an admin issues with \
                  `twinkeep access issue-certificate NAME`"
             }
             (Refuser::Node, _) => {
-                "it may be one of another cluster: an admin of this one issues certificates with \
-                 `twinkeep access issue-certificate NAME`"
+                "the certificate may belong to another cluster; an admin of this cluster can \
+                 issue one with `twinkeep access issue-certificate NAME`"
             }
             (Refuser::Client, Fault::NotValidNow) => {
-                "compare the clocks of both machines; a node renews its certificate by itself, and its log says \
-                 why it did not"
+                "compare the clocks of both machines; nodes renew their certificates \
+                 automatically, so check the node's logs for renewal errors"
             }
             (Refuser::Client, Fault::OtherName(_)) => {
-                "call the node by a name or address that its certificate has"
+                "use a name or address that is listed in the node's certificate"
             }
             (Refuser::Client, Fault::OldIncarnation { .. }) => {
-                "call the nodes of the recovered cluster; this one is to be wiped, and may join it as a new node"
+                "call the nodes of the recovered cluster; this node must be wiped, and can then \
+                 join as a new node"
             }
             (Refuser::Client, Fault::OtherCluster { .. }) => {
-                "check the endpoints; a client that is to use another cluster is built anew, with another memory file"
+                "check the endpoints; to use another cluster, build a new client with a different \
+                 memory file"
             }
             (Refuser::Client, _) => {
-                "check `root`, which has to be the endpoint root of this cluster, and that the port is the one \
-                 for callers"
+                "check that `root` is this cluster's endpoint root, and that the port is the \
+                 client port"
             }
         }
     }
@@ -192,7 +196,7 @@ fn by_node(alert: AlertDescription) -> Option<Fault> {
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::BadCertificateStatusResponse => {
-            Fault::Other(format!("the node takes it for none of a caller ({alert:?})"))
+            Fault::Other(format!("the node does not accept it as a caller certificate ({alert:?})"))
         }
         _ => return None,
     })
@@ -249,22 +253,22 @@ mod tests {
             ),
             (
                 rustls::Error::AlertReceived(AlertDescription::UnknownCA),
-                "node:1 refuses this caller's certificate: it was not issued by the caller authority",
+                "node:1 refuses this caller's certificate: it was not issued by the caller CA",
                 "issue-certificate",
             ),
             (
                 rustls::Error::AlertReceived(AlertDescription::CertificateRevoked),
                 "node:1 refuses this caller's certificate: it was revoked",
-                "took it back",
+                "revoked the certificate",
             ),
             (
                 rustls::Error::AlertReceived(AlertDescription::CertificateRequired),
-                "node:1 refuses this caller's certificate: none was shown",
+                "node:1 refuses this caller's certificate: no certificate was presented",
                 "call with a certificate",
             ),
             (
                 rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer),
-                "this client refuses the certificate of node:1: it was not issued below the root",
+                "this client refuses the certificate of node:1: it does not chain to this client's root",
                 "`root`",
             ),
             (

@@ -24,7 +24,7 @@ pub enum InvalidId {
     #[error("a key version id is a lower-case UUID of 36 characters")]
     Uuid,
     /// The number is zero or not a number.
-    #[error("{what} counts from 1")]
+    #[error("{what} must be a number starting at 1")]
     Zero {
         /// What was expected, for a person.
         what: &'static str,

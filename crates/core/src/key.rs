@@ -46,7 +46,7 @@ pub(crate) use closed_set;
 
 /// A text that names no member of a closed set.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no {what}; known are {known}")]
+#[error("`{text}` is not a valid {what}; possible values: {known}")]
 pub struct UnknownName {
     what: &'static str,
     text: String,
@@ -376,7 +376,9 @@ mod tests {
     fn unknown_name_is_answered_with_the_known_ones() {
         let error = "AES_257".parse::<KeySpec>().unwrap_err().to_string();
         assert!(
-            error.starts_with("`AES_257` is no key spec; known are AES_256, HMAC_256"),
+            error.starts_with(
+                "`AES_257` is not a valid key spec; possible values: AES_256, HMAC_256"
+            ),
             "{error}"
         );
     }

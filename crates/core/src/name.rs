@@ -9,7 +9,8 @@ use std::sync::Arc;
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} has 1 to {max} characters of a-z, 0-9, `-`, `.` and `_`, and opens with a letter or digit"
+    "{what} must have 1 to {max} characters from a-z, 0-9, `-`, `.` and `_`, and start with a \
+     letter or digit"
 )]
 pub struct InvalidName {
     what: &'static str,

@@ -53,7 +53,7 @@ pub enum Applied {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
 pub enum Refusal {
     /// The bytes are no batch of commands.
-    #[error("the batch does not decode")]
+    #[error("the batch cannot be decoded")]
     #[n(1)]
     Malformed,
     /// Nobody whom the cluster believes has signed it.
@@ -74,7 +74,7 @@ pub enum Refusal {
         now_ms: UnixMs,
     },
     /// The cluster has begun already, or not yet.
-    #[error("the cluster has begun already")]
+    #[error("the cluster is already initialized")]
     #[n(4)]
     AlreadyBegun,
     /// Another change came first.
@@ -131,13 +131,11 @@ pub enum Refusal {
     #[n(12)]
     SealedElsewhere,
     /// The token was used for something else.
-    #[error("the idempotency token was used for another request; draw a new one")]
+    #[error("the idempotency token was used for another request; generate a new token")]
     #[n(13)]
     TokenReused,
     /// The last administrator would be gone.
-    #[error(
-        "no caller would hold the role admin in the whole cluster any more; grant it to another one first"
-    )]
+    #[error("no caller would have the cluster-wide admin role; grant it to another caller first")]
     #[n(14)]
     LastAdmin,
     /// Too many of something.
@@ -157,22 +155,22 @@ pub enum Refusal {
     NoNode(#[n(0)] NodeId),
     /// The id belongs to another node, or once did.
     #[error(
-        "node id {0} was used before, and ids are never given again: give the node an empty data folder and admit \
-         its new key"
+        "node id {0} was used before, and ids are never reused; give the node an empty data \
+         directory and admit its new key"
     )]
     #[n(17)]
     NodeIdTaken(#[n(0)] NodeId),
     /// The node has no admission, or another one.
     #[error(
-        "the node has no open admission for what it says: role and zone have to be those of its order; order and admit it anew, a \
-         key that was admitted already once that admission has ended"
+        "the node has no matching open admission: its role and zone must match the order; create \
+         a new order and admit the node again, after any earlier admission of its key has expired"
     )]
     #[n(18)]
     NotAdmitted,
     /// The order would last too long.
     #[error(
-        "the order would hold for {} s more, and an order lasts at most {} s: write one that ends sooner and have \
-         it approved",
+        "the order is valid for another {} s, but the maximum is {} s; create an order that \
+         expires sooner and have it approved",
         seconds(*.expires_ms, *.now_ms),
         AdmissionOrder::LIFE_MAX_MS / 1000
     )]
@@ -187,8 +185,9 @@ pub enum Refusal {
     },
     /// The key joined already.
     #[error(
-        "a node with this public key is recorded already, or admitted with another role or zone: wait {} minutes until \
-         that admission has lapsed, or make a new key in an empty data folder",
+        "a node with this public key is already registered, or was admitted with another role or \
+         zone; wait {} minutes for that admission to expire, or generate a new key in an empty \
+         data directory",
         Admission::LIFE_MAX_MS / 60_000
     )]
     #[n(20)]
@@ -209,18 +208,19 @@ pub enum Refusal {
         to: ClusterVersion,
     },
     /// The command names no caller where one is needed.
-    #[error("the command names no caller")]
+    #[error("the command has no caller")]
     #[n(23)]
     NoActor,
     /// No data node would vote any more, and the keys would be gone.
     #[error(
-        "the cluster would have no voting data node left, and no keys; admit and promote another one first"
+        "the cluster would have no voting data node left, and no keys; admit and promote another \
+         data node first"
     )]
     #[n(24)]
     LastVoter,
     /// The order is over.
     #[error(
-        "the order lapsed {} s ago: write a new one and have it approved again",
+        "the order expired {} s ago; create a new order and have it approved again",
         seconds(*.now_ms, *.expires_ms)
     )]
     #[n(25)]
@@ -233,23 +233,23 @@ pub enum Refusal {
         now_ms: UnixMs,
     },
     /// The name is none of the operators'.
-    #[error("`{0}` is no operator of this cluster; its operators were named when it began")]
+    #[error("`{0}` is not an operator of this cluster; operators are set at initialization")]
     #[n(26)]
     NoOperator(#[n(0)] CallerName),
     /// One person would count as two.
-    #[error("operator {0} approved twice and counts once: give one approval of each operator")]
+    #[error("operator {0} approved twice and counts once; provide one approval per operator")]
     #[n(27)]
     ApprovedTwice(#[n(0)] CallerName),
     /// The signature is over something else, or of another key.
     #[error(
-        "the approval of operator {0} does not fit: it has to be made with the key of {0} over exactly this order, \
-         of this cluster and incarnation"
+        "the approval of operator {0} is invalid: it must be signed with the key of {0} over \
+         exactly this order, for this cluster and incarnation"
     )]
     #[n(28)]
     WrongApproval(#[n(0)] CallerName),
     /// Not enough people have looked at it.
     #[error(
-        "{given} of {needed} operators who have to approve it did: have others sign the order with \
+        "the order has {given} of {needed} required approvals; have more operators sign it with \
          `twinkeep operator approve`"
     )]
     #[n(29)]
@@ -263,8 +263,8 @@ pub enum Refusal {
     },
     /// The cluster would begin with operators who cannot approve.
     #[error(
-        "a cluster has 1 to {} operators, each with a name and a key of their own, and at least as many as have to \
-         approve",
+        "a cluster needs 1 to {} operators, each with a unique name and key, and no fewer than \
+         the approval threshold",
         ClusterRecord::OPERATORS_MAX
     )]
     #[n(30)]
@@ -281,7 +281,7 @@ pub enum Refusal {
         to: Box<Mode>,
     },
     /// The marker covers itself or what comes after it.
-    #[error("entry {index} cannot say that entry {upto} is durable")]
+    #[error("entry {index} cannot mark entry {upto} as durable")]
     #[n(32)]
     MarkerAhead {
         /// The entry that would be covered.
@@ -307,17 +307,20 @@ pub enum Refusal {
         needed: ClusterVersion,
     },
     /// Nobody in the zone could lead.
-    #[error("zone {0} has no data node with a vote; `twinkeep zone list` shows the zones")]
+    #[error("zone {0} has no voting data node; see `twinkeep zone list`")]
     #[n(34)]
     NoDataZone(#[n(0)] ZoneName),
     /// Nobody outside the zone could lead.
-    #[error("zone {0} is the only one with data nodes that vote: nobody could lead in its place")]
+    #[error(
+        "zone {0} is the only zone with voting data nodes, so no other zone can take over \
+         leadership"
+    )]
     #[n(35)]
     LastDataZone(#[n(0)] ZoneName),
     /// One zone has to be left to lead.
     #[error(
-        "zone {drained} is drained already: take that back with `twinkeep zone undrain {drained}` before {zone} is \
-         drained"
+        "zone {drained} is already drained; run `twinkeep zone undrain {drained}` before draining \
+         {zone}"
     )]
     #[n(36)]
     OtherZoneDrained {
@@ -330,8 +333,8 @@ pub enum Refusal {
     },
     /// The other zone does not hold everything yet.
     #[error(
-        "zone {zone} is needed, since the replication mode is `{mode}`: drain it once both zones are in sync, as \
-         `twinkeep zone list` shows"
+        "zone {zone} is needed because the replication mode is `{mode}`; drain it once `twinkeep \
+         zone list` shows both zones in sync"
     )]
     #[n(37)]
     ZoneNeeded {
@@ -351,7 +354,7 @@ pub enum Refusal {
         crate::hsm::Refusal,
     ),
     /// The replicated clock changed after the command to set it back was signed.
-    #[error("the replicated clock changed meanwhile; try again")]
+    #[error("the replicated clock changed concurrently; try again")]
     #[n(39)]
     ClockMoved,
     /// It has to do with a key's lifecycle.

@@ -63,7 +63,8 @@ pub struct Placement {
 pub enum Misplaced {
     /// An address lies outside the node's vSwitch.
     #[error(
-        "the {which} address {address} is not in the CIDR {cidr} of vSwitch {vswitch}: give an address inside it or name the vSwitch that it belongs to"
+        "the {which} address {address} is not in the CIDR {cidr} of vSwitch {vswitch}: use an \
+         address in that range, or specify the vSwitch that the address belongs to"
     )]
     #[n(1)]
     OutsideCidr {
@@ -81,7 +82,7 @@ pub enum Misplaced {
         vswitch: VswitchName,
     },
     /// The cluster knows the vSwitch otherwise.
-    #[error("vSwitch {vswitch} is recorded as {recorded}, but the node says {said}")]
+    #[error("vSwitch {vswitch} is recorded as {recorded}, but the node reports {said}")]
     #[n(2)]
     VswitchDiffers {
         /// The vSwitch.
@@ -112,7 +113,7 @@ pub enum Misplaced {
         other_cidr: IpNet,
     },
     /// The node names another VPC than the cluster's.
-    #[error("the cluster lives in VPC {cluster}, but the node says {said}")]
+    #[error("the cluster is in VPC {cluster}, but the node reports {said}")]
     #[n(4)]
     OtherVpc {
         /// The cluster's VPC.
@@ -123,7 +124,9 @@ pub enum Misplaced {
         said: VpcName,
     },
     /// The witness must not be lost together with data.
-    #[error("zone {zone} would hold the witness and data nodes: the witness needs a third place")]
+    #[error(
+        "zone {zone} would contain both the witness and data nodes: the witness needs a third site"
+    )]
     #[n(5)]
     WitnessSharesZone {
         /// The zone.
@@ -153,7 +156,8 @@ pub enum Misplaced {
     },
     /// Losing one zone would lose the majority.
     #[error(
-        "zone {zone} would hold {voters} of {all} voters, a majority: losing it would stop all writes; give nodes of other zones their votes first or in the same step"
+        "zone {zone} would have {voters} of {all} voters, a majority: losing it would stop all \
+         writes; promote nodes in other zones first or in the same step"
     )]
     #[n(8)]
     MajorityInZone {

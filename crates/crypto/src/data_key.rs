@@ -31,7 +31,7 @@ pub async fn generate_data_key(
     context: &Context<'_>,
 ) -> Result<DataKey, Error> {
     if len == 0 {
-        let problem = "is 0; ask for 1 to 1024 bytes, 32 for AES-256";
+        let problem = "is 0; request 1 to 1024 bytes, 32 for AES-256";
         return Err(InvalidInput::Unfit { field: "number of bytes", problem }.into());
     }
     limits::check("data key", len, LEN_MAX, "derive longer keys from a shorter one")?;

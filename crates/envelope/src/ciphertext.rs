@@ -28,7 +28,7 @@ pub(crate) const LABEL: &str = "kms-ciphertext-v1";
 
 /// The ciphertext does not open, for whatever cause: a difference would tell tales.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the ciphertext does not open with this key and encryption context")]
+#[error("the ciphertext cannot be decrypted with this key and encryption context")]
 pub struct InvalidCiphertext;
 
 /// Which key and version a ciphertext names; readable by anybody.

@@ -25,7 +25,7 @@ pub enum InvalidContext {
     #[error("the encryption context is not UTF-8")]
     NotUtf8,
     /// The encoded form is over the limit.
-    #[error("the encryption context takes {len} bytes of {max}")]
+    #[error("the encryption context has {len} bytes; the limit is {max}")]
     TooLong {
         /// Bytes of the encoded form.
         len: usize,

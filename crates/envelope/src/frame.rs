@@ -59,10 +59,10 @@ pub enum SealError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// Shorter than the frame around an empty plaintext.
-    #[error("shorter than the frame around an empty plaintext")]
+    #[error("shorter than the minimum ciphertext length")]
     TooShort,
     /// The first byte is that of something else, such as base64 text or JSON.
-    #[error("does not begin with the format's first byte")]
+    #[error("does not start with the format's magic byte")]
     Magic,
     /// A format version that this release does not know.
     #[error("format version {0} is not known")]
@@ -71,7 +71,7 @@ pub enum Malformed {
     #[error("suite {0} is not known")]
     Suite(u8),
     /// The fourth byte, flags or wrap level, has no meaning.
-    #[error("the fourth byte has no meaning")]
+    #[error("the fourth byte is invalid")]
     Fourth,
 }
 

@@ -34,7 +34,7 @@ pub const WRAPPED_BYTES_MAX: usize = 4096;
 
 /// The message does not open, for whatever cause: a difference would tell tales.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the message does not open with this data key and context")]
+#[error("the message cannot be decrypted with this data key and context")]
 pub struct InvalidMessage;
 
 /// Why the bytes are no message. Tells nothing that the blob's owner cannot see.

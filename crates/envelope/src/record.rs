@@ -26,7 +26,7 @@ const LABEL: &str = "kms-record-v1";
 
 /// The record does not open: damaged, moved from another place, or wrapped by another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the sealed record does not open in this place with this key")]
+#[error("the sealed record cannot be decrypted with this key at this location")]
 pub struct InvalidRecord;
 
 /// Which step of the hierarchy wraps a record. Numbers are stored.

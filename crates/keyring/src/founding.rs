@@ -67,25 +67,27 @@ pub enum FoundError {
     NoSeal,
     /// A passphrase opens everything for whoever reads one file.
     #[error(
-        "a passphrase seal is for development: use shares, or say that this is a development cluster"
+        "a passphrase seal is for development only: use shares, or mark this as a development \
+         cluster"
     )]
     PassphraseOutsideDev,
     /// One person could open the recovery bundle, or lose it.
     #[error(
-        "a cluster needs at least {OPERATORS_MIN} operators of whom two open the recovery bundle"
+        "a cluster needs at least {OPERATORS_MIN} operators and a recovery threshold of at least \
+         two"
     )]
     TooFewOperators,
     /// The passphrase makes no seal.
-    #[error("the passphrase seal was not made")]
+    #[error("cannot create the passphrase seal")]
     Passphrase(#[from] PassphraseError),
     /// The recovery bundle was not made.
-    #[error("the recovery bundle was not made")]
+    #[error("cannot create the recovery bundle")]
     Bundle(#[from] BundleError),
     /// The keys were not made.
-    #[error("the keyring was not made")]
+    #[error("cannot create the keyring")]
     Fresh(#[from] FreshError),
     /// The keys were not sealed.
-    #[error("the keyring was not sealed")]
+    #[error("cannot seal the keyring")]
     Record(#[from] RecordError),
     /// No random bytes.
     #[error(transparent)]

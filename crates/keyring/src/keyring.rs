@@ -45,10 +45,10 @@ pub enum UnsealError {
     #[error("no root key is stored under this seal")]
     NoRootKey,
     /// A record of the keyring does not open though the key above it is the right one.
-    #[error("the keyring is damaged: the {0} does not open")]
+    #[error("the keyring is damaged: the {0} cannot be decrypted")]
     Damaged(&'static str),
     /// The root key is not the one that wraps this cluster's epoch keys.
-    #[error("the root key is that of another keyring")]
+    #[error("the root key belongs to another keyring")]
     OtherRootKey,
     /// The key of the current epoch is missing.
     #[error("the key of epoch {0} is missing")]
@@ -63,7 +63,7 @@ pub enum UnsealError {
     #[error("the stored keyring could not be read")]
     State(#[from] Fault),
     /// No room in protected memory.
-    #[error("the keys found no place in protected memory")]
+    #[error("cannot allocate protected memory for the keys")]
     Memory(#[from] ArenaError),
 }
 
@@ -74,7 +74,7 @@ pub enum FreshError {
     #[error(transparent)]
     Randomness(#[from] RandomnessFailed),
     /// No room in protected memory.
-    #[error("the keys found no place in protected memory")]
+    #[error("cannot allocate protected memory for the keys")]
     Memory(#[from] ArenaError),
 }
 

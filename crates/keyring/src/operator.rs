@@ -61,13 +61,17 @@ impl FromStr for OperatorKey {
         let parsed = age::x25519::Recipient::from_str(recipient).map_err(InvalidOperatorKey)?;
         let mut signing = [0; 32];
         hex::decode_to_slice(digits, &mut signing)
-            .map_err(|_| InvalidOperatorKey("no 64 hex digits follow the colon"))?;
+            .map_err(|_| InvalidOperatorKey("the colon is not followed by 64 hex digits"))?;
         if has_small_order(&signing) {
-            return Err(InvalidOperatorKey("its digits are no public key"));
+            return Err(InvalidOperatorKey("the digits are not a valid public key"));
         }
         let key = Self { recipient: parsed.to_string(), signing };
         // One key has one text: two operators with the same one are seen to be one.
-        if key.to_string() == text { Ok(key) } else { Err(InvalidOperatorKey("it has capitals")) }
+        if key.to_string() == text {
+            Ok(key)
+        } else {
+            Err(InvalidOperatorKey("it contains upper-case letters"))
+        }
     }
 }
 

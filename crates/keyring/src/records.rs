@@ -32,13 +32,13 @@ pub enum RecordError {
     #[error("instance {0} has no key of version {1}")]
     NoInstanceKey(InstanceId, InstanceKeyVersion),
     /// The epoch key that wraps the record is not held.
-    #[error("the record is wrapped by epoch {0}, whose key is not held")]
+    #[error("the record is wrapped by epoch {0}, whose key is not loaded")]
     NoEpochKey(Epoch),
     /// Damaged, moved from another place, or not wrapped as records of its kind are.
-    #[error("a sealed record of kind {0} does not open")]
+    #[error("a sealed record of kind {0} cannot be decrypted")]
     Damaged(RecordKind),
     /// Nothing was sealed.
-    #[error("the record was not sealed")]
+    #[error("cannot seal the record")]
     Seal(#[from] SealError),
     /// No random bytes.
     #[error(transparent)]
@@ -47,7 +47,7 @@ pub enum RecordError {
     #[error("the sealed record could not be read")]
     State(#[from] Fault),
     /// No room in protected memory.
-    #[error("the key found no place in protected memory")]
+    #[error("cannot allocate protected memory for the key")]
     Memory(#[from] ArenaError),
 }
 

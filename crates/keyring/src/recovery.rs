@@ -97,7 +97,7 @@ pub enum BundleError {
         operators: usize,
     },
     /// Not a public key of age.
-    #[error("the key of operator {operator} is no age recipient (`age1…`): {reason}")]
+    #[error("the key of operator {operator} is not an age recipient (`age1…`): {reason}")]
     Recipient {
         /// Whose.
         operator: CallerName,
@@ -111,7 +111,7 @@ pub enum BundleError {
         operator: CallerName,
     },
     /// Encryption failed.
-    #[error("a share was not encrypted")]
+    #[error("cannot encrypt a share")]
     Encrypt(#[from] age::EncryptError),
     /// No random bytes.
     #[error(transparent)]
@@ -122,10 +122,10 @@ pub enum BundleError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
     /// The text is no bundle, or damaged.
-    #[error("the text is no recovery bundle, or damaged: {0}")]
+    #[error("the text is not a recovery bundle, or is damaged: {0}")]
     Text(&'static str),
     /// Too few of the identities belong to operators of the bundle.
-    #[error("{opened} shares open with the keys given, {threshold} are needed")]
+    #[error("the given keys decrypt {opened} shares, but {threshold} are needed")]
     TooFew {
         /// Shares that opened.
         opened: usize,
@@ -133,10 +133,10 @@ pub enum RecoveryError {
         threshold: u8,
     },
     /// A share opened to something that is no share of this bundle.
-    #[error("what operator {0} can open is no share of this bundle")]
+    #[error("the data decrypted for operator {0} is not a share of this bundle")]
     WrongShare(CallerName),
     /// The shares opened and do not give the root key.
-    #[error("the shares do not give the root key that the bundle was made of")]
+    #[error("the shares do not reconstruct the bundle's root key")]
     WrongKey,
 }
 
@@ -242,10 +242,10 @@ impl Bundle {
         let (content, sum) =
             content.split_last_chunk::<CHECKSUM_LEN>().ok_or(Text("it is too short"))?;
         if checksum(content) != *sum {
-            return Err(Text("its checksum does not fit"));
+            return Err(Text("its checksum does not match"));
         }
         match content {
-            [FORMAT, cbor @ ..] => minicbor::decode(cbor).map_err(|_| Text("it does not decode")),
+            [FORMAT, cbor @ ..] => minicbor::decode(cbor).map_err(|_| Text("it cannot be decoded")),
             _ => Err(Text("its format is not known")),
         }
     }

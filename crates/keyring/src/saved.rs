@@ -53,15 +53,15 @@ pub struct Saved {
 #[derive(Debug, thiserror::Error)]
 pub enum SavedError {
     /// The file is something else, or its beginning is damaged.
-    #[error("the file is no saved snapshot")]
+    #[error("the file is not a saved snapshot")]
     NotOne,
     /// It is an encrypted file, and its beginning is not understood.
-    #[error("the file is no saved snapshot that this release can read")]
+    #[error("the file is not a saved snapshot that this release can read")]
     Malformed(#[from] file::Malformed),
     /// It does not open.
     #[error(
-        "the saved snapshot of {cluster} does not open: its header is damaged, or the recovery bundle holds another root \
-         key"
+        "the saved snapshot of {cluster} cannot be decrypted: its header is damaged, or the \
+         recovery bundle has a different root key"
     )]
     DoesNotOpen {
         /// The cluster that the file names.

@@ -113,7 +113,7 @@ impl Validity {
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The key could not be made or read.
-    #[error("the key of the {authority} authority")]
+    #[error("the key of the {authority} CA")]
     Key {
         /// Which authority.
         authority: &'static str,
@@ -122,7 +122,7 @@ pub enum AuthorityError {
         source: KeyError,
     },
     /// The certificate is not the root of this authority of this cluster.
-    #[error("not the root certificate of the {authority} authority of {cluster}")]
+    #[error("not the root certificate of the {authority} CA of {cluster}")]
     Root {
         /// Which authority.
         authority: &'static str,
@@ -130,7 +130,7 @@ pub enum AuthorityError {
         cluster: ClusterId,
     },
     /// The private key belongs to another certificate.
-    #[error("the key does not belong to the root of the {authority} authority")]
+    #[error("the key does not belong to the root of the {authority} CA")]
     KeyMismatch {
         /// Which authority.
         authority: &'static str,
@@ -143,7 +143,8 @@ pub enum AuthorityError {
     DnsName(String),
     /// The certificate would be valid longer than its root, or at a time that X.509 cannot write.
     #[error(
-        "a certificate must end before its root does (asked for {asked_unix}, root ends {root_unix}, unix seconds)"
+        "a certificate must expire before its root (requested {asked_unix}, root expires \
+         {root_unix}, unix seconds)"
     )]
     Validity {
         /// Asked for, unix seconds.

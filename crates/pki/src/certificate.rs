@@ -18,13 +18,13 @@ pub enum InvalidCertificate {
     #[error("not a DER-encoded X.509 certificate")]
     Encoding,
     /// There is no URI name, or more than one.
-    #[error("a certificate holds exactly one URI name, this one has {found}")]
+    #[error("a certificate must have exactly one URI name, but this one has {found}")]
     Uris {
         /// How many there are.
         found: usize,
     },
     /// The only URI name is no identity.
-    #[error("the URI name of the certificate is no identity")]
+    #[error("the certificate's URI name is not a valid identity")]
     Identity(#[from] InvalidIdentity),
 }
 

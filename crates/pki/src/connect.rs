@@ -116,7 +116,8 @@ async fn connect_tcp(
             Ok(Ok(tcp)) => return Ok((tcp, address)),
             Ok(Err(error)) => last = error,
             Err(_) => {
-                last = io::Error::new(io::ErrorKind::TimedOut, format!("{address} is silent"))
+                last =
+                    io::Error::new(io::ErrorKind::TimedOut, format!("{address} is not responding"))
             }
         }
     }

@@ -42,7 +42,7 @@ pub enum CredentialError {
         source: io::Error,
     },
     /// The private key can be read by everybody on the machine.
-    #[error("{path} holds a private key and is readable by all: run `chmod o-rwx` on it")]
+    #[error("{path} contains a private key and is world-readable: run `chmod o-rwx` on it")]
     KeyExposed {
         /// Which file.
         path: PathBuf,
@@ -67,7 +67,8 @@ pub enum CredentialError {
     KeyMismatch,
     /// The certificate is not valid now.
     #[error(
-        "the certificate is valid from {not_before_unix} to {not_after_unix} and it is {now_unix} (unix seconds)"
+        "the certificate is valid from {not_before_unix} to {not_after_unix} and the current time \
+         is {now_unix} (unix seconds)"
     )]
     Validity {
         /// Begin of validity, unix seconds.

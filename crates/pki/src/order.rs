@@ -40,7 +40,7 @@ pub enum OrderError {
     #[error("an order has at most {} bytes", OrderFile::BYTES_MAX)]
     TooLong,
     /// Not TOML with these fields.
-    #[error("the text is no order")]
+    #[error("the text is not a valid order")]
     Toml(#[from] TomlError),
     /// A field is not written as it should be.
     #[error("{field}: {problem}")]
@@ -57,7 +57,7 @@ pub enum OrderError {
     #[error("csr")]
     Request(#[from] RequestError),
     /// What was signed is about another key.
-    #[error("the signing request is for another key than spki-sha256 says: write a new order")]
+    #[error("the signing request's key does not match spki-sha256; create a new order")]
     OtherKey,
 }
 
@@ -284,13 +284,17 @@ mod tests {
     fn text_that_is_not_exactly_an_order_is_refused_by_its_field() {
         let text = file().to_text();
         for (from, to, part) in [
-            ("incarnation = 1\n", "", "the text is no order"),
+            ("incarnation = 1\n", "", "the text is not a valid order"),
             ("incarnation = 1\n", "incarnation = 0\n", "incarnation: "),
-            ("incarnation = 1\n", "incarnation = 1\nvoter = true\n", "the text is no order"),
+            (
+                "incarnation = 1\n",
+                "incarnation = 1\nvoter = true\n",
+                "the text is not a valid order",
+            ),
             ("clu-10", "key-10", "cluster: "),
             ("\"data\"", "\"leader\"", "role: "),
             ("\"data\"", "\"\\u001b[2J\"", "role: "),
-            ("role = ", "\"\\u001b[2J\" = 1\nrole = ", "the text is no order"),
+            ("role = ", "\"\\u001b[2J\" = 1\nrole = ", "the text is not a valid order"),
             ("\"zone-b\"", "\"Zone B\"", "zone: "),
             ("08:00:00Z", "08:00:00+01:00", "expires: "),
             ("08:00:00Z", "08:00:00", "expires: "),

@@ -145,9 +145,9 @@ impl RecoveryOrderFile {
         let fields = toml::to_string_pretty(&fields).expect("strings, numbers and dates are TOML");
         let shown: String = self.to_string().lines().map(|line| format!("#   {line}\n")).collect();
         format!(
-            "# Recovers a cluster that has lost its quorum for good.\n\
-             {shown}\
-             # For an operator: be sure that the lost nodes are powered off and stay so, then\n\
+            "# Recovers a cluster after permanent quorum loss.\n\
+             {shown}# Operators: make sure that the lost nodes are powered off and stay off, then \
+             run\n\
              # `twinkeep operator approve --key FILE --name YOU THIS-FILE`.\n\
              {fields}"
         )
@@ -176,15 +176,15 @@ impl fmt::Display for RecoveryOrderFile {
         let lost: Vec<_> = lost.iter().map(ToString::to_string).collect();
         match lost.as_slice() {
             [] => writeln!(f, "powered off  no node")?,
-            lost => writeln!(f, "powered off  for good: node {}", lost.join(", node "))?,
+            lost => writeln!(f, "powered off  permanently: node {}", lost.join(", node "))?,
         }
         for (at, survivor) in survivors.iter().enumerate() {
             let Survivor { former, node, spki_sha256 } = survivor;
-            let what = if at == 0 { "brings the state" } else { "joins empty" };
+            let what = if at == 0 { "provides the state" } else { "joins empty" };
             let key = hex::encode(&spki_sha256[..8]);
             writeln!(
                 f,
-                "goes on      node {former} as node {node} ({what}; its key is {key}\u{2026})"
+                "survivor     node {former} as node {node} ({what}; its key is {key}\u{2026})"
             )?;
         }
         writeln!(f, "kept         the log up to entry {} of term {}", last.index, last.term)?;
@@ -244,9 +244,9 @@ mod tests {
             file.to_string(),
             format!(
                 "cluster      clu-10101010101010101010101010101010: incarnation 1 ends\n\
-                 powered off  for good: node 1, node 2, node 5\n\
-                 goes on      node 3 as node 101 (brings the state; its key is {}\u{2026})\n\
-                 goes on      node 4 as node 102 (joins empty; its key is {}\u{2026})\n\
+                 powered off  permanently: node 1, node 2, node 5\n\
+                 survivor     node 3 as node 101 (provides the state; its key is {}\u{2026})\n\
+                 survivor     node 4 as node 102 (joins empty; its key is {}\u{2026})\n\
                  kept         the log up to entry 77 of term 3\n\
                  complete     every change that was acknowledged up to 2027-01-15T08:00:00.25Z is kept\n\
                  expires      2027-01-15T08:09:00Z",
@@ -265,12 +265,12 @@ mod tests {
             (
                 "ends-incarnation = 1\n",
                 "ends-incarnation = 1\nforce = true\n",
-                "the text is no order",
+                "the text is not a valid order",
             ),
             ("former = 3", "former = 0", "former: "),
             ("public-key = \"", "public-key = \"00", "public-key: "),
             ("public-key = \"", "public-key = \"zz", "public-key: "),
-            ("expires = ", "expires = 12 #", "the text is no order"),
+            ("expires = ", "expires = 12 #", "the text is not a valid order"),
         ] {
             let changed = text.replacen(from, to, 1);
             assert_ne!(changed, text, "{from}");

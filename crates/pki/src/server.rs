@@ -152,7 +152,7 @@ impl TlsConnection {
     fn poll_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let is_over = self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready());
         if is_over {
-            let why = "a connection without a certificate has used up its time";
+            let why = "a connection without a certificate reached its time limit";
             return Err(io::Error::new(io::ErrorKind::TimedOut, why));
         }
         Ok(())

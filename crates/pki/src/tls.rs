@@ -26,10 +26,10 @@ use crate::verify::{
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// There is no root, or one of them is no certificate that can be trusted.
-    #[error("there is no root certificate, or one that cannot be used")]
+    #[error("a root certificate is missing or unusable")]
     Root,
     /// The library refuses the combination of algorithms.
-    #[error("the TLS library refuses the configuration")]
+    #[error("the TLS library rejected the configuration")]
     Library,
 }
 

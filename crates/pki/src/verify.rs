@@ -55,7 +55,7 @@ pub trait EndpointTrust: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fenced {
     /// It is of another cluster than the caller has been at.
-    #[error("a node of {found} answers, and this caller knows {known}")]
+    #[error("the node belongs to {found}, but this caller expects {known}")]
     OtherCluster {
         /// The endpoint's cluster.
         found: ClusterId,
@@ -63,7 +63,7 @@ pub enum Fenced {
         known: ClusterId,
     },
     /// The cluster has been recovered since the endpoint's certificate was issued.
-    #[error("a node of incarnation {found} answers, and this caller has met {newest}")]
+    #[error("the node is at incarnation {found}, but this caller has seen {newest}")]
     OldIncarnation {
         /// The endpoint's incarnation.
         found: Incarnation,
@@ -85,13 +85,13 @@ pub enum Refusal {
     #[error(transparent)]
     Certificate(#[from] InvalidCertificate),
     /// The identity belongs to another cluster.
-    #[error("{0} is of another cluster")]
+    #[error("{0} belongs to another cluster")]
     OtherCluster(Identity),
     /// A caller came where nodes talk, or a node where callers do.
-    #[error("{0} has no business at this port")]
+    #[error("{0} is not allowed on this port")]
     WrongKind(Identity),
     /// Another node answers than the one that was called.
-    #[error("node {found} answered for node {expected}")]
+    #[error("node {found} responded instead of node {expected}")]
     OtherNode {
         /// Which node was called.
         expected: NodeId,
@@ -99,7 +99,7 @@ pub enum Refusal {
         found: NodeId,
     },
     /// The cluster does not know the node with this key and incarnation.
-    #[error("the cluster knows no {0} with this key")]
+    #[error("the cluster has no {0} with this key")]
     Untrusted(Identity),
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn boot_id() -> io::Result<[u8; 16]> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let mut id = [0; 16];
     if digits.len() != 2 * id.len() {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("`{text}` is no UUID")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("`{text}` is not a UUID")));
     }
     for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
         let digit = |digit: u8| char::from(digit).to_digit(16).unwrap_or(0) as u8;

@@ -181,7 +181,7 @@ impl Pass {
         let text = input::text(path)
             .with_context(|| format!("cannot read the pass {}", path.display()))?;
         from_toml(&text).with_context(|| {
-            format!("{} is no pass; get one with `twinkeep cluster admit`", path.display())
+            format!("{} is not a join pass; get one with `twinkeep cluster admit`", path.display())
         })
     }
 }
@@ -197,13 +197,13 @@ impl DataDir {
             .recursive(true)
             .mode(0o700)
             .create(path)
-            .with_context(|| format!("cannot make the data folder {}", path.display()))?;
+            .with_context(|| format!("cannot create the data folder {}", path.display()))?;
         check_private(path).context("the data folder")?;
-        let owner = std::fs::metadata(path).context("cannot look at the data folder")?.uid();
+        let owner = std::fs::metadata(path).context("cannot inspect the data folder")?.uid();
         if owner != rustix::process::geteuid().as_raw() {
             bail!(
-                "the data folder {} belongs to another user, who could not read what this writes: run it as the node's \
-                 user",
+                "the data folder {} belongs to another user, who could not read the files that \
+                 this command writes: run it as the node's user",
                 path.display()
             );
         }
@@ -215,8 +215,8 @@ impl DataDir {
     pub(crate) fn lock(&self) -> anyhow::Result<File> {
         self.try_lock()?.with_context(|| {
             format!(
-                "the data folder {} is in use by another twinkeepd, which goes on: stop that one first, or give this node a \
-                 folder of its own",
+                "the data folder {} is in use by another running twinkeepd: stop that process \
+                 first, or give this node its own folder",
                 self.0.display()
             )
         })
@@ -258,7 +258,7 @@ impl DataDir {
             }
         };
         let identity: Identity = from_toml(&text).with_context(|| {
-            format!("{} is damaged; restore it, or type `twinkeep heal`", path.display())
+            format!("{} is damaged; restore it, or run `twinkeep heal`", path.display())
         })?;
         identity
             .trust()
@@ -273,7 +273,8 @@ impl DataDir {
             let path = self.path(name);
             if path.exists() {
                 bail!(
-                    "{} exists but {} is missing: this is no fresh node; restore the file, or give the node an empty data folder",
+                    "{} exists but {} is missing: this is not a fresh node; restore the file, or \
+                     give the node an empty data folder",
                     path.display(),
                     self.path("identity.toml").display()
                 );
@@ -284,7 +285,7 @@ impl DataDir {
 
     /// Writes the identity, durably.
     pub(crate) fn save_identity(&self, identity: &Identity) -> anyhow::Result<()> {
-        let text = toml::to_string(identity).context("the identity does not encode")?;
+        let text = toml::to_string(identity).context("cannot encode the identity")?;
         self.write("identity.toml", text.as_bytes())
     }
 
@@ -317,10 +318,10 @@ impl DataDir {
 pub(crate) fn check_private(path: &Path) -> anyhow::Result<()> {
     const OTHERS: u32 = 0o077;
     let metadata = std::fs::metadata(path);
-    let mode = metadata.with_context(|| format!("cannot look at {}", path.display()))?.mode();
+    let mode = metadata.with_context(|| format!("cannot inspect {}", path.display()))?.mode();
     if mode & OTHERS != 0 {
         bail!(
-            "{} is open to others than its owner: run `chmod go= {}`",
+            "{} is accessible to users other than its owner: run `chmod go= {}`",
             path.display(),
             path.display()
         );
@@ -354,7 +355,7 @@ pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
         .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
         .and_then(|()| File::open(folder.unwrap_or(Path::new("."))))
         .and_then(|folder| folder.sync_all());
-    written.with_context(|| format!("cannot make {}", path.display()))
+    written.with_context(|| format!("cannot create {}", path.display()))
 }
 
 #[cfg(test)]
@@ -384,7 +385,7 @@ mod tests {
         let data = DataDir::open(&dir.path().join("n")).unwrap();
         let first = data.lock().unwrap();
         let refused = data.lock().unwrap_err().to_string();
-        assert!(refused.contains("in use by another twinkeepd"), "{refused}");
+        assert!(refused.contains("in use by another running twinkeepd"), "{refused}");
         drop(first);
         data.lock().unwrap();
     }
@@ -432,7 +433,7 @@ mod tests {
         let data = DataDir::open(&dir.path().join("n")).unwrap();
         std::fs::create_dir(data.path("state")).unwrap();
         let error = data.identity().unwrap_err().to_string();
-        assert!(error.contains("this is no fresh node"), "{error}");
+        assert!(error.contains("this is not a fresh node"), "{error}");
     }
 
     #[test]

@@ -165,7 +165,7 @@ impl Ended {
     /// try was cut off.
     pub(crate) fn switch(&self, data: &DataDir) -> anyhow::Result<()> {
         let (ended, next) = (self.folder(data), data.path(NEXT));
-        fs::create_dir_all(&ended).with_context(|| format!("cannot make {}", ended.display()))?;
+        fs::create_dir_all(&ended).with_context(|| format!("cannot create {}", ended.display()))?;
         for name in OF_ONE_LIFE {
             let (here, away, new) = (data.path(name), ended.join(name), next.join(name));
             // What lies here already is the next life's once the former one's was moved.
@@ -233,13 +233,17 @@ pub(crate) fn check(data: &DataDir, identity: Option<&Identity>) -> anyhow::Resu
         && was_removed(data, identity)?
     {
         bail!(
-            "this node was removed from the cluster while it was away, and serves nobody: wipe {}",
+            "this node was removed from the cluster while it was offline, and cannot serve \
+             requests: wipe {}",
             data.path("").display()
         );
     }
     let Some(ended) = Ended::read(data)? else {
         if is_half_settled(data) {
-            bail!("a restore was cut off here: run `twinkeep cluster snapshot restore` again");
+            bail!(
+                "a restore was interrupted on this node: run `twinkeep cluster snapshot restore` \
+                 again"
+            );
         }
         return Ok(());
     };
@@ -251,19 +255,22 @@ pub(crate) fn check(data: &DataDir, identity: Option<&Identity>) -> anyhow::Resu
     let Ended { ends, begins, .. } = ended;
     match ended.state {
         Progress::Lost => bail!(
-            "this node was given up: the cluster was recovered without it and lives on as incarnation {begins}. Its \
-             data stay as they are; `twinkeep recover export` shows what only it has. To use the machine again, \
-             give it an empty data folder and admit it as a fresh node"
+            "this node was excluded by a recovery: the cluster continues without it as \
+             incarnation {begins}. Its data is unchanged; `twinkeep recover export` lists the \
+             changes that only this node has. To reuse the machine, give it an empty data folder \
+             and admit it as a fresh node"
         ),
         Progress::Empty if data.path(RECOVERY_PASS).exists() => Ok(()),
         Progress::Empty => bail!(
-            "incarnation {ends} of the cluster has ended here. Put the pass that `twinkeep recover apply` wrote on the \
-             node that brings the state into {}, and start again. If no node can bring the state any more, `twinkeep recover \
-             undo` gives this one its former life back",
+            "incarnation {ends} of the cluster has ended on this node. Copy the pass that \
+             `twinkeep recover apply` wrote on the node that provides the state to {}, and \
+             restart. If no node can provide the state any more, `twinkeep recover undo` restores \
+             this node's previous incarnation",
             data.path(RECOVERY_PASS).display()
         ),
         Progress::Moving | Progress::Begun => bail!(
-            "a recovery of this node was begun and not finished: run `twinkeep recover apply` again with the same order"
+            "a recovery of this node was started but not finished: run `twinkeep recover apply` \
+             again with the same order"
         ),
     }
 }
@@ -398,7 +405,7 @@ mod tests {
         fs::remove_file(data.path(RECOVERY_PASS)).unwrap();
         check(&data, Some(&identity(1))).unwrap();
         for (state, part) in [
-            (Progress::Lost, "this node was given up"),
+            (Progress::Lost, "this node was excluded by a recovery"),
             (Progress::Empty, "recovery-pass.toml"),
             (Progress::Moving, "run `twinkeep recover apply` again"),
         ] {

@@ -16,7 +16,7 @@ use crate::host::{Host, System};
 use crate::telemetry::Telemetry;
 use crate::{metrics, node, offline, resource_limits};
 
-/// A node of a Twinkeep cluster.
+/// The Twinkeep cluster node.
 #[derive(Debug, Parser)]
 #[command(name = "twinkeepd", version)]
 struct Arguments {
@@ -26,47 +26,51 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs the node until it is told to stop.
+    /// Run the node until it is stopped.
     Run {
-        /// The node's configuration.
+        /// The node's configuration file.
         #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
         config: PathBuf,
     },
-    /// Prints the node's certificate signing request, for `twinkeep cluster order`, and its key's digest, for
-    /// the operators; makes the key if need be.
+    /// Print the node's certificate signing request, for `twinkeep cluster order`, and its key
+    /// digest, for operators. Generates the key if necessary.
     Identity {
-        /// The node's configuration.
+        /// The node's configuration file.
         #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
         config: PathBuf,
     },
-    /// Prints an example of a configuration with every field explained.
+    /// Print an example configuration with every field documented.
     ConfigExample,
-    /// Prints the table of all metrics, for docs/observability.md.
+    /// Print the table of all metrics, for docs/observability.md.
     MetricsTable,
-    /// Makes an operator's key, for the recovery bundle and for approvals, and prints its public half.
+    /// Generate an operator key for the recovery bundle and approvals, and print its public key.
     OperatorKey(offline::operator::OperatorKey),
-    /// Signs an order with an operator's key.
+    /// Sign an order with an operator key.
     OperatorApprove(offline::operator::OperatorApprove),
-    /// Opens a recovery bundle with operators' keys and compares the root key's check value.
+    /// Decrypt a recovery bundle with operator keys and verify the root key's check value.
     RecoveryVerify(offline::recovery::RecoveryVerify),
-    /// Ends the present life of the cluster on this node, which is stopped, and begins the next one here or makes
-    /// room for it.
+    /// End the current incarnation on this stopped node, then start the next one or prepare to join
+    /// it.
     RecoverApply(offline::recover::RecoverApply),
-    /// Gives a node that joins empty its former life back, where the next one never begins.
+    /// Restore the previous incarnation on a node that was to rejoin empty, if the recovery is
+    /// abandoned.
     RecoverUndo(offline::undo::RecoverUndo),
-    /// Lists the changes in the log of a lost node that the recovered cluster does not have.
+    /// List the changes in a lost node's log that the recovered cluster lacks.
     RecoverExport(offline::export::RecoverExport),
-    /// Says where this node stands, and makes the key of the one that is to take its place. For `twinkeep heal`.
+    /// Print this node's placement and generate the key of its replacement. Used by `twinkeep
+    /// heal`.
     HealPrepare(offline::heal::Damaged),
-    /// Sets this node's files aside, and leaves that key and the pass on standard input in their place. For `twinkeep heal`.
+    /// Move this node's files aside, and install the new key and the pass from standard input. Used
+    /// by `twinkeep heal`.
     HealSwitch(offline::heal::Damaged),
-    /// Begins the next life of the cluster on this fresh node with a saved snapshot and the recovery bundle.
+    /// Restore the cluster as a new incarnation on this fresh node, from a snapshot and the
+    /// recovery bundle.
     SnapshotRestore(offline::snapshot::SnapshotRestore),
-    /// Opens a saved snapshot with the recovery bundle, to its end, and writes nothing.
+    /// Decrypt and verify a whole snapshot with the recovery bundle, without writing anything.
     SnapshotVerify(offline::snapshot::SnapshotVerify),
-    /// Checks the audit log in a node's folder.
+    /// Verify a node's audit log directory.
     AuditVerify(offline::audit::AuditVerify),
-    /// Checks every cryptographic primitive against published answers.
+    /// Run known-answer tests on every cryptographic primitive.
     SelfTest,
 }
 
@@ -122,7 +126,7 @@ fn act(command: Command) -> anyhow::Result<()> {
         Command::AuditVerify(command) => command.run(),
         Command::SelfTest => {
             self_test()?;
-            println!("every primitive gives its published answers");
+            println!("all known-answer tests passed");
             Ok(())
         }
     }

@@ -36,7 +36,7 @@ pub enum Damaged {
         format: u8,
     },
     /// The frame is whole and its contents have not the shape of this record.
-    #[error("the {what} under key {} has a shape that nobody writes", Hex(.key))]
+    #[error("the {what} under key {} has an invalid structure", Hex(.key))]
     Shape {
         /// What the record is, for a person.
         what: &'static str,

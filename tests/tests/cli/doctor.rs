@@ -85,7 +85,10 @@ async fn doctor_finds_what_is_wrong_and_nothing_else() -> anyhow::Result<()> {
     ensure!(rest["durable"] == false, "{rest}");
     let people = cluster.try_twinkeep(&["--as", "admin", "doctor"])?;
     let people = String::from_utf8_lossy(&people.stdout).into_owned();
-    ensure!(people.contains("warnings\n") && people.contains("! node 3 is silent"), "{people}");
+    ensure!(
+        people.contains("warnings\n") && people.contains("! node 3 is unreachable"),
+        "{people}"
+    );
     println!("{people}");
     Ok(())
 }

@@ -151,7 +151,7 @@ async fn zone_comes_back_when_the_drill_is_interrupted() -> anyhow::Result<()> {
         let status = drill.wait()?;
         let lines = lines.join("\n");
         ensure!(status.code() == Some(128 + number), "{status}:\n{lines}");
-        for part in ["is counted on again (mode Sync)", "interrupted"] {
+        for part in ["is back in sync (mode Sync)", "interrupted"] {
             ensure!(lines.contains(part), "`{part}` is not in\n{lines}");
         }
         ensure!(!cluster.path("reports/drill.json").exists(), "a report of half a drill");
@@ -175,7 +175,7 @@ async fn what_is_no_healthy_development_cluster_is_refused() -> anyhow::Result<(
         Ok(())
     };
     let here =
-        "start one with `twinkeep dev up`, then type `twinkeep --context dev drill zone-loss`";
+        "start one with `twinkeep dev up`, then run `twinkeep --context dev drill zone-loss`";
     let address = cluster.node("a1")?.client_address.to_string();
     refused(&["--endpoint", &address], &["`--endpoint`", here])?;
     let file = cluster.path("contexts.toml");
@@ -184,7 +184,10 @@ async fn what_is_no_healthy_development_cluster_is_refused() -> anyhow::Result<(
     refused(&["--config", &file, "--context", "prod"], &["the context `prod`", here])?;
     refused(&["--context", "prod"], &["the context `prod`", here])?;
     let nowhere = cluster.path("nowhere").display().to_string();
-    refused(&["--home", &nowhere], &["there is no cluster in", "`twinkeep dev up` makes one"])?;
+    refused(
+        &["--home", &nowhere],
+        &["there is no cluster in", "create one with `twinkeep dev up`"],
+    )?;
 
     let b2 = cluster.node("b2")?;
     let pid = cluster.pid(b2).context("b2 does not run")?;
@@ -192,7 +195,7 @@ async fn what_is_no_healthy_development_cluster_is_refused() -> anyhow::Result<(
     refused(&[], &["node b2 is stopped", "`twinkeep dev start-node b2`"])?;
     cluster.twinkeep(&["dev", "start-node", "b2"])?;
     cluster.kill([b2])?;
-    refused(&[], &["node b2 does not run", "`twinkeep dev up`"])?;
+    refused(&[], &["node b2 is not running", "`twinkeep dev up`"])?;
 
     cluster.start_all()?;
     until_healthy(&cluster).await?;

@@ -209,8 +209,8 @@ async fn what_is_wrong_with_a_file_is_said() -> anyhow::Result<()> {
     );
 
     for (bytes, expected) in [
-        (b"\xcdTWKFILE\x02\x01\x10\0\0\x01".as_slice(), "version 2 is not known"),
-        (b"\xcdTWKFILE\x01\x01", "cut short"),
+        (b"\xcdTWKFILE\x02\x01\x10\0\0\x01".as_slice(), "version 2 is not supported"),
+        (b"\xcdTWKFILE\x01\x01", "truncated"),
     ] {
         let path = cluster.path("wrong.twinkeep");
         fs::write(&path, bytes)?;
@@ -278,7 +278,7 @@ async fn files_and_folders_come_back_with_mode_and_time() -> anyhow::Result<()> 
         cluster.try_twinkeep(&["encrypt", "--key", &key_id, "one.txt", "empty", "docs"])?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(said.contains("docs/link is a symbolic link: left alone"), "{said}");
+    ensure!(said.contains("docs/link is a symbolic link: skipped"), "{said}");
     ensure!(said.lines().count() == 1, "a pipe is told nothing else: {said}");
     ensure!(!cluster.path("docs/link.twinkeep").exists(), "the link was followed");
     for name in names {
@@ -322,7 +322,7 @@ async fn one_bad_file_among_many_is_reported_and_the_others_are_done() -> anyhow
     let output = cluster.try_twinkeep(&files)?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(1), "{said}");
-    ensure!(said.contains("b.twinkeep") && said.contains("is damaged or cut short"), "{said}");
+    ensure!(said.contains("b.twinkeep") && said.contains("is damaged or truncated"), "{said}");
     ensure!(said.contains("1 of 3 files were not decrypted"), "{said}");
     ensure!(fs::read(cluster.path("back/a"))? == b"a" && fs::read(cluster.path("back/c"))? == b"c");
     ensure!(!cluster.path("back/b").exists(), "a damaged file has a name");

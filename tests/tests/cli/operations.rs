@@ -551,7 +551,7 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_as_the_book_says() -> anyh
     fs::write(place.file("copied.toml"), copied)?;
     let refused =
         place.cluster.twinkeep(&["heal", &place.file("copied.toml").display().to_string()]);
-    ensure!(refused.is_err_and(|error| error.to_string().contains("answers, from somewhere else")));
+    ensure!(refused.is_err_and(|error| error.to_string().contains("responding from elsewhere")));
     Ok(())
 }
 

@@ -128,7 +128,7 @@ async fn access_and_seal_commands_do_all_that_they_say_or_fail() -> anyhow::Resu
     let seal = format!("twinkeep --endpoint {a1} seal --all --yes");
     ensure!(cluster.succeeds(&seal)?.matches("sealed").count() == 4);
     cluster.kill([cluster.node("b2")?])?;
-    cluster.fails(&format!("{seal} --timeout 2"), 5, "not every node")?;
+    cluster.fails(&format!("{seal} --timeout 2"), 5, "failed on some nodes")?;
     Ok(())
 }
 

@@ -29,12 +29,12 @@ async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()
     };
     let (one, two) = ("operator-1.approval", "operator-2.approval");
 
-    expect_refusal(&admit(&[one])?, 4, "1 of 2 operators who have to approve it did")?;
+    expect_refusal(&admit(&[one])?, 4, "1 of 2 required approvals")?;
     expect_refusal(&admit(&[one, one])?, 2, "operator operator-1 approved twice")?;
     let forged = std::fs::read_to_string(cluster.path(one))?.replace("operator-1", "operator-2");
-    expect_refusal(&admit(&[one, forged.trim()])?, 2, "operator operator-2 does not fit")?;
+    expect_refusal(&admit(&[one, forged.trim()])?, 2, "operator operator-2 is invalid")?;
     std::fs::write(cluster.path("b3.order"), shown.replace("\"b\"", "\"a\""))?;
-    expect_refusal(&admit(&[one, two])?, 2, "operator operator-1 does not fit")?;
+    expect_refusal(&admit(&[one, two])?, 2, "operator operator-1 is invalid")?;
     std::fs::write(cluster.path("b3.order"), &shown)?;
     ensure!(!cluster.path("b3.pass").exists(), "a refused admission left a pass");
 

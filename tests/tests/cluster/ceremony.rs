@@ -121,7 +121,10 @@ async fn init_keeps_what_it_shows_once_or_begins_no_cluster() -> anyhow::Result<
     kill_process(pid, Signal::INT)?;
     let ended = init.wait_with_output()?;
     let said = String::from_utf8(ended.stderr)?;
-    ensure!(ended.status.success() && said.contains("the cluster begins"), "interrupted: {said}");
+    ensure!(
+        ended.status.success() && said.contains("initialization is in progress"),
+        "interrupted: {said}"
+    );
     let shares = (1..=5).map(|number| format!("share-{number}.txt"));
     for name in ["admin.pem", "endpoint-root.pem", "recovery-bundle"]
         .map(str::to_owned)

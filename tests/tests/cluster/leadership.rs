@@ -212,7 +212,7 @@ async fn drain_moves_the_lead_while_changes_go_on_and_loses_none() -> anyhow::Re
     // Once more does no harm; the other zone is not drained too.
     cluster.twinkeep(&["zone", "drain", &leads])?;
     let text = refused(&cluster, &["zone", "drain", follows])?;
-    ensure!(text.contains(&format!("zone {leads} is drained already")), "{text}");
+    ensure!(text.contains(&format!("zone {leads} is already drained")), "{text}");
     let text = refused(&cluster, &["zone", "undrain", follows])?;
     ensure!(text.contains(&format!("zone {follows} is not drained")), "{text}");
 
@@ -225,14 +225,14 @@ async fn drain_moves_the_lead_while_changes_go_on_and_loses_none() -> anyhow::Re
     cluster.twinkeep(&["zone", "undrain", &leads])?;
     ensure!(zone_of(&zones(&cluster)?, &leads)["drained"] == false);
     let text = refused(&cluster, &["zone", "drain", "w"])?;
-    ensure!(text.contains("zone w has no data node with a vote"), "{text}");
+    ensure!(text.contains("zone w has no voting data node"), "{text}");
 
     // Nobody could take over where the other zone is dead.
     until_in_sync(&admin).await?;
     cluster.twinkeep(&["dev", "kill-zone", &leads])?;
     until_mode(&admin, v1::ReplicationMode::Degraded).await?;
     let text = refused(&cluster, &["zone", "drain", follows])?;
-    let says = ["no data node of another zone answers", "is needed, since the replication mode is"];
+    let says = ["no other zone has a reachable", "is needed because the replication mode is"];
     ensure!(says.iter().any(|why| text.contains(why)), "{text}");
     Ok(())
 }
@@ -278,6 +278,6 @@ async fn lead_comes_back_to_the_preferred_zone_and_no_change_fails_by_it() -> an
     cluster.twinkeep(&["zone", "prefer", "none"])?;
     ensure!(zone_of(&zones(&cluster)?, preferred)["preferred"] == false);
     let text = refused(&cluster, &["zone", "prefer", "w"])?;
-    ensure!(text.contains("zone w has no data node with a vote"), "{text}");
+    ensure!(text.contains("zone w has no voting data node"), "{text}");
     Ok(())
 }

@@ -114,7 +114,7 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
     let remove = |node_id| v1::RemoveNodeRequest { node_id, ..v1::RemoveNodeRequest::default() };
     let refused = admin.remove_node(remove(needed)).await;
     let refused = refused.err().context("a voter was removed without whom nothing goes on")?;
-    ensure!(refused.to_string().contains("nothing could be changed any more"), "{refused}");
+    ensure!(refused.to_string().contains("reachable for a quorum"), "{refused}");
     admin.remove_node(remove(lost)).await.context("the lost node was not removed")?;
     cluster.client("app")?.create_key(cluster.new_key()?).await?;
 
@@ -150,7 +150,7 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     let admin = cluster.client_at("admin", new)?;
     let last = member_of(&admin, &cluster, &new.name).await?;
     let refused = admin.remove_node(remove(last)).await.err().context("the last one went")?;
-    ensure!(refused.to_string().contains("no other node could take over now"), "{refused}");
+    ensure!(refused.to_string().contains("no other node can take over now"), "{refused}");
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
     Ok(())
 }

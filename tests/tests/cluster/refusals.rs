@@ -146,7 +146,7 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
     // Another place than the cluster has recorded.
     let moved = a2.config.replace("zone = \"a\"", "zone = \"b\"").replace("vsw-a", "vsw-b");
     let moved = moved.replace("127.0.1.", "127.0.2.");
-    a2.expect_refused_with(&moved, "node.zone is b, and the cluster has recorded node 2 with a")?;
+    a2.expect_refused_with(&moved, "node.zone is b, but the cluster has recorded node 2 with a")?;
 
     // The pass once more, on an empty disk.
     let again = a2.empty("again")?;
@@ -168,7 +168,7 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
     // Folders: another node's database, another cluster's, and another cluster's folder as a whole.
     for (from, whose) in [(&neighbour, "neighbour"), (&stranger.data(), "stranger")] {
         for (database, refusal) in
-            [("log", "the log belongs to somebody else"), ("state", "the state belongs to")]
+            [("log", "the log belongs to another node"), ("state", "the state belongs to")]
         {
             let mixed = a2.copy(&format!("{whose}-{database}"))?;
             fs::remove_dir_all(mixed.join(database))?;
@@ -229,11 +229,11 @@ async fn damaged_logs_are_refused_and_left_as_they_are() -> anyhow::Result<()> {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x10;
     fs::write(&wal, bytes)?;
-    a2.expect_log_refused(&torn, "behind an unreadable place")?;
+    a2.expect_log_refused(&torn, "after an unreadable region")?;
 
     let gone = a2.copy("gone")?;
     fs::remove_dir_all(gone.join("log"))?;
-    a2.expect_refused(&gone, "the log ends at nothing, and what was applied reaches")?;
+    a2.expect_refused(&gone, "the log ends at nothing, and the applied index reaches")?;
 
     a2.expect_whole("a2", &key_id, app.state_index()).await
 }
@@ -334,5 +334,5 @@ async fn leader_whose_snapshot_has_a_flipped_bit_ends_and_another_brings_the_pee
     let is_last_word = |line: &str| line.contains("is torn") && line.contains("`twinkeep heal`");
     ensure!(said.lines().any(is_last_word), "{} said: {said}", leader.name);
     let stopped = Stopped::of(&cluster, &leader.name)?;
-    stopped.expect_refused(&stopped.data, "damaged files: type `twinkeep heal`")
+    stopped.expect_refused(&stopped.data, "damaged files: run `twinkeep heal`")
 }

@@ -89,7 +89,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 /// Refuses the file with one operator too few, with a changed byte, and cut short.
 fn check_refusals(files: &Files<'_>) -> anyhow::Result<()> {
     let alone = files.refusal(files.run("verify", 1, &[]))?;
-    ensure!(alone.contains("1 shares open with the keys given, 2 are needed"), "{alone}");
+    ensure!(alone.contains("the given keys decrypt 1 shares, but 2 are needed"), "{alone}");
     let whole = std::fs::read(&files.saved)?;
     for changed in [60, 120, whole.len() / 2, whole.len() - 1] {
         let mut bytes = whole.clone();
@@ -117,7 +117,7 @@ async fn restore_with_fresh_shares(
     let inside = files.cluster.data(node).join("shares").display().to_string();
     let refused = files.restore(node, &["--new-shares", "2/3", "--out", &inside]);
     let refused = files.refusal(refused)?;
-    ensure!(refused.contains("in the node's data folder"), "{refused}");
+    ensure!(refused.contains("inside the node's data directory"), "{refused}");
     let shares = files.cluster.path("fresh");
     let out = shares.display().to_string();
     files.restore(node, &["--new-shares", "2/3", "--out", &out, "--incarnation", "7"])?;
@@ -167,7 +167,7 @@ async fn cluster_that_lost_every_node_begins_again_with_a_snapshot_and_the_recov
     let printed = cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved])?;
     ensure!(printed.contains("incarnation 1"), "{printed}");
     let again = files.refusal(cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved]))?;
-    ensure!(again.contains("exists already"), "{again}");
+    ensure!(again.contains("already exists"), "{again}");
     let late = app.create_key(cluster.new_key()?).await?;
     let late = late.key.context("the answer has no key")?.key_id;
 
@@ -184,17 +184,17 @@ async fn cluster_that_lost_every_node_begins_again_with_a_snapshot_and_the_recov
         ensure!(!contains(&bytes, readable), "the file shows {readable:?}");
     }
     let verified = files.run("verify", 2, &[])?;
-    ensure!(verified.contains("opens with the recovery bundle"), "{verified}");
+    ensure!(verified.contains("can be decrypted with the recovery bundle"), "{verified}");
     check_refusals(&files)?;
 
     cluster.kill(cluster.nodes())?;
     let occupied = files.refusal(files.restore(cluster.node("a1")?, &[]))?;
-    ensure!(occupied.contains("is the folder of a node already"), "{occupied}");
+    ensure!(occupied.contains("already belongs to a node"), "{occupied}");
     restore_with_fresh_shares(&files, cluster.node("b2")?, &sealed).await?;
 
     lose_data(&cluster, &first)?;
     let early = files.refusal(files.restore(&first, &["--incarnation", "1"]))?;
-    ensure!(early.contains("name a higher one"), "{early}");
+    ensure!(early.contains("specify a higher number"), "{early}");
     files.restore(&first, &[])?;
     let mut process = start(&files, &first)?;
     let app = cluster.client_at("app", &first)?;

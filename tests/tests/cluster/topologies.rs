@@ -70,7 +70,7 @@ async fn one_in_each_place_survives_any_and_grows_in_balance_alone() -> anyhow::
     let output = cluster.try_twinkeep(&["--as", "admin", "cluster", "promote", &a2, &a3])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.code() == Some(4), "{text}");
-    ensure!(text.contains("zone a would hold 3 of 5 voters, a majority"), "{text}");
+    ensure!(text.contains("zone a would have 3 of 5 voters, a majority"), "{text}");
     let b2 = cluster.add_node("b2", "b")?.to_string();
     let began = Instant::now();
     loop {

@@ -41,7 +41,7 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
     let tried = cluster.try_twinkeep(&raise)?;
     let said = String::from_utf8_lossy(&tried.stderr).into_owned();
     ensure!(!tried.status.success(), "nobody knows what a node that is down would understand");
-    ensure!(said.contains("node 4 does not answer"), "{said}");
+    ensure!(said.contains("node 4 is unreachable"), "{said}");
     ensure!(version(&cluster).await?.to_string() == OLDER, "a refusal raised the version");
 
     cluster.start_all()?;
@@ -53,7 +53,7 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
         }
         sleep(Duration::from_millis(200)).await;
     };
-    ensure!(raised.contains("now, and no more as version 3"), "{raised}");
+    ensure!(raised.contains("raised from version 3"), "{raised}");
     let again = cluster.twinkeep(&raise)?;
     ensure!(again.contains("already"), "{again}");
 

@@ -168,7 +168,7 @@ impl Approved {
                 break serde_json::from_slice::<serde_json::Value>(&tried.stdout)?;
             }
             let why = String::from_utf8_lossy(&tried.stderr).into_owned();
-            let soon = why.contains("was heard") || why.contains("no node answers");
+            let soon = why.contains("was seen") || why.contains("no node is reachable");
             ensure!(soon && began.elapsed() < Duration::from_secs(30), "no plan: {why}");
             sleep(Duration::from_millis(300)).await;
         };
@@ -421,10 +421,14 @@ async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Resu
     for node in lost {
         let said = cluster.messages(node);
         ensure!(all_ended, "{} goes on after the recovery: {said}", node.name);
-        ensure!(said.contains("this node was given up"), "{} said: {said}", node.name);
+        ensure!(
+            said.contains("this node was excluded by a recovery"),
+            "{} said: {said}",
+            node.name
+        );
     }
     let again = site.refused_start(lost[0]).await?;
-    ensure!(again.contains("this node was given up"), "{again}");
+    ensure!(again.contains("this node was excluded by a recovery"), "{again}");
     Ok(if is_filtered { beside } else { 0 })
 }
 
@@ -505,11 +509,11 @@ async fn recovery_is_refused_while_a_quorum_or_the_witness_lives() -> anyhow::Re
         Ok(String::from_utf8(tried.stderr)?)
     };
     let said = plan("b")?;
-    ensure!(said.contains("answers: it would have to be powered off"), "{said}");
+    ensure!(said.contains("is reachable, and would have to be powered off"), "{said}");
     cluster.kill(cluster.zone("a"))?;
     sleep(Duration::from_secs(4)).await;
     let said = plan("b")?;
-    ensure!(said.contains("was heard"), "the witness lives: {said}");
+    ensure!(said.contains("was seen"), "the witness lives: {said}");
     Ok(())
 }
 

@@ -195,7 +195,7 @@ impl Patient {
         loop {
             match self.use_key().await {
                 Err(status)
-                    if status.message().contains("takes no record")
+                    if status.message().contains("is not accepting records")
                         && began.elapsed() < FRESH_MAX =>
                 {
                     sleep(Duration::from_millis(5)).await;

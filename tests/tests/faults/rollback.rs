@@ -249,7 +249,7 @@ async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()>
             bail!("a key was used by a disk that nobody has confirmed");
         };
         let has_advised = cluster.messages(node).contains("twinkeep recover override");
-        if has_advised && format!("{error:#}").contains("no old copy") {
+        if has_advised && format!("{error:#}").contains("not rolled back") {
             return Ok(());
         }
         ensure!(began.elapsed() < REFUSAL_MAX, "{} does not say why: {error:#}", node.name);

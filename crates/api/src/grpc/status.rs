@@ -94,7 +94,8 @@ mod tests {
         let error = CallError::State(Fault::new("row 7 of table `keys` is damaged"));
         let status = status(&error, REQUEST, method::ENCRYPT, Some(leader()));
         assert_eq!(status.code(), Code::Internal);
-        let expected = format!("the service failed; tell its operator the request id {REQUEST}");
+        let expected =
+            format!("internal error; give the service's operator the request id {REQUEST}");
         assert_eq!(status.message(), expected);
         assert!(status.metadata().get(metadata::LEADER).is_none());
     }

@@ -66,7 +66,8 @@ fn lifetime(seconds: u64) -> Result<Duration, Invalid> {
         Duration::ZERO => Ok(CERTIFICATE_LIFE_DEFAULT),
         lifetime if lifetime <= CERTIFICATE_LIFE_MAX => Ok(lifetime),
         _ => {
-            let range = "a certificate holds for 397 days (34300800 s) at most; renew it in time";
+            let range = "a certificate is valid for at most 397 days (34300800 s); renew it before it \
+                 expires";
             Err(Invalid::OutOfRange { field: "lifetime_s", number: seconds, range })
         }
     }
@@ -215,7 +216,7 @@ fn grants<O: Operation>(call: &Entered<O>, wire: &[v1::Grant]) -> Result<Vec<Gra
     if wire.is_empty() {
         return Err(Invalid::Missing { field: "grants", way_out: "give at least one" }.into());
     }
-    check("grants", wire.len(), Binding::GRANTS_MAX, "a caller cannot hold more")?;
+    check("grants", wire.len(), Binding::GRANTS_MAX, "a caller cannot have more")?;
     wire.iter().map(|wire| grant(call, wire)).collect()
 }
 

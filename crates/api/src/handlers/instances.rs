@@ -44,8 +44,8 @@ pub(crate) fn named_or_only<O: Operation>(
     match two.as_slice() {
         [only] => Ok(only.id.into()),
         _ => {
-            let way_out = "it can be left out only while the cluster has exactly one instance; \
-                           ListInstances shows them, CreateInstance makes one";
+            let way_out = "it can be omitted only if the cluster has exactly one instance; see \
+                 ListInstances, or create one with CreateInstance";
             Err(Invalid::Missing { field: "instance_id", way_out }.into())
         }
     }

@@ -173,7 +173,7 @@ pub struct SavedSnapshot {
 
 /// The copy cannot be finished.
 #[derive(Debug, thiserror::Error)]
-#[error("the snapshot was not saved to its end")]
+#[error("the snapshot was not saved completely")]
 pub struct SavingFailed(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
 /// What unseals. Wiped on drop; printed by its kind alone.
@@ -366,8 +366,9 @@ pub enum ClusterError {
     },
     /// The voters that would be left have no majority that answers.
     #[error(
-        "node {node} cannot be removed now: {left} voters would be left, too few of them answer, and nothing could be changed \
-         any more; bring one of those back that are silent, or remove it first if it is lost: {silent}"
+        "node {node} cannot be removed now: {left} voters would be left, and too few of them are \
+         reachable for a quorum; restore an unreachable node, or remove it first if it is lost: \
+         {silent}"
     )]
     WouldStop {
         /// The node that was to go.
@@ -379,8 +380,8 @@ pub enum ClusterError {
     },
     /// Another node was given a vote, and Raft does not count it yet: one change of who votes at a time.
     #[error(
-        "node {node} cannot be removed now: node {awaited} was promoted and does not vote yet, since it is silent or lacks much of \
-         the log; wait for it, or remove it first"
+        "node {node} cannot be removed now: node {awaited} was promoted but does not vote yet, \
+         because it is unreachable or far behind; wait for it, or remove it first"
     )]
     Awaited {
         /// The node that was to go.
@@ -390,18 +391,20 @@ pub enum ClusterError {
     },
     /// A leader that is taken out hands over first, and nobody took the lead.
     #[error(
-        "node {0} leads, and no other node could take over now; see `twinkeep doctor`, and try again"
+        "node {0} is the leader, and no other node can take over now; see `twinkeep doctor`, and \
+         try again"
     )]
     StillLeads(NodeId),
     /// Nobody outside the zone could take over the lead.
     #[error(
-        "zone {0} cannot be drained now: no data node of another zone answers and is unsealed, so nobody could take \
-         over; `twinkeep zone list` shows who is missing"
+        "zone {0} cannot be drained now: no other zone has a reachable, unsealed data node to \
+         take over; see `twinkeep zone list` for missing nodes"
     )]
     NoSuccessor(ZoneName),
     /// Another zone is drained.
     #[error(
-        "zone {zone} is not drained: {drained} is, and is taken back with `twinkeep zone undrain {drained}`"
+        "zone {zone} is not drained, but {drained} is; undrain it with `twinkeep zone undrain \
+         {drained}`"
     )]
     NotDrained {
         /// The asked one.
@@ -416,14 +419,15 @@ pub enum ClusterError {
     #[error("{0}")]
     BadUnsealSecret(String),
     /// The cluster has no seal of this kind.
-    #[error("the cluster has no seal that opens by {what}")]
+    #[error("the cluster has no seal that can be unsealed with {what}")]
     NoSuchSeal {
         /// `a share` or `a passphrase`.
         what: &'static str,
     },
     /// Another snapshot is being saved here. Each holds files of the database for as long as it takes.
     #[error(
-        "a snapshot is being saved on this node already; wait for its end, or call another node"
+        "a snapshot is already being saved on this node; wait for it to finish, or call another \
+         node"
     )]
     AlreadySaving,
     /// The node or a library failed.

@@ -166,30 +166,33 @@ pub struct Leader {
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
     /// Nobody takes changes now. Nothing was proposed.
-    #[error("no leader takes changes now; send the call again")]
+    #[error("no leader is accepting writes; retry the call")]
     NoLeader,
     /// The leader itself has to be asked. Nothing was proposed.
-    #[error("node {0} leads and hands over before it is taken out: send the call to that node")]
+    #[error(
+        "node {0} is the leader and must transfer leadership before removal; send the call to \
+         that node"
+    )]
     AskLeader(NodeId),
     /// The change was proposed and no outcome came back in time.
     #[error(
-        "the change may or may not have been made; send the call again, with the same idempotency token \
-         where the call takes one"
+        "the change may or may not have been applied; retry the call, with the same idempotency \
+         token if the call takes one"
     )]
     Unknown,
     /// The node holds no key to sign with. Nothing was proposed.
     #[error("this node is sealed; unseal it or call another node")]
     Sealed,
     /// As many changes wait as may wait. Nothing was proposed.
-    #[error("{waiting} changes wait already; send the call again later")]
+    #[error("{waiting} writes are already queued; retry later")]
     Busy {
         /// How many wait.
         waiting: usize,
     },
     /// The node has not applied what the call asks for.
     #[error(
-        "this node has applied index {applied} and the call asks for {wanted}; call again or call another \
-         node"
+        "this node has applied index {applied}, but the call requires {wanted}; retry or call \
+         another node"
     )]
     Lagging {
         /// The index asked for.

@@ -28,8 +28,8 @@ pub enum CallError {
     Unauthenticated(#[from] Unauthenticated),
     /// The caller may not, or what it names does not exist: one text for both.
     #[error(
-        "permission {0} is missing on what the call names, or that does not exist; an admin can grant a role that has it: \
-         {roles}",
+        "permission {0} is missing on the requested resource, or the resource does not exist; an \
+         admin can grant a role with this permission: {roles}",
         roles = roles_with(*.0)
     )]
     Denied(Permission),
@@ -41,26 +41,26 @@ pub enum CallError {
     OverLimit(#[from] OverLimit),
     /// The caller has as many calls open as it may.
     #[error(
-        "the caller has {CALLER_CALLS_MAX} calls open on this node already; send the call again when one is \
-         answered"
+        "the caller already has {CALLER_CALLS_MAX} calls in flight on this node; retry when one \
+         completes"
     )]
     Busy,
     /// The call waited too long to be begun.
     #[error(
-        "this node is overloaded: the call was not begun within {} ms; send it again later, or call another \
-         node",
+        "this node is overloaded: the call was not started within {} ms; retry later, or call \
+         another node",
         BEGUN_WITHIN_MAX.as_millis()
     )]
     Overloaded,
     /// The caller has as many streams open as it may.
     #[error(
-        "the caller has {CALLER_STREAMS_MAX} crypto streams open on this node already; send calls over those, or \
-         call another node"
+        "the caller already has {CALLER_STREAMS_MAX} crypto streams open on this node; reuse \
+         those streams, or call another node"
     )]
     TooManyStreams,
     /// A field was damaged on its way.
     #[error(
-        "{field} does not match {field}_crc32c: it was damaged on its way, send the call again"
+        "{field} does not match {field}_crc32c: the data was corrupted in transit; retry the call"
     )]
     Checksum {
         /// The field.
@@ -92,8 +92,8 @@ pub enum CallError {
     },
     /// The key version was created a moment ago and may not survive the loss of a zone yet.
     #[error(
-        "version {version} of key {key} is not durable in every zone yet and may not be used before; send the call \
-         again"
+        "version {version} of key {key} cannot be used until it is durable in every zone; retry \
+         the call"
     )]
     NotDurableYet {
         /// The key.
@@ -120,7 +120,7 @@ pub enum CallError {
         why: &'static str,
     },
     /// The key is for something else.
-    #[error("key {key} is for {usage}; this call takes a key for {wanted}")]
+    #[error("key {key} is for {usage}; this call requires a key for {wanted}")]
     WrongUsage {
         /// The key.
         key: KeyId,
@@ -131,8 +131,8 @@ pub enum CallError {
     },
     /// An administrator would give up that role. Others who hold it may be names that nobody can call as.
     #[error(
-        "the role admin is taken from an administrator by another one, so that somebody who can call is left: grant it \
-         to another one first, who then takes yours"
+        "administrators cannot revoke their own admin role, so that a working admin always \
+         remains; grant the role to another caller, who can then revoke yours"
     )]
     OwnAdmin,
     /// Data nodes disagree about the time, so none of their clocks can replace the replicated one.
@@ -146,14 +146,15 @@ pub enum CallError {
         seconds: u64,
     },
     /// The ciphertext does not open, for whatever cause.
-    #[error("the ciphertext does not open under this key and encryption context")]
+    #[error("the ciphertext cannot be decrypted with this key and encryption context")]
     InvalidCiphertext,
     /// What the call rested on changed while it was worked on.
-    #[error("the key or the caller's roles changed during the call; send the call again")]
+    #[error("the key or the caller's roles changed during the call; retry the call")]
     ConcurrentChange,
     /// The node does not know what may have changed since, and the key is not to be used then.
     #[error(
-        "this node has not heard from a leader {}, and the key is not used by a state that old; call another node",
+        "this node has not heard from a leader {}, and its state is too stale to use this key; \
+         call another node",
         for_how_long(*.age)
     )]
     StaleState {
@@ -162,8 +163,8 @@ pub enum CallError {
     },
     /// The node's state may be an old copy, with keys and roles that were taken away since.
     #[error(
-        "this node has started, and no other has confirmed yet that its disk is no old copy; call another node, or see its \
-         messages if there is none"
+        "since this node started, no peer has confirmed that its disk was not rolled back; call \
+         another node, or check this node's logs if there is none"
     )]
     DiskUnconfirmed,
     /// The replicated state refused the change.
@@ -179,7 +180,7 @@ pub enum CallError {
     #[error(transparent)]
     Backend(#[from] twinkeep_crypto::Error),
     /// The backend refuses material that the store holds.
-    #[error("the key's backend refuses its stored material")]
+    #[error("the key's backend rejected the stored key material")]
     BadMaterial(#[source] twinkeep_crypto::Error),
     /// An HSM was not connected. Never sent again by clients: each attempt may cost its user a try.
     #[error("the HSM was not connected: {0}")]
@@ -188,7 +189,7 @@ pub enum CallError {
     #[error("the HSM was not connected, and no password was tried: {0}")]
     HsmNotReached(String),
     /// The HSM or the cluster failed during an import's one try. Sent again, the call would only hear that there is no such import.
-    #[error("the import has had its one try, so begin another: {0}")]
+    #[error("an import allows only one attempt; start a new import: {0}")]
     ImportSpent(String),
     /// The cluster was not changed.
     #[error(transparent)]
@@ -197,7 +198,7 @@ pub enum CallError {
     #[error(transparent)]
     Issue(#[from] IssueError),
     /// The audit log does not work.
-    #[error("the audit log of this node takes no record; call another node")]
+    #[error("the audit log of this node is not accepting records; call another node")]
     Audit(#[from] AppendError),
     /// The audit log cannot be read.
     #[error("the audit log of this node cannot be read")]
@@ -206,7 +207,7 @@ pub enum CallError {
     #[error(transparent)]
     State(#[from] Fault),
     /// A change came back as another kind of change.
-    #[error("a change came back as {0:?}")]
+    #[error("a write returned the unexpected result {0:?}")]
     StrangeOutcome(Box<Applied>),
     /// The replicated state lacks a record that another one names.
     #[error("the replicated state lacks {0}")]
@@ -230,15 +231,15 @@ const fn way_out(state: KeyState) -> &'static str {
 pub enum Unauthenticated {
     /// No certificate was shown.
     #[error(
-        "the connection shows no client certificate; connect with one that the cluster's caller authority \
-         issued (IssueCallerCertificate, `twinkeep access issue-certificate`)"
+        "the connection has no client certificate; connect with a certificate issued by the \
+         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`)"
     )]
     NoCertificate,
     /// The certificate is a node's.
-    #[error("the certificate is a node's; callers need one of the caller authority")]
+    #[error("the certificate is a node certificate; callers need a certificate from the caller CA")]
     NotACaller,
     /// The certificate is of another cluster.
-    #[error("the certificate is of another cluster")]
+    #[error("the certificate belongs to another cluster")]
     OtherCluster,
     /// The certificate is not valid now.
     #[error("the certificate is not valid now; renew it, and check the clock on both sides")]
@@ -265,7 +266,7 @@ pub enum Invalid {
         problem: String,
     },
     /// The number names no value of the field's enum.
-    #[error("{field} has the value {number}, which this version does not know")]
+    #[error("{field} has the value {number}, which this version does not support")]
     UnknownValue {
         /// The field.
         field: &'static str,
@@ -283,7 +284,7 @@ pub enum Invalid {
         range: &'static str,
     },
     /// Two fields do not go together.
-    #[error("{one} and {other} do not go together; {way_out}")]
+    #[error("{one} and {other} cannot be combined; {way_out}")]
     Both {
         /// One field.
         one: &'static str,

@@ -174,7 +174,7 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
     match error.code() {
         Code::Internal => {
             tracing::error!(%request, operation, error = error as &dyn Error, "call failed inside");
-            format!("the service failed; tell its operator the request id {request}")
+            format!("internal error; give the service's operator the request id {request}")
         }
         // A caller may ask for a state that will never come, as often as it likes.
         Code::Unavailable if !matches!(error, CallError::Control(ControlError::Lagging { .. })) => {

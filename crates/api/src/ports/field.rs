@@ -129,7 +129,7 @@ fn invalid_context(field: &'static str, error: InvalidContext) -> CallError {
 /// Reads how many entries a page shall have.
 pub(crate) fn page_size(number: u32) -> Result<usize, CallError> {
     let size = usize::try_from(number).unwrap_or(usize::MAX);
-    check("page_size", size, PAGE_SIZE_MAX, "ask for several pages")?;
+    check("page_size", size, PAGE_SIZE_MAX, "request several pages")?;
     Ok(if size == 0 { PAGE_SIZE_DEFAULT } else { size })
 }
 

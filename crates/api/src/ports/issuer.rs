@@ -41,7 +41,7 @@ pub enum IssueError {
     #[error("csr_pem: {0}")]
     BadRequest(String),
     /// The certificate would outlive the authority.
-    #[error("lifetime_s: the caller authority itself ends at {not_after_unix_ms} ms since 1970")]
+    #[error("lifetime_s: the caller CA itself expires at {not_after_unix_ms} ms since 1970")]
     OutlivesAuthority {
         /// When the authority ends.
         not_after_unix_ms: u64,

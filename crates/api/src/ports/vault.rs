@@ -64,7 +64,7 @@ pub enum VaultError {
     #[error("this node is sealed; unseal it or call another node")]
     Sealed,
     /// The record or a key above it does not open: the store holds what nobody sealed.
-    #[error("a sealed record does not open")]
+    #[error("a sealed record cannot be decrypted")]
     Damaged(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The library or the operating system failed.
     #[error("sealing failed")]

@@ -97,7 +97,7 @@ async fn admin_does_not_give_up_the_role_to_a_name_that_may_be_nobody() {
     };
     let status = node.access("admin").revoke_roles(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("grant it to another one first"), "{}", status.message());
+    assert!(status.message().contains("grant it to another caller first"), "{}", status.message());
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn node_that_hears_of_nothing_makes_no_change_and_issues_no_certificate() 
     let refused = access.issue_caller_certificate(within(Duration::from_millis(300))).await;
     let refused = refused.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
-    assert!(refused.message().starts_with("no leader takes changes now"), "{refused:?}");
+    assert!(refused.message().starts_with("no leader is accepting writes"), "{refused:?}");
 
     // One that is new again goes on.
     let waiting = tokio::spawn(async move {
@@ -184,9 +184,13 @@ async fn wrong_grants_are_answered_with_what_is_wrong() {
     };
     for (caller, grants, text) in [
         ("app", vec![], "grants is missing; give at least one"),
-        ("app", vec![v1::Grant::default()], "role is missing; name one of its values"),
-        ("app", vec![both], "instance_id and key_id do not go together; "),
-        ("App!", vec![grant(v1::Role::Admin)], "caller: a caller's name has 1 to 64 characters"),
+        ("app", vec![v1::Grant::default()], "role is missing; specify one of the defined values"),
+        ("app", vec![both], "instance_id and key_id cannot be combined; "),
+        (
+            "App!",
+            vec![grant(v1::Role::Admin)],
+            "caller: a caller's name must have 1 to 64 characters",
+        ),
     ] {
         let status = node.access("admin").grant_roles(give(caller, grants)).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);

@@ -50,7 +50,7 @@ async fn version_that_this_software_does_not_know_is_refused() {
     let request = v1::RaiseClusterVersionRequest { to: newest + 1, min_state_index: 0 };
     let refused = operator.raise_cluster_version(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("understands no such version"), "{}", refused.message());
+    assert!(refused.message().contains("does not support that version"), "{}", refused.message());
     let request = v1::RaiseClusterVersionRequest { to: 0, min_state_index: 0 };
     let raised = operator.raise_cluster_version(request).await.unwrap().into_inner();
     assert_eq!(raised.to, newest);
@@ -108,14 +108,14 @@ async fn order_of_more_than_a_day_or_of_none_is_refused() {
     let mut clusters = node.clusters("operator");
     let status = clusters.admit_node(admission(86_400_001, &OPERATORS)).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(status.message().contains("at most 86400 s"), "{}", status.message());
+    assert!(status.message().contains("the maximum is 86400 s"), "{}", status.message());
     let mut request = admission(600_000, &OPERATORS);
     request.expires_unix_ms = START_MS;
     let status = clusters.admit_node(request.clone()).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
     request.expires_unix_ms = 0;
     let status = clusters.admit_node(request).await.unwrap_err();
-    let text = "expires_unix_ms is missing; give the time that the operators signed";
+    let text = "expires_unix_ms is missing; provide the time that the operators signed";
     assert_eq!((status.code(), status.message()), (Code::InvalidArgument, text));
 
     let admitted = clusters.admit_node(admission(600_000, &OPERATORS)).await.unwrap().into_inner();
@@ -133,7 +133,7 @@ async fn admission_without_enough_approvals_says_how_many_it_has() {
         let request = admission(60_000, &OPERATORS[..given]);
         let status = clusters.admit_node(request).await.unwrap_err();
         assert_eq!(status.code(), Code::FailedPrecondition);
-        let text = format!("{given} of 2 operators who have to approve it did");
+        let text = format!("the order has {given} of 2 required approvals");
         assert!(status.message().starts_with(&text), "{}", status.message());
     }
     clusters.admit_node(admission(60_000, &OPERATORS[1..])).await.unwrap();
@@ -150,21 +150,23 @@ async fn wrong_approval_is_answered_with_its_operator_or_field() {
         (status.code(), status.message().to_owned())
     };
     let (code, text) = refused(|request| request.approvals[2].operator = "eve".to_owned()).await;
-    assert!(code == Code::InvalidArgument && text.starts_with("`eve` is no operator"), "{text}");
+    assert!(
+        code == Code::InvalidArgument && text.starts_with("`eve` is not an operator"),
+        "{text}"
+    );
     let (code, text) = refused(|request| request.approvals[2] = approval("ann", vec![1; 64])).await;
     assert!(code == Code::InvalidArgument && text.starts_with("operator ann approved twice"));
     let (code, text) =
         refused(|request| request.approvals[2] = approval("cho", FORGED.to_vec())).await;
-    assert!(code == Code::InvalidArgument && text.contains("operator cho does not fit"), "{text}");
+    assert!(code == Code::InvalidArgument && text.contains("operator cho is invalid"), "{text}");
     let (code, text) = refused(|request| request.approvals[0].signature.truncate(63)).await;
-    let short =
-        "approvals.signature: an Ed25519 signature has 64 bytes, that of operator ann has 63";
+    let short = "approvals.signature: an Ed25519 signature has 64 bytes, but the signature of operator ann has 63";
     assert_eq!((code, text.as_str()), (Code::InvalidArgument, short));
     let (code, text) = refused(|request| request.approvals[0].operator.clear()).await;
     assert!(code == Code::InvalidArgument && text.starts_with("approvals.operator: "), "{text}");
     let (code, text) =
         refused(|request| request.approvals = vec![approval("ann", vec![1; 64]); 17]).await;
-    let many = "approvals of 17 is over the limit of 16; give one approval of each operator";
+    let many = "approvals of 17 is over the limit of 16; provide one approval per operator";
     assert_eq!((code, text.as_str()), (Code::ResourceExhausted, many));
     let list = clusters.list_members(v1::ListMembersRequest::default()).await.unwrap();
     assert_eq!(list.into_inner().members.len(), 1);
@@ -204,7 +206,7 @@ async fn missing_node_is_neither_promoted_nor_removed() {
     assert_eq!(clusters.remove_node(remove).await.unwrap_err().code(), Code::NotFound);
     let zero = v1::RemoveNodeRequest::default();
     let status = clusters.remove_node(zero).await.unwrap_err();
-    let text = "node_id is 0; node ids count from 1; ListMembers shows them";
+    let text = "node_id is 0; node ids start at 1; see ListMembers";
     assert_eq!((status.code(), status.message()), (Code::InvalidArgument, text));
 }
 
@@ -218,7 +220,7 @@ async fn wrong_share_is_answered_and_never_repeated() {
     assert!(!status.message().contains(&share));
     let request = v1::UnsealRequest { share, passphrase: "also".to_owned(), ..Default::default() };
     let status = node.clusters("operator").unseal(request).await.unwrap_err();
-    assert_eq!(status.message(), "share and passphrase do not go together; give one of them");
+    assert_eq!(status.message(), "share and passphrase cannot be combined; provide one of them");
     for record in node.recorded() {
         assert!(!format!("{record:?}").contains("tkshare1wrong"));
     }
@@ -302,8 +304,7 @@ async fn zone_that_cannot_be_drained_is_answered_with_the_reason() {
     let mut clusters = node.clusters("operator");
     let drain = |zone: &str| v1::DrainZoneRequest { zone: zone.to_owned(), ..Default::default() };
     let status = clusters.drain_zone(drain("zone-a")).await.unwrap_err();
-    let text =
-        "zone zone-a is the only one with data nodes that vote: nobody could lead in its place";
+    let text = "zone zone-a is the only zone with voting data nodes, so no other zone can take over leadership";
     assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, text));
     let status = clusters.drain_zone(drain("")).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);

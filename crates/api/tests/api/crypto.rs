@@ -53,7 +53,7 @@ async fn ciphertext_opens_with_its_context_and_with_no_other() {
     ] {
         let status = crypto.decrypt(wrong).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);
-        let text = "the ciphertext does not open under this key and encryption context";
+        let text = "the ciphertext cannot be decrypted with this key and encryption context";
         assert_eq!(status.message(), text);
     }
 }
@@ -239,14 +239,15 @@ async fn key_does_one_thing_and_says_which() {
     let request = v1::EncryptRequest { key_id: mac.clone(), ..Default::default() };
     let status = node.crypto("key-user").encrypt(request).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-    let text =
-        format!("key {mac} is for GENERATE_VERIFY_MAC; this call takes a key for ENCRYPT_DECRYPT");
+    let text = format!(
+        "key {mac} is for GENERATE_VERIFY_MAC; this call requires a key for ENCRYPT_DECRYPT"
+    );
     assert_eq!(status.message(), text);
 
     let request = v1::GetPublicKeyRequest { key_id: mac, ..Default::default() };
     let status = node.crypto("key-user").get_public_key(request).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(status.message().contains("no public half"), "{}", status.message());
+    assert!(status.message().contains("no public key"), "{}", status.message());
 }
 
 #[tokio::test]
@@ -266,8 +267,8 @@ async fn new_key_is_used_for_nothing_before_it_is_durable_in_every_zone() {
     for status in [refused.0.unwrap_err(), refused.1.unwrap_err()] {
         assert_eq!(status.code(), Code::Unavailable);
         let text = format!(
-            "version 1 of key {key_id} is not durable in every zone yet and may not be used before; send the \
-             call again"
+            "version 1 of key {key_id} cannot be used until it is durable in every zone; retry \
+             the call"
         );
         assert_eq!(status.message(), text);
     }
@@ -327,5 +328,5 @@ async fn base64_text_given_for_a_ciphertext_is_answered_with_what_to_send() {
     let status = node.crypto("key-user").decrypt(request).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     assert!(status.message().starts_with("ciphertext: "), "{}", status.message());
-    assert!(status.message().contains("send the bytes that Encrypt returned"));
+    assert!(status.message().contains("send the unmodified bytes that Encrypt returned"));
 }

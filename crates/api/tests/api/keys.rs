@@ -48,7 +48,7 @@ async fn rsa_key_needs_a_usage_and_no_key_gets_one_that_its_spec_has_not() {
     assert_eq!(status.message(), "a key of spec AES_256 cannot be used for SIGN_VERIFY");
     let request = v1::CreateKeyRequest { spec: 999, ..create(KeySpec::Aes256) };
     let status = node.keys("key-admin").create_key(request).await.unwrap_err();
-    assert_eq!(status.message(), "spec has the value 999, which this version does not know");
+    assert_eq!(status.message(), "spec has the value 999, which this version does not support");
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn repeated_token_gives_the_first_key_and_another_request_is_refused() {
     let other = v1::CreateKeyRequest { description: "other".to_owned(), ..request.clone() };
     let status = keys.create_key(other).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(status.message().contains("draw a new one"), "{}", status.message());
+    assert!(status.message().contains("generate a new token"), "{}", status.message());
 
     let short = v1::CreateKeyRequest { idempotency_token: vec![7; 8].into(), ..request };
     let status = keys.create_key(short).await.unwrap_err();

@@ -28,7 +28,7 @@ async fn longest_plaintext_is_taken_and_one_byte_more_is_not() {
     assert_over(
         &status,
         "plaintext of 65537 is over the limit of 65536; encrypt the data with a data key \
-         (GenerateDataKey) and keep that beside it",
+         (GenerateDataKey) and store the encrypted data key with it",
     );
 }
 
@@ -124,7 +124,7 @@ async fn call_that_waited_too_long_is_refused_and_control_is_not() {
     let status = node.crypto("key-user").encrypt(late(&key_id)).await.unwrap_err();
     assert_over(
         &status,
-        "this node is overloaded: the call was not begun within 250 ms; send it again later, or call \
+        "this node is overloaded: the call was not started within 250 ms; retry later, or call \
          another node",
     );
     assert_eq!(status.metadata().get(metadata::PUSHBACK_MS).unwrap(), "250");

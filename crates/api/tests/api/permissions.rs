@@ -40,8 +40,8 @@ fn denied(method: &Method) -> String {
         assert!(v1::Role::from_str_name(&format!("ROLE_{name}")).is_some(), "{name}");
     });
     format!(
-        "permission {permission} is missing on what the call names, or that does not exist; an admin can grant a role that \
-         has it: {}",
+        "permission {permission} is missing on the requested resource, or the resource does not \
+         exist; an admin can grant a role with this permission: {}",
         names.collect::<Vec<_>>().join(", ")
     )
 }
@@ -114,7 +114,7 @@ async fn certificate_that_is_no_callers_of_this_cluster_or_has_ended_is_nobodys(
     let own = "clu-10101010101010101010101010101010";
     let other = "clu-20202020202020202020202020202020";
     for (identity, text) in [
-        (format!("spiffe://{own}/node/1/1"), "a node's"),
+        (format!("spiffe://{own}/node/1/1"), "a node certificate"),
         (format!("spiffe://{other}/caller/admin"), "another cluster"),
     ] {
         let status = call(node.channel_as(&identity), &method::GET_STATUS).await.unwrap_err();

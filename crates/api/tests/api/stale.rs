@@ -53,8 +53,8 @@ async fn key_is_used_by_an_old_state_for_an_hour_and_the_answer_says_how_old() {
     assert_eq!(refused.code(), Code::Unavailable);
     assert_eq!(
         refused.message(),
-        "this node has not heard from a leader for 3600 s, and the key is not used by a state that old; call \
-         another node"
+        "this node has not heard from a leader for 3600 s, and its state is too stale to use this \
+         key; call another node"
     );
     node.control.set_freshness(Freshness::Stale { age: None });
     let refused = encrypt(&node, &key_id).await.unwrap_err();
@@ -86,7 +86,7 @@ async fn unconfirmed_disk_tells_of_no_key_and_operators_still_see_the_node() {
     ];
     for refused in refusals {
         assert_eq!(refused.code(), Code::Unavailable);
-        assert!(refused.message().contains("no old copy"), "{}", refused.message());
+        assert!(refused.message().contains("not rolled back"), "{}", refused.message());
     }
     let status = node.clusters("admin").get_status(v1::GetStatusRequest::default()).await;
     assert!(status.unwrap().into_inner().disk_unconfirmed);

@@ -38,7 +38,7 @@ pub enum Finding {
         source: InvalidHeader,
     },
     /// A segment's file name and header differ.
-    #[error("segment {segment} is segment {header} by its header")]
+    #[error("segment {segment} has the header of segment {header}")]
     Misnamed {
         /// The number in the file name.
         segment: u64,
@@ -52,13 +52,13 @@ pub enum Finding {
         segment: u64,
     },
     /// A segment does not begin where the one before ends.
-    #[error("segment {segment} does not continue the one before")]
+    #[error("segment {segment} does not continue the previous segment")]
     Unlinked {
         /// The segment.
         segment: u64,
     },
     /// Bytes are no record.
-    #[error("segment {segment} is damaged at byte {offset}, where record {sequence} should stand")]
+    #[error("segment {segment} is damaged at byte {offset}, where record {sequence} was expected")]
     Damaged {
         /// The segment.
         segment: u64,
@@ -80,7 +80,7 @@ pub enum Finding {
         sequence: u64,
     },
     /// A record does not follow the one before.
-    #[error("segment {segment}: record {found} stands where record {expected} should")]
+    #[error("segment {segment}: found record {found}, expected record {expected}")]
     Sequence {
         /// The segment.
         segment: u64,
@@ -106,16 +106,14 @@ pub enum Finding {
         source: InvalidRecord,
     },
     /// A record's stamp is of another place, node or cluster.
-    #[error("record {sequence} bears the stamp of another place or node")]
+    #[error("record {sequence} is stamped with another position or node")]
     Stamp {
         /// The record.
         sequence: u64,
     },
     /// A run begins although the one before did not end, and no mark tells of the crash; or a record
     /// stands outside any run.
-    #[error(
-        "record {sequence} stands where no run allows it: a crash mark or the end of a run is missing"
-    )]
+    #[error("record {sequence} is outside any run: a crash marker or the end of a run is missing")]
     Run {
         /// The record.
         sequence: u64,
@@ -123,14 +121,15 @@ pub enum Finding {
     /// The log ends without the mark of its end, and no process has it open: the node crashed and has
     /// not started again, or the end was cut off.
     #[error(
-        "the log ends at record {sequence} without being closed: a crash, or the end was cut off"
+        "the log ends at record {sequence} without being closed: the node crashed, or the log was \
+         truncated"
     )]
     NotClosed {
         /// The last record.
         sequence: u64,
     },
     /// The log does not hold the head that was kept elsewhere.
-    #[error("the log does not hold record {sequence} as it was when its head was kept")]
+    #[error("record {sequence} is missing or does not match the saved head")]
     Anchor {
         /// The record of that head.
         sequence: u64,
@@ -186,7 +185,7 @@ impl fmt::Display for Report {
             writeln!(f, "head {head}")?;
         }
         if self.in_use {
-            writeln!(f, "a node has the log open; its newest records may be in the making")?;
+            writeln!(f, "a node has the log open; its newest records may be incomplete")?;
         }
         for Loss { sequence, time_unix_ns, window_ms } in &self.losses {
             let time = rfc3339(*time_unix_ns);

@@ -11,7 +11,7 @@ use crate::output::{Format, Show, show, time};
 /// Sets the replicated clock back.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SetClock {
-    /// Confirms that the data nodes' clocks are correct now.
+    /// Confirm that the data nodes' clocks are now correct.
     #[arg(long)]
     yes: bool,
 }

@@ -61,17 +61,18 @@ impl Health {
         wrong.extend(unconfirmed.map(|ids| format!("disk not confirmed: {ids}")));
         let deaf =
             |node: &Node| !node.is_witness() && node.own.is_none() && node.is_up() != Some(false);
-        wrong.extend(ids(&deaf).map(|ids| format!("no answer to callers: {ids}")));
+        wrong.extend(ids(&deaf).map(|ids| format!("not responding to callers: {ids}")));
         wrong.extend(
             ids(&|node| node.is_witness() && node.is_up().is_none())
-                .map(|ids| format!("not known here: {ids}")),
+                .map(|ids| format!("status unknown: {ids}")),
         );
 
         // A leader that lost its majority goes on calling itself one.
         let minority = minority(zones);
         let is_open = |node: &Node| node.own.as_ref().is_some_and(|own| own.uses_keys());
         let open = all().any(is_open);
-        let meanwhile = if open { "keys can be used, changes wait" } else { "changes wait" };
+        let meanwhile =
+            if open { "keys can be used, writes are blocked" } else { "writes are blocked" };
         if leader_node_id == 0 {
             wrong.insert(0, format!("no leader: {meanwhile}"));
         } else if let Some(minority) = &minority {
@@ -80,7 +81,7 @@ impl Health {
             let needed = zones.iter().filter(|zone| !survives(zones, &zone.zone));
             let needed: Vec<_> = needed.map(|zone| zone.zone.as_str()).collect();
             if needed.iter().any(|zone| *zone != majority_zone) {
-                wrong.push(format!("changes would stop without zone {}", needed.join(" or ")));
+                wrong.push(format!("writes would stop without zone {}", needed.join(" or ")));
             }
             let using_keys = zones.iter().filter(|zone| zone.nodes.iter().any(is_open));
             if let [only] = using_keys.collect::<Vec<_>>()[..]
@@ -103,7 +104,8 @@ impl Health {
                 "every node is up, and any one zone may be lost".to_owned()
             }
             true => format!(
-                "every node is up; without a third place, changes stop when zone {majority_zone} is lost"
+                "every node is up; without a third site, writes stop if zone {majority_zone} is \
+                 lost"
             ),
             false => wrong.join("; "),
         };
@@ -169,10 +171,10 @@ mod tests {
         };
         let health = Health::of(&two_and_one(up), 1, "a", None);
         assert_eq!(health.level, Level::Healthy);
-        assert!(health.summary.ends_with("changes stop when zone a is lost"), "{}", health.summary);
+        assert!(health.summary.ends_with("writes stop if zone a is lost"), "{}", health.summary);
         // Where nobody meant it, a vote is missing somewhere.
         let health = Health::of(&two_and_one(up), 1, "", None);
-        assert_eq!(health.summary, "changes would stop without zone a");
+        assert_eq!(health.summary, "writes would stop without zone a");
         let health = Health::of(&two_and_one(None), 1, "a", None);
         assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "silent: 3"));
     }
@@ -181,7 +183,7 @@ mod tests {
     fn silent_and_sealed_nodes_are_named_with_what_may_not_happen_now() {
         let health = Health::of(&cluster([Some((true, 42)), None]), 1, "", None);
         assert_eq!(health.level, Level::Degraded);
-        assert_eq!(health.summary, "silent: 4; sealed: 3; changes would stop without zone a");
+        assert_eq!(health.summary, "silent: 4; sealed: 3; writes would stop without zone a");
     }
 
     /// The leader counts its nodes as heard for a second.
@@ -193,7 +195,7 @@ mod tests {
         assert_eq!(health.level, Level::Degraded);
         assert_eq!(
             health.summary,
-            "no answer to callers: 3, 4; no key could be used without zone a"
+            "not responding to callers: 3, 4; no key could be used without zone a"
         );
     }
 
@@ -221,7 +223,7 @@ mod tests {
         alone.own.as_mut().unwrap().disk_unconfirmed = true;
         assert_eq!(
             Health::of(&[zone("a", vec![alone])], 0, "", None).summary,
-            "no node can use keys: see `twinkeep doctor`; no leader: changes wait; disk not confirmed: 1"
+            "no node can use keys: see `twinkeep doctor`; no leader: writes are blocked; disk not confirmed: 1"
         );
     }
 
@@ -235,7 +237,7 @@ mod tests {
         zones[2].nodes[0].reachable = Some(false);
         let health = Health::of(&zones, 1, "", None);
         assert_eq!(health.level, Level::Down);
-        let expected = "no majority: 2 of 5 voters are up and 3 are needed; keys can be used, changes wait; silent: 3, \
+        let expected = "no majority: 2 of 5 voters are up and 3 are needed; keys can be used, writes are blocked; silent: 3, \
                         4, 5";
         assert_eq!(health.summary, expected);
         zones = cluster([up, None]);
@@ -253,7 +255,10 @@ mod tests {
         let replication =
             Replication { mode: "RECOVERING", zone: "zone-b".to_owned(), since: None };
         let health = Health::of(&cluster([up, up]), 1, "", Some(&replication));
-        assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "zone-b catches up"));
+        assert_eq!(
+            (health.level, health.summary.as_str()),
+            (Level::Degraded, "zone-b is catching up")
+        );
     }
 
     #[test]
@@ -262,6 +267,6 @@ mod tests {
         let mut zones = cluster([up, up]);
         zones[2].nodes[0].reachable = None;
         let health = Health::of(&zones, 1, "", None);
-        assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "not known here: 5"));
+        assert_eq!((health.level, health.summary.as_str()), (Level::Degraded, "status unknown: 5"));
     }
 }

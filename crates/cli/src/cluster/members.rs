@@ -96,7 +96,7 @@ impl Member {
             match self.reachable {
                 Some(true) => "yes",
                 Some(false) => "no",
-                None => "not known here",
+                None => "unknown",
             }
             .to_owned(),
         ]
@@ -106,7 +106,7 @@ impl Member {
 impl Show for Members {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let rows: Vec<_> = self.members.iter().map(Member::row).collect();
-        let head = ["NODE", "ROLE", "STANDING", "ZONE", "FOR CALLERS", "FOR PEERS", "HEARD"];
+        let head = ["NODE", "ROLE", "STANDING", "ZONE", "CLIENT ADDRESS", "PEER ADDRESS", "HEARD"];
         columns(out, head, &rows)
     }
 }

@@ -33,7 +33,7 @@ pub(crate) use zones::Zones;
 pub(crate) enum Cluster {
     #[command(flatten)]
     Online(Online),
-    /// Saves and restores copies of the whole cluster.
+    /// Save, verify and restore cluster snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
 }
@@ -41,37 +41,37 @@ pub(crate) enum Cluster {
 /// What one call, or a few, to a running cluster do.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Online {
-    /// Shows zones, nodes, the leader, who answers and who lags, as the leader sees it.
+    /// Show zones, nodes, the leader, reachability and replication lag, as seen by the leader.
     Status,
-    /// Shows the same again and again; in a pipe, a line for each look.
+    /// Show the cluster status continuously. When piped, prints one line per poll.
     Watch(watch::Watch),
-    /// Lists the members.
+    /// List cluster members.
     Members,
-    /// Shows where calls can be sent, as clients are told.
+    /// Show the endpoints advertised to clients.
     Topology(topology::Topology),
-    /// Writes the order to admit a new node, for the operators to approve.
+    /// Create an admission order for a new node, for operators to approve.
     Order(Order),
-    /// Lets the node of an approved order join; prints the pass that it needs.
+    /// Admit a node with an approved order, and print its join pass.
     Admit(Admit),
-    /// Gives learners a vote. Name all that shall get one at the same time.
+    /// Promote learners to voters. List all nodes to promote in one command.
     Promote {
-        /// The nodes' numbers, as `twinkeep cluster members` lists them.
+        /// Node ids, from `twinkeep cluster members`.
         #[arg(required = true)]
         nodes: Vec<u64>,
     },
-    /// Lets the cluster behave as newer software does, once every node runs it. There is no way back.
+    /// Raise the cluster version once every node runs the newer release. This is irreversible.
     RaiseVersion(version::RaiseVersion),
-    /// Sets the cluster time back to the nodes' time, after wrong clocks moved it into the future.
+    /// Set the cluster time back to the nodes' time, after wrong clocks moved it into the future.
     SetClock(clock::SetClock),
     ConfirmDeletions(deletions::ConfirmDeletions),
-    /// Lets an HSM unseal nodes when they start, or ends that.
+    /// Enable or disable auto-unseal with an HSM.
     #[command(subcommand)]
     HsmSeal(crate::hsm::Seal),
-    /// Takes a node out for ever.
+    /// Remove a node permanently.
     Remove {
-        /// The node's number, as `twinkeep cluster members` lists it.
+        /// The node id, from `twinkeep cluster members`.
         node: u64,
-        /// Says that it is meant: the number is never used again.
+        /// Confirm the removal. The node id is never reused.
         #[arg(long)]
         yes: bool,
     },
@@ -91,7 +91,7 @@ impl Online {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         let format = context.format();
         if let Self::Remove { node, yes: false } = self {
-            let why = "a node is taken out for ever and its number never used again";
+            let why = "removal is permanent and the node id is never reused";
             return Err(Usage(format!("{why}: `twinkeep cluster remove {node} --yes`")).into());
         }
         let (client, pinned) = (context.client()?, context.pinned().is_some());
@@ -129,7 +129,8 @@ impl Online {
 pub(crate) async fn trouble(client: &Client) -> Result<Option<String>, twinkeep_client::Error> {
     let status = Status::of(client, false).await?;
     let drained = status.leadership.drained_zone;
-    let drained = drained.map(|zone| format!("zone {zone} is drained and would not lead"));
+    let drained =
+        drained.map(|zone| format!("zone {zone} is drained and would not take over leadership"));
     Ok(match status.health.level {
         health::Level::Healthy => drained,
         health::Level::Degraded | health::Level::Down => Some(status.health.summary),
@@ -140,28 +141,30 @@ pub(crate) async fn trouble(client: &Client) -> Result<Option<String>, twinkeep_
 fn warn_of_halves(members: &[v1::Member]) {
     for zone in zones_with_half_of_the_votes(members) {
         eprintln!(
-            "zone {zone} has half of the votes now, so its loss would stop changes: add a voter or a witness \
-             outside it"
+            "zone {zone} now has half of the votes, so its loss would stop writes; add a voter or \
+             a witness outside it"
         );
     }
 }
 
 /// What is left to do when a node is out: it depends on what it has seen.
 fn farewell(node_id: u64, members: &[v1::Member]) -> String {
-    const HAS_SEEN_KEYS: &str = "If it may still run somewhere, stop it: cut off, it uses keys by what it last knew. Nobody \
-        can know that it has stopped, so disables are pending until the key's grace is over. It has seen the keys of \
-        software instances in clear: wipe its disk, and if it may have been read by others, make new keys and re-encrypt.";
+    const HAS_SEEN_KEYS: &str = "If the node may still be running, stop it: while partitioned, it uses keys based on its \
+         last known state. The cluster cannot confirm that it has stopped, so disables stay \
+         pending until the key's grace period ends. The node had the plaintext keys of software \
+         instances: wipe its disk, and if it may have been compromised, create new keys and \
+         re-encrypt.";
     match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
         // The first answer may have been lost, and its advice with it; what the node was is no longer known.
         None => format!(
-            "node {node_id} was out already. If it was a witness, wipe its disk and admit another one. The rest \
-             is about a node that held data. {HAS_SEEN_KEYS}"
+            "node {node_id} was already removed. If it was a witness, wipe its disk and admit a \
+             replacement. The following applies to a data node. {HAS_SEEN_KEYS}"
         ),
         Some(v1::NodeRole::Witness) => format!(
-            "node {node_id} is out. A witness holds ciphertext and no key: wipe its disk all the same, and admit \
-             another one, since without it the loss of a zone stops changes."
+            "node {node_id} was removed. A witness stores ciphertext and no keys. Wipe its disk \
+             anyway, and admit a replacement: without a witness, the loss of a zone stops writes."
         ),
-        Some(_) => format!("node {node_id} is out. {HAS_SEEN_KEYS}"),
+        Some(_) => format!("node {node_id} was removed. {HAS_SEEN_KEYS}"),
     }
 }
 
@@ -176,14 +179,14 @@ mod tests {
     #[test]
     fn witness_is_not_said_to_have_seen_keys() {
         let members = [member(1, v1::NodeRole::Data), member(5, v1::NodeRole::Witness)];
-        assert!(farewell(1, &members).contains("has seen the keys"));
+        assert!(farewell(1, &members).contains("had the plaintext keys"));
         assert!(farewell(5, &members).contains("no key"));
     }
 
     #[test]
     fn second_removal_repeats_all_advice_of_the_first() {
         let first = farewell(1, &[member(1, v1::NodeRole::Data)]);
-        let advice = first.strip_prefix("node 1 is out. ").unwrap();
+        let advice = first.strip_prefix("node 1 was removed. ").unwrap();
         let second = farewell(1, &[]);
         assert!(second.ends_with(advice), "{second}");
         assert!(second.contains("If it was a witness"), "{second}");

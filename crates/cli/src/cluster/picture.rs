@@ -46,8 +46,8 @@ impl Status {
         let Self { asked_node_id, committed_index, last_log_index, applied_index, .. } = self;
         say(
             &format!(
-                "node {asked_node_id} answered: {committed_index} of {last_log_index} log entries committed, \
-                 {applied_index} applied"
+                "reported by node {asked_node_id}: {committed_index} of {last_log_index} log \
+                 entries committed, {applied_index} applied"
             ),
             Paint::Dim,
         );
@@ -56,14 +56,14 @@ impl Status {
         for row in rows(boxes, screen.width) {
             lines.extend(draw_row(&row, screen));
         }
-        let legend = "★ leads   ● up   ○ silent   ? not known here   ✕ sealed";
+        let legend = "★ leader   ● up   ○ silent   ? unknown   ✕ sealed";
         lines.extend(screen.wrap(legend).iter().map(|line| screen.paint(Paint::Dim, line)));
         lines
     }
 
     fn leadership(&self) -> String {
         if self.leader_node_id == 0 {
-            return format!("no leader in term {}: changes wait for an election", self.term);
+            return format!("no leader in term {}: writes wait for an election", self.term);
         }
         format!("node {} leads in term {}", self.leader_node_id, self.term)
     }
@@ -120,12 +120,10 @@ fn condition(node: &Node) -> (String, Paint) {
         }
         (Some(_), _) => lag("up to date"),
         (None, Some(true)) if node.is_witness() => lag("votes"),
-        (None, Some(true)) => ("heard by its peers alone".to_owned(), Paint::Warning),
+        (None, Some(true)) => ("reachable by peers only".to_owned(), Paint::Warning),
         (None, Some(false)) => ("silent".to_owned(), Paint::Bad),
-        (None, None) if node.is_witness() => {
-            ("not known here: ask the leader".to_owned(), Paint::Plain)
-        }
-        (None, None) => ("does not answer".to_owned(), Paint::Bad),
+        (None, None) if node.is_witness() => ("unknown: query the leader".to_owned(), Paint::Plain),
+        (None, None) => ("not responding".to_owned(), Paint::Bad),
     }
 }
 
@@ -262,9 +260,9 @@ pub(super) mod tests {
     fn picture_shows_zones_side_by_side_and_each_nodes_condition() {
         let expected = "\
 cluster clu-00, incarnation 1, version 1
-degraded: silent: 4; sealed: 3; changes would stop without zone a
+degraded: silent: 4; sealed: 3; writes would stop without zone a
 node 1 leads in term 3
-node 1 answered: 42 of 42 log entries committed, 42 applied
+reported by node 1: 42 of 42 log entries committed, 42 applied
 
 ┌ zone a ──────────────┐  ┌ zone b ─────────────────────────┐  ┌ zone w ─────────────────┐
 │ vpc-dev / vsw-a      │  │ vpc-dev / vsw-b                 │  │ vpc-dev / vsw-w         │
@@ -278,7 +276,7 @@ node 1 answered: 42 of 42 log entries committed, 42 applied
 │   127.0.1.2:7100     │  │   127.0.1.4:7100                │  │                         │
 │   2 entries behind   │  │   silent                        │  │                         │
 └──────────────────────┘  └─────────────────────────────────┘  └─────────────────────────┘
-★ leads   ● up   ○ silent   ? not known here   ✕ sealed
+★ leader   ● up   ○ silent   ? unknown   ✕ sealed
 ";
         assert_eq!(status().draw(Screen::plain(120)).join("\n") + "\n", expected);
     }
@@ -326,7 +324,7 @@ node 1 answered: 42 of 42 log entries committed, 42 applied
         status.zones[2].nodes[0].reachable = None;
         let drawn = status.draw(Screen::plain(120)).join("\n");
         assert!(
-            drawn.contains("? node 5") && drawn.contains("not known here: ask the leader"),
+            drawn.contains("? node 5") && drawn.contains("unknown: query the leader"),
             "{drawn}"
         );
     }

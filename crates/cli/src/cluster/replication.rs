@@ -32,8 +32,8 @@ impl Replication {
         let Self { mode, zone, since } = self;
         let since = since.as_ref().map(|since| format!(" since {since}")).unwrap_or_default();
         match *mode {
-            "DEGRADED" => Some(format!("changes are kept without {zone}{since}")),
-            "RECOVERING" => Some(format!("{zone} catches up{since}")),
+            "DEGRADED" => Some(format!("writes are committed without {zone}{since}")),
+            "RECOVERING" => Some(format!("{zone} is catching up{since}")),
             _ => None,
         }
     }
@@ -53,9 +53,12 @@ mod tests {
         let trouble = |mode| replication(mode, "zone-b").trouble();
         assert_eq!(
             trouble(v1::ReplicationMode::Degraded).as_deref(),
-            Some("changes are kept without zone-b")
+            Some("writes are committed without zone-b")
         );
-        assert_eq!(trouble(v1::ReplicationMode::Recovering).as_deref(), Some("zone-b catches up"));
+        assert_eq!(
+            trouble(v1::ReplicationMode::Recovering).as_deref(),
+            Some("zone-b is catching up")
+        );
         assert_eq!(replication(v1::ReplicationMode::Sync, "").trouble(), None);
     }
 }

@@ -26,15 +26,16 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Saves and restores copies of the whole cluster.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Snapshot {
-    /// Copies the whole cluster, as it is at one moment, into a file that only the recovery bundle opens.
+    /// Save a point-in-time snapshot of the cluster to a file. Decrypting the file requires the
+    /// recovery bundle.
     Save {
-        /// Where it goes; an existing file is not touched.
+        /// Output file. An existing file is never overwritten.
         #[arg(value_parser = clap::builder::TypedValueParser::try_map(clap::builder::PathBufValueParser::new(), not_stdout))]
         file: PathBuf,
     },
-    /// Opens a saved snapshot with the recovery bundle, to its end, and writes nothing.
+    /// Decrypt and verify a whole snapshot with the recovery bundle, without writing anything.
     Verify(Opening),
-    /// Begins a new cluster with a saved snapshot, on a fresh node that is not running: offline.
+    /// Restore a cluster from a snapshot, offline, on a fresh node that is not running.
     Restore(Restore),
 }
 
@@ -46,7 +47,7 @@ pub(crate) struct Opening {
     /// The cluster's recovery bundle.
     #[arg(long, value_name = "FILE")]
     bundle: PathBuf,
-    /// An operator's key file; as many as the bundle needs.
+    /// An operator's key file. Repeat until the bundle's threshold is met.
     #[arg(long = "identity", required = true, value_name = "FILE")]
     identities: Vec<PathBuf>,
 }
@@ -64,17 +65,19 @@ fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
 pub(crate) struct Restore {
     #[command(flatten)]
     opening: Opening,
-    /// The configuration of the node, whose data folder must be empty or missing.
+    /// The node's configuration file. Its data directory must be empty or missing.
     #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The incarnation that begins; one more than that of the snapshot without it. Name a higher one if the cluster was
-    /// recovered or restored after the snapshot was saved: clients refuse to go back to an incarnation that has ended.
+    /// The new incarnation. Default: the snapshot's incarnation plus one. Specify a higher number
+    /// if the cluster was recovered or restored after the snapshot was saved: clients reject an
+    /// earlier incarnation.
     #[arg(long)]
     incarnation: Option<u64>,
-    /// Replaces all seals by fresh shares, if those of the cluster are lost: how many unseal a node, of how many.
+    /// Replace all seals with new shares, if the cluster's shares are lost: the unseal threshold
+    /// and the number of shares.
     #[arg(long, value_name = "K/N", requires = "out")]
     new_shares: Option<String>,
-    /// Folder for the fresh shares.
+    /// Directory for the new shares.
     #[arg(long, value_name = "FOLDER", requires = "new_shares")]
     out: Option<PathBuf>,
 }
@@ -122,7 +125,7 @@ impl Restore {
 
 async fn save(context: &Context, file: &Path) -> anyhow::Result<()> {
     if file.exists() {
-        bail!("{} exists already; name another file", file.display());
+        bail!("{} already exists; choose another file", file.display());
     }
     let draft = Draft::beside(file, false)?;
     let mut out = draft.writer()?;
@@ -138,7 +141,8 @@ async fn save(context: &Context, file: &Path) -> anyhow::Result<()> {
 async fn copy(client: &Client, nodes: &[String], out: &mut File) -> anyhow::Result<Saved> {
     let mut last = None;
     for address in nodes {
-        let node = client.at(address).with_context(|| format!("`{address}` is no address"))?;
+        let node =
+            client.at(address).with_context(|| format!("`{address}` is not a valid address"))?;
         match node.save_snapshot(v1::SaveSnapshotRequest::default()).await {
             Ok(answers) => return receive(address, answers, out).await,
             // Its disk may be full, or it saves for somebody else.
@@ -160,7 +164,7 @@ async fn receive(
     out: &mut File,
 ) -> anyhow::Result<Saved> {
     let first = answers.next().await?.context("the node sent nothing")?;
-    let about = first.snapshot.context("the node did not say what it sends")?;
+    let about = first.snapshot.context("the node sent no snapshot metadata")?;
     let (mut bytes, mut told) = (0_u64, Instant::now());
     while let Some(answer) = answers.next().await? {
         out.write_all(&answer.data).await.context("cannot write the snapshot")?;
@@ -206,7 +210,7 @@ impl Show for Saved {
         )?;
         writeln!(
             out,
-            "try it now: twinkeep cluster snapshot verify {} --bundle <file> --identity <file>…",
+            "verify it now: twinkeep cluster snapshot verify {} --bundle <file> --identity <file>…",
             file.display()
         )
     }

@@ -12,7 +12,7 @@ use crate::output::{Show, columns, show, show_next};
 /// Shows the topology.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Topology {
-    /// Goes on with each change.
+    /// Keep printing topology changes.
     #[arg(long, short)]
     follow: bool,
 }
@@ -22,7 +22,7 @@ impl Topology {
     pub(super) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
         let request = v1::WatchTopologyRequest::default();
         let mut answers = client.any_state().watch_topology(request).await?;
-        let first = answers.next().await?.context("the node told nothing")?;
+        let first = answers.next().await?.context("the node sent no response")?;
         if !self.follow {
             return show(context.format(), &View::of(&first));
         }

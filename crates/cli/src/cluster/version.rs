@@ -11,10 +11,10 @@ use crate::output::{Format, Show, show};
 /// Raises the version.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RaiseVersion {
-    /// The version; the newest that the nodes' software understands without it.
+    /// The target version. Default: the newest version that the nodes support.
     #[arg(default_value_t = 0, hide_default_value = true)]
     to: u32,
-    /// Says that it is meant: older software never runs in this cluster again.
+    /// Confirm that older releases can never run in this cluster again.
     #[arg(long)]
     yes: bool,
 }
@@ -23,7 +23,8 @@ impl RaiseVersion {
     /// Does what was asked.
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         if !self.yes {
-            let why = "older software never runs in this cluster again, and snapshots saved from now on are not restored by it";
+            let why = "older releases can never run in this cluster again, or restore snapshots saved \
+                 from now on";
             return Err(Usage(format!("{why}: `twinkeep cluster raise-version --yes`")).into());
         }
         let request = v1::RaiseClusterVersionRequest { to: self.to, ..Default::default() };
@@ -42,11 +43,10 @@ impl Show for Raised {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { from, to } = self;
         match from == to {
-            true => writeln!(out, "the cluster behaves as version {to} already"),
-            false => writeln!(
-                out,
-                "the cluster behaves as version {to} now, and no more as version {from}"
-            ),
+            true => writeln!(out, "the cluster is already at version {to}"),
+            false => {
+                writeln!(out, "the cluster is now at version {to}, raised from version {from}")
+            }
         }
     }
 }

@@ -36,19 +36,20 @@ const REST_OF_SCREEN: &str = "\u{1b}[J";
 /// Watches the cluster.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Watch {
-    /// Time between two looks.
+    /// Polling interval.
     #[arg(long, short, value_name = "SECONDS", value_parser = seconds, default_value = "1")]
     interval: Duration,
-    /// Ends after so many looks; without it, when it is interrupted. A single one prints a line.
+    /// Exit after this many polls. Default: run until interrupted. A count of 1 prints a single
+    /// line.
     #[arg(long, short, value_name = "LOOKS")]
     count: Option<u64>,
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is no number of seconds"))?;
+    let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of seconds"))?;
     match (INTERVAL_MIN_S..=INTERVAL_MAX_S).contains(&seconds) {
         true => Ok(Duration::from_secs_f64(seconds)),
-        false => Err(format!("name {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds")),
+        false => Err(format!("must be {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds")),
     }
 }
 
@@ -109,7 +110,7 @@ impl Live {
         let mut lines = match look {
             Ok(status) => status.draw(screen),
             Err(error) => {
-                screen.wrap(&format!("{}  no answer: {}", now(), plain(&error.to_string())))
+                screen.wrap(&format!("{}  no response: {}", now(), plain(&error.to_string())))
             }
         };
         lines.truncate(screen.height.map_or(usize::MAX, |height| height.saturating_sub(1)));
@@ -156,7 +157,7 @@ impl Show for Line {
         let time = &self.time;
         let Some(status) = &self.status else {
             let error = self.error.as_deref().unwrap_or_default();
-            return writeln!(out, "{time}  no answer: {}", plain(error));
+            return writeln!(out, "{time}  no response: {}", plain(error));
         };
         let zone = |zone: &Zone| {
             let nodes =
@@ -186,7 +187,7 @@ mod tests {
         let mut out = Vec::new();
         line.table(&mut out).unwrap();
         let expected = "now  term 3  42 committed  a: ★1 ●2  b: ✕3 ○4  w: ●5  \
-                        silent: 4; sealed: 3; changes would stop without zone a\n";
+                        silent: 4; sealed: 3; writes would stop without zone a\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
@@ -201,7 +202,7 @@ mod tests {
         let mut out = Vec::new();
         line.table(&mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
-        assert!(text.contains("no answer: refused") && text.lines().count() == 1, "{text}");
+        assert!(text.contains("no response: refused") && text.lines().count() == 1, "{text}");
         let json = serde_json::to_value(&line).unwrap();
         assert!(json.get("error").is_some() && json.get("zones").is_none(), "{json}");
     }

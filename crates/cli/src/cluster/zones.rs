@@ -12,27 +12,29 @@ use crate::output::{Show, columns, show, time};
 /// Shows the zones and says which of them leads.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Zones {
-    /// Lists the zones: who answers there, where the lead is and belongs, and what each zone holds.
+    /// List zones with their reachable nodes, current and preferred leadership, and replication
+    /// state.
     List,
-    /// Takes the lead out of a zone before its machines are worked on; its nodes go on serving and voting.
+    /// Move leadership out of a zone before maintenance. The zone's nodes keep serving and voting.
     ///
-    /// Refused when the other zone could not take over. While the zone is drained its nodes lead only if nobody else
-    /// can, and clients call the other zone first.
+    /// Fails if the other zone cannot take over. Nodes in a drained zone become leader only if no
+    /// other node can, and clients prefer the other zone.
     Drain {
         /// The zone.
         zone: String,
     },
-    /// Takes a drain back.
+    /// Undo a zone drain.
     Undrain {
         /// The zone.
         zone: String,
     },
-    /// Keeps the leader in a zone while that is healthy.
+    /// Keep the leader in a zone while that zone is healthy.
     ///
-    /// The lead goes there once the zone was in sync, and a node of it ready to take over, for 30 seconds without a
-    /// break; twice as long, up to ten minutes, each time that it did not stay there.
+    /// Leadership moves once the zone has been in sync, with a node ready to take over, for 30
+    /// consecutive seconds. The delay doubles, up to ten minutes, each time leadership does not
+    /// stay there.
     Prefer {
-        /// The zone; `none` if the lead may stay where it is.
+        /// The zone, or `none` to clear the preference.
         zone: String,
     },
 }
@@ -127,19 +129,20 @@ impl Show for Drained {
         match self.lead_moved {
             true => writeln!(
                 out,
-                "zone {zone} is drained: node {leader_node_id} leads, and the zone's nodes serve who calls them"
+                "zone {zone} is drained: node {leader_node_id} leads, and the zone's nodes still \
+                 serve requests"
             )?,
             false => writeln!(
                 out,
-                "zone {zone} is marked as drained, and the lead is still there or nowhere: it goes as soon as a node \
-                 outside can take it; `twinkeep zone list` shows when"
+                "zone {zone} is marked as drained, but leadership has not moved yet; it moves as \
+                 soon as a node in another zone can take over. Check with `twinkeep zone list`"
             )?,
         }
-        writeln!(out, "\nwhile its machines are stopped:")?;
+        writeln!(out, "\nwhile the zone's hosts are stopped:")?;
         for risk in &self.at_risk {
             writeln!(out, "- {risk}")?;
         }
-        writeln!(out, "\n`twinkeep zone undrain {zone}` takes it back.")
+        writeln!(out, "\nUndo with `twinkeep zone undrain {zone}`.")
     }
 }
 
@@ -265,7 +268,7 @@ w     1 of 1   -       -          -        witness  -
         assert!(text.starts_with("zone a is drained: node 3 leads"), "{text}");
         assert!(text.contains("- one more\n") && text.contains("zone undrain a"), "{text}");
         drained.lead_moved = false;
-        assert!(table(&drained).contains("the lead is still there"), "{}", table(&drained));
+        assert!(table(&drained).contains("leadership has not moved yet"), "{}", table(&drained));
     }
 
     #[test]

@@ -14,28 +14,28 @@ use crate::output::{Show, columns, plain, said, show};
 /// Names clusters and switches between them.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Contexts {
-    /// Lists the contexts; `*` is the one that commands use.
+    /// List contexts. `*` marks the current context.
     List,
-    /// Makes a context the one that commands use; `dev` is the development cluster.
+    /// Switch the current context. `dev` is the development cluster.
     Use {
         /// The context.
         name: String,
     },
-    /// Shows a context, the one that commands use without a name.
+    /// Show a context, by default the current one.
     Show {
         /// The context.
         name: Option<String>,
     },
-    /// Makes a context or changes what is given of it, by --endpoint, --root, --certificate and
-    /// --private-key. The first one is used from then on.
+    /// Create or update a context from --endpoint, --root, --certificate and --private-key. The
+    /// first context becomes the current one.
     Set {
-        /// The context: 1 to 64 of a-z, 0-9, `-`, `_` and `.`.
+        /// The context name: 1 to 64 characters from a-z, 0-9, `-`, `_` and `.`.
         name: String,
-        /// The zone that this machine is in: its nodes are called first.
+        /// This machine's zone. Nodes in this zone are tried first.
         #[arg(long)]
         zone: Option<String>,
     },
-    /// Forgets a context. Its files stay where they are.
+    /// Remove a context. The files that it refers to are kept.
     Remove {
         /// The context.
         name: String,
@@ -84,11 +84,11 @@ fn select(context: &Context, name: &str) -> anyhow::Result<String> {
     if name != DEV {
         context.load(Some(name))?;
     } else if context.dev_layout()?.is_none() {
-        bail!("there is no development cluster here; `twinkeep dev up` makes one");
+        bail!("there is no development cluster here; create one with `twinkeep dev up`");
     }
     change(context, |edit| {
         edit.make_current(name);
-        Ok(format!("commands use context {name} now"))
+        Ok(format!("switched to context {name}"))
     })
 }
 
@@ -97,20 +97,18 @@ fn set(context: &Context, name: &str, zone: Option<String>) -> anyhow::Result<St
     let given = Config { zone, ..context.given() };
     let known = File::read_if_there(&context.file_path()?)?.contexts.contains_key(name);
     if !known && given.endpoints.is_empty() {
-        bail!("a new context needs a node to call: add `--endpoint ADDRESS:PORT`");
+        bail!("a new context needs an endpoint: add `--endpoint ADDRESS:PORT`");
     }
     change(context, |edit| {
         edit.set(name, &given)?;
         if edit.current().is_none() {
             edit.make_current(name);
-            return Ok(format!("context {name} is set, and commands use it now"));
+            return Ok(format!("context {name} is saved and is now the current context"));
         }
         Ok(match edit.current() == Some(name) {
-            true => format!("context {name} is set, and commands use it"),
+            true => format!("context {name} is saved and remains the current context"),
             false => {
-                format!(
-                    "context {name} is set; `twinkeep context use {name}` makes commands use it"
-                )
+                format!("context {name} is saved; switch to it with `twinkeep context use {name}`")
             }
         })
     })
@@ -122,9 +120,10 @@ fn remove(context: &Context, name: &str) -> anyhow::Result<String> {
         edit.remove(name)?;
         Ok(match was_current {
             true => format!(
-                "context {name} is forgotten, and none is used now; `twinkeep context use` takes another"
+                "context {name} is removed and there is no current context; select one with \
+                 `twinkeep context use`"
             ),
-            false => format!("context {name} is forgotten"),
+            false => format!("context {name} is removed"),
         })
     })
 }
@@ -140,7 +139,7 @@ fn change(
     let named = edit.named;
     edit.save()?;
     if named {
-        eprintln!("the cluster that {} had without a name is context default now", path.display());
+        eprintln!("the unnamed cluster in {} is now context default", path.display());
     }
     Ok(message)
 }

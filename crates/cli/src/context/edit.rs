@@ -28,8 +28,7 @@ impl Edit {
         let text = if path.exists() { input::text(path)? } else { String::new() };
         // The cause would quote the text.
         let document = text.parse::<DocumentMut>().ok();
-        let mut document =
-            document.with_context(|| format!("{} is not understood", path.display()))?;
+        let mut document = document.with_context(|| format!("cannot parse {}", path.display()))?;
         if named {
             let mut table = Table::new();
             for field in FIELDS {
@@ -56,7 +55,7 @@ impl Edit {
     /// Sets what is given of a context, making it if need be; the rest of it stays.
     pub(crate) fn set(&mut self, name: &str, given: &Config) -> anyhow::Result<()> {
         let entry = contexts(&mut self.document)?.entry(name).or_insert(Item::Table(Table::new()));
-        let table = entry.as_table_like_mut().context("a context is no table")?;
+        let table = entry.as_table_like_mut().context("a context must be a TOML table")?;
         if !given.endpoints.is_empty() {
             let endpoints: Array = given.endpoints.iter().map(inline).collect();
             table.insert("endpoints", value(endpoints));
@@ -73,7 +72,8 @@ impl Edit {
             let Some(path) = path else { continue };
             // Named on the command line, it is relative to where that was.
             let path = std::path::absolute(path)?;
-            let text = path.to_str().with_context(|| format!("{} is no text", path.display()))?;
+            let text =
+                path.to_str().with_context(|| format!("{} is not a text file", path.display()))?;
             table.insert(field, value(text));
         }
         Ok(())
@@ -93,7 +93,7 @@ impl Edit {
     /// Writes the file, whole or not at all, for its owner alone.
     pub(crate) fn save(self) -> anyhow::Result<()> {
         let text = self.document.to_string();
-        File::parse(&text).context("the change would leave a file that is not understood")?;
+        File::parse(&text).context("the change would make the file invalid")?;
         if let Some(folder) = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             crate::init::private_folder(folder)?;
         }
@@ -106,7 +106,7 @@ fn contexts(document: &mut DocumentMut) -> anyhow::Result<&mut dyn toml_edit::Ta
     // `[contexts]` alone says nothing: `[contexts.prod]` is enough.
     fresh.set_implicit(true);
     let entry = document.entry("contexts").or_insert(Item::Table(fresh));
-    entry.as_table_like_mut().context("`contexts` is no table")
+    entry.as_table_like_mut().context("`contexts` must be a TOML table")
 }
 
 fn inline(endpoint: &Endpoint) -> Value {

@@ -91,7 +91,7 @@ impl File {
         let text = input::text(path)
             .with_context(|| format!("cannot read {}", crate::output::shown(path)))?;
         let file = Self::parse(&text)
-            .with_context(|| format!("{} is not understood", crate::output::shown(path)))?;
+            .with_context(|| format!("cannot parse {}", crate::output::shown(path)))?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let contexts =
             file.contexts.into_iter().map(|(name, config)| (name, config.beside(folder)));
@@ -112,12 +112,12 @@ impl File {
         let others = zone.is_some() || root.is_some() || certificate.is_some();
         let Some(endpoints) = endpoints else {
             if others || private_key.is_some() {
-                bail!("`endpoints` is missing beside `root` and the others");
+                bail!("`endpoints` is required with `root` and the other top-level settings");
             }
             return Ok(Self { current: current_context, unnamed: false, contexts });
         };
         if !contexts.is_empty() || current_context.is_some() {
-            bail!("put the cluster at the top of the file under a name, `[contexts.{DEFAULT}]`");
+            bail!("move the top-level cluster settings into `[contexts.{DEFAULT}]`");
         }
         let config = Config { endpoints, zone, root, certificate, private_key };
         let contexts = BTreeMap::from([(DEFAULT.to_owned(), config)]);
@@ -130,7 +130,8 @@ impl File {
         self.contexts.remove(name).with_context(|| {
             let there = if names.is_empty() { "none".to_owned() } else { names };
             format!(
-                "there is no context `{name}` in {}; there is {there}. See `twinkeep context list`",
+                "there is no context `{name}` in {}; available: {there}. See `twinkeep context \
+                 list`",
                 path.display()
             )
         })
@@ -142,11 +143,12 @@ pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name.len() > NAME_LEN_MAX || !name.chars().all(allowed) {
         bail!(
-            "`{name}` is no name of a context: take 1 to {NAME_LEN_MAX} of a-z, 0-9, `-`, `_`, `.`"
+            "`{name}` is not a valid context name: use 1 to {NAME_LEN_MAX} characters from a-z, \
+             0-9, `-`, `_`, `.`"
         );
     }
     if name == DEV {
-        bail!("`{DEV}` is the development cluster; take another name");
+        bail!("`{DEV}` is reserved for the development cluster; choose another name");
     }
     Ok(())
 }
@@ -194,7 +196,7 @@ impl Endpoint {
             None => (None, text),
         };
         if zone.as_deref() == Some("") || !address.contains(':') {
-            return Err("write ADDRESS:PORT or ZONE=ADDRESS:PORT".to_owned());
+            return Err("expected ADDRESS:PORT or ZONE=ADDRESS:PORT".to_owned());
         }
         Ok(Self { zone, address: address.to_owned() })
     }

@@ -37,16 +37,16 @@ const DEV_CALLER: &str = "app";
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster and output")]
 pub(crate) struct Context {
-    /// Configuration file, instead of the development cluster or ~/.config/twinkeep/config.toml; without it the one that
-    /// $TWINKEEP_CONFIG names.
+    /// Configuration file to use instead of the development cluster or
+    /// ~/.config/twinkeep/config.toml. Default: $TWINKEEP_CONFIG.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The context to use instead of the current one, see `twinkeep context list`; without it the one that
-    /// $TWINKEEP_CONTEXT names.
+    /// Context to use instead of the current one; see `twinkeep context list`. Default:
+    /// $TWINKEEP_CONTEXT.
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<String>,
-    /// A node to call instead of the configured ones. Given once, no other node is called; may be given
-    /// several times.
+    /// Node to call instead of the configured endpoints. Can be repeated; if given once, no other
+    /// node is called.
     #[arg(
         long = "endpoint",
         global = true,
@@ -54,7 +54,7 @@ pub(crate) struct Context {
         value_parser = Endpoint::parse
     )]
     endpoints: Vec<Endpoint>,
-    /// Root certificates that endpoints are checked against, PEM.
+    /// Root certificates for verifying endpoints, in PEM.
     #[arg(long, global = true, value_name = "FILE")]
     root: Option<PathBuf>,
     /// The caller's certificate, PEM.
@@ -63,13 +63,13 @@ pub(crate) struct Context {
     /// The caller's private key, PEM.
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     private_key: Option<PathBuf>,
-    /// Who calls, in a development cluster: `app` or `admin`.
+    /// Caller identity in a development cluster: `app` or `admin`.
     #[arg(long = "as", id = "as", global = true, value_name = "CALLER")]
     caller: Option<String>,
-    /// Time for the call, retries included: up to a day.
+    /// Call timeout, including retries; at most one day.
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: Option<u64>,
-    /// How to print.
+    /// Output format.
     #[arg(long, global = true, value_enum, default_value_t)]
     output: Format,
 }
@@ -134,8 +134,9 @@ impl Context {
         let config = self.overlaid(self.load(self.context.as_deref())?.1);
         if config.endpoints.is_empty() {
             bail!(
-                "no cluster is configured: start one with `twinkeep dev up`, or name one with `twinkeep context set`, or \
-                 name a file with `--config`, or give `--endpoint`, `--root`, `--certificate` and `--private-key`"
+                "no cluster is configured: start one with `twinkeep dev up`, add one with \
+                 `twinkeep context set`, pass a file with `--config`, or pass `--endpoint`, \
+                 `--root`, `--certificate` and `--private-key`"
             );
         }
         let addresses: Vec<_> = config.endpoints.iter().map(|node| node.address.clone()).collect();
@@ -144,7 +145,9 @@ impl Context {
         let mut client = built.map_err(|error| not_built(error, &certificate))?;
         if let Some(address) = self.pinned() {
             // A client of one node learns of the leader and would call it too.
-            client = client.at(address).with_context(|| format!("`{address}` is no address"))?;
+            client = client
+                .at(address)
+                .with_context(|| format!("`{address}` is not a valid address"))?;
         }
         if let Some(seconds) = self.timeout {
             client = client.with_deadline(Duration::from_secs(seconds));
@@ -207,7 +210,10 @@ impl Context {
             None => Config::default(),
         };
         if self.caller.is_some() && !matches!(source, Some(Source::Dev(_))) {
-            bail!("`--as` is for a development cluster; another caller is another context");
+            bail!(
+                "`--as` applies only to a development cluster; use another context for another \
+                 caller"
+            );
         }
         Ok((source, config))
     }
@@ -219,7 +225,7 @@ impl Context {
         let layout = self.dev_layout()?;
         layout.map(Source::Dev).with_context(|| {
             format!(
-                "there is no development cluster in {}; `twinkeep dev up` makes one",
+                "there is no development cluster in {}; create one with `twinkeep dev up`",
                 dev_home().display()
             )
         })
@@ -235,7 +241,7 @@ impl Context {
             return match current {
                 Some(name) => Ok(Some(Source::Named(name))),
                 None => bail!(
-                    "no context of {} is in use: name one with `--context`",
+                    "{} has no current context; select one with `--context`",
                     self.file_path()?.display()
                 ),
             };
@@ -267,7 +273,7 @@ impl Context {
                 .filter(|home| !home.is_empty())
                 .map(|home| Path::new(&home).join(".config"))
         });
-        let folder = folder.context("$HOME is not set: name a file with `--config`")?;
+        let folder = folder.context("$HOME is not set; pass a file with `--config`")?;
         Ok(folder.join("twinkeep/config.toml"))
     }
 
@@ -336,8 +342,9 @@ impl Context {
 /// Says that a cluster is none that `twinkeep dev up` started here.
 fn not_development(named_by: &str, to_do: &str) -> anyhow::Error {
     anyhow::anyhow!(
-        "this stops processes, and does so to development clusters of this machine alone, not to a cluster that is named \
-         by {named_by}: start one with `twinkeep dev up`, then type `twinkeep --context dev {to_do}`"
+        "this command stops processes and works only on a local development cluster, not on the \
+         cluster selected by {named_by}; start one with `twinkeep dev up`, then run `twinkeep \
+         --context dev {to_do}`"
     )
 }
 
@@ -346,20 +353,20 @@ fn not_development(named_by: &str, to_do: &str) -> anyhow::Error {
 fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
     use CredentialError::Validity;
     let BuildError::Identity(Validity { not_before_unix, not_after_unix, now_unix }) = error else {
-        return anyhow::Error::from(error).context("cannot make a client");
+        return anyhow::Error::from(error).context("cannot create a client");
     };
     let (what, way_out) = match now_unix > not_after_unix {
         true => ("the caller's certificate has expired", NEW_CERTIFICATE),
         // Nobody issues certificates for later.
         false => (
             "the caller's certificate is not valid yet",
-            "is the clock of this machine right? `date -u` shows it",
+            "check this machine's clock with `date -u`",
         ),
     };
     let time = |unix: u64| time(unix.saturating_mul(1000));
     let (from, to, now) = (time(not_before_unix), time(not_after_unix), time(now_unix));
     let error = Error::Unauthenticated(format!(
-        "{} is valid from {from} to {to}, and now it is {now}",
+        "{} is valid from {from} to {to}, and the current time is {now}",
         certificate.display()
     ));
     anyhow::Error::from(error).context(Advice { what, way_out })
@@ -409,7 +416,7 @@ mod tests {
     fn own_certificate_that_is_not_valid_now_is_named_with_times_that_people_read() {
         for (now_unix, what, now, way_out) in [
             (1_800_000_001, "has expired", "2027-01-15T08:00:01Z", "issue-certificate"),
-            (1_799_989_999, "is not valid yet", "2027-01-15T05:13:19Z", "clock of this machine"),
+            (1_799_989_999, "is not valid yet", "2027-01-15T05:13:19Z", "this machine's clock"),
         ] {
             let (not_before_unix, not_after_unix) = (1_799_990_000, 1_800_000_000);
             let error = CredentialError::Validity { not_before_unix, not_after_unix, now_unix };
@@ -418,13 +425,13 @@ mod tests {
             assert!(matches!(error.downcast_ref(), Some(Error::Unauthenticated(_))), "{error:#}");
             let expected = format!(
                 "the caller's certificate {what}: prod/app.pem is valid from 2027-01-15T05:13:20Z to \
-                 2027-01-15T08:00:00Z, and now it is {now}"
+                 2027-01-15T08:00:00Z, and the current time is {now}"
             );
             assert_eq!(format!("{error:#}"), expected);
             let advice = error.downcast_ref::<Advice>().unwrap();
             assert!(advice.way_out.contains(way_out), "{}", advice.way_out);
         }
         let other = not_built(BuildError::NoEndpoint, Path::new(""));
-        assert!(format!("{other:#}").starts_with("cannot make a client: "), "{other:#}");
+        assert!(format!("{other:#}").starts_with("cannot create a client: "), "{other:#}");
     }
 }

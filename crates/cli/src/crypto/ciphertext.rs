@@ -16,16 +16,16 @@ pub(crate) struct Encrypt {
     /// The key.
     #[arg(long)]
     key: String,
-    /// Public words that the ciphertext is bound to: the same must be given to decrypt. They appear in the
-    /// audit log. May be given several times.
+    /// Encryption context, required again to decrypt. It is not secret and appears in the audit
+    /// log. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
-    /// The algorithm, for RSA keys; the key's default without it.
+    /// The algorithm, for RSA keys. Default: the key's default algorithm.
     #[arg(long, value_parser = v1::Algorithm::parse)]
     algorithm: Option<v1::Algorithm>,
-    /// Files to encrypt; standard input without them.
+    /// Files to encrypt. Default: standard input.
     files: Vec<PathBuf>,
-    /// Writes the ciphertext as base64 text.
+    /// Write the ciphertext as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
@@ -35,18 +35,18 @@ pub(crate) struct Encrypt {
 /// Decrypts ciphertexts.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Decrypt {
-    /// The key; needed for RSA alone, other ciphertexts name theirs.
+    /// The key. Required only for RSA; other ciphertexts identify their key.
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// The words that the ciphertext is bound to. May be given several times.
+    /// The encryption context that was used to encrypt. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
-    /// The algorithm, for RSA keys; the key's default without it.
+    /// The algorithm, for RSA keys. Default: the key's default algorithm.
     #[arg(long, value_parser = v1::Algorithm::parse)]
     algorithm: Option<v1::Algorithm>,
-    /// Files to decrypt; standard input without them.
+    /// Files to decrypt. Default: standard input.
     files: Vec<PathBuf>,
-    /// Reads the ciphertext as base64 text.
+    /// Read the ciphertext as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
@@ -59,18 +59,18 @@ pub(crate) struct ReEncrypt {
     /// The key to encrypt under.
     #[arg(long, value_name = "KEY")]
     to: String,
-    /// The key of the ciphertexts; needed for RSA alone, other ciphertexts name theirs.
+    /// The source key. Required only for RSA; other ciphertexts identify their key.
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     from: String,
-    /// The words that the ciphertext is bound to. May be given several times.
+    /// The encryption context that was used to encrypt. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
-    /// The words that the new ciphertext shall be bound to. May be given several times.
+    /// The encryption context for the new ciphertext. Can be repeated.
     #[arg(long = "to-encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     to_pairs: Vec<v1::ContextPair>,
-    /// Files with ciphertexts; standard input without them.
+    /// Ciphertext files. Default: standard input.
     files: Vec<PathBuf>,
-    /// Reads and writes ciphertexts as base64 text.
+    /// Read and write ciphertexts as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]

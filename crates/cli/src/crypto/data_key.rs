@@ -18,23 +18,23 @@ const COUNT_MAX: u16 = 1000;
 /// Makes data keys.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DataKey {
-    /// The key to encrypt the data keys under; of spec AES_256.
+    /// The AES_256 key that encrypts the data keys.
     #[arg(long)]
     key: String,
-    /// How long the data keys shall be, in bytes; at most 1024.
+    /// Data key length in bytes, at most 1024.
     #[arg(long, value_name = "BYTES", default_value_t = 32)]
     length: u32,
-    /// How many to make.
+    /// Number of data keys to generate.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(COUNT_MAX)))]
     count: u16,
-    /// File for the data key in clear, mode 0600; for several a folder. Without it, it stays in the service,
-    /// and `twinkeep crypto decrypt` shows it later.
+    /// File for the plaintext data key, mode 0600; a directory for several. If omitted, the service
+    /// does not return the plaintext; get it later with `twinkeep crypto decrypt`.
     #[arg(long, value_name = "FILE|FOLDER")]
     plaintext_out: Option<PathBuf>,
-    /// Public words that the encrypted form is bound to. May be given several times.
+    /// Encryption context for the encrypted data key; not secret. Can be repeated.
     #[arg(long = "encryption-context", value_name = "KEY=VALUE", value_parser = pair)]
     pairs: Vec<v1::ContextPair>,
-    /// Writes the encrypted form as base64 text.
+    /// Write the encrypted data key as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
@@ -70,7 +70,8 @@ impl DataKey {
         let clear: Vec<_> = clear.collect();
         ensure!(
             !clear.iter().any(|file| encrypted.contains(&resolved(file))),
-            "--out and --plaintext-out name the same file; the encrypted form needs one of its own"
+            "--out and --plaintext-out are the same file; use a separate file for the encrypted \
+             data key"
         );
         if self.out.force { Ok(()) } else { absent(&clear) }
     }

@@ -34,7 +34,8 @@ pub(super) fn messages(files: Vec<PathBuf>) -> anyhow::Result<Vec<Input>> {
         let bytes = read(path, MESSAGE_MAX)?;
         ensure!(
             bytes.len() <= MESSAGE_MAX,
-            "{} holds more than {} KiB; for larger files there are `twinkeep encrypt`, and `--digest` to sign",
+            "{} is larger than {} KiB; for larger files use `twinkeep encrypt`, or `--digest` to \
+             sign",
             name(path),
             MESSAGE_MAX >> 10
         );
@@ -48,7 +49,8 @@ pub(super) fn ciphertexts(files: Vec<PathBuf>, base64: bool) -> anyhow::Result<V
         let bytes = read(path, CIPHERTEXT_MAX)?;
         ensure!(
             !bytes.first_chunk::<8>().is_some_and(|head| begins_file(head)),
-            "{} is a file that `twinkeep encrypt` wrote, not a bare ciphertext: use `twinkeep decrypt`",
+            "{} was written by `twinkeep encrypt` and is not a raw ciphertext; use `twinkeep \
+             decrypt`",
             name(path)
         );
         binary(path, &bytes, "ciphertext", CIPHERTEXT_MAX, base64)
@@ -90,7 +92,7 @@ fn all(
 ) -> anyhow::Result<Vec<Input>> {
     let files = if files.is_empty() { vec![PathBuf::from("-")] } else { files };
     if files.iter().filter(|file| is_stdin(file)).count() > 1 {
-        bail!("standard input, `-`, can be read once");
+        bail!("standard input, `-`, can be read only once");
     }
     files.into_iter().map(|name| Ok(Input { bytes: read(&name)?, name })).collect()
 }
@@ -118,7 +120,7 @@ fn binary(
     /// Shorter binary input could be base64 by chance.
     const TELLING_LEN: usize = 32;
     let name = name(path);
-    ensure!(bytes.len() <= max, "{name} holds more than {} KiB, too much for a {what}", max >> 10);
+    ensure!(bytes.len() <= max, "{name} is larger than {} KiB, too large for a {what}", max >> 10);
     if base64 {
         return decode(bytes).with_context(|| format!("{name} is not base64")).map(Bytes::from);
     }
@@ -163,7 +165,7 @@ pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
         b'_' => b'/',
         c => *c,
     });
-    ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("leave `--base64` out for binary input")
+    ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("omit `--base64` for binary input")
 }
 
 /// Returns a file's name with one more ending: `report.pdf` has its signature in `report.pdf.sig`.
@@ -177,7 +179,9 @@ pub(super) fn beside(file: &Path, ending: &str) -> PathBuf {
 /// Reads a pair of an encryption context.
 pub(crate) fn pair(text: &str) -> Result<v1::ContextPair, String> {
     let Some((key, value)) = text.split_once('=').filter(|(key, _)| !key.is_empty()) else {
-        return Err("write KEY=VALUE, for example --encryption-context table=customers".to_owned());
+        return Err(
+            "expected KEY=VALUE, for example --encryption-context table=customers".to_owned()
+        );
     };
     if value.split_once(',').is_some_and(|(_, rest)| rest.contains('=')) {
         eprintln!(
@@ -201,7 +205,7 @@ mod tests {
         assert_eq!(messages(vec![path.clone()]).unwrap()[0].bytes.len(), MESSAGE_MAX);
         std::fs::write(&path, vec![7; MESSAGE_MAX + 1]).unwrap();
         let error = messages(vec![path]).map(drop).unwrap_err().to_string();
-        assert!(error.contains("more than 64 KiB") && error.contains("--digest"), "{error}");
+        assert!(error.contains("larger than 64 KiB") && error.contains("--digest"), "{error}");
     }
 
     #[test]
@@ -215,7 +219,7 @@ mod tests {
         assert_eq!(decode(b"-_-_").unwrap(), decode(b"+/+/").unwrap());
         std::fs::write(&path, [0xce, 1, 1]).unwrap();
         let error = format!("{:#}", signature(&path, "MAC", true).unwrap_err());
-        assert!(error.contains("input is not base64: leave `--base64` out"), "{error}");
+        assert!(error.contains("input is not base64: omit `--base64`"), "{error}");
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub(super) async fn each<I: Item>(client: &Client, items: Vec<I>) -> Vec<Result<
 fn as_many<A>(answers: Vec<A>, count: usize) -> Result<Vec<A>, Error> {
     if answers.len() != count {
         let outcome = Outcome::NotDone;
-        let text = format!("the answer holds {} results for {count} items", answers.len());
+        let text = format!("the response has {} results for {count} items", answers.len());
         return Err(Error::Internal { message: text, outcome });
     }
     Ok(answers)

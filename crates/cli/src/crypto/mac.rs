@@ -20,9 +20,9 @@ pub(crate) struct Mac {
     /// The key.
     #[arg(long)]
     key: String,
-    /// Files to make a code of; standard input without them.
+    /// Files to authenticate. Default: standard input.
     files: Vec<PathBuf>,
-    /// Writes the code as base64 text.
+    /// Write the MAC as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
@@ -35,12 +35,13 @@ pub(crate) struct VerifyMac {
     /// The key.
     #[arg(long)]
     key: String,
-    /// Files that a code was made of; standard input without them.
+    /// Files to verify. Default: standard input.
     files: Vec<PathBuf>,
-    /// File with the code; without it FILE.mac for each FILE.
+    /// File with the MAC. Default: FILE.mac for each FILE.
     #[arg(long, value_name = "FILE")]
     mac: Option<PathBuf>,
-    /// The version that made the code, as `twinkeep key describe` shows it; the primary one without it.
+    /// The key version that generated the MAC, from `twinkeep key describe`. Default: the primary
+    /// version.
     #[arg(
         long = "key-version",
         value_name = "VERSION",
@@ -48,7 +49,7 @@ pub(crate) struct VerifyMac {
         hide_default_value = true
     )]
     version: String,
-    /// Reads the code as base64 text.
+    /// Read the MAC as base64.
     #[arg(long)]
     base64: bool,
 }
@@ -80,10 +81,10 @@ impl VerifyMac {
     /// Verifies and says which codes are right.
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         if self.mac.is_none() && self.files.is_empty() {
-            bail!("for standard input, name the code's file with `--mac`");
+            bail!("pass the MAC file with `--mac` when reading standard input");
         }
         if self.mac.is_some() && self.files.len() > 1 {
-            bail!("one code is of one file: leave `--mac` out, and FILE.mac is read for each");
+            bail!("`--mac` applies to a single file; omit it to read FILE.mac for each FILE");
         }
         let inputs = input::messages(self.files)?;
         let request = |input: &Input| {

@@ -21,27 +21,27 @@ use crate::context::Context;
 /// Uses keys: encrypts, signs, makes codes, data keys and random bytes.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Crypto {
-    /// Encrypts messages of up to 64 KiB each inside the service.
+    /// Encrypt messages of up to 64 KiB each in the service.
     Encrypt(ciphertext::Encrypt),
-    /// Decrypts ciphertexts inside the service.
+    /// Decrypt ciphertexts in the service.
     Decrypt(ciphertext::Decrypt),
-    /// Moves ciphertexts to another key; the plaintext stays inside the service.
+    /// Re-encrypt ciphertexts under another key. The plaintext never leaves the service.
     ReEncrypt(ciphertext::ReEncrypt),
-    /// Makes data keys: the encrypted form to store and, if asked for, the one to use.
+    /// Generate data keys, encrypted and optionally in plaintext.
     DataKey(data_key::DataKey),
     DataKeyPair(key_pair::DataKeyPair),
     ExportDataKey(export::ExportDataKey),
-    /// Signs messages of up to 64 KiB each, or digests.
+    /// Sign digests, or messages of up to 64 KiB each.
     Sign(sign::Sign),
-    /// Verifies signatures; ends with 1 if one is wrong.
+    /// Verify signatures. Exits with 1 if any is invalid.
     Verify(sign::Verify),
-    /// Makes message authentication codes.
+    /// Generate message authentication codes (MACs).
     Mac(mac::Mac),
-    /// Verifies message authentication codes; ends with 1 if one is wrong.
+    /// Verify MACs. Exits with 1 if any is invalid.
     VerifyMac(mac::VerifyMac),
-    /// Prints the public halves of asymmetric keys as PEM.
+    /// Print the public keys of asymmetric keys as PEM.
     PublicKey(public_key::PublicKey),
-    /// Draws random bytes.
+    /// Generate random bytes.
     Random(random::Random),
 }
 

@@ -21,10 +21,10 @@ use crate::output::{Show, columns, is_stream, named_file, plain, print, replace,
 /// Where bytes go.
 #[derive(Debug, clap::Args)]
 pub(super) struct Out {
-    /// File to write instead of standard output (`-`); for several results a folder.
+    /// Output file instead of standard output (`-`); a directory for several results.
     #[arg(short = 'o', long = "out", value_name = "FILE|FOLDER")]
     path: Option<PathBuf>,
-    /// Replaces files that are there already.
+    /// Overwrite existing files.
     #[arg(long)]
     pub(super) force: bool,
 }
@@ -51,7 +51,7 @@ impl Clear {
             // An older one would be taken for that of the new encrypted form. It may not be there.
             std::fs::remove_file(&self.file).ok();
         }
-        written.context("the data key in clear")
+        written.context("the plaintext data key")
     }
 }
 
@@ -174,7 +174,10 @@ impl Out {
         if self.path().is_some() {
             let names: HashSet<_> = inputs.iter().map(|input| input.file_name()).collect();
             if names.len() < inputs.len() {
-                bail!("several inputs have the same name; call for each, with a folder of its own");
+                bail!(
+                    "several inputs have the same name; run the command for each, with separate \
+                     output directories"
+                );
             }
             let files = inputs.iter().filter_map(|input| self.file(input, kind, inputs.len()));
             return if self.force { Ok(()) } else { absent(&files.collect::<Vec<_>>()) };
@@ -182,7 +185,9 @@ impl Out {
         let what = kind.what;
         if context.format().is_document() {
             if kind.secret {
-                bail!("a document holds no {what}: add `-o` with where it shall go");
+                bail!(
+                    "JSON and YAML output never includes the {what}: add `-o` with an output path"
+                );
             }
         } else if inputs.len() > 1 && !kind.text && !kind.base64 {
             bail!("several results: add `-o FOLDER`, `--base64`, or `--output json`");
@@ -202,7 +207,7 @@ impl Out {
         let count = results.len();
         if let Some(folder) = self.path().filter(|_| count > 1) {
             std::fs::create_dir_all(folder)
-                .with_context(|| format!("cannot make {}", folder.display()))?;
+                .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         let document = context.format().is_document();
         let (mut rows, mut failed) = (Vec::new(), Vec::new());
@@ -287,7 +292,8 @@ impl Out {
 pub(super) fn absent(files: &[PathBuf]) -> anyhow::Result<()> {
     match files.iter().find(|file| file.symlink_metadata().is_ok() && !is_stream(file)) {
         Some(file) => bail!(
-            "{} is there already, and whatever it is for is lost with it: name another file, or add --force",
+            "{} already exists, and overwriting it may make data unrecoverable; choose another \
+             file, or add --force",
             shown(file)
         ),
         None => Ok(()),
@@ -314,9 +320,10 @@ pub(super) fn verdicts(
         _ => show(context.format(), &Rows { results: rows })?,
     }
     match failed {
-        Some(error) => Err(anyhow::Error::from(error).context("not all were verified")),
+        Some(error) => Err(anyhow::Error::from(error).context("some items could not be verified")),
         None if wrong > 0 => bail!(
-            "{wrong} of {count} are wrong: another message, key, version or algorithm, or a forgery"
+            "{wrong} of {count} failed verification: wrong message, key, version or algorithm, or \
+             a forgery"
         ),
         None => Ok(()),
     }
@@ -334,7 +341,7 @@ mod tests {
         std::fs::write(&old, "").unwrap();
         let refused = absent(&[new, old]).unwrap_err().to_string();
         assert!(
-            refused.contains("/old is there already") && refused.contains("--force"),
+            refused.contains("/old already exists") && refused.contains("--force"),
             "{refused}"
         );
     }

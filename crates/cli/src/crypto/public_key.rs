@@ -19,7 +19,7 @@ pub(crate) struct PublicKey {
     /// The keys.
     #[arg(required = true)]
     keys: Vec<String>,
-    /// The version, as `twinkeep key describe` shows it; the primary one without it.
+    /// The key version, from `twinkeep key describe`. Default: the primary version.
     #[arg(
         long = "key-version",
         value_name = "VERSION",

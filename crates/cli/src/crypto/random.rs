@@ -16,10 +16,10 @@ const LENGTH_MAX: i64 = 16 << 20;
 /// Draws random bytes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Random {
-    /// How many bytes.
+    /// Number of bytes.
     #[arg(value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=LENGTH_MAX))]
     length: u32,
-    /// Writes base64 text.
+    /// Write the output as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]

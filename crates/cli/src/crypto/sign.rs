@@ -20,12 +20,12 @@ const ENDING: &str = "sig";
 pub(crate) struct Sign {
     #[command(flatten)]
     how: How,
-    /// Files to sign; standard input without them.
+    /// Files to sign. Default: standard input.
     files: Vec<PathBuf>,
     /// Normalize an EC_P256K1 signature to low S, as Bitcoin and Ethereum require.
     #[arg(long)]
     low_s: bool,
-    /// Writes the signature as base64 text.
+    /// Write the signature as base64.
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
@@ -37,12 +37,12 @@ pub(crate) struct Sign {
 pub(crate) struct Verify {
     #[command(flatten)]
     how: How,
-    /// Files that were signed; standard input without them.
+    /// The signed files. Default: standard input.
     files: Vec<PathBuf>,
-    /// File with the signature; without it FILE.sig for each FILE.
+    /// File with the signature. Default: FILE.sig for each FILE.
     #[arg(long, value_name = "FILE")]
     signature: Option<PathBuf>,
-    /// The version that signed, as `twinkeep key describe` shows it; the primary one without it.
+    /// The key version that signed, from `twinkeep key describe`. Default: the primary version.
     #[arg(
         long = "key-version",
         value_name = "VERSION",
@@ -50,7 +50,7 @@ pub(crate) struct Verify {
         hide_default_value = true
     )]
     version: String,
-    /// Reads the signature as base64 text.
+    /// Read the signature as base64.
     #[arg(long)]
     base64: bool,
 }
@@ -61,10 +61,11 @@ struct How {
     /// The key.
     #[arg(long)]
     key: String,
-    /// The algorithm; the key's default without it.
+    /// The algorithm. Default: the key's default algorithm.
     #[arg(long, value_parser = v1::Algorithm::parse)]
     algorithm: Option<v1::Algorithm>,
-    /// The files hold digests, made with the algorithm's hash function, in place of messages.
+    /// Treat the files as digests, computed with the algorithm's hash function, instead of
+    /// messages.
     #[arg(long)]
     digest: bool,
 }
@@ -123,12 +124,10 @@ impl Verify {
     /// Verifies and says which signatures are right.
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         if self.signature.is_none() && self.files.is_empty() {
-            bail!("for standard input, name the signature's file with `--signature`");
+            bail!("pass the signature file with `--signature` when reading standard input");
         }
         if self.signature.is_some() && self.files.len() > 1 {
-            bail!(
-                "one signature is of one file: leave `--signature` out, and FILE.sig is read for each"
-            );
+            bail!("`--signature` applies to a single file; omit it to read FILE.sig for each FILE");
         }
         let inputs = input::messages(self.files)?;
         let request = |input: &Input| {

@@ -57,7 +57,7 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
     ensure!(plaintext == file, "the decrypted file differs from the original");
     eprintln!("the file, decrypted through zone b, is identical");
 
-    eprintln!("zone a comes back");
+    eprintln!("restarting zone a");
     lost.restore()?;
     up::wait_until_all_serve(&layout).await?;
     let report = figures(&calls_a, &calls_b, first_write, &writes);
@@ -84,7 +84,7 @@ pub(crate) async fn demo(home: &Path, format: Format) -> anyhow::Result<()> {
     match load::clean_up(&b, &instance_id, DESCRIPTION).await {
         Ok(left) => eprintln!("the {left} keys that were created are disabled again"),
         Err(error) => {
-            eprintln!("the keys that were created stay, until the next demonstration: {error:#}");
+            eprintln!("the created keys remain enabled until the next demo: {error:#}");
         }
     }
     ensure!(!has_failed, "a call failed; see above");

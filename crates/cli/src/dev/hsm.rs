@@ -30,10 +30,10 @@ const ZONES: [&str; 2] = ["a", "b"];
 
 /// Makes the token and the instance, as far as they are not there, and connects them. Returns the instance's id.
 pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<String> {
-    progress("SoftHSM is prepared, and a hardware instance connected to it");
+    progress("preparing SoftHSM and connecting a hardware instance");
     let folder = &layout.path("hsm");
     if !folder.join("password").exists() {
-        prepare(folder).context("SoftHSM was not prepared")?;
+        prepare(folder).context("cannot prepare SoftHSM")?;
     }
     let mut instance =
         crate::instance::all(admin).await?.into_iter().find(|one| one.name == INSTANCE);
@@ -44,7 +44,7 @@ pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<
             .await?
             .instance;
     }
-    let instance_id = instance.context("the answer names no instance")?.instance_id;
+    let instance_id = instance.context("the response has no instance")?.instance_id;
     let zone = |zone: &str| v1::HsmZone {
         zone: zone.to_owned(),
         endpoints: vec![format!("hsm-{zone}")],
@@ -69,7 +69,8 @@ pub(super) async fn wait_until_served(layout: &Layout, admin: &Client) -> anyhow
             .is_whole()
     {
         progress(&format!(
-            "the HSM is disconnected, or does not serve every node: `twinkeep instance hsm status {INSTANCE}` says which"
+            "the HSM is disconnected or not available on every node; see `twinkeep instance hsm \
+             status {INSTANCE}`"
         ));
     }
     Ok(())
@@ -77,8 +78,9 @@ pub(super) async fn wait_until_served(layout: &Layout, admin: &Client) -> anyhow
 
 fn prepare(folder: &Path) -> anyhow::Result<()> {
     let library = LIBRARIES.into_iter().find(|library| Path::new(library).exists());
-    let library = library
-        .context("it is not installed: `scripts/setup hsm` does that, or the package softhsm2")?;
+    let library = library.context(
+        "SoftHSM is not installed; run `scripts/setup hsm`, or install the package softhsm2",
+    )?;
     let domain = folder.join("security-domain.pem");
     fs::create_dir_all(folder.join("store"))?;
     fs::write(&domain, security_domain()?)?;
@@ -114,7 +116,7 @@ fn make_token(library: &str, config: &Path, password: &str) -> anyhow::Result<()
         tool.args(["--module", library, "--so-pin", "env:PIN"]).args(step.split(' '));
         let ended = tool.env("SOFTHSM2_CONF", config).env("PIN", password).output();
         let ended = ended.context(
-            "pkcs11-tool is not installed: `scripts/setup hsm` does that, or the package opensc",
+            "pkcs11-tool is not installed; run `scripts/setup hsm`, or install the package opensc",
         )?;
         ensure!(ended.status.success(), "pkcs11-tool: {}", String::from_utf8_lossy(&ended.stderr));
     }

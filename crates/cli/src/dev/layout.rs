@@ -38,42 +38,43 @@ pub(crate) struct Layout {
 #[derive(Debug, Clone, clap::Args, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Settings {
-    /// Voters in zone a, in zone b, and 1 for a witness in a third place, for a cluster that is made now: 2+2+1, 1+1+1,
-    /// 3+3+1. Two numbers that differ, such as 2+1, make a cluster of two places alone: the loss of the zone with more
-    /// voters then stops changes until an operator recovers it. Without it: 2+2+1.
+    /// Topology of a new cluster: voters in zone a, voters in zone b, and 1 for a witness at a
+    /// third site, such as 2+2+1, 1+1+1 or 3+3+1. Two unequal numbers, such as 2+1, create a
+    /// two-site cluster: losing the zone with more voters then stops writes until an operator
+    /// recovers the cluster. Default: 2+2+1.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Topology>,
-    /// Where the first instance keeps its keys. `hsm` prepares SoftHSM, and adds a hardware instance to a cluster that has none.
+    /// Key backend of the first instance. `hsm` prepares SoftHSM and adds a hardware instance if
+    /// the cluster has none.
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip)]
     pub(super) backend: Backend,
-    /// Log entries between two snapshots, for a cluster that is made now.
+    /// Log entries between snapshots. New clusters only.
     #[arg(long, default_value_t = Settings::default().snapshot_every)]
     snapshot_every: u64,
-    /// What its nodes say in their messages, for a cluster that is made now: a filter as in `log.filter`.
+    /// Node log filter, as in `log.filter`. New clusters only.
     #[arg(long)]
     log_filter: Option<String>,
-    /// Where its nodes send traces, for a cluster that is made now: as `tracing.otlp-endpoint`. Every call is
-    /// traced then.
+    /// Trace collector, as in `tracing.otlp-endpoint`; every call is traced. New clusters only.
     #[arg(long)]
     otlp_endpoint: Option<String>,
-    /// Length of freshness leases in milliseconds, for a cluster that is made now: as of `init`.
+    /// Freshness lease in milliseconds, as in `init`. New clusters only.
     #[arg(long, default_value_t = Settings::default().freshness_lease_ms)]
     #[serde(default)]
     freshness_lease_ms: u32,
-    /// The version that a cluster that is made now behaves as: as of `init`.
+    /// Cluster version, as in `init`. New clusters only.
     #[arg(long, hide = true, default_value_t = 0)]
     #[serde(default)]
     cluster_version: u32,
-    /// How long a preferred zone has to be steady before the lead goes back to it, in milliseconds, for a cluster that
-    /// is made now: as `leadership.fail-back-after`.
+    /// Milliseconds that a preferred zone must be stable before leadership moves back, as in
+    /// `leadership.fail-back-after`. New clusters only.
     #[arg(long, default_value_t = Settings::default().fail_back_after_ms)]
     #[serde(default = "fail_back_after_ms")]
     fail_back_after_ms: u32,
-    /// Beginning of the names of the network namespaces that its nodes run in, for a cluster that is made now: `n` for
-    /// `n-a`, `n-b` and `n-w`, with the addresses 10.66.1.0/24, 10.66.2.0/24 and 10.66.3.0/24. They must be there, and
-    /// be reached from where this runs.
+    /// Name prefix of the nodes' network namespaces: `n` for `n-a`, `n-b` and `n-w`, with the
+    /// subnets 10.66.1.0/24, 10.66.2.0/24 and 10.66.3.0/24. The namespaces must exist and be
+    /// reachable from this process. New clusters only.
     #[arg(long, hide = true, value_name = "BEGINNING")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     namespaces: Option<String>,
@@ -185,8 +186,8 @@ impl Layout {
         let (has, home) = (self.settings.topology(), self.home.display());
         match asked.topology {
             Some(asked) if asked != has => bail!(
-                "--topology: the cluster in {home} is {has} and stays so: leave it out to start that one, or make one of \
-                 {asked} in another folder (--home)"
+                "--topology: the cluster in {home} is {has} and cannot be changed; omit the flag \
+                 to start it, or create a {asked} cluster in another directory (--home)"
             ),
             _ => Ok(()),
         }
@@ -201,7 +202,8 @@ impl Layout {
         let nodes = nodes
             .map(|(name, zone, net, host)| node(&name, zone, settings.address(net, host), ports));
         let nodes = nodes.collect();
-        std::fs::create_dir_all(home).with_context(|| format!("cannot make {}", home.display()))?;
+        std::fs::create_dir_all(home)
+            .with_context(|| format!("cannot create {}", home.display()))?;
         let layout = Self { home: home.to_owned(), settings, nodes, removed: Vec::new() };
         layout.save()?;
         Ok((layout, held))
@@ -210,16 +212,17 @@ impl Layout {
     /// Describes one more data node of a zone, on the address behind the last one there.
     pub(crate) fn beside(&self, name: &str, zone: &str) -> anyhow::Result<DevNode> {
         if self.removed.iter().any(|node| node.name == name) {
-            bail!("a node {name} was removed, and no name is given twice; take another");
+            bail!("node {name} was removed, and names are not reused; choose another name");
         }
         if self.nodes.iter().any(|node| node.name == name) {
-            bail!("there is a node {name} already");
+            bail!("node {name} already exists");
         }
         self.zone(zone)?;
         let all = self.nodes.iter().chain(&self.removed);
         let beside = all.filter(|node| node.zone == zone && !node.witness);
         let last = beside.max_by_key(|node| node.client_address);
-        let last = last.with_context(|| format!("zone {zone} has no data nodes; name a or b"))?;
+        let last =
+            last.with_context(|| format!("zone {zone} has no data nodes; specify a or b"))?;
         let (mut client, mut peer) = (last.client_address, last.peer_address);
         let (mut metrics, mut https) = (last.metrics_address, last.https_address);
         let std::net::IpAddr::V4(ip) = client.ip() else {
@@ -286,7 +289,7 @@ impl Layout {
     pub(crate) fn zone(&self, zone: &str) -> anyhow::Result<Vec<&DevNode>> {
         let nodes: Vec<_> = self.nodes.iter().filter(|node| node.zone == zone).collect();
         if nodes.is_empty() {
-            bail!("there is no zone `{zone}`; there are a, b and w");
+            bail!("there is no zone `{zone}`; the zones are a, b and w");
         }
         Ok(nodes)
     }
@@ -434,7 +437,10 @@ fn free_ports() -> anyhow::Result<([u16; 4], Held)> {
             return Ok((ports, held));
         }
     }
-    bail!("no four consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop what listens there")
+    bail!(
+        "no four consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop the processes that \
+         listen there"
+    )
 }
 
 /// Holds four ports, if they are free.
@@ -487,7 +493,7 @@ mod tests {
         made.check_topology(&asked("1+1+1")).unwrap();
         made.check_topology(&Settings::default()).unwrap();
         let refused = made.check_topology(&asked("2+2+1")).unwrap_err().to_string();
-        assert!(refused.contains("is 1+1+1 and stays so"), "{refused}");
+        assert!(refused.contains("is 1+1+1 and cannot be changed"), "{refused}");
     }
 
     #[test]

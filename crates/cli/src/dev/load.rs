@@ -119,7 +119,7 @@ impl Application {
     /// Ends it, waits for all answers and returns all calls in the order in which they were due.
     pub(crate) async fn stop(self) -> anyhow::Result<Vec<Call>> {
         drop(self.stop);
-        let mut calls = self.task.await.context("an application has ended by itself")?;
+        let mut calls = self.task.await.context("an application exited unexpectedly")?;
         calls.sort_unstable_by_key(|call| call.due);
         Ok(calls)
     }
@@ -171,7 +171,10 @@ impl Work {
 
     async fn decrypt(&self) -> anyhow::Result<()> {
         let plaintext = decrypt(&self.client, self.ciphertext.clone()).await?;
-        ensure!(plaintext[..] == PLAINTEXT[..], "another plaintext came back");
+        ensure!(
+            plaintext[..] == PLAINTEXT[..],
+            "the decrypted plaintext differs from the original"
+        );
         Ok(())
     }
 }
@@ -196,7 +199,7 @@ impl Writer {
     /// Ends it after the write that is open.
     pub(crate) async fn stop(self) -> anyhow::Result<Vec<Write>> {
         drop(self.stop);
-        self.task.await.context("the writer has ended by itself")
+        self.task.await.context("the writer exited unexpectedly")
     }
 }
 
@@ -232,7 +235,7 @@ async fn write(
 
 async fn used(client: &Client, answer: v1::CreateKeyResponse) -> Result<Made, String> {
     let (durability, state_index) = (answer.durability(), answer.state_index);
-    let key_id = answer.key.ok_or("the answer has no key")?.key_id;
+    let key_id = answer.key.ok_or("the response has no key")?.key_id;
     let ciphertext = encrypt(client, &key_id, Bytes::from_static(FIRST_USE)).await;
     let ciphertext = ciphertext.map_err(|error| format!("the new key cannot be used: {error:#}"));
     Ok(Made { key_id, durability, state_index, ciphertext })
@@ -245,7 +248,7 @@ pub(crate) async fn still_works(client: &Client, made: &Made) -> anyhow::Result<
         Err(_) => encrypt(client, &made.key_id, Bytes::from_static(FIRST_USE)).await?,
     };
     let plaintext = decrypt(client, ciphertext).await?;
-    ensure!(plaintext == FIRST_USE, "another plaintext came back");
+    ensure!(plaintext == FIRST_USE, "the decrypted plaintext differs from the original");
     Ok(())
 }
 

@@ -12,9 +12,9 @@ use super::{process, up};
 /// How a zone is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum How {
-    /// Its processes are killed (SIGKILL): their connections break at once.
+    /// Kill the zone's processes (SIGKILL); connections break immediately.
     Kill,
-    /// Its processes are stopped (SIGSTOP): they answer nothing and nobody is told.
+    /// Pause the zone's processes (SIGSTOP); connections stay open but unresponsive.
     Silent,
 }
 
@@ -74,7 +74,7 @@ impl<'l> Lost<'l> {
             };
             // One that was stopped goes on by this.
             let started = killed.and_then(|()| process::start(self.layout, node));
-            let started = started.with_context(|| format!("node {} does not start", node.name));
+            let started = started.with_context(|| format!("node {} failed to start", node.name));
             outcome = outcome.and(started);
         }
         outcome
@@ -87,7 +87,7 @@ impl Drop for Lost<'_> {
             return;
         }
         if let Err(error) = self.bring_back() {
-            eprintln!("twinkeep: zone {} is not brought back: {error:#}", self.zone);
+            eprintln!("twinkeep: cannot restore zone {}: {error:#}", self.zone);
         }
     }
 }
@@ -100,7 +100,7 @@ pub(crate) async fn leader(layout: &Layout) -> anyhow::Result<&DevNode> {
     let member = members.into_iter().find(|member| member.node_id == id);
     let address = member.and_then(|member| member.placement).map(|place| place.peer_address);
     let leader = layout.nodes().iter().find(|node| Some(node.peer_address.to_string()) == address);
-    leader.context("no node of this cluster leads")
+    leader.context("the cluster has no leader")
 }
 
 /// Restarts of leaders, until one in the wanted zone leads.
@@ -116,10 +116,10 @@ pub(crate) async fn lead_from(layout: &Layout, zone: &str) -> anyhow::Result<()>
             eprintln!("node {} in zone {zone} leads", leader.name);
             return Ok(());
         }
-        eprintln!("node {} leads; it restarts, so that the lead moves", leader.name);
+        eprintln!("node {} leads; restarting it to move leadership", leader.name);
         process::stop(layout, leader, Signal::TERM)?;
         process::start(layout, leader)?;
         up::wait_until_all_serve(layout).await?;
     }
-    bail!("the lead did not move into zone {zone}");
+    bail!("leadership did not move to zone {zone}");
 }

@@ -24,7 +24,7 @@ use view::{Processes, Ready};
 /// A cluster of five processes on this machine, for trying things out.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Dev {
-    /// Folder of the cluster.
+    /// The cluster's directory.
     #[arg(long, env = "TWINKEEP_HOME", default_value = ".dev", global = true)]
     home: PathBuf,
     #[command(subcommand)]
@@ -33,41 +33,41 @@ pub(crate) struct Dev {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Starts the cluster; makes it first if there is none.
+    /// Start the cluster, creating it if necessary.
     Up(Settings),
-    /// Stops the cluster; it keeps its keys.
+    /// Stop the cluster. Keys are kept.
     Down,
-    /// Shows which processes run.
+    /// Show which processes are running.
     Status,
-    /// Kills all nodes of a zone, as a power cut would.
+    /// Kill all nodes in a zone, simulating a power failure.
     KillZone {
         /// `a`, `b` or `w`.
         zone: String,
     },
-    /// Starts the nodes of a zone again.
+    /// Restart the nodes in a zone.
     StartZone {
         /// `a`, `b` or `w`.
         zone: String,
     },
-    /// Kills one node.
+    /// Kill one node.
     KillNode {
         /// `a1`, `a2`, `b1`, `b2` or `w`.
         node: String,
     },
-    /// Starts one node again.
+    /// Restart one node.
     StartNode {
         /// `a1`, `a2`, `b1`, `b2` or `w`.
         node: String,
     },
-    /// Adds a data node to a zone and has it join as a learner.
+    /// Add a data node to a zone as a learner.
     AddNode {
-        /// Its name, for example `a3`.
+        /// The node's name, for example `a3`.
         node: String,
-        /// Its zone: `a` or `b`.
+        /// The node's zone: `a` or `b`.
         #[arg(long)]
         zone: String,
     },
-    /// Loses a zone under load and measures what callers notice.
+    /// Kill a zone under load and measure the impact on callers.
     Demo,
 }
 
@@ -90,12 +90,12 @@ impl Dev {
             Command::KillNode { node } => {
                 let layout = existing(home)?;
                 process::stop(&layout, named(&layout, &node)?, Signal::KILL)?;
-                format!("node {node} is dead; `twinkeep dev start-node {node}` brings it back")
+                format!("node {node} was killed; restart it with `twinkeep dev start-node {node}`")
             }
             Command::StartNode { node } => {
                 let layout = existing(home)?;
                 start_node(&layout, named(&layout, &node)?).await?;
-                format!("node {node} runs again")
+                format!("node {node} is running again")
             }
             Command::AddNode { node, zone } => add(home, &node, &zone).await?,
         };
@@ -106,7 +106,7 @@ impl Dev {
 /// Returns the cluster of a folder.
 pub(crate) fn existing(home: &Path) -> anyhow::Result<Layout> {
     Layout::load(home)?.with_context(|| {
-        format!("there is no cluster in {}; `twinkeep dev up` makes one", home.display())
+        format!("there is no cluster in {}; create one with `twinkeep dev up`", home.display())
     })
 }
 
@@ -117,7 +117,7 @@ fn named<'a>(layout: &'a Layout, name: &str) -> anyhow::Result<&'a DevNode> {
         .nodes()
         .iter()
         .find(|node| node.name == name)
-        .with_context(|| format!("there is no node `{name}`; there are {}", names()))
+        .with_context(|| format!("there is no node `{name}`; the nodes are {}", names()))
 }
 
 fn stop_all(layout: &Layout) -> anyhow::Result<String> {
@@ -128,7 +128,7 @@ fn stop_all(layout: &Layout) -> anyhow::Result<String> {
     for node in layout.nodes() {
         process::stop(layout, node, Signal::TERM)?;
     }
-    Ok("stopped; `twinkeep dev up` starts it again with its keys".to_owned())
+    Ok("stopped; `twinkeep dev up` restarts the cluster with its keys".to_owned())
 }
 
 fn kill(layout: &Layout, zone: &str) -> anyhow::Result<String> {
@@ -139,7 +139,7 @@ fn kill(layout: &Layout, zone: &str) -> anyhow::Result<String> {
     for node in layout.zone(zone)? {
         process::stop(layout, node, Signal::KILL)?;
     }
-    Ok(format!("zone {zone} is dead; `twinkeep dev start-zone {zone}` brings it back"))
+    Ok(format!("zone {zone} was killed; restart it with `twinkeep dev start-zone {zone}`"))
 }
 
 async fn start(home: &Path, zone: &str) -> anyhow::Result<String> {
@@ -154,7 +154,7 @@ async fn start(home: &Path, zone: &str) -> anyhow::Result<String> {
         let _lock = process::lock(home)?;
         removed::retire(&mut existing(home)?, unlisted).await?;
     }
-    Ok(format!("zone {zone} serves again"))
+    Ok(format!("zone {zone} is serving again"))
 }
 
 async fn start_node(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
@@ -174,7 +174,7 @@ async fn add(home: &Path, name: &str, zone: &str) -> anyhow::Result<String> {
     layout.add(node.clone())?;
     up::wait_until_serving(&layout, &node).await?;
     Ok(format!(
-        "node {name} has joined as node {id}, a serving learner; `twinkeep cluster promote` gives votes, of which both zones need \
-         the same number"
+        "node {name} has joined as node {id}, a serving learner; use `twinkeep cluster promote` \
+         to add voters, keeping the same number in both zones"
     ))
 }

@@ -59,7 +59,7 @@ pub(crate) fn stop(layout: &Layout, node: &DevNode, signal: Signal) -> anyhow::R
     while let Some(pid) = running(layout, node) {
         if started.elapsed() > STOP_MAX {
             bail!(
-                "node {} has not ended within {STOP_MAX:?}: `kill -9 {}` ends it; see {}",
+                "node {} did not exit within {STOP_MAX:?}; stop it with `kill -9 {}`, and see {}",
                 node.name,
                 pid.as_raw_nonzero(),
                 messages(layout, node)
@@ -143,10 +143,10 @@ pub(crate) fn offline(args: &[&str]) -> anyhow::Result<String> {
 
 /// Takes the cluster's lock for a command that changes it, so that two of them do not mix.
 pub(crate) fn lock(home: &Path) -> anyhow::Result<File> {
-    std::fs::create_dir_all(home).with_context(|| format!("cannot make {}", home.display()))?;
-    let file = File::create(home.join("lock")).context("cannot make the cluster's lock file")?;
+    std::fs::create_dir_all(home).with_context(|| format!("cannot create {}", home.display()))?;
+    let file = File::create(home.join("lock")).context("cannot create the cluster's lock file")?;
     file.try_lock().map_err(|_| {
-        anyhow::anyhow!("another command is at work on {}; wait for it", home.display())
+        anyhow::anyhow!("another command is using {}; wait for it to finish", home.display())
     })?;
     Ok(file)
 }

@@ -50,7 +50,7 @@ pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyho
     for node in unlisted {
         if process::running(layout, &node).is_some() {
             up::progress(&format!(
-                "node {} is not listed as a member: waiting up to {} s for it to end",
+                "node {} is not listed as a member: waiting up to {} s for it to exit",
                 node.name,
                 ENDED_MAX.as_secs()
             ));
@@ -63,8 +63,9 @@ pub(super) async fn retire(layout: &mut Layout, unlisted: Vec<DevNode>) -> anyho
         }
         layout.retire(&node.name)?;
         up::progress(&format!(
-            "node {} was removed from the cluster and is not started any more. If a forced recovery gave it up, \
-             `twinkeep recover export` lists what only it has; otherwise its folder {} can be deleted",
+            "node {} was removed from the cluster and is no longer started. If a forced recovery \
+             excluded it, `twinkeep recover export` lists the changes that only this node has; \
+             otherwise its directory {} can be deleted",
             node.name,
             layout.folder(&node).display()
         ));
@@ -78,7 +79,7 @@ async fn wait_aloud(layout: &Layout, node: &DevNode) -> anyhow::Result<()> {
     if let Ok(outcome) = timeout(SILENT_MAX, &mut serving).await {
         return outcome;
     }
-    up::progress(&format!("node {} does not serve yet: waiting for it", node.name));
+    up::progress(&format!("waiting for node {} to start serving", node.name));
     serving.await
 }
 

@@ -44,34 +44,40 @@ impl FromStr for Topology {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let counts: Result<Vec<u8>, _> = text.split('+').map(str::parse).collect();
-        let counts =
-            counts.map_err(|_| format!("`{text}` is no topology such as 2+2+1, 3+3+1 or 2+1"))?;
-        let (a, b, has_witness) =
-            match counts[..] {
-                [a, b] => (a, b, false),
-                [a, b, 1] => (a, b, true),
-                [_, _, 0] => {
-                    return Err("leave the 0 out: without a witness it is two numbers".to_owned());
-                }
-                [_, _, _] => return Err("there is one witness: the third number is 1".to_owned()),
-                _ => return Err(
-                    "name the voters in zone a, in zone b, and 1 for a witness, if there is one"
+        let counts = counts.map_err(|_| {
+            format!("`{text}` is not a valid topology; examples: 2+2+1, 3+3+1, 2+1")
+        })?;
+        let (a, b, has_witness) = match counts[..] {
+            [a, b] => (a, b, false),
+            [a, b, 1] => (a, b, true),
+            [_, _, 0] => {
+                return Err("omit the 0: a topology without a witness has two numbers".to_owned());
+            }
+            [_, _, _] => {
+                return Err("only one witness is supported: the third number must be 1".to_owned());
+            }
+            _ => {
+                return Err(
+                    "specify the voters in zone a, the voters in zone b, and optionally 1 for a \
+                     witness"
                         .to_owned(),
-                ),
-            };
+                );
+            }
+        };
         if !(1..=ZONE_NODES_MAX).contains(&a) || !(1..=ZONE_NODES_MAX).contains(&b) {
             return Err(format!("a zone has 1 to {ZONE_NODES_MAX} data nodes"));
         }
         if has_witness && a != b {
             let zone = if a > b { "a" } else { "b" };
             return Err(format!(
-                "losing zone {zone} would leave no majority of the voters, and so stop all changes although there is a \
-                 witness: give the zones as many voters each"
+                "losing zone {zone} would lose quorum and stop all writes despite the witness; \
+                 give both zones the same number of voters"
             ));
         }
         if !has_witness && a == b {
             return Err(
-                "without a witness, equal zones stop changes when either is lost: give the preferred zone one voter more"
+                "without a witness, losing either of two equal zones stops writes; give the \
+                 preferred zone one more voter"
                     .to_owned(),
             );
         }
@@ -132,10 +138,10 @@ mod tests {
     #[test]
     fn topology_that_no_zone_could_be_lost_in_is_refused_with_the_reason() {
         let refused = |text: &str| text.parse::<Topology>().unwrap_err();
-        assert!(refused("3+1+1").contains("losing zone a would leave no majority"));
-        assert!(refused("2+1+1").contains("losing zone a would leave no majority"));
-        assert!(refused("1+2+1").contains("losing zone b would leave no majority"));
-        assert!(refused("2+2").contains("equal zones stop changes"));
+        assert!(refused("3+1+1").contains("losing zone a would lose quorum"));
+        assert!(refused("2+1+1").contains("losing zone a would lose quorum"));
+        assert!(refused("1+2+1").contains("losing zone b would lose quorum"));
+        assert!(refused("2+2").contains("equal zones stops writes"));
         assert!(refused("2+2+2").contains("one witness"));
         assert!(refused("2+2+0").contains("two numbers"));
         assert!(refused("5+5+1").contains("1 to 4 data nodes"));

@@ -53,17 +53,17 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     grant_roles(&admin, ADMIN, vec![grant(v1::Role::Operator), grant(v1::Role::Auditor)]).await?;
     let mut node_ids = Vec::new();
     for node in &layout.nodes()[1..] {
-        progress(&format!("node {} joins", node.name));
+        progress(&format!("joining node {}", node.name));
         node_ids.push(join(&layout, &admin, node).await?);
     }
-    progress("the members become voters together");
+    progress("promoting the members to voters");
     promote(&admin, node_ids).await?;
-    progress("the first instance, caller and key are made");
+    progress("creating the first instance, caller and key");
     let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
     new_caller(&layout, &admin, CALLER, roles.map(grant).to_vec()).await?;
     let furnished = furnish(&layout, &admin, backend).await?;
     // From here on there are keys, and the next call must not take the folder for a half-made one.
-    std::fs::write(layout.path("ready"), "").context("cannot finish the cluster's folder")?;
+    std::fs::write(layout.path("ready"), "").context("cannot finalize the cluster's directory")?;
     wait_until_all_serve(&layout).await?;
     wait_until_all_know(&layout, &furnished).await?;
     hsm::wait_until_served(&layout, &admin).await?;
@@ -111,7 +111,7 @@ pub(crate) fn progress(what: &str) {
 /// Starts the first node and begins the cluster on it.
 async fn begin(layout: &Layout) -> anyhow::Result<()> {
     let first = &layout.nodes()[0];
-    progress(&format!("node {} begins the cluster", first.name));
+    progress(&format!("initializing the cluster on node {}", first.name));
     // 32 hex digits of randomness; the dev cluster unseals itself with it.
     let passphrase = random_hex()?;
     init::write_private(&layout.path("passphrase"), passphrase.as_bytes())?;
@@ -167,7 +167,7 @@ pub(crate) async fn join(layout: &Layout, admin: &Client, node: &DevNode) -> any
     std::fs::write(layout.folder(node).join("pass.toml"), &admitted.pass)?;
     process::start(layout, node)?;
     let identity = layout.folder(node).join("data").join("identity.toml");
-    wait_for(layout, node, "its place in the cluster", || identity.exists()).await?;
+    wait_for(layout, node, "its cluster membership", || identity.exists()).await?;
     Ok(admitted.node_id)
 }
 
@@ -217,8 +217,8 @@ async fn software_instance(admin: &Client) -> anyhow::Result<String> {
             ..v1::CreateInstanceRequest::default()
         })
         .await
-        .context("the first instance was not made")?;
-    Ok(instance.instance.context("the answer names no instance")?.instance_id)
+        .context("cannot create the first instance")?;
+    Ok(instance.instance.context("the response has no instance")?.instance_id)
 }
 
 /// Makes the first instance and the first key.
@@ -239,8 +239,8 @@ async fn furnish(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::R
             ..v1::CreateKeyRequest::default()
         })
         .await
-        .context("the first key was not made")?;
-    let key_id = key.key.context("the answer names no key")?.key_id;
+        .context("cannot create the first key")?;
+    let key_id = key.key.context("the response has no key")?.key_id;
     std::fs::write(layout.path("first-key"), &key_id)?;
     std::fs::write(layout.path("first-instance"), instance_id)?;
     if backend == Backend::Hsm {
@@ -273,7 +273,10 @@ async fn grant_roles(admin: &Client, caller: &str, grants: Vec<v1::Grant>) -> an
         grants,
         ..v1::GrantRolesRequest::default()
     };
-    admin.grant_roles(request).await.with_context(|| format!("caller {caller} got no roles"))?;
+    admin
+        .grant_roles(request)
+        .await
+        .with_context(|| format!("cannot grant roles to caller {caller}"))?;
     Ok(())
 }
 
@@ -293,7 +296,7 @@ pub(crate) async fn new_caller(
     let issued = admin
         .issue_caller_certificate(request)
         .await
-        .with_context(|| format!("caller {name} got no certificate"))?;
+        .with_context(|| format!("cannot issue a certificate to caller {name}"))?;
     let file = |ending: &str| layout.path("callers").join(format!("{name}.{ending}"));
     init::write_private(&file("key"), pem::danger_private_key(&key).as_bytes())?;
     init::write_private(&file("pem"), issued.certificate_chain_pem.as_bytes())?;
@@ -319,7 +322,7 @@ pub(crate) fn client_of<'a>(
     zone: &str,
 ) -> anyhow::Result<Client> {
     let builder = builder_of(layout, caller, nodes, zone).follow_topology(false);
-    builder.build().context("cannot make a client")
+    builder.build().context("cannot create a client")
 }
 
 fn builder_of<'a>(
@@ -364,8 +367,10 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
         }
         if process::running(layout, node).is_none() {
             bail!(
-                "node {} has ended:\n{}\nThe others run on: put right what it says and type `twinkeep dev up` again, \
-                 or stop them with `twinkeep dev down`",
+                "node {} has exited:\n\
+                 {}\n\
+                 The other nodes are still running. Fix the error and run `twinkeep dev up` \
+                 again, or stop them with `twinkeep dev down`",
                 node.name,
                 process::last_messages(layout, node, 5)
             );
@@ -373,10 +378,10 @@ pub(crate) async fn wait_until_serving(layout: &Layout, node: &DevNode) -> anyho
         if started.elapsed() > READY_MAX {
             let (name, messages) = (&node.name, process::messages(layout, node));
             match status {
-                Err(error) => bail!("node {name} does not serve: {error}; see {messages}"),
+                Err(error) => bail!("node {name} is not serving: {error}; see {messages}"),
                 Ok(_) => bail!(
-                    "node {name} runs and hears no leader: start more nodes, until a majority \
-                     of those with a vote is there; see {messages}"
+                    "node {name} is running but has no leader; start more nodes until a majority \
+                     of voters is up; see {messages}"
                 ),
             }
         }
@@ -407,7 +412,8 @@ async fn wait_for(
     while !there() {
         if process::running(layout, node).is_none() || started.elapsed() > READY_MAX {
             bail!(
-                "node {} has not got {what}:\n{}",
+                "node {} is still missing {what}:\n\
+                 {}",
                 node.name,
                 process::last_messages(layout, node, 5)
             );

@@ -90,18 +90,18 @@ impl Show for Ready {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { home, first_key, hardware_instance, seconds, processes } = self;
         let has_witness = processes.nodes.iter().any(|node| node.client_address.is_none());
-        let third = if has_witness { "and a witness" } else { "without a third place" };
+        let third = if has_witness { "and a witness" } else { "without a third site" };
         let own = env::current_exe().unwrap_or_else(|_| PathBuf::from("twinkeep"));
         let own = own.display();
         writeln!(
             out,
-            "A cluster of two zones {third} runs, with a first key, after {seconds:.2} s:\n"
+            "A cluster of two zones {third} is running, with a first key, after {seconds:.2} s:\n"
         )?;
         processes.table(out)?;
         writeln!(
             out,
-            "\nTry next; if you work with another cluster too, say first \
-             `unset TWINKEEP_CONFIG; export TWINKEEP_CONTEXT=dev`:\n"
+            "\nNext steps (if you also use another cluster, first run `unset TWINKEEP_CONFIG; \
+             export TWINKEEP_CONTEXT=dev`):\n"
         )?;
         // What is set for this command alone is not set for those.
         let here = env::current_dir()?.join(".dev");

@@ -10,26 +10,27 @@ use crate::dev::{loss, process, up};
 pub(super) async fn fit(layout: &Layout) -> anyhow::Result<&DevNode> {
     if let Some(zone) = layout.preferred_zone() {
         bail!(
-            "this cluster has no third place, so changes stop with zone {zone} and a drill has nothing to measure: make \
-             another one, `twinkeep dev up --topology 2+2+1` in an empty folder"
+            "this cluster has no third site, so writes stop without zone {zone} and a drill has \
+             nothing to measure; create another cluster with `twinkeep dev up --topology 2+2+1` \
+             in an empty directory"
         );
     }
     for node in layout.nodes() {
         let name = &node.name;
         match process::running(layout, node) {
-            None => bail!(
-                "node {name} does not run on this machine: `twinkeep dev up` starts what does not run"
-            ),
+            None => {
+                bail!("node {name} is not running on this machine; start it with `twinkeep dev up`")
+            }
             Some(pid) if process::is_stopped(pid) => bail!(
-                "node {name} is stopped (SIGSTOP): `twinkeep dev start-node {name}` lets it go on"
+                "node {name} is stopped (SIGSTOP); resume it with `twinkeep dev start-node {name}`"
             ),
             Some(_) => {}
         }
     }
     if let Some(trouble) = cluster::trouble(&up::client(layout, up::ADMIN)?).await? {
         bail!(
-            "the cluster is not healthy, and a drill would measure that: {trouble}; `twinkeep doctor` says what to do, \
-             `twinkeep cluster watch` when it is over"
+            "the cluster is not healthy, which would distort the drill: {trouble}; run `twinkeep \
+             doctor` for remedies, and `twinkeep cluster watch` to monitor recovery"
         );
     }
     loss::leader(layout).await

@@ -64,8 +64,9 @@ pub(super) async fn disable(
         let was_told = disabled.took.contains(&None);
         if let Some(pending) = answer.pending_in.first().filter(|_| !was_told) {
             eprintln!(
-                "disables are not effective everywhere, and so have no time: a node of zone {} is silent, or was removed within \
-                 the keys' grace; start what `twinkeep dev status` shows as down, or drill again once the grace is over",
+                "cannot time disables because they are not effective everywhere: a node in zone \
+                 {} is unreachable, or was removed within the keys' grace period; start the nodes \
+                 that `twinkeep dev status` shows as down, or retry after the grace period",
                 pending.zone
             );
         }

@@ -35,32 +35,33 @@ const LOOK_PACE: Duration = Duration::from_millis(50);
 /// Keys that are disabled one by one.
 const DISABLES: usize = 100;
 
-/// Loses a zone of a development cluster under load, gets it back, and measures what callers notice.
+/// Fail a zone of the development cluster under load and measure the impact on callers.
 ///
-/// Two applications, one in each zone, encrypt and decrypt through the client library, and one key is made after
-/// another, while all processes of a zone are killed or stopped. Afterwards every key that was acknowledged is looked for
-/// on every data node, and some are disabled. Prints the promises with their figures, writes them to reports/drill.json
-/// and draws what happened. The zone is brought back in any case, also after Ctrl-C. Ends with 1 if a promise is missed.
+/// An application in each zone encrypts and decrypts through the client library, and keys are
+/// created one after another, while all processes of a zone are killed or stopped. Afterwards every
+/// acknowledged key is checked on every data node, and some are disabled. Prints each target with
+/// its measurement, writes them to reports/drill.json and draws a timeline. The zone is always
+/// restored, even after Ctrl-C. Exits with 1 if a target is missed.
 ///
-/// Refuses every cluster that `twinkeep dev up` has not started on this machine, and one that is not healthy.
+/// Requires a healthy cluster that `twinkeep dev up` started on this machine.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ZoneLoss {
-    /// Folder of the cluster; `.dev` unless another one is in use.
+    /// The cluster's directory. Default: `.dev`, unless another is in use.
     #[arg(long, env = "TWINKEEP_HOME", value_name = "FOLDER")]
     home: Option<PathBuf>,
-    /// The zone to lose.
+    /// The zone to fail.
     #[arg(long, value_enum, default_value_t = Choice::Leader)]
     zone: Choice,
-    /// How it is lost.
+    /// The failure mode.
     #[arg(long, value_enum, default_value_t = How::Kill)]
     how: How,
-    /// How long it is lost, 2 to 600 seconds.
+    /// Outage duration, 2 to 600 seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=600))]
     seconds: u64,
-    /// Calls a second of both applications together, 10 to 20000.
+    /// Total calls per second from both applications, 10 to 20000.
     #[arg(long, value_name = "CALLS", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(10..=20_000))]
     rate: u32,
-    /// Where to draw what happened, as SVG.
+    /// Output file for the SVG timeline.
     #[arg(long, value_name = "FILE", default_value = "reports/drill.svg")]
     out: PathBuf,
 }
@@ -72,9 +73,9 @@ enum Choice {
     A,
     /// Zone b.
     B,
-    /// The one with the leader.
+    /// The zone with the leader.
     Leader,
-    /// The one without.
+    /// The zone without the leader.
     Other,
 }
 
@@ -115,7 +116,7 @@ impl ZoneLoss {
             }
             Err(Stop::Signal(number)) => {
                 closed?;
-                progress("interrupted before all was measured: nothing is written");
+                progress("interrupted before the measurement finished; nothing was written");
                 Ok(ExitCode::from(u8::try_from(128 + number).unwrap_or(1)))
             }
             // What came first counts.
@@ -144,7 +145,7 @@ impl ZoneLoss {
         let written = written.context("cannot write the report")?;
         replace(&self.out, picture::draw(story, &promises, &report).as_bytes(), 0o644)?;
         eprintln!("written to {} and {}", written.display(), self.out.display());
-        ensure!(report.holds(), "a promise was missed; see above");
+        ensure!(report.holds(), "a target was missed; see above");
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -152,7 +153,7 @@ impl ZoneLoss {
 fn make_folder(out: &Path) -> anyhow::Result<()> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty());
     let Some(folder) = folder else { return Ok(()) };
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
 }
 
 /// What a drill came to.
@@ -205,8 +206,8 @@ impl<'l> Stage<'l> {
         // As anybody would make it. The writer stands in the zone that stays.
         let client = up::client_in(layout, up::CALLER, stays)?;
         let request = load::new_key(&instance_id, DESCRIPTION);
-        let key = client.create_key(request.clone()).await.context("no key was made")?.key;
-        let key_id = key.context("the answer holds no key")?.key_id;
+        let key = client.create_key(request.clone()).await.context("cannot create a key")?.key;
+        let key_id = key.context("the response has no key")?.key_id;
         let mut applications = Vec::new();
         for (zone, rate) in [(stays, plan.rate / 2), (zone, plan.rate.div_ceil(2))] {
             let own = up::client_in(layout, up::CALLER, zone)?;
@@ -245,7 +246,7 @@ impl<'l> Stage<'l> {
         let leads = &loss::leader(self.layout).await?.name;
         ensure!(
             leads == leader,
-            "the lead went from {leader} to {leads} by itself; nothing was lost, try again"
+            "leadership moved unexpectedly from {leader} to {leads}; no zone was failed, try again"
         );
         let lost = self.lost.insert(Lost::inflict(self.layout, zone, how)?);
         let (begun, _) = *self.moments.insert(lost.moments());
@@ -255,20 +256,21 @@ impl<'l> Stage<'l> {
                 format!("zone {zone} is lost for {} s: its processes are killed", lasts.as_secs())
             }
             How::Silent => format!(
-                "zone {zone} is silent for {} s: its processes are stopped (SIGSTOP). That is what silence means in a \
-                 development cluster: they answer nothing, and nobody is told; `make bench-failover` drops packets instead",
+                "zone {zone} is silent for {} s: its processes are stopped (SIGSTOP), so they do \
+                 not respond and connections stay open; `make bench-failover` drops packets \
+                 instead",
                 lasts.as_secs()
             ),
         });
-        let writer = self.writer.as_mut().context("nobody writes")?;
+        let writer = self.writer.as_mut().context("the writer is not running")?;
         match writer
             .until_acknowledged(begun, until.saturating_duration_since(Instant::now()))
             .await
         {
             true => {
-                progress(&format!("keys are made again, after {} ms", begun.elapsed().as_millis()))
+                progress(&format!("key creation resumed after {} ms", begun.elapsed().as_millis()))
             }
-            false => progress("no key was made all that time"),
+            false => progress("no key was created during the outage"),
         }
         sleep_until(until.into()).await;
         Ok(())
@@ -281,12 +283,12 @@ impl<'l> Stage<'l> {
         let back = lost.restore()?;
         self.back = Some(back);
         progress(match self.plan.how {
-            How::Kill => "the zone's processes are started again",
-            How::Silent => "the zone's processes go on",
+            How::Kill => "restarting the zone's processes",
+            How::Silent => "resuming the zone's processes",
         });
         signals.unless(self.until_healthy()).await?;
         progress(&format!(
-            "zone {zone} is counted on again (mode Sync) and all nodes are healthy, {:.2} s after that",
+            "zone {zone} is back in sync (mode Sync) and all nodes are healthy, {:.2} s later",
             back.elapsed().as_secs_f64()
         ));
         Ok(())
@@ -302,11 +304,16 @@ impl<'l> Stage<'l> {
             match cluster::trouble(&admin).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(trouble)) if began.elapsed() > HEALTHY_MAX => {
-                    bail!("all processes run again, and the cluster is not healthy: {trouble}")
+                    bail!(
+                        "all processes are running again, but the cluster is not healthy: \
+                         {trouble}"
+                    )
                 }
                 Err(error) if began.elapsed() > HEALTHY_MAX => {
-                    return Err(error)
-                        .context("all processes run again, and nobody says how the cluster is");
+                    return Err(error).context(
+                        "all processes are running again, but no node reports the cluster \
+                             status",
+                    );
                 }
                 Ok(Some(_)) | Err(_) => sleep(LOOK_PACE).await,
             }
@@ -316,7 +323,7 @@ impl<'l> Stage<'l> {
     /// Ends the load, looks for the keys and disables some.
     async fn measure(&mut self) -> anyhow::Result<Measured> {
         sleep(AFTER).await;
-        let writes = self.writer.take().context("nobody writes")?.stop().await?;
+        let writes = self.writer.take().context("the writer is not running")?.stop().await?;
         let mut calls = Vec::new();
         for application in self.applications.drain(..) {
             calls.extend(application.stop().await?);
@@ -340,12 +347,12 @@ impl<'l> Stage<'l> {
         let made: Vec<&Made> =
             story.writes.iter().filter_map(|write| write.made.as_ref().ok()).collect();
         progress(&format!(
-            "{} keys were acknowledged: each is used on every data node",
+            "{} keys were acknowledged; testing each on every data node",
             made.len()
         ));
         let lost = keys::lost(self.layout, &made).await?;
         let few = &made[..made.len().min(DISABLES)];
-        progress(&format!("{} of them are disabled, one after the other", few.len()));
+        progress(&format!("disabling {} of them, one at a time", few.len()));
         let disabled = keys::disable(self.layout, &self.client, few).await?;
         Ok(Measured { story, lost, disabled })
     }
@@ -357,7 +364,8 @@ impl<'l> Stage<'l> {
             writer.stop().await?;
         }
         let left = load::clean_up(&self.client, &self.instance_id, DESCRIPTION).await;
-        let left = left.context("the drill's keys are not disabled; the next drill does it")?;
+        let left =
+            left.context("cannot disable the drill's keys; the next drill will disable them")?;
         progress(&format!(
             "the last {left} keys of the drill are disabled; keys cannot be deleted yet, so all of them stay"
         ));

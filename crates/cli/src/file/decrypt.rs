@@ -86,8 +86,9 @@ async fn bare(
 /// What is wrong with an input that somebody else encrypted, or nobody.
 fn not_encrypted(name: &str) -> String {
     format!(
-        "{name} is not encrypted by Twinkeep: it begins neither as a file that `twinkeep encrypt` made nor as a \
-         ciphertext of the service; add `--base64` if it is one written as text, `--key` if it is one of an RSA key"
+        "{name} is not encrypted by Twinkeep: it has neither a `twinkeep encrypt` file header nor \
+         a service ciphertext header; add `--base64` for base64 input, or `--key` for an RSA \
+         ciphertext"
     )
 }
 
@@ -95,8 +96,8 @@ fn not_encrypted(name: &str) -> String {
 fn too_long(name: &str) -> String {
     let max = raw::CIPHERTEXT_BYTES_MAX / 1024;
     format!(
-        "{name} is not encrypted by Twinkeep: it does not begin as a file that `twinkeep encrypt` made, and is longer \
-         than the {max} KiB that a ciphertext of the service has at most"
+        "{name} is not encrypted by Twinkeep: it has no `twinkeep encrypt` file header, and \
+         exceeds the {max} KiB limit of a service ciphertext"
     )
 }
 
@@ -107,8 +108,8 @@ fn explained(error: anyhow::Error, name: &str, input: &[u8]) -> anyhow::Error {
         return error;
     }
     error.context(format!(
-        "{name} begins neither as a file that `twinkeep encrypt` made nor as a ciphertext of an AES key, and the \
-         key that was named does not open it"
+        "{name} has neither a `twinkeep encrypt` file header nor an AES ciphertext header, and \
+         the specified key cannot decrypt it"
     ))
 }
 
@@ -146,7 +147,7 @@ mod tests {
         for key_id in ["", "key-00112233445566778899aabbccddeeff"] {
             let error = refused(key_id, &[b'x'; raw::CIPHERTEXT_BYTES_MAX + 1]).await;
             let error = format!("{error:#}");
-            assert!(error.contains("longer than the 128 KiB"), "{error}");
+            assert!(error.contains("exceeds the 128 KiB"), "{error}");
             assert!(!error.contains("--"), "{error}");
         }
     }
@@ -163,7 +164,7 @@ mod tests {
     fn input_that_a_named_key_does_not_open_is_said_to_be_no_ciphertext_if_it_looks_like_none() {
         let refused = || anyhow::Error::from(Error::Invalid("it does not open".to_owned()));
         let said = format!("{:#}", explained(refused(), "notes.txt", b"attack at dawn"));
-        assert!(said.starts_with("notes.txt begins neither"), "{said}");
+        assert!(said.starts_with("notes.txt has neither"), "{said}");
         assert!(said.ends_with(": it does not open"), "{said}");
         let said = format!("{:#}", explained(refused(), "notes.enc", &[0xcb; 120]));
         assert_eq!(said, "it does not open");

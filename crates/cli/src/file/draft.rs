@@ -30,7 +30,7 @@ impl Draft {
         }
         let folder = folder_of(target);
         fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make the folder {}", shown(folder)))?;
+            .with_context(|| format!("cannot create the directory {}", shown(folder)))?;
         let hidden = tempfile::Builder::new()
             .prefix(DRAFT_PREFIX)
             .suffix(DRAFT_SUFFIX)
@@ -66,7 +66,7 @@ impl Draft {
         }
         fs::File::open(folder_of(&target))
             .and_then(|folder| folder.sync_all())
-            .with_context(|| format!("{} may not outlive a power cut", shown(&target)))
+            .with_context(|| format!("{} may not survive a power failure", shown(&target)))
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) async fn one(
 fn unread(error: EncryptError) -> anyhow::Error {
     match error {
         EncryptError::Write(cause) if cause.kind() == ErrorKind::BrokenPipe => {
-            anyhow!("standard output was closed before the file was whole")
+            anyhow!("standard output was closed before the file was complete")
         }
         error => error.into(),
     }

@@ -16,6 +16,6 @@ pub(crate) async fn until<T>(work: impl Future<Output = T>) -> T {
     };
     // The work is gone with the select. The runtime is not waited for: a thread of it may read from a
     // terminal for ever.
-    eprintln!("twinkeep: interrupted; nothing unfinished was left");
+    eprintln!("twinkeep: interrupted; no partial files were left");
     exit(128 + number)
 }

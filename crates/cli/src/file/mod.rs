@@ -84,7 +84,10 @@ pub(crate) async fn rewrap(
     files: Vec<PathBuf>,
 ) -> anyhow::Result<()> {
     if files.iter().any(|path| path.as_os_str() == "-") {
-        bail!("files are rewrapped in place, so standard input cannot be; name a file or folder");
+        bail!(
+            "cannot rewrap standard input, because files are rewrapped in place; specify a file \
+             or directory"
+        );
     }
     let client = context.client()?;
     if !to.is_empty() {

@@ -62,8 +62,8 @@ impl Direction {
     /// What is looked for in folders.
     pub(super) fn expects(self) -> &'static str {
         match self {
-            Self::Encrypt => "there is no regular file but encrypted ones",
-            Self::Decrypt | Self::Rewrap => "there is no file whose name ends in `.twinkeep`",
+            Self::Encrypt => "found no unencrypted regular files",
+            Self::Decrypt | Self::Rewrap => "found no files ending in `.twinkeep`",
         }
     }
 }

@@ -11,17 +11,17 @@ use crate::output::Format;
 /// Files and folders, and where their outputs go.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Places {
-    /// Files and folders; standard input without any, or as `-`.
+    /// Files or directories. Reads standard input if omitted or `-`.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// File to write, `-` for standard output; for one input that is no folder.
+    /// Output file, or `-` for standard output. Only for a single input file.
     #[arg(short = 'o', long = "out", value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Folder to write to, with the folders of the input below it; it is made if it is missing. Otherwise
-    /// outputs stand beside their inputs.
+    /// Output directory, created if missing; the input's directory structure is preserved. By
+    /// default, outputs are written next to their inputs.
     #[arg(long, value_name = "FOLDER", conflicts_with = "out")]
     into: Option<PathBuf>,
-    /// Replaces files that exist.
+    /// Overwrite existing files.
     #[arg(long)]
     force: bool,
 }
@@ -79,7 +79,7 @@ impl Target {
             return Ok(());
         }
         if json {
-            bail!("JSON says what was done with which key, not the content: add `-o FILE`");
+            bail!("JSON output reports the operation and key, not the content: add `-o FILE`");
         }
         if direction == Direction::Encrypt && io::stdout().is_terminal() {
             bail!(
@@ -120,10 +120,13 @@ impl Places {
             [path] if dash(path) => self.piped().map(Some),
             [path] if !path.is_dir() && self.into.is_none() => Ok(self.single(path, direction)),
             files if files.iter().any(|path| dash(path)) => {
-                bail!("`-` is standard input and stands alone")
+                bail!("`-` (standard input) cannot be combined with other inputs")
             }
             _ if self.out.is_some() => {
-                bail!("`-o` is for one file; several, and folders, go to `--into FOLDER`")
+                bail!(
+                    "`-o` takes one input file; use `--into FOLDER` for several files or a \
+                     directory"
+                )
             }
             _ => Ok(None),
         }
@@ -143,7 +146,7 @@ impl Places {
 
     fn piped(&self) -> anyhow::Result<(Source, Target)> {
         if self.into.is_some() {
-            bail!("standard input has no name to stand in a folder under: use `-o FILE`");
+            bail!("standard input has no file name to use in a directory: use `-o FILE`");
         }
         Ok((Source::Stdin, self.out().unwrap_or(Target::Stdout)))
     }
@@ -211,7 +214,7 @@ mod tests {
         };
         assert!(refused(&["a", "b"], Some("x"), None).contains("--into"));
         assert!(refused(&["/"], Some("x"), None).contains("--into"));
-        assert!(refused(&["a", "-"], None, None).contains("stands alone"));
+        assert!(refused(&["a", "-"], None, None).contains("cannot be combined"));
         assert!(refused(&[], None, Some("x")).contains("-o FILE"));
         for files in [&["a", "b"][..], &["/"]] {
             assert_eq!(places(files, None, None).only(Direction::Encrypt).unwrap(), None);

@@ -94,7 +94,7 @@ pub(crate) async fn decrypt_text(
         let text = read(Input::open(&source)?.file, CIPHERTEXT_BYTES_MAX)
             .await
             .with_context(|| format!("cannot read {name}"))?
-            .with_context(|| format!("{name} is too long for a ciphertext as text"))?;
+            .with_context(|| format!("{name} is too long for a base64 ciphertext"))?;
         let ciphertext = decode(&text)?;
         let Output { mut file, draft } = Output::open(&target, places.force())?;
         let opened = open(&client, &key_id, &pairs, ciphertext, &mut file).await?;
@@ -112,7 +112,8 @@ async fn plaintext(source: &Source) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let plaintext = read(Input::open(source)?.file, PLAINTEXT_BYTES_MAX).await;
     plaintext.with_context(|| format!("cannot read {name}"))?.with_context(|| {
         format!(
-            "{name} holds more than {} KiB: leave `--raw` and `--base64` out, files have any size",
+            "{name} is larger than {} KiB; omit `--raw` and `--base64` to encrypt files of any \
+             size",
             PLAINTEXT_BYTES_MAX >> 10
         )
     })

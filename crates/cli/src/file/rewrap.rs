@@ -59,7 +59,7 @@ pub(super) async fn one(
         |file: &Metadata| (file.dev(), file.ino(), file.len(), file.mtime(), file.mtime_nsec());
     ensure!(
         identity(&fs::symlink_metadata(&path)?) == identity(&before),
-        "the file changed meanwhile, and was left alone"
+        "the file was modified concurrently and was not rewrapped"
     );
     draft.finish(writer).await?;
     if before.nlink() > 1 {

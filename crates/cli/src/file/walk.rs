@@ -69,7 +69,7 @@ impl Walk {
                     "{} is {what}, not a regular file: pipe it, with `-` as FILE",
                     shown(&path)
                 )),
-                false => Ok(Some(Found::Left(format!("{} is {what}: left alone", shown(&path))))),
+                false => Ok(Some(Found::Left(format!("{} is {what}: skipped", shown(&path))))),
             };
         }
         if !named && !path.file_name().is_some_and(|name| self.direction.takes(name)) {
@@ -77,7 +77,7 @@ impl Walk {
         }
         let target = self.direction.target(&place).ok_or_else(|| {
             anyhow!(
-                "{} does not end in `.twinkeep`: decrypt it alone, with `-o FILE`",
+                "{} does not end in `.twinkeep`: decrypt it separately, with `-o FILE`",
                 shown(&path)
             )
         })?;
@@ -86,7 +86,7 @@ impl Walk {
                 return Ok(None);
             }
             return Err(anyhow!(
-                "{} would replace {}, which this very call wrote",
+                "{} would overwrite {}, which this command just wrote",
                 shown(&path),
                 shown(&target)
             ));
@@ -213,10 +213,10 @@ mod tests {
         assert_eq!(
             left,
             [
-                "- docs/etc is a symbolic link: left alone",
-                "- docs/link is a symbolic link: left alone",
-                "- docs/loop is a symbolic link: left alone",
-                "- docs/socket is a socket: left alone",
+                "- docs/etc is a symbolic link: skipped",
+                "- docs/link is a symbolic link: skipped",
+                "- docs/loop is a symbolic link: skipped",
+                "- docs/socket is a socket: skipped",
             ]
         );
         assert_eq!(found.len(), left.len() + 3);
@@ -242,6 +242,6 @@ mod tests {
         let arguments = ["@/one", "@/docs/one", "--into", "@/out", "--force"];
         let found = walk(folder.path(), Direction::Encrypt, &arguments);
         assert_eq!(found[0], "one > out/one.twinkeep");
-        assert!(found[1].contains("which this very call wrote"), "{found:?}");
+        assert!(found[1].contains("which this command just wrote"), "{found:?}");
     }
 }

@@ -15,20 +15,23 @@ use crate::seal::read_line;
 pub(crate) struct Connect {
     #[command(flatten)]
     instance: Which,
-    /// How a zone's nodes reach the HSM cluster, once for each zone: `a=hsm-a`, or `a=hsm-a,hsm-b` with a second choice. The
-    /// names are those of files in the nodes' `hsm.endpoints-dir`. Where the zone has several vSwitches: `a/vsw-1=hsm-a`.
+    /// HSM endpoints for a zone's nodes, once per zone: `a=hsm-a`, or `a=hsm-a,hsm-b` with a
+    /// fallback. The names refer to files in the nodes' `hsm.endpoints-dir`. If the zone has
+    /// several vSwitches: `a/vsw-1=hsm-a`.
     #[arg(long, value_name = "ZONE=ENDPOINTS", value_parser = zone)]
     via: Vec<v1::HsmZone>,
-    /// A file with the security domain certificate: the root of the HSM cluster's owner, in PEM.
+    /// The security domain certificate (the HSM cluster owner's root), in PEM.
     #[arg(long, value_name = "FILE")]
     security_domain: Option<PathBuf>,
-    /// The HSM's user; at first `kmsuser`.
+    /// The HSM user. Initial default: `kmsuser`.
     #[arg(long)]
     user: Option<String>,
-    /// A file whose first line is the password. Without it that is asked for, or read from the input.
+    /// File with the password on its first line. If omitted, the password is prompted for or read
+    /// from standard input.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Encryptions after which an AES key gets a new version: 1000 to 1073741824, at first the latter.
+    /// Rotate an AES key after this many encryptions, 1000 to 1073741824. Initial default:
+    /// 1073741824.
     #[arg(long, value_name = "COUNT")]
     rotate_after: Option<u64>,
 }
@@ -52,13 +55,14 @@ impl Connect {
             rotate_after: self.rotate_after.unwrap_or_default(),
             min_state_index: 0,
         };
-        eprintln!("twinkeep: a node logs in and tries what the HSM offers");
+        eprintln!("twinkeep: a node is logging in and probing the HSM's capabilities");
         patient(context, client).connect_hsm(request).await?;
         let status = Status::settled(client, &instance_id).await?;
         show(context.format(), &status)?;
         ensure!(
             status.is_whole(),
-            "the HSM took the credential, but not every node is served by it: put right what is said above"
+            "the HSM accepted the credential, but is not available on every node; fix the errors \
+             above"
         );
         Ok(())
     }
@@ -66,7 +70,7 @@ impl Connect {
 
 fn zone(text: &str) -> Result<v1::HsmZone, &'static str> {
     let (place, endpoints) =
-        text.split_once('=').ok_or("write ZONE=ENDPOINT, for example a=hsm-a")?;
+        text.split_once('=').ok_or("expected ZONE=ENDPOINT, for example a=hsm-a")?;
     let (zone, vswitch) = place.split_once('/').unwrap_or((place, ""));
     let endpoints = endpoints.split(',').map(str::to_owned).collect();
     Ok(v1::HsmZone {

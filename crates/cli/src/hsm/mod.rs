@@ -24,32 +24,36 @@ pub(crate) const SLOW_CALL: Duration = Duration::from_secs(60);
 /// Connects a hardware instance to its HSM cluster, and looks after that.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Hsm {
-    /// Connects an instance for the first time. Asks for the password of the HSM's user, and tries it once.
+    /// Connect an instance to its HSM for the first time. Prompts for the HSM user's password and
+    /// tries it once.
     #[command(mut_arg("via", |via| via.required(true)), mut_arg("security_domain", |file| file.required(true)))]
     Connect(Connect),
-    /// Gives an instance its password again, or a connected one a new one. What is left out stays as it was.
+    /// Supply the password again, or change it for a connected instance. Omitted settings are
+    /// unchanged.
     ///
-    /// One node tries it. Where logins fail at that node's HSM, `--endpoint` names a node of the other zone.
+    /// One node attempts the login. If logins fail at that node's HSM, use `--endpoint` to select a
+    /// node in the other zone.
     Reconnect(Connect),
-    /// Takes the credential away and stops all use of the instance's keys, which stay in the HSM.
+    /// Remove the credential and stop all use of the instance's keys. The keys remain in the HSM.
     Disconnect {
         #[command(flatten)]
         instance: Which,
-        /// Says that it is meant: nothing is decrypted until somebody gives the password again.
+        /// Confirm that nothing can be decrypted until the password is supplied again.
         #[arg(long)]
         yes: bool,
     },
-    /// Shows the HSM cluster, what it offers, and how each node reaches it.
+    /// Show the HSM cluster, its capabilities, and each node's connection.
     Status(Which),
-    /// Lists objects in the HSM that were made for the instance and belong to no key.
+    /// List HSM objects that were created for the instance but belong to no key.
     Orphans(Which),
-    /// Destroys such an object.
+    /// Destroy an orphaned HSM object.
     DestroyOrphan {
         #[command(flatten)]
         instance: Which,
-        /// The object, as `orphans` lists it.
+        /// The object, from `orphans`.
         object: String,
-        /// Says that it is meant: after a restore or a recovery, an orphan may be a key that data is encrypted with.
+        /// Confirm the destruction. After a restore or recovery, an orphan may be a key that still
+        /// protects data.
         #[arg(long)]
         yes: bool,
     },
@@ -57,7 +61,7 @@ pub(crate) enum Hsm {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
-    /// The instance: its id or its name.
+    /// The instance's id or name.
     // An empty one, as from a script's unset variable, would stand for the cluster's only instance.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     instance: String,
@@ -66,9 +70,10 @@ pub(crate) struct Which {
 /// Lets an HSM unseal nodes when they start, or ends that.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Seal {
-    /// Wraps the root key by a new key in the HSM that the nodes' `hsm.seal-endpoint` names. Shares go on working.
+    /// Wrap the root key with a new key in the HSM set in the nodes' `hsm.seal-endpoint`. Unseal
+    /// shares remain valid.
     Add,
-    /// Removes that seal: nodes need shares again when they start.
+    /// Remove the HSM seal. Nodes then need unseal shares at startup again.
     Remove,
 }
 
@@ -91,7 +96,7 @@ impl Hsm {
                 show(format, &orphans(&patient(context, client), instance.id(client).await?).await?)
             }
             Self::DestroyOrphan { yes: false, .. } => {
-                unconfirmed("what was encrypted with the object is lost with it")
+                unconfirmed("data encrypted with the object becomes unrecoverable")
             }
             Self::DestroyOrphan { instance, object, .. } => {
                 let request = v1::DestroyHsmOrphanRequest {
@@ -115,13 +120,14 @@ impl Seal {
         let (object, former) = (answer.object_id, answer.former_object_id);
         let mut done = match self {
             Self::Add => format!(
-                "the HSM's key {object} unseals nodes from their next start on; keep the shares all the same"
+                "HSM key {object} auto-unseals nodes from their next start; keep the shares anyway"
             ),
-            Self::Remove => "no HSM unseals nodes".to_owned(),
+            Self::Remove => "HSM auto-unseal is off".to_owned(),
         };
         if !former.is_empty() {
             done += &format!(
-                "; the former key {former} opens older copies of the state until you destroy it with the vendor's tool"
+                "; the previous key {former} can decrypt older copies of the state until you \
+                 destroy it with the vendor's tool"
             );
         }
         said(context.format(), done)
@@ -140,7 +146,7 @@ pub(crate) fn patient(context: &Context, client: &Client) -> Client {
 }
 
 fn unconfirmed(why: &str) -> anyhow::Result<()> {
-    Err(Usage(format!("{why}: add `--yes` if that is meant")).into())
+    Err(Usage(format!("{why}: add `--yes` to confirm")).into())
 }
 
 #[derive(Debug, Serialize)]
@@ -195,12 +201,13 @@ impl Show for Orphans {
         if self.orphans.is_empty() {
             return writeln!(
                 out,
-                "no orphans; what a node has left behind shows after three minutes, or once its import has expired"
+                "no orphans; objects abandoned by a node appear after three minutes, or once \
+                 their import has expired"
             );
         }
         let rows: Vec<_> =
             self.orphans.iter().map(|one| [one.object_id.clone(), one.key_id.clone()]).collect();
-        columns(out, ["OBJECT", "MADE FOR"], &rows)?;
+        columns(out, ["OBJECT", "CREATED FOR"], &rows)?;
         writeln!(out, "{} of {}", rows.len(), self.total)
     }
 }

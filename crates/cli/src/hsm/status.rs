@@ -76,9 +76,9 @@ impl Status {
         let request =
             v1::DescribeHsmRequest { instance_id: instance_id.to_owned(), ..Default::default() };
         let described = client.describe_hsm(request.clone()).await?;
-        let instance = described.instance.context("the answer holds no instance")?;
+        let instance = described.instance.context("the response has no instance")?;
         let mut topology = client.watch_topology(v1::WatchTopologyRequest::default()).await?;
-        let nodes = topology.next().await?.context("the node told nothing")?.endpoints;
+        let nodes = topology.next().await?.context("the node sent no response")?.endpoints;
         let asked =
             join_all(nodes.iter().map(|node| Endpoint::all_of(client, node, request.clone())))
                 .await;
@@ -191,12 +191,12 @@ impl Endpoint {
         request: v1::DescribeHsmRequest,
     ) -> Vec<Self> {
         let asked = async {
-            let only = client.at(&node.address).context("the node's address is none")?;
+            let only = client.at(&node.address).context("the node's address is invalid")?;
             anyhow::Ok(only.with_deadline(NODE_MAX).describe_hsm(request).await?.endpoints)
         };
         let unknown = |error| {
             vec![v1::HsmEndpoint {
-                problem: format!("the node does not say: {error}"),
+                problem: format!("cannot query the node: {error}"),
                 ..Default::default()
             }]
         };

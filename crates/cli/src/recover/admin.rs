@@ -60,7 +60,11 @@ impl Order {
         let file = |ending: &str| self.out.join(format!("{}.{ending}", self.caller));
         let path = file("order.toml");
         for taken in [&path, &file("pem")] {
-            ensure!(!taken.exists(), "{} exists; name another folder with --out", shown(taken));
+            ensure!(
+                !taken.exists(),
+                "{} already exists; choose another directory with --out",
+                shown(taken)
+            );
         }
         private_folder(&self.out)?;
         let (csr_pem, private_key) = match &self.csr {
@@ -90,7 +94,7 @@ impl Apply {
     pub(super) async fn run(self, format: Format) -> anyhow::Result<()> {
         let order = read(&self.order)?;
         let file = AdminOrderFile::parse(&order)
-            .with_context(|| format!("{} is not understood", shown(&self.order)))?;
+            .with_context(|| format!("cannot parse {}", shown(&self.order)))?;
         let mut approvals = Vec::new();
         for argument in &self.approvals {
             approvals.extend(approvals_of(argument)?.iter().map(ToString::to_string));

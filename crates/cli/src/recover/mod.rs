@@ -25,44 +25,49 @@ use crate::output::said;
 /// Recovers a cluster after permanent quorum loss, or admin access after losing every admin certificate.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Recover {
-    /// Says what would be kept and what may be lost if a zone went on alone, and writes the order for the operators.
+    /// Show which data is kept or may be lost if a zone continues alone, and create the recovery
+    /// order for operators to approve.
     Plan(plan::Plan),
-    /// Ends the present life on a stopped node that goes on, by an approved order. First on those that join empty, last
-    /// on the one that brings the state.
+    /// Apply an approved recovery order to a stopped surviving node, ending its current
+    /// incarnation. Run it first on the nodes that rejoin empty, and last on the node that provides
+    /// the state.
     Apply(Apply),
-    /// Gives a node that ended its life by an order, and was to join empty, that life back, where nobody begins the next one.
+    /// Restore the previous incarnation on a node that was to rejoin empty, if the recovery is
+    /// abandoned.
     Undo(Undo),
-    /// Lets a node that has started use keys and take part though it has met nobody who would know of a recovery or a newer disk.
+    /// Let a restarted node use keys and participate without peer confirmation that no recovery or
+    /// disk rollback occurred.
     Override(Override),
-    /// Lists the changes in the log of a lost node that the recovered cluster does not have, a line of JSON for each.
+    /// List the changes in a lost node's log that the recovered cluster lacks, as JSON lines.
     Export(Export),
-    /// Writes an order to recover admin access, when no administrator certificate is left. Run it on a data node.
+    /// Create an order to recover admin access when no administrator certificate is left. Run it on
+    /// a data node.
     AdminOrder(admin::Order),
-    /// Issues an administrator's certificate by an order that the operators have approved. Run it on a data node.
+    /// Issue an administrator certificate from an approved order. Run it on a data node.
     Admin(admin::Apply),
 }
 
 /// By which order, and approved by whom.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Apply {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The order, as `twinkeep recover plan` wrote it.
+    /// The order file from `twinkeep recover plan`.
     order: PathBuf,
-    /// An approval, as `twinkeep operator approve` printed it, or a file with approvals, one in a line; as many as the
-    /// cluster needs.
+    /// An approval from `twinkeep operator approve`, or a file with one per line. Repeat until the
+    /// approval threshold is met.
     #[arg(long = "approval", value_name = "FILE|TEXT", required = true)]
     approvals: Vec<String>,
-    /// What this command printed on another node that goes on, or a file with it: of all of them, on the node that
-    /// brings the state.
+    /// The receipt that this command printed on another surviving node, or a file containing it.
+    /// The node that provides the state needs all receipts.
     #[arg(long = "receipt", value_name = "FILE|NODE:DIGITS")]
     receipts: Vec<String>,
-    /// A file with the passphrase or with a share of the unseal key, on the node that brings the state; without it
-    /// what its configuration names.
+    /// File with the passphrase or an unseal share, on the node that provides the state. Default:
+    /// the file in the node's configuration.
     #[arg(long = "unseal-from", value_name = "FILE")]
     unseal_from: Vec<PathBuf>,
-    /// Folder for the passes of the nodes that join empty.
+    /// Directory for the join passes of the nodes that rejoin empty.
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     out: PathBuf,
 }
@@ -70,12 +75,13 @@ pub(crate) struct Apply {
 /// Which node, by which order, and that it is meant.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undo {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
     /// The order that was applied on the node.
     order: PathBuf,
-    /// Says that nobody begins the next life by this order, now or later: otherwise two clusters would go on.
+    /// Confirm that this order will never be used to start the next incarnation. Otherwise two
+    /// clusters would run (split brain).
     #[arg(long)]
     yes: bool,
 }
@@ -83,11 +89,11 @@ pub(crate) struct Undo {
 /// Which node, and that it is meant.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Override {
-    /// The node's socket: `admin.sock` in its data folder.
+    /// The node's socket: `admin.sock` in its data directory.
     #[arg(long, value_name = "FILE")]
     socket: PathBuf,
-    /// Says that nobody has recovered the cluster without this node, nor put an old copy of its disk back: otherwise two clusters
-    /// would go on, or disabled keys be used.
+    /// Confirm that the cluster was not recovered without this node and that its disk was not
+    /// rolled back. Otherwise two clusters would run (split brain), or disabled keys could be used.
     #[arg(long)]
     yes: bool,
 }
@@ -95,10 +101,10 @@ pub(crate) struct Override {
 /// Which node, and by which order it was given up.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Export {
-    /// The lost node's configuration.
+    /// The lost node's configuration file.
     #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The order by which the cluster was recovered.
+    /// The order that was used to recover the cluster.
     order: PathBuf,
 }
 
@@ -158,7 +164,7 @@ fn receipt_of(argument: &str) -> anyhow::Result<String> {
         }
         Err(error) => {
             return Err(error).with_context(|| {
-                format!("`{argument}` is no receipt, and no file with one that can be read")
+                format!("`{argument}` is neither a receipt nor a readable receipt file")
             });
         }
     };
@@ -169,8 +175,9 @@ impl Override {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         if !self.yes {
             bail!(
-                "if the cluster was recovered without this node, two clusters would go on beside each other, and if its disk is an \
-                 old copy, it would use keys that were disabled since: ask, and then `twinkeep recover override --socket {} --yes`",
+                "if the cluster was recovered without this node, two clusters would run (split \
+                 brain), and if its disk was rolled back, it would use keys that have since been \
+                 disabled; rule out both, then run `twinkeep recover override --socket {} --yes`",
                 self.socket.display()
             );
         }
@@ -180,9 +187,10 @@ impl Override {
         said(
             context.format(),
             match answer.into_inner().took_part {
-                true => "the node takes part already; nothing was changed",
+                true => "the node is already participating; nothing was changed",
                 false => {
-                    "until it starts again, the node may use keys for their grace, and takes part as soon as a quorum answers"
+                    "until its next restart, the node may use keys for their grace period, and \
+                     participates as soon as a quorum responds"
                 }
             },
         )
@@ -201,6 +209,6 @@ mod tests {
         assert_eq!(receipt_of(path.to_str().unwrap()).unwrap(), "2:0123456789abcdef");
         assert_eq!(receipt_of("2:0123456789abcdef").unwrap(), "2:0123456789abcdef");
         let refused = receipt_of("a3.receipt").unwrap_err().to_string();
-        assert!(refused.starts_with("`a3.receipt` is no receipt"), "{refused}");
+        assert!(refused.starts_with("`a3.receipt` is neither a receipt"), "{refused}");
     }
 }

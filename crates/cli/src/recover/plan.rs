@@ -29,10 +29,11 @@ const ID_STEP: u64 = 100;
 /// Who goes on.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Plan {
-    /// The zone that goes on, or several. Their data nodes that answer do; every other node is lost for good.
+    /// The surviving zone or zones. Their reachable data nodes survive; all other nodes are treated
+    /// as permanently lost.
     #[arg(long = "zone", value_name = "ZONE", required = true)]
     zones: Vec<String>,
-    /// How long the operators have, from now on.
+    /// Time allowed for operator approval.
     #[arg(
         long,
         value_name = "SECONDS",
@@ -101,17 +102,18 @@ impl Show for Planned {
         writeln!(out, "{}", self.statement.says)?;
         writeln!(
             out,
-            "Lost for good: node {}. Be sure that they are powered off.",
+            "Permanently lost: node {}. Make sure that these nodes are powered off.",
             list(&self.lost)
         )?;
-        writeln!(out, "Go on: node {}. The first one brings the state.", list(&self.go_on))?;
+        writeln!(out, "Surviving: node {}. The first provides the state.", list(&self.go_on))?;
         writeln!(
             out,
-            "{} operators have to approve the order until {}, each with\n  \
-             twinkeep operator approve --key FILE --name NAME ORDER\n\
-             then stop the nodes that go on, and type on the first one, which says whether it can bring the state, then on the \
-             others, and on the first one again with their receipts,\n  \
-             twinkeep recover apply --config FILE ORDER --approval FILE --approval FILE",
+            "{} operators must approve the order by {}, each with\n  twinkeep operator approve \
+             --key FILE --name NAME ORDER\n\
+             then stop the surviving nodes and run this command on the first (to check that it \
+             can provide the state), then on the others, then on the first again with their \
+             receipts:\n  twinkeep recover apply --config FILE ORDER --approval FILE --approval \
+             FILE",
             self.approvals_min, self.expires
         )
     }
@@ -127,7 +129,7 @@ struct Seen {
 impl Seen {
     async fn of(client: &Client) -> anyhow::Result<Self> {
         let request = v1::GetStatusRequest::default();
-        let status = client.get_status(request).await.context("no node answers")?;
+        let status = client.get_status(request).await.context("no node is reachable")?;
         let answers = join_all(status.members.iter().map(|member| answer(client, member))).await;
         let nodes = status.members.iter().zip(answers);
         let nodes = nodes.filter_map(|(member, answer)| Some((member.node_id, answer?))).collect();
@@ -140,24 +142,24 @@ impl Seen {
         for zone in zones {
             ensure!(
                 members().any(|member| place(member).zone == *zone && is_data(member)),
-                "no data node stands in zone {zone}"
+                "zone {zone} has no data node"
             );
         }
         for member in members().filter(|member| !self.goes_on(member, zones)) {
             let (node, at) = (member.node_id, place(member));
             ensure!(
                 !self.nodes.contains_key(&node),
-                "node {node} of zone {0} answers: it would have to be powered off for good. A cluster that can reach its \
-                 quorum needs no recovery; see `twinkeep doctor`. If the quorum is lost, let zone {0} go on as well: a \
-                 further --zone {0}",
+                "node {node} of zone {0} is reachable, and would have to be powered off \
+                 permanently. A cluster that can reach its quorum needs no recovery; see \
+                 `twinkeep doctor`. If quorum is lost, keep zone {0} too by adding --zone {0}",
                 at.zone
             );
             let heard = self.nodes.values().flat_map(|(_, said)| &said.peers);
             let last = heard.filter(|peer| peer.node_id == node).map(|peer| peer.read_ago_ms).min();
             if let Some(ago) = last.filter(|ago| *ago < SILENCE_MIN_MS) {
                 bail!(
-                    "node {node} of zone {} was heard {ago} ms ago: it would have to be powered off for good. If it just \
-                     was, try again in {} s",
+                    "node {node} of zone {} was seen {ago} ms ago, and would have to be powered \
+                     off permanently. If it was just powered off, try again in {} s",
                     at.zone,
                     SILENCE_MIN_MS / 1000
                 );
@@ -169,7 +171,8 @@ impl Seen {
             (voters().count(), voters().filter(|member| self.goes_on(member, zones)).count());
         ensure!(
             2 * left <= all,
-            "{left} of {all} voters answer: they are a quorum, and the cluster goes on by itself"
+            "{left} of {all} voters are reachable: they form a quorum, so the cluster needs no \
+             recovery"
         );
         Ok(())
     }
@@ -206,7 +209,7 @@ impl Seen {
         });
         let missing: Vec<_> = missing.map(|member| member.node_id).collect();
         let statement = Statement::of(&candidates, &missing, &elsewhere(&lost, zones))
-            .with_context(|| format!("no voter of zone {} answers", zones.join(" or ")))?;
+            .with_context(|| format!("no voter of zone {} is reachable", zones.join(" or ")))?;
         let first = statement.state_from;
         let end = self.nodes[&first].1.log_end.context("the newest log is empty")?;
         let highest = self.status.members.iter().map(|member| member.node_id).max().unwrap_or(0);
@@ -216,7 +219,7 @@ impl Seen {
         nodes.sort_by_key(|node| (*node != first, *node));
         for (node, new) in nodes.iter().zip(base + 1..) {
             let key = PublicKey::from_spki(&self.nodes[node].1.node_public_key)
-                .with_context(|| format!("node {node} names no public key"))?;
+                .with_context(|| format!("node {node} reports no public key"))?;
             let (former, node) = (NodeId::new(*node)?, NodeId::new(new)?);
             survivors.push(Survivor { former, node, spki_sha256: key.sha256() });
             keys.push(key);
@@ -240,8 +243,9 @@ impl Seen {
 fn unfenced(version: u32) -> Option<String> {
     (version < ClusterVersion::RECOVERY.0).then(|| {
         format!(
-            "this cluster is at version {version}: lost nodes that are started where the recovered cluster does not reach them \
-             WILL go on beside it. Destroy their disks before you approve anything"
+            "this cluster is at version {version}: lost nodes that are restarted where the \
+             recovered cluster cannot reach them WILL run as a second cluster. Destroy their \
+             disks before you approve anything"
         )
     })
 }
@@ -363,7 +367,7 @@ mod tests {
         assert_eq!(order.survivors.iter().map(|s| s.former.get()).collect::<Vec<_>>(), [4, 2]);
         assert_eq!(order.lost.iter().map(|n| n.get()).collect::<Vec<_>>(), [1, 3, 5]);
         assert!(
-            statement.says.contains("node 1, 3 of the same zones do not go on"),
+            statement.says.contains("nodes 1, 3 of the same zones are not survivors"),
             "{statement:?}"
         );
     }
@@ -374,10 +378,10 @@ mod tests {
             seen.refuse_while_others_live(&zones(&[zone])).unwrap_err().to_string()
         };
         let answers = refused(seen(&[(1, 7), (3, 7), (4, 7)], &[]), "b");
-        assert!(answers.starts_with("node 1 of zone a answers"), "{answers}");
-        assert!(answers.ends_with("a further --zone a"), "{answers}");
+        assert!(answers.starts_with("node 1 of zone a is reachable"), "{answers}");
+        assert!(answers.ends_with("adding --zone a"), "{answers}");
         let witness = refused(seen(&[(3, 7), (4, 7)], &[(5, 400)]), "b");
-        assert!(witness.starts_with("node 5 of zone w was heard 400 ms ago"), "{witness}");
-        assert!(refused(seen(&[(3, 7)], &[]), "c").starts_with("no data node stands in zone c"));
+        assert!(witness.starts_with("node 5 of zone w was seen 400 ms ago"), "{witness}");
+        assert!(refused(seen(&[(3, 7)], &[]), "c").starts_with("zone c has no data node"));
     }
 }

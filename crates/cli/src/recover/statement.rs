@@ -44,26 +44,30 @@ impl Statement {
         if !missing.is_empty() || until == 0 {
             let missing: Vec<_> = missing.iter().map(ToString::to_string).collect();
             let why = match missing.as_slice() {
-                [] => "no node of the zone has heard that it was complete".to_owned(),
+                [] => "no node in the zone has a record that the zone was in sync".to_owned(),
                 [one] => format!(
-                    "node {one} of the same zone does not go on, and acknowledged changes may be on it alone"
+                    "node {one} of the same zone is not a survivor, and may have the only copy of \
+                     acknowledged changes"
                 ),
                 several => format!(
-                    "node {} of the same zones do not go on, and acknowledged changes may be on them alone",
+                    "nodes {} of the same zones are not survivors, and may have the only copy of \
+                     acknowledged changes",
                     several.join(", ")
                 ),
             };
             let says = format!(
-                "Acknowledged changes may be lost, and it is not known which: {why}. Kept is what is in the log of node {}.",
+                "Acknowledged changes may be lost, and it is not known which: {why}. The log of \
+                 node {} is kept.",
                 newest.node
             );
             return Some(Self { state_from: newest.node, complete_until_ms: 0, says });
         }
         let at = time(until);
         let says = format!(
-            "Every change that was acknowledged up to {at} is kept. If {lost_zones} was lost by then, nothing is lost. \
-             Otherwise exactly those changes are lost that were acknowledged between {at} and the loss: {lost_zones} had \
-             given this zone up then and gone on without it."
+            "Every change that was acknowledged up to {at} is kept. If {lost_zones} was lost by \
+             then, nothing is lost. Otherwise, exactly the changes acknowledged between {at} and \
+             the loss are lost: {lost_zones} had marked this zone unavailable and continued \
+             without it."
         );
         Some(Self { state_from: newest.node, complete_until_ms: until, says })
     }
@@ -105,8 +109,8 @@ mod tests {
     fn half_a_zone_promises_nothing() {
         let told = Statement::of(&[candidate(3, (4, 1, 90), 9)], &[4], "zone a").unwrap();
         assert_eq!(told.complete_until_ms, 0);
-        assert!(told.says.contains("node 4 of the same zone does not go on"), "{}", told.says);
+        assert!(told.says.contains("node 4 of the same zone is not a survivor"), "{}", told.says);
         let unknown = Statement::of(&[candidate(3, (4, 1, 90), 0)], &[], "zone a").unwrap();
-        assert!(unknown.says.contains("no node of the zone has heard"), "{}", unknown.says);
+        assert!(unknown.says.contains("no node in the zone has a record"), "{}", unknown.says);
     }
 }

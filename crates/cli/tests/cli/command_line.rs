@@ -50,7 +50,7 @@ fn key_of_an_operator_is_sent_to_nobody_in_place_of_a_share() {
     let arguments = ["--config", "twinkeep.toml", "unseal", "--from", "ann.age"];
     let output = twinkeep(folder.path(), &arguments);
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).contains("opens no seal"), "{}", said(&output));
+    assert!(said(&output).contains("cannot unseal a node"), "{}", said(&output));
     assert!(!said(&output).contains("QQQQ"), "{}", said(&output));
 }
 
@@ -86,7 +86,7 @@ fn too_much_for_a_bare_ciphertext_is_refused_before_anybody_is_called() {
     let arguments = ["--config", "twinkeep.toml", "encrypt", "--key", "key-00", "--base64", "big"];
     let output = twinkeep(folder.path(), &arguments);
     assert_eq!(output.status.code(), Some(1));
-    assert!(said(&output).contains("more than 64 KiB"), "{}", said(&output));
+    assert!(said(&output).contains("larger than 64 KiB"), "{}", said(&output));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn zsh_completes_a_command() {
 #[test]
 fn fish_completes_a_command_and_says_what_it_does() {
     let Some(completed) = complete("fish", &["--no-config"], FISH) else { return };
-    assert!(completed.starts_with("topology\tShows where calls can be sent"), "{completed:?}");
+    assert!(completed.starts_with("topology\tShow the endpoints advertised"), "{completed:?}");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn manual_has_a_page_for_each_command_with_the_exit_codes_in_the_first() {
     let output = twinkeep(&["man", "--dir", pages.to_str().unwrap()]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let first = std::fs::read_to_string(pages.join("twinkeep.1")).unwrap();
-    assert!(first.contains("or one that does not tell, and it may have happened"), "{first}");
+    assert!(first.contains("the operation may have been applied"), "{first}");
     for name in ["twinkeep-key-create.1", "twinkeep-cluster-watch.1", "twinkeep-crypto-sign.1"] {
         assert!(pages.join(name).exists(), "{name} is missing");
     }

@@ -33,7 +33,7 @@ fn contexts_are_set_used_shown_and_removed() {
         let endpoint = format!("a=127.0.0.1:{port}");
         out(&run(&["context", "set", name, "--endpoint", &endpoint, "--root", "root.pem"]))
     };
-    assert!(set("prod", "1").contains("commands use it now"));
+    assert!(set("prod", "1").contains("is now the current context"));
     assert!(set("test", "2").contains("`twinkeep context use test`"));
     let path = home.path().join(".config/twinkeep/config.toml");
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -56,7 +56,7 @@ fn contexts_are_set_used_shown_and_removed() {
     assert_eq!(json["endpoints"][0]["address"], "127.0.0.1:1", "what is not given stays");
     assert_eq!(json["zone"], "a");
 
-    assert!(out(&run(&["context", "remove", "test"])).contains("none is used now"));
+    assert!(out(&run(&["context", "remove", "test"])).contains("there is no current context"));
     assert!(said(&run(&["context", "use", "test"])).contains("there is prod"));
 }
 
@@ -92,7 +92,7 @@ fn file_of_one_cluster_goes_on_working_and_is_named_when_another_comes() {
     assert!(out(&run(&["context", "show"])).contains("context      default"));
     let set = run(&["context", "set", "prod", "--endpoint", "127.0.0.1:2"]);
     let told = String::from_utf8_lossy(&set.stderr).into_owned();
-    assert!(set.status.success() && told.contains("is context default now"), "{told}");
+    assert!(set.status.success() && told.contains("is now context default"), "{told}");
     assert!(out(&run(&["context", "show"])).contains("context      default"));
     assert!(std::fs::read_to_string(&path).unwrap().contains("# ours"));
 }

@@ -11,7 +11,7 @@ use crate::refusal::Refusal;
 impl<A: Answer> Race<'_, A> {
     pub(super) fn error(&self) -> Error {
         self.told(self.outcome()).unwrap_or_else(|| Error::Unavailable {
-            message: "no node could be asked".to_owned(),
+            message: "no node was available".to_owned(),
             attempts: 1,
             outcome: self.outcome(),
         })
@@ -56,7 +56,7 @@ impl<A: Answer> Race<'_, A> {
             // Somebody can do something about the one, while the other may come back.
             (Some(last), Some((_, refusal))) => format!("{last}; {refusal}"),
             (Some(last), None) => last.to_string(),
-            (None, _) => "the nodes that were asked are silent".to_owned(),
+            (None, _) => "the nodes that were tried did not respond".to_owned(),
         };
         Error::DeadlineExceeded { limit: self.terms.limit, message, outcome }
     }

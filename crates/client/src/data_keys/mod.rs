@@ -48,13 +48,13 @@ pub enum DataKeyError {
     #[error("no data key")]
     Call(#[from] Error),
     /// What the service gave is no data key.
-    #[error("the service gave no data key of 32 bytes")]
+    #[error("the service did not return a 32-byte data key")]
     NoKey,
     /// The message is too long, or there is no randomness.
-    #[error("the message was not sealed")]
+    #[error("cannot encrypt the message")]
     Seal(#[from] SealError),
     /// The bytes are no message of a data key.
-    #[error("this is no message under a data key")]
+    #[error("the input is not a message encrypted with a data key")]
     NoMessage(#[from] NoMessage),
     /// The message was damaged, or is bound to another context.
     #[error(transparent)]

@@ -12,10 +12,10 @@ use crate::error::Error;
 #[non_exhaustive]
 pub enum EncryptError {
     /// The service gave no data key.
-    #[error("no data key was made")]
+    #[error("cannot generate a data key")]
     DataKey(#[source] Error),
     /// What the service gave is no data key for files: a node of another release, or something between.
-    #[error("the service made a data key of {0} bytes; files take 32")]
+    #[error("the service returned a data key of {0} bytes; files require 32")]
     DataKeyLen(usize),
     /// The plaintext cannot be read.
     #[error("the plaintext cannot be read")]
@@ -27,7 +27,7 @@ pub enum EncryptError {
     #[error(transparent)]
     Seal(#[from] SealError),
     /// The runtime shuts down.
-    #[error("the runtime shuts down")]
+    #[error("the runtime is shutting down")]
     Stopped,
 }
 
@@ -39,7 +39,7 @@ pub enum DecryptError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// The file is under another key than the one that was asked for.
-    #[error("the file is under the key {found}, not under {asked}")]
+    #[error("the file is encrypted under key {found}, not {asked}")]
     WrongKey {
         /// The key that the options name.
         asked: String,
@@ -48,10 +48,10 @@ pub enum DecryptError {
     },
     /// The service did not open the data key: see the cause. If it says that the ciphertext does not open, the
     /// encryption context differs or the header is damaged.
-    #[error("the file's data key was not opened")]
+    #[error("cannot decrypt the file's data key")]
     DataKey(#[source] Error),
     /// What the service opened is no data key for files.
-    #[error("the file's data key has {0} bytes; files take 32")]
+    #[error("the file's data key has {0} bytes; files require 32")]
     DataKeyLen(usize),
     /// The header is damaged.
     #[error(transparent)]
@@ -66,7 +66,7 @@ pub enum DecryptError {
     #[error("the plaintext cannot be written")]
     Write(#[source] io::Error),
     /// The runtime shuts down.
-    #[error("the runtime shuts down")]
+    #[error("the runtime is shutting down")]
     Stopped,
 }
 

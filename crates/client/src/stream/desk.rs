@@ -298,7 +298,7 @@ impl Inner {
             return if !self.answered && self.beaten_at.is_some_and(mute) {
                 Swept::Over(End::Mute)
             } else if overdue {
-                Swept::Over(End::Broke(Status::unavailable("the node left a call unanswered")))
+                Swept::Over(End::Broke(Status::unavailable("the node did not respond to a call")))
             } else {
                 Swept::Busy
             };

@@ -23,7 +23,7 @@ pub(crate) fn answer_of<R: Streamed>(given: Option<Given>) -> Result<R::Answer, 
         Some(Given::Error(error)) => Err(refusal(error)),
         given => given
             .and_then(R::of)
-            .ok_or_else(|| Status::internal("the node gave the answer to another call")),
+            .ok_or_else(|| Status::internal("the node returned the response to a different call")),
     }
 }
 

@@ -66,7 +66,7 @@ async fn read(desk: &Arc<Desk>, channel: Channel) -> End {
         let more = gather(&mut answers, &mut batch).await;
         answered |= !batch.is_empty();
         if desk.answer(&mut batch, &mut wakers) == Err(Stranger) {
-            return End::Broke(Status::unavailable("the node answers calls that are not open"));
+            return End::Broke(Status::unavailable("the node sent responses to unknown calls"));
         }
         if let Err(status) = more {
             return ended(status, answered);

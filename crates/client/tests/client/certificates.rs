@@ -111,7 +111,7 @@ async fn node_that_the_root_does_not_vouch_for_is_refused_by_the_client() {
     let misled = client(other.bare_builder(), &[&one, &two], cluster.identity());
     let refusal = refused(&misled, &[&one, &two]).await;
     assert_eq!((refusal.by, &refusal.fault), (Refuser::Client, &Fault::UnknownIssuer));
-    assert!(refusal.way_out().contains("check `root`"), "{}", refusal.way_out());
+    assert!(refusal.way_out().contains("check that `root`"), "{}", refusal.way_out());
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn node_that_is_down_keeps_no_call_waiting_that_all_others_refuse() {
             let text = error.to_string();
             let Error::CertificateRefused { refusal, others } = error else { panic!("{text}") };
             assert_eq!((&refusal.address, others), (&bad.address, 1), "{text}");
-            assert!(text.contains("another node was tried in vain"), "{text}");
+            assert!(text.contains("another node also failed"), "{text}");
         }
     }
     assert!(began.elapsed() < DEADLINE, "{:?}", began.elapsed());

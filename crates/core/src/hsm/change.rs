@@ -142,14 +142,15 @@ impl Change {
 pub enum Refusal {
     /// The instance has no HSM.
     #[error(
-        "instance {0} is no hardware instance; `twinkeep instance create NAME --type HARDWARE` makes one"
+        "instance {0} is not a hardware instance; create one with `twinkeep instance create NAME \
+         --type HARDWARE`"
     )]
     #[n(1)]
     NotHardware(#[n(0)] InstanceId),
     /// The instance's status does not allow it.
     #[error(
-        "instance {instance} is {status}; `twinkeep instance hsm status` says why, and an admin gives it the credential \
-         with `twinkeep instance hsm connect` or `reconnect`"
+        "instance {instance} is {status}; see `twinkeep instance hsm status` for the cause. An \
+         admin can supply the credential with `twinkeep instance hsm connect` or `reconnect`"
     )]
     #[n(2)]
     Status {
@@ -161,14 +162,13 @@ pub enum Refusal {
         status: InstanceStatus,
     },
     /// One zone's loss would be the instance's.
-    #[error(
-        "zones: a hardware instance stands in two different zones; name HSM endpoints for each"
-    )]
+    #[error("zones: a hardware instance needs two different zones; specify HSM endpoints for each")]
     #[n(3)]
     NotTwoZones,
     /// The cluster does not know the place.
     #[error(
-        "no data node stands in vSwitch {vswitch} of zone {zone}; name one from a node's configuration"
+        "vSwitch {vswitch} of zone {zone} has no data node; specify a vSwitch from a node's \
+         configuration"
     )]
     #[n(4)]
     NoVswitch {
@@ -181,8 +181,8 @@ pub enum Refusal {
     },
     /// The vSwitch is full.
     #[error(
-        "vSwitch {vswitch} lacks {lacking} of the {ADDRESSES_PER_VSWITCH} free addresses that a hardware instance needs; \
-         name another one, or disconnect an instance"
+        "vSwitch {vswitch} lacks {lacking} of the {ADDRESSES_PER_VSWITCH} free addresses that a \
+         hardware instance needs; choose another vSwitch, or disconnect an instance"
     )]
     #[n(5)]
     AddressesLacking {
@@ -194,15 +194,15 @@ pub enum Refusal {
         lacking: u64,
     },
     /// The reservation is gone.
-    #[error("{0} is not reserved: it has lapsed, was used or was given up; begin again")]
+    #[error("{0} is not reserved: the reservation expired, was used or was abandoned; start again")]
     #[n(6)]
     NotReserved(#[n(0)] KeyVersionId),
     /// The object is no orphan.
-    #[error("the object is a version of key {0}, and stays")]
+    #[error("the object is a version of key {0} and cannot be destroyed")]
     #[n(7)]
     InUse(#[n(0)] KeyId),
     /// A node wants an address that an instance holds.
-    #[error("address {address} belongs to instance {instance}; give the node another one")]
+    #[error("address {address} belongs to instance {instance}; give the node another address")]
     #[n(8)]
     AddressHeld {
         /// The address.
@@ -213,7 +213,7 @@ pub enum Refusal {
         instance: InstanceId,
     },
     /// Another report came first.
-    #[error("another node has reported encryptions meanwhile")]
+    #[error("another node reported encryptions concurrently")]
     #[n(9)]
     Recounted,
 }

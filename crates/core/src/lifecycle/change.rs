@@ -184,7 +184,7 @@ pub enum Refusal {
     #[n(7)]
     AliasKind(#[n(0)] AliasName),
     /// The wrapping key is gone.
-    #[error("import {0} does not exist, has expired or was already used; begin another")]
+    #[error("import {0} does not exist, has expired or was already used; start a new import")]
     #[n(8)]
     NoImport(#[n(0)] KeyVersionId),
     /// A newer hold replaced the one that the operator reviewed.

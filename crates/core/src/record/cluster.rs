@@ -54,8 +54,8 @@ impl ClusterVersion {
             return Ok(());
         }
         Err(Fault::new(format!(
-            "the cluster was raised to version {}, and this software knows version {} at most: install newer software \
-             on this node and start it again",
+            "the cluster was raised to version {}, but this release supports at most version {}; \
+             upgrade this node and restart it",
             self.0,
             Self::NEWEST.0
         )))

@@ -92,6 +92,7 @@ pub(crate) fn to_bytes<T: minicbor::Encode<()>>(value: &T) -> Vec<u8> {
 }
 
 fn decode<T: for<'b> minicbor::Decode<'b, ()>>(table: Table, bytes: &[u8]) -> Result<T, Fault> {
-    minicbor::decode(bytes)
-        .map_err(|e| Fault::caused(format!("a row of table `{}` does not decode", table.name()), e))
+    minicbor::decode(bytes).map_err(|e| {
+        Fault::caused(format!("a row of table `{}` cannot be decoded", table.name()), e)
+    })
 }

@@ -116,7 +116,8 @@ pub enum Unfit {
     },
     /// The order has lapsed, or was written for longer than orders may hold.
     #[error(
-        "the order holds until {expires_ms} and it is {now_ms} (milliseconds since 1970; at most {} ahead): plan again",
+        "the order is valid until {expires_ms} and the current time is {now_ms} (unix ms; at most \
+         {} ahead): plan again",
         RecoveryOrder::LIFE_MAX_MS
     )]
     Lapsed {
@@ -138,16 +139,16 @@ pub enum Unfit {
     #[error("the order names node {0} twice")]
     NamedTwice(NodeId),
     /// A node of the cluster is in neither list.
-    #[error("the order says nothing of node {0}: every node has to be lost or go on; plan again")]
+    #[error("the order omits node {0}: every node must be listed as lost or surviving; plan again")]
     NotNamed(NodeId),
     /// The order names a node that the cluster does not have.
     #[error("the order names node {0}, which the cluster does not have; plan again")]
     Unknown(NodeId),
     /// A survivor is no data node, or has another key.
-    #[error("node {0} cannot go on: it is no data node with the key that the order names")]
+    #[error("node {0} cannot be a survivor: it is not a data node with the key in the order")]
     NotFit(NodeId),
     /// A new id was given before.
-    #[error("node id {0} was given before: plan again")]
+    #[error("node id {0} was already assigned: plan again")]
     IdTaken(NodeId),
 }
 

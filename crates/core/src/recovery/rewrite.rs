@@ -47,7 +47,7 @@ pub fn recover(
     verifier: &dyn SignatureVerifier,
 ) -> Result<Result<NodeRecord, Unfit>, Fault> {
     let Some(cluster) = ClusterRecord::load(state, &())? else {
-        return Err(Fault::new("the cluster has not begun"));
+        return Err(Fault::new("the cluster is not initialized"));
     };
     // Records are written anew here, and this software would drop what only newer software has put into them.
     cluster.version.check_understood()?;
@@ -126,7 +126,8 @@ pub struct FirstNode {
 pub enum Unrestorable {
     /// Clients and nodes would take the restored cluster for one that has ended.
     #[error(
-        "incarnation {begins} cannot begin after incarnation {saved}, in which the snapshot was saved: name a higher one"
+        "incarnation {begins} cannot follow the snapshot's incarnation {saved}; specify a higher \
+         number"
     )]
     NotLater {
         /// The life that should begin.
@@ -135,7 +136,7 @@ pub enum Unrestorable {
         saved: Incarnation,
     },
     /// Later lives could not be told from it.
-    #[error("incarnation {0} is too high: {INCARNATION_MAX} is the last one")]
+    #[error("incarnation {0} is too high: the maximum is {INCARNATION_MAX}")]
     TooHigh(Incarnation),
     /// The node's address does not belong where its configuration says that it stands.
     #[error(transparent)]
@@ -159,7 +160,7 @@ pub fn restore(
     now_ms: UnixMs,
 ) -> Result<Result<NodeRecord, Unrestorable>, Fault> {
     let Some(cluster) = ClusterRecord::load(state, &())? else {
-        return Err(Fault::new("the cluster has not begun"));
+        return Err(Fault::new("the cluster is not initialized"));
     };
     cluster.version.check_understood()?;
     let FirstNode { spki_sha256, placement, seal } = first_node;
@@ -209,7 +210,7 @@ pub fn fresh_node_id(state: &(impl Read + ?Sized)) -> Result<NodeId, Fault> {
     let recorded = NodeRecord::all(state)?.iter().map(|node| node.id).max();
     let highest = recorded.max(given_node_id(state)?).map_or(0, NodeId::get);
     let fresh = highest.checked_add(1).and_then(|id| NodeId::new(id).ok());
-    fresh.ok_or_else(|| Fault::new("every node id has been given"))
+    fresh.ok_or_else(|| Fault::new("all node ids are used up"))
 }
 
 /// Takes every node out. Whoever waits for all nodes waits for the leases of those that may still run too, from `now_ms` on:

@@ -42,7 +42,7 @@ fn too_few_approvals_are_counted() {
     assert_eq!(refused(&mut cluster, &order, vec![]), none);
     let one = refused(&mut cluster, &order, vec![approval("cho", 103, &order)]);
     assert_eq!(one, Refusal::TooFewApprovals { given: 1, needed: 2 });
-    assert!(one.to_string().starts_with("1 of 2 operators"), "{one}");
+    assert!(one.to_string().starts_with("the order has 1 of 2"), "{one}");
 }
 
 #[test]

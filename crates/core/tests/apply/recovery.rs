@@ -446,8 +446,8 @@ fn state_of_newer_software_is_neither_restored_nor_recovered() {
     let before = cluster.state.clone();
     let index = cluster.index + 1;
     let fault = restore(&mut cluster.state, first_node(), life(2), index, NOW_MS).unwrap_err();
-    assert!(fault.to_string().contains("install newer software"), "{fault}");
+    assert!(fault.to_string().contains("upgrade this node"), "{fault}");
     let fault = recover(&mut cluster.state, &order, &[], index, 1, &RingVerifier).unwrap_err();
-    assert!(fault.to_string().contains("install newer software"), "{fault}");
+    assert!(fault.to_string().contains("upgrade this node"), "{fault}");
     assert_eq!(cluster.state, before, "a refusal changed the state");
 }

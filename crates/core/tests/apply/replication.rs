@@ -153,5 +153,5 @@ fn node_stops_at_a_version_that_it_does_not_know() {
     let index = node.index + 1;
     let applied = apply_entry(&mut node.state, index, &signed.to_bytes(), &trust, &RingVerifier);
     let fault = applied.unwrap_err().to_string();
-    assert!(fault.contains("install newer software"), "{fault}");
+    assert!(fault.contains("upgrade this node"), "{fault}");
 }

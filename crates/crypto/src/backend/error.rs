@@ -21,10 +21,10 @@ pub enum Error {
     #[error(transparent)]
     InvalidInput(#[from] InvalidInput),
     /// The ciphertext does not open under this key and context. One error for every cause.
-    #[error("the ciphertext does not open under this key and encryption context")]
+    #[error("the ciphertext cannot be decrypted with this key and encryption context")]
     InvalidCiphertext,
     /// The key cannot do what was asked.
-    #[error("a {spec} key for {usage} does not do {wanted}; it does {offered}")]
+    #[error("a {spec} key for {usage} does not support {wanted}; it supports {offered}")]
     Unsupported {
         /// What kind of key it is.
         spec: KeySpec,
@@ -42,7 +42,7 @@ pub enum Error {
     #[error(transparent)]
     Blocked(#[from] Blocked),
     /// The deadline of the call is over. What was asked may have happened all the same.
-    #[error("the deadline of the call is over")]
+    #[error("the call's deadline was exceeded")]
     DeadlineExceeded,
     /// A failure of ours, of a library or of a device that no caller can mend.
     #[error("the key backend failed")]
@@ -65,7 +65,7 @@ pub enum InvalidInput {
         way_out: &'static str,
     },
     /// A field has to have one length and has another.
-    #[error("{field} has {len} bytes where {algorithm} takes {expected}")]
+    #[error("{field} has {len} bytes, but {algorithm} requires {expected}")]
     WrongLength {
         /// The field of the request.
         field: &'static str,
@@ -90,7 +90,7 @@ pub enum InvalidInput {
 #[derive(Debug, thiserror::Error)]
 pub enum Unavailable {
     /// As much is waiting as may wait.
-    #[error("{waiting} operations wait already")]
+    #[error("{waiting} operations are already queued")]
     Busy {
         /// How many wait.
         waiting: usize,
@@ -100,12 +100,14 @@ pub enum Unavailable {
     Throttled,
     /// The holder of the key cannot be reached from this node, or does not work; with what is known of it.
     #[error(
-        "this node's HSM does not serve ({0}); try a node of the other zone, which may still reach its own"
+        "this node's HSM is unavailable ({0}); try a node in the other zone, which may still \
+         reach its HSM"
     )]
     Unreachable(String),
     /// The holder of the key does not find it. Right after creation that passes by itself.
     #[error(
-        "the HSM does not find the key; unless that is seconds old, restore it from the HSM's backup"
+        "the HSM cannot find the key; unless the key was created seconds ago, restore it from the \
+         HSM's backup"
     )]
     KeyNotFound,
 }
@@ -115,16 +117,21 @@ pub enum Unavailable {
 pub enum Blocked {
     /// The HSM does not take the password; with its answer.
     #[error(
-        "the HSM refused the credential ({0}), and no node tries it again by itself; an admin gives the right one with \
-         `twinkeep instance hsm connect` or `reconnect`, where each wrong one counts towards the HSM's lockout"
+        "the HSM refused the credential ({0}), and nodes do not retry it automatically; an admin \
+         must supply the correct one with `twinkeep instance hsm connect` or `reconnect`. Each \
+         failed attempt counts towards the HSM's lockout"
     )]
     Credential(String),
     /// The key version has had its share of random IVs.
-    #[error("the key version has encrypted 2^31 times and only decrypts; encrypt with another key")]
+    #[error(
+        "the key version has reached 2^31 encryptions and can only decrypt; encrypt with another \
+         key"
+    )]
     WornOut,
     /// The HSM does not keep a new key as it was told to; with the attribute.
     #[error(
-        "the HSM does not protect new keys as asked ({0} reads back otherwise); check its policies"
+        "the HSM does not protect new keys as requested ({0} reads back a different value); check \
+         its policies"
     )]
     Unprotected(String),
 }
@@ -145,10 +152,10 @@ pub enum Failure {
     #[error("the new key pair failed its pairwise consistency test")]
     PairwiseTest,
     /// A known operation gave a wrong answer.
-    #[error("the probe gave a wrong answer")]
+    #[error("the probe returned a wrong result")]
     WrongAnswer,
     /// A worker stopped without an answer: it panicked, or the process is going down.
-    #[error("the worker stopped without an answer")]
+    #[error("the worker stopped without a response")]
     WorkerLost,
     /// A handle was given to a backend that did not make it.
     #[error("the key handle belongs to another backend")]

@@ -133,7 +133,7 @@ impl Pair {
         public_der: PublicKey,
     ) -> Result<Self, Error> {
         if public_der.as_der().len() > PublicKey::LEN_MAX {
-            return Err(unfit("public key", "is longer than any key of a spec that is offered"));
+            return Err(unfit("public key", "is longer than any key of a supported spec"));
         }
         let public = match kind(template)? {
             Kind::RsaSigning => {

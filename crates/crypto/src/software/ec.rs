@@ -86,7 +86,7 @@ impl SigningKey {
     ) -> Result<(Self, VerifyingKey, PublicKey), Error> {
         let curve = curve(spec)?;
         let pair = EcdsaKeyPair::from_pkcs8(curve.signing, pkcs8)
-            .map_err(|_| unfit("key material", "is not a sound key of this curve in PKCS#8 DER"))?;
+            .map_err(|_| unfit("key material", "is not a valid key of this curve in PKCS#8 DER"))?;
         let der: PublicKeyX509Der<'_> =
             pair.public_key().as_der().map_err(|_| library("EC public key encoding"))?;
         let public = PublicKey::from_der(der.as_ref());

@@ -21,7 +21,7 @@ fn raw(message: Message<'_>) -> Result<&[u8], Error> {
         Message::Raw(message) => Ok(message),
         Message::Digest(_) => Err(unfit(
             "message type",
-            "DIGEST does not go with ED25519_SHA_512; send the message itself as RAW",
+            "DIGEST cannot be used with ED25519_SHA_512; send the message itself as RAW",
         )),
     }
 }
@@ -42,7 +42,7 @@ impl SigningKey {
     /// to be the same, since whoever trusts a caller's gives the key away (RUSTSEC-2022-0093).
     pub(super) fn open(pkcs8: &[u8]) -> Result<(Self, VerifyingKey, PublicKey), Error> {
         let pair = Ed25519KeyPair::from_pkcs8(pkcs8)
-            .map_err(|_| unfit("key material", "is not a sound Ed25519 key in PKCS#8 DER"))?;
+            .map_err(|_| unfit("key material", "is not a valid Ed25519 key in PKCS#8 DER"))?;
         let der: PublicKeyX509Der<'_> =
             pair.public_key().as_der().map_err(|_| library("Ed25519 public key encoding"))?;
         let public = PublicKey::from_der(der.as_ref());

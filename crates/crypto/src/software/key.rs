@@ -26,7 +26,7 @@ fn check_offered(template: &KeyTemplate) -> Result<(), Error> {
     if is_offered(template.spec) {
         return Ok(());
     }
-    Err(unfit("spec", "is for hardware instances only; take AES_256"))
+    Err(unfit("spec", "is for hardware instances only; use AES_256"))
 }
 
 pub(crate) fn check_raw(
@@ -89,7 +89,7 @@ pub(super) fn open(template: &KeyTemplate, material: Material) -> Result<KeyHand
             return Err(unfit("key material", "is a public key, and keys of this spec have none"));
         }
         (Material::Kept(_), _) => {
-            return Err(unfit("key material", "is the name of a key that another backend keeps"));
+            return Err(unfit("key material", "is a reference to a key in another backend"));
         }
     };
     Ok(KeyHandle::new(*template, key))

@@ -291,14 +291,14 @@ fn unsupported(key: &KeyHandle, wanted: &'static str) -> Error {
 fn pair(key: &KeyHandle) -> Result<&Pair, Error> {
     match key.key()? {
         Key::Pair(pair) => Ok(pair),
-        Key::Aes(_) | Key::Hmac(_) => Err(unsupported(key, "what a key pair does")),
+        Key::Aes(_) | Key::Hmac(_) => Err(unsupported(key, "asymmetric operations")),
     }
 }
 
 fn mac_key(key: &KeyHandle) -> Result<&SecretBytes, Error> {
     match key.key()? {
         Key::Hmac(secret) => Ok(secret),
-        Key::Aes(_) | Key::Pair(_) => Err(unsupported(key, "authentication codes")),
+        Key::Aes(_) | Key::Pair(_) => Err(unsupported(key, "MACs")),
     }
 }
 
@@ -337,7 +337,7 @@ fn refuse_context(context: &Context<'_>) -> Result<(), Error> {
     if *context == Context::NONE {
         return Ok(());
     }
-    Err(unfit("encryption context", "does not go with RSA; leave it out or use an AES_256 key"))
+    Err(unfit("encryption context", "cannot be used with RSA; omit it or use an AES_256 key"))
 }
 
 fn check_message(algorithm: Algorithm, message: Message<'_>) -> Result<(), Error> {

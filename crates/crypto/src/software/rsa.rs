@@ -123,7 +123,7 @@ fn canonical(spec: KeySpec, public: &RsaSubjectPublicKey) -> Result<PublicKey, E
     let modulus = public.modulus().big_endian_without_leading_zero();
     let bits = modulus.len() * 8 - modulus.first().map_or(0, |byte| byte.leading_zeros() as usize);
     if bits != size.len() * 8 {
-        return Err(unfit("key", "has a modulus of another length than its key spec says"));
+        return Err(unfit("key", "has a modulus length that does not match its key spec"));
     }
     if public.exponent().big_endian_without_leading_zero() != PUBLIC_EXPONENT {
         return Err(unfit("key", "has a public exponent other than 65537"));
@@ -149,7 +149,7 @@ impl SigningKey {
     /// Parses PKCS#8 and checks size, exponent and the consistency of all numbers.
     pub(super) fn open(spec: KeySpec, pkcs8: &[u8]) -> Result<(Self, VerifyingKey), Error> {
         let pair = RsaKeyPair::from_pkcs8(pkcs8)
-            .map_err(|_| unfit("key material", "is not a sound RSA key in PKCS#8 DER"))?;
+            .map_err(|_| unfit("key material", "is not a valid RSA key in PKCS#8 DER"))?;
         let public = canonical(spec, pair.public_key())?;
         Ok((Self(pair), VerifyingKey(public)))
     }
@@ -218,7 +218,7 @@ impl DecryptingKey {
         let (_, VerifyingKey(public)) = SigningKey::open(spec, pkcs8)?;
         let private = PrivateDecryptingKey::from_pkcs8(pkcs8)
             .and_then(|key| Ok(OaepPrivateDecryptingKey::new(key)?))
-            .map_err(|_| unfit("key material", "is not a sound RSA key in PKCS#8 DER"))?;
+            .map_err(|_| unfit("key material", "is not a valid RSA key in PKCS#8 DER"))?;
         let encrypting = EncryptingKey::open(spec, &public)?;
         Ok((Self(private), encrypting, public))
     }

@@ -31,22 +31,22 @@ pub enum Malformed {
     #[error("this is not a file that Twinkeep encrypted")]
     Magic,
     /// The file ends before its first chunk.
-    #[error("the file is cut short: it ends within its header")]
+    #[error("the file is truncated within its header")]
     TooShort,
     /// A format version that this release does not know.
-    #[error("file format version {0} is not known to this release; a newer one may open it")]
+    #[error("file format version {0} is not supported by this release; try a newer release")]
     Version(u8),
     /// A cipher suite that this release does not know.
-    #[error("file suite {0} is not known to this release; a newer one may open it")]
+    #[error("file suite {0} is not supported by this release; try a newer release")]
     Suite(u8),
     /// A chunk size outside the limits.
-    #[error("the header is damaged: there are no chunks of 2^{0} bytes")]
+    #[error("the header is damaged: invalid chunk size of 2^{0} bytes")]
     ChunkSize(u8),
     /// Flags without meaning.
-    #[error("the header is damaged: flags {0:#04x} have no meaning")]
+    #[error("the header is damaged: unknown flags {0:#04x}")]
     Flags(u8),
     /// A length of the wrapped data key outside the limits.
-    #[error("the header is damaged: a data key does not take {0} bytes")]
+    #[error("the header is damaged: invalid data key length of {0} bytes")]
     WrappedKeyLen(usize),
 }
 

@@ -16,7 +16,7 @@ pub enum BadPreface {
     #[error("the header is damaged")]
     Damaged,
     /// The metadata is authentic and has a field without meaning here.
-    #[error("the metadata is not understood by this release; a newer one may open the file")]
+    #[error("the metadata is not supported by this release; try a newer release")]
     UnknownMetadata,
 }
 
@@ -24,7 +24,7 @@ pub enum BadPreface {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadChunk {
     /// It was changed, or belongs into another place or file.
-    #[error("chunk {chunk} at byte {offset} is damaged, or does not belong there")]
+    #[error("chunk {chunk} at byte {offset} is damaged or out of place")]
     Damaged {
         /// Its number, from 0.
         chunk: u64,
@@ -32,7 +32,7 @@ pub enum BadChunk {
         offset: u64,
     },
     /// The file ends with it, and it is not a last chunk: either changed or cut.
-    #[error("the file's end, chunk {chunk} at byte {offset}, is damaged or cut short")]
+    #[error("the file's last chunk, chunk {chunk} at byte {offset}, is damaged or truncated")]
     End {
         /// Its number, from 0.
         chunk: u64,
@@ -40,7 +40,7 @@ pub enum BadChunk {
         offset: u64,
     },
     /// The file ends between two chunks.
-    #[error("the file is cut short: it ends before chunk {chunk} at byte {offset}")]
+    #[error("the file is truncated: it ends before chunk {chunk} at byte {offset}")]
     Truncated {
         /// Number of the chunk that is missing, from 0.
         chunk: u64,

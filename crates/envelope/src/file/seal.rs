@@ -16,7 +16,7 @@ pub enum SealError {
     #[error("the operating system's random generator failed")]
     Randomness,
     /// The wrapped data key does not fit the header.
-    #[error("a wrapped data key takes 1 to {WRAPPED_KEY_LEN_MAX} bytes, not {0}")]
+    #[error("a wrapped data key must have 1 to {WRAPPED_KEY_LEN_MAX} bytes, not {0}")]
     WrappedKeyLen(usize),
     /// More chunks than a file may have.
     #[error("a file has at most {CHUNKS_MAX} chunks of {} KiB", .0.bytes() >> 10)]

@@ -41,19 +41,19 @@ impl Cost {
 #[derive(Debug, thiserror::Error)]
 pub enum PassphraseError {
     /// Too short to be worth a seal.
-    #[error("a passphrase has at least {LEN_MIN} bytes, this one has {len}")]
+    #[error("a passphrase must have at least {LEN_MIN} bytes, but this one has {len}")]
     TooShort {
         /// Bytes given.
         len: usize,
     },
     /// Not the one that the seal was made with.
-    #[error("the passphrase is not the one that the seal was made with")]
+    #[error("the passphrase is incorrect")]
     Wrong,
     /// The seal is of another kind.
-    #[error("the seal is not opened by a passphrase")]
+    #[error("the seal is not a passphrase seal")]
     OtherKind,
     /// The record asks for more work than any seal of ours, or for none.
-    #[error("the seal's record asks for work out of bounds: {0:?}")]
+    #[error("the seal's key derivation parameters are out of bounds: {0:?}")]
     Cost(Cost),
     /// No random bytes.
     #[error(transparent)]

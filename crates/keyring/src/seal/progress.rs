@@ -41,13 +41,15 @@ pub enum OfferError {
     #[error("the share belongs to another set")]
     OtherSet,
     /// Another share than before with the same number: one of the two is forged.
-    #[error("another share {x} has come already; forget all of them and begin anew")]
+    #[error(
+        "a different share {x} was already submitted; discard the submitted shares and start again"
+    )]
     Conflicting {
         /// Which share.
         x: u8,
     },
     /// Together they do not open: at least one was forged. All are forgotten.
-    #[error("the shares do not open the seal; all of them have to be given again")]
+    #[error("the shares do not unseal the node; submit all of them again")]
     WrongShares,
 }
 
@@ -55,7 +57,7 @@ pub enum OfferError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotShamir {
     /// The seal is of another kind.
-    #[error("the seal is not opened by shares")]
+    #[error("the seal does not use shares")]
     OtherKind,
     /// The seal's record makes no sense.
     #[error("the seal's record is damaged")]

@@ -33,8 +33,8 @@ pub const TEXT_LEN: usize = 83;
 /// The text is no share: mistyped, cut, or something else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the text is no share: a character is wrong, or there are not all; it has to be the {TEXT_LEN} characters that open \
-     with `tkshare1`, as they were given out"
+    "the text is not a valid share: a character is wrong or missing; a share has {TEXT_LEN} \
+     characters and starts with `tkshare1`"
 )]
 pub struct InvalidShare;
 

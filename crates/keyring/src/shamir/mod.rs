@@ -24,7 +24,8 @@ pub struct Quorum {
 /// The numbers make no sharing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{threshold} of {shares} shares: the threshold is at least 2, at most the number of shares, which is at most {}",
+    "{threshold} of {shares} shares: the threshold must be between 2 and the number of shares, \
+     which is at most {}",
     Quorum::SHARES_MAX
 )]
 pub struct InvalidQuorum {

@@ -69,7 +69,7 @@ fn damaged_text_is_told_from_a_wrong_key() {
     assert_eq!(refused(&text.replacen('A', "*", 1).replacen('A', "*", 9)), "it is not Base64");
     let lines: Vec<_> = text.lines().collect();
     let cut = [&lines[..4], &lines[5..]].concat().join("\n");
-    assert_eq!(refused(&cut), "its checksum does not fit");
+    assert_eq!(refused(&cut), "its checksum does not match");
     assert_eq!(refused(&"x".repeat(70_000)), "it is too long");
     assert!(Bundle::parse(&text.replace('\n', "\r\n  ")).is_ok(), "mail programs do this");
 }

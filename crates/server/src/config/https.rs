@@ -38,7 +38,7 @@ impl HttpsConfig {
         ];
         let problem = match self.address {
             _ if self.certificate_file.is_some() != self.key_file.is_some() => {
-                "https.certificate-file and https.key-file go together"
+                "https.certificate-file and https.key-file must be set together"
             }
             None if self.certificate_file.is_some() => "https.certificate-file needs https.address",
             None => return None,

@@ -164,7 +164,9 @@ impl HsmConfig {
             (Some(name), Some(_)) => {
                 EndpointName::parse(name).err().map(|error| format!("hsm.seal-endpoint: {error}"))
             }
-            _ => Some("hsm.seal-endpoint and hsm.seal-password-file go together".to_owned()),
+            _ => {
+                Some("hsm.seal-endpoint and hsm.seal-password-file must be set together".to_owned())
+            }
         }
     }
 }
@@ -307,7 +309,7 @@ impl MetricsConfig {
             return Some(format!("metrics.address {address} is neither loopback nor in {cidr}"));
         }
         let taken = [node.client_address, node.peer_address].contains(&address);
-        taken.then(|| format!("metrics.address {address} is taken by [node]"))
+        taken.then(|| format!("metrics.address {address} is already used by [node]"))
     }
 }
 
@@ -337,13 +339,17 @@ impl TracingConfig {
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if !(0.0..=1.0).contains(&self.sample_ratio) {
-            problems.push(format!("tracing.sample-ratio {} is not from 0 to 1", self.sample_ratio));
+            problems.push(format!(
+                "tracing.sample-ratio {} must be between 0 and 1",
+                self.sample_ratio
+            ));
         }
         let endpoint = self.otlp_endpoint.as_deref().unwrap_or("http://none");
         let uri = endpoint.parse::<http::Uri>().ok();
         if !uri.is_some_and(|uri| uri.scheme_str() == Some("http") && uri.host().is_some()) {
-            problems
-                .push(format!("tracing.otlp-endpoint `{endpoint}` is no `http://address:port`"));
+            problems.push(format!(
+                "tracing.otlp-endpoint `{endpoint}` must have the form `http://address:port`"
+            ));
         }
         problems
     }
@@ -368,7 +374,7 @@ impl Config {
             .with_context(|| format!("the configuration {} is not valid", path.display()))?;
         config
             .check()
-            .with_context(|| format!("the configuration {} is not sound", path.display()))?;
+            .with_context(|| format!("the configuration {} failed validation", path.display()))?;
         Ok(config)
     }
 
@@ -401,8 +407,8 @@ impl Config {
         }
         if cfg!(twinkeep_controls) && !is_for_tests(self.node.peer_address.ip()) {
             problems.push(
-                "node.peer-address: this build is for tests, can switch guarantees off and runs on loopback and in \
-                 10.66.0.0/16 alone; use that of `make build`"
+                "node.peer-address: this is a test build that can disable guarantees, and runs \
+                 only on loopback and in 10.66.0.0/16; use the binary from `make build`"
                     .to_owned(),
             );
         }
@@ -489,7 +495,7 @@ mod tests {
         for address in ["0.0.0.0:9100", "10.66.2.11:9100", "[::]:9100"] {
             assert!(problem(&with(address)).contains("neither loopback nor in"), "{address}");
         }
-        assert!(problem(&with("10.66.1.11:7100")).contains("is taken"));
+        assert!(problem(&with("10.66.1.11:7100")).contains("is already used"));
         for address in ["127.0.0.1:9100", "[::1]:9100", "10.66.1.11:9100"] {
             from_toml::<Config>(&with(address)).unwrap().check().unwrap();
         }

@@ -105,7 +105,7 @@ pub(crate) async fn assemble(
     let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
         .context("the snapshots cannot be opened")?;
     if let Some(newest) = snapshots.latest() {
-        newest.verify().context("the newest snapshot cannot be handed on")?;
+        newest.verify().context("the newest snapshot cannot be prepared for transfer")?;
     }
     let log = host.open_log(&data.path("log"), owner).context("the log cannot be opened")?;
     let state = Arc::new(
@@ -122,7 +122,7 @@ pub(crate) async fn assemble(
         incarnation,
     };
     let root = std::fs::read(data.path("node-root.pem")).context("cannot read node-root.pem")?;
-    let roots = pem::read_certificates(&root).context("node-root.pem holds no certificate")?;
+    let roots = pem::read_certificates(&root).context("node-root.pem contains no certificate")?;
     let tls = PeerTls::new(Arc::clone(&credential), roots, cluster, Arc::new(trust));
     let raft_config = raft_config(config);
     let wire = TlsWire::new(tls.clone(), cluster, incarnation, Arc::clone(&clock), &raft_config);
@@ -218,7 +218,8 @@ fn check_placement(config: &Config, state: &StateDb, node: NodeId) -> anyhow::Re
     for (field, recorded, configured) in fields {
         ensure!(
             recorded == configured,
-            "node.{field} is {configured}, and the cluster has recorded node {node} with {recorded}: put it back, or join as a fresh node with an empty folder"
+            "node.{field} is {configured}, but the cluster has recorded node {node} with \
+             {recorded}: restore the setting, or join as a fresh node with an empty folder"
         );
     }
     Ok(())
@@ -254,7 +255,7 @@ async fn serve_peers(
     let listener = network()
         .listen(address)
         .await
-        .with_context(|| format!("node.peer-address {address} cannot be listened on"))?;
+        .with_context(|| format!("cannot listen on node.peer-address {address}"))?;
     // Peers give up after a second themselves. Silent connections must not keep them out for longer than need be.
     let limits = Limits {
         handshake: Duration::from_secs(2),

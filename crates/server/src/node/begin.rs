@@ -87,7 +87,7 @@ pub(crate) async fn begin(
     // Goes on after the beginning, to answer that there is a cluster now.
     tokio::spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
     tokio::select! {
-        begun = assemblies.recv() => begun.context("nobody can begin a cluster here any more")?.map(Some),
+        begun = assemblies.recv() => begun.context("this node no longer accepts initialization requests")?.map(Some),
         () = host.told_to_stop() => Ok(None),
     }
 }
@@ -101,7 +101,7 @@ async fn check_addresses(config: &Config) -> anyhow::Result<()> {
         network()
             .listen(address)
             .await
-            .with_context(|| format!("node.{field} {address} cannot be listened on"))?;
+            .with_context(|| format!("cannot listen on node.{field} {address}"))?;
     }
     Ok(())
 }
@@ -134,9 +134,10 @@ impl LocalService for BeginDesk {
             let (ended, answer) = match plan.carry_out(&config, &host, &data).await {
                 Ok((assembly, response)) => (Ok(assembly), Ok(response)),
                 Err(error) => {
-                    let text =
-                        format!("{error:#}; give the node an empty data folder and begin again");
-                    (Err(anyhow::anyhow!("no cluster has begun: {text}")), Err(text))
+                    let text = format!(
+                        "{error:#}; give the node an empty data folder and initialize again"
+                    );
+                    (Err(anyhow::anyhow!("no cluster was initialized: {text}")), Err(text))
                 }
             };
             (sender.send(ended).await, answer)
@@ -144,8 +145,8 @@ impl LocalService for BeginDesk {
         match beginning.await {
             Ok((Ok(()), Ok(response))) => Ok(Response::new(response)),
             Ok((_, Err(text))) => Err(Status::internal(text)),
-            Ok((Err(_), Ok(_))) => Err(Status::aborted("the node was told to stop")),
-            Err(_) => Err(Status::internal("the beginning panicked; see the node's messages")),
+            Ok((Err(_), Ok(_))) => Err(Status::aborted("the node was asked to shut down")),
+            Err(_) => Err(Status::internal("initialization panicked; see the node's logs")),
         }
     }
 
@@ -178,13 +179,13 @@ impl LocalService for BeginDesk {
 /// Refuses `init` on a node of a cluster.
 pub(super) fn begun_already() -> Status {
     Status::failed_precondition(
-        "this node belongs to a cluster already; if that has just begun and what `init` showed was lost, stop the node, \
-         empty its data folder, and begin again",
+        "this node already belongs to a cluster; if it was just initialized and the output of \
+         `init` was lost, stop the node, empty its data folder, and initialize again",
     )
 }
 
 pub(super) fn no_cluster() -> Status {
-    Status::failed_precondition("there is no cluster yet; begin it with `twinkeep init`")
+    Status::failed_precondition("there is no cluster yet; initialize one with `twinkeep init`")
 }
 
 /// A checked request.
@@ -211,8 +212,9 @@ impl Plan {
     fn of(config: &Config, request: InitRequest) -> anyhow::Result<Self> {
         if let Some(cluster) = &config.node.cluster_id {
             anyhow::bail!(
-                "node.cluster-id is {cluster}, and a new cluster draws an id of its own: to join that one, give this node its \
-                 pass; to begin another, take node.cluster-id out of the configuration and start the node again"
+                "node.cluster-id is {cluster}, but a new cluster generates its own id: to join \
+                 that cluster, give this node its pass; to initialize a new cluster, remove \
+                 node.cluster-id from the configuration and restart the node"
             );
         }
         config.placement()?.check()?;
@@ -232,14 +234,14 @@ impl Plan {
             };
             anyhow::ensure!(
                 !operators[..at].iter().any(same),
-                "operators: {} occurs twice, by name or by key; name different people",
+                "operators: {} occurs twice, by name or by key; each operator must be unique",
                 one.name
             );
         }
         let number = |n: u32, field: &'static str| u8::try_from(n).context(field);
         let threshold = number(request.recovery_threshold, "recovery_threshold")?;
         let holders = u8::try_from(operators.len()).context("operators: at most 16")?;
-        let seal = match request.seal.context("seal: name shares or a passphrase")? {
+        let seal = match request.seal.context("seal: specify shares or a passphrase")? {
             init_request::Seal::Shamir(shamir) => {
                 let (k, n) =
                     (number(shamir.threshold, "threshold")?, number(shamir.shares, "shares")?);
@@ -421,7 +423,7 @@ impl Authorities {
 /// Checks the version that the cluster is to behave as; 0 takes the newest.
 fn version(asked: u32) -> anyhow::Result<ClusterVersion> {
     let newest = ClusterVersion::NEWEST.0;
-    anyhow::ensure!(asked <= newest, "cluster_version: this node understands {newest} at most");
+    anyhow::ensure!(asked <= newest, "cluster_version: this node supports at most {newest}");
     Ok(ClusterVersion(if asked == 0 { newest } else { asked }))
 }
 
@@ -459,6 +461,6 @@ async fn propose(
     match proposed.outcomes.as_slice() {
         [Outcome::Applied(_)] => Ok(()),
         [Outcome::Refused(refusal), ..] => Err(refusal.clone().into()),
-        _ => anyhow::bail!("the genesis command led to something else"),
+        _ => anyhow::bail!("the genesis command returned an unexpected result"),
     }
 }

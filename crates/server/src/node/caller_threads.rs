@@ -36,7 +36,7 @@ fn start(number: usize, lane: Serving) -> anyhow::Result<End> {
     thread::Builder::new()
         .name(format!("callers-{number}"))
         .spawn(work)
-        .context("a thread that serves callers does not start")?;
+        .context("cannot start a request thread")?;
     Ok(end)
 }
 
@@ -46,7 +46,7 @@ fn work(lane: Serving) -> anyhow::Result<()> {
         tracing::warn!(%error, "a thread that serves callers waits for others to end their turns");
     }
     let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("a runtime for callers does not start")?;
+    let runtime = runtime.context("cannot start a request runtime")?;
     let served = runtime.block_on(async { lane().await });
     // Blocking work that hangs must not keep the thread.
     runtime.shutdown_background();

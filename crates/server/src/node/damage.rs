@@ -17,8 +17,8 @@ pub(super) fn advise(error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     anyhow::anyhow!(
-        "{error:#}; this node serves nobody with damaged files: type `twinkeep heal` on this machine, which replaces it with \
-         what its peers have"
+        "{error:#}; this node cannot serve with damaged files: run `twinkeep heal` on this \
+         machine to rebuild it from its peers"
     )
 }
 
@@ -43,7 +43,7 @@ pub(super) fn behind(fatal: &Fatal, state: &StateDb) -> anyhow::Error {
         Fatal::RolledBack(_) | Fatal::Task => "",
     };
     of(state).unwrap_or_else(|| {
-        anyhow::anyhow!("{fatal}; the process ends so that nobody counts on this node{way_out}")
+        anyhow::anyhow!("{fatal}; exiting so that peers do not rely on this node{way_out}")
     })
 }
 

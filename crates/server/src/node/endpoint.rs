@@ -71,7 +71,7 @@ fn address(config: &Config) -> Hosts {
 /// Issues the endpoint's certificate; the node must be unsealed.
 pub(crate) fn issue(config: &Config, data: &DataDir, assembly: &Assembly) -> anyhow::Result<()> {
     let view = assembly.state.latest();
-    let cluster = ClusterRecord::load(&view, &())?.context("the cluster has not begun")?;
+    let cluster = ClusterRecord::load(&view, &())?.context("the cluster is not initialized")?;
     let authority = assembly.issuer.endpoints(&view)?;
     let certificate = authority.issue_endpoint(
         &own_key(data, "endpoint.key")?.public_key(),

@@ -79,10 +79,11 @@ impl FenceDesk {
 
     fn believe(&self, bytes: &[u8]) -> Result<RecoveryOrder, Status> {
         let recovery = RecoveryRecord::from_bytes(bytes)
-            .ok_or_else(|| Status::invalid_argument("recovery: the bytes are no recovery"))?;
+            .ok_or_else(|| Status::invalid_argument("recovery: cannot be decoded"))?;
         let cluster = self.cluster()?;
         let order = recovery.order;
-        let order = order.ok_or_else(|| Status::invalid_argument("recovery: it has no order"))?;
+        let order =
+            order.ok_or_else(|| Status::invalid_argument("recovery: the order is missing"))?;
         let signed = order.check_signed(&recovery.approvals, &cluster, &CommandVerifier);
         signed.map_err(|unfit| Status::failed_precondition(unfit.to_string()))?;
         Ok(order)
@@ -106,11 +107,11 @@ impl FenceDesk {
     /// Hears of a removal from whoever is at the other end; `true` when this node stops for it.
     fn hear_of_removal(&self, teller: &Facts, removal: &Removal) -> Result<bool, Status> {
         let &Identity::Node { node, incarnation, .. } = &teller.identity else {
-            return Err(Status::permission_denied("removal: only nodes tell of it"));
+            return Err(Status::permission_denied("removal: only nodes may report a removal"));
         };
         let is_member = self.roster.trusts(node, incarnation, &teller.spki_sha256);
         if !(is_member && self.roster.is_data(node.get())) {
-            return Err(Status::permission_denied("removal: only data nodes tell of it"));
+            return Err(Status::permission_denied("removal: only data nodes may report a removal"));
         }
         if !is_signed(removal, node, self.me, &self.cluster()?) {
             return Err(Status::failed_precondition("removal: it is not signed for this node"));
@@ -140,7 +141,7 @@ fn is_signed(removal: &Removal, teller: NodeId, me: Me, cluster: &ClusterRecord)
 fn not_written(error: &anyhow::Error) -> Status {
     let error = format!("{error:#}");
     tracing::error!(error, "that this node has no place any more is not on disk");
-    Status::internal("it could not be written down")
+    Status::internal("cannot write the record to disk")
 }
 
 #[tonic::async_trait]
@@ -153,7 +154,7 @@ impl FenceService for FenceDesk {
         let fenced = match request.into_inner().proof {
             Some(Proof::Recovery(bytes)) => self.hear_of_recovery(&bytes)?,
             Some(Proof::Removal(removal)) => self.hear_of_removal(&teller, &removal)?,
-            None => return Err(Status::invalid_argument("proof: there is none")),
+            None => return Err(Status::invalid_argument("proof: missing")),
         };
         Ok(Response::new(FenceResponse { fenced }))
     }

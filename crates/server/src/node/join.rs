@@ -27,8 +27,8 @@ const ASKING_MAX: Duration = Duration::from_millis(Admission::LIFE_MAX_MS);
 /// How often the node says that it still asks.
 const TELL_INTERVAL: Duration = Duration::from_secs(10);
 /// What helps a node that nobody takes in.
-const WAY_OUT: &str = "it needs an unsealed data node with a leader; a pass is good for ten minutes: if they are over, admit the \
-                       node again";
+const WAY_OUT: &str = "joining needs an unsealed data node with a leader; a pass is valid for ten minutes: if it \
+     has expired, admit the node again";
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
@@ -73,11 +73,11 @@ async fn knock(config: &Config, pass: &Pass, tls: &PeerTls) -> anyhow::Result<Op
             Ok(answered) => break answered,
             Err(Refused::ForNow(why)) => why,
             Err(Refused::ForGood(why)) => bail!(
-                "the cluster refuses this node: {why}. If `twinkeep cluster members` lists it, an earlier try was recorded: \
-                 `twinkeep heal` replaces it"
+                "the cluster refuses this node: {why}. If `twinkeep cluster members` lists it, an \
+                 earlier attempt was recorded: replace it with `twinkeep heal`"
             ),
         };
-        ensure!(began.elapsed() < ASKING_MAX, "no peer could be asked to join; {WAY_OUT}; {why}");
+        ensure!(began.elapsed() < ASKING_MAX, "no peer could be reached to join; {WAY_OUT}; {why}");
         if Instant::now() >= next_word {
             tracing::warn!(why, "no peer has taken the node in yet; {WAY_OUT}");
             next_word = Instant::now() + TELL_INTERVAL;

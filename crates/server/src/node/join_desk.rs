@@ -86,7 +86,7 @@ pub(super) fn peer<T>(request: &Request<T>) -> Result<(Facts, [u8; 32]), Status>
     let facts = connection.and_then(|connection| connection.peer().cloned());
     match (facts, connection) {
         (Some(facts), Some(connection)) => Ok((facts, *connection.exporter())),
-        _ => Err(Status::unauthenticated("the connection shows no node's certificate")),
+        _ => Err(Status::unauthenticated("the connection has no node certificate")),
     }
 }
 
@@ -96,7 +96,7 @@ impl JoinService for JoinDesk {
         let (facts, exporter) = peer(&request)?;
         let request = request.into_inner();
         let Identity::Node { cluster, node, incarnation } = facts.identity else {
-            return Err(Status::permission_denied("only nodes join"));
+            return Err(Status::permission_denied("only nodes may join"));
         };
         if cluster != self.me.cluster || request.cluster_id.as_ref() as &[u8] != cluster.as_bytes()
         {
@@ -138,8 +138,8 @@ impl JoinService for JoinDesk {
         let asker = |node: NodeId| self.control.node().roster().is_data(node.get());
         if !matches!(facts.identity, Identity::Node { node, .. } if asker(node)) {
             return Err(Status::permission_denied(
-                "only data nodes of the cluster ask for proofs, and this node knows the asker as none: try again once it has \
-                 caught up",
+                "only data nodes of the cluster may request proofs, and this node does not know \
+                 the requester as one; try again once it has caught up",
             ));
         }
         // No keys, no proof: the asker sees an empty one.

@@ -34,7 +34,7 @@ pub(crate) fn open(data: &DataDir, assembly: &Arc<Assembly>, role: Role) -> anyh
         if let Err(error) = served.context("the node's own socket failed") {
             tracing::error!(
                 error = format!("{error:#}"),
-                "nobody can unseal this node at its machine"
+                "this node is not accepting local unseal requests"
             );
         }
     });

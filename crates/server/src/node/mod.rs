@@ -76,12 +76,13 @@ async fn live(config: Config, host: &Arc<dyn Host>, scrape: &Scrape) -> anyhow::
     if config.node.role == Role::Witness {
         match &config.join.pass_file {
             Some(path) => bail!(
-                "a witness cannot begin a cluster, and the pass that join.pass-file names is not there: put what `twinkeep \
-                 cluster admit` wrote at {}",
+                "a witness cannot initialize a cluster, and the pass in join.pass-file is \
+                 missing: copy the output of `twinkeep cluster admit` to {}",
                 path.display()
             ),
             None => bail!(
-                "a witness cannot begin a cluster; admit it with `twinkeep cluster admit` and name the pass in join.pass-file"
+                "a witness cannot initialize a cluster; admit it with `twinkeep cluster admit` \
+                 and set join.pass-file to the pass"
             ),
         }
     }
@@ -120,9 +121,9 @@ fn own_key(data: &DataDir, name: &str) -> anyhow::Result<PrivateKey> {
             std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?,
         );
         return pem::read_private_key(&text)
-            .with_context(|| format!("{} holds no private key", path.display()));
+            .with_context(|| format!("{} contains no private key", path.display()));
     }
-    let key = PrivateKey::generate().context("cannot make a private key")?;
+    let key = PrivateKey::generate().context("cannot generate a private key")?;
     data.write(name, pem::danger_private_key(&key).as_bytes())?;
     Ok(key)
 }
@@ -130,6 +131,9 @@ fn own_key(data: &DataDir, name: &str) -> anyhow::Result<PrivateKey> {
 /// Draws an id or a token.
 fn random() -> anyhow::Result<[u8; 16]> {
     let mut bytes = [0; 16];
-    SystemRandom::new().fill(&mut bytes).ok().context("the system gives no random bytes")?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .ok()
+        .context("the operating system's random generator failed")?;
     Ok(bytes)
 }

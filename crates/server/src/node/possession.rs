@@ -50,7 +50,7 @@ impl Possession {
     async fn ask(&self, record: &NodeRecord) -> Result<(Exporter, Vec<u8>), ClusterError> {
         self.proof(record).await.map_err(|error| ClusterError::NotReady {
             node: record.id,
-            why: format!("it cannot be asked for its proof: {error:#}"),
+            why: format!("cannot request its proof: {error:#}"),
         })
     }
 

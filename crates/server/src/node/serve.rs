@@ -90,13 +90,13 @@ pub(crate) async fn serve(
             assembly.unsealer.seal();
             node.shutdown().await;
             lives::check(data, None)?;
-            bail!("this node was given up");
+            bail!("this node was excluded by a recovery");
         }
         damage = damage::met(&assembly.state, &assembly.snapshots) => return Err(damage),
         fatal = node.fatal() => return Err(damage::behind(&fatal, &assembly.state)),
         () = gone(data) => bail!(
-            "the data folder {} is gone, and what this node writes would go with its process: put it back, or replace the \
-             node",
+            "the data folder {} is gone, so new writes would be lost when the process exits: \
+             restore the folder, or replace the node",
             config.node.data_dir.display()
         ),
         ended = &mut work => return ended.context("the endpoint has closed"),
@@ -122,7 +122,7 @@ pub(crate) async fn serve(
     node.shutdown().await;
     ensure!(
         !is_removed,
-        "this node was removed from the cluster and serves nobody; {}: wipe {}",
+        "this node was removed from the cluster and cannot serve requests; {}: wipe {}",
         what_it_has(config.node.role),
         config.node.data_dir.display()
     );
@@ -141,8 +141,8 @@ struct Stop {
 /// What a node leaves behind on its disk.
 fn what_it_has(role: Role) -> &'static str {
     match role {
-        Role::Data => "it has seen keys",
-        Role::Witness => "it has the log, whose keys are sealed",
+        Role::Data => "it had access to plaintext keys",
+        Role::Witness => "it stores the log, in which keys are encrypted",
     }
 }
 
@@ -273,7 +273,7 @@ async fn serve_callers(
     let listener = network()
         .listen(address)
         .await
-        .with_context(|| format!("node.client-address {address} cannot be listened on"))?;
+        .with_context(|| format!("cannot listen on node.client-address {address}"))?;
     let caller_roots = [cluster.roots.caller.clone().into()];
     let mut https_lanes =
         https::listen(config, &cluster, Arc::clone(&credential), supplied).await?;
@@ -350,7 +350,7 @@ async fn unseal(
         assembly
             .unsealer
             .open_with_root(root)
-            .context("the root key that a peer sent does not open")?;
+            .context("the root key that a peer sent cannot be decrypted")?;
     }
     if !assembly.unsealer.is_sealed() {
         return Ok(());

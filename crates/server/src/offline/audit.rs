@@ -10,10 +10,10 @@ use twinkeep_pki::text::plain;
 /// Checks the audit log in a folder.
 #[derive(Debug, clap::Args)]
 pub(crate) struct AuditVerify {
-    /// The folder: `audit` in the node's data folder, or a copy of it.
+    /// The `audit` directory in the node's data directory, or a copy of it.
     folder: PathBuf,
-    /// The head that an earlier report printed: the log has to hold it still, so that a log that was cut
-    /// short is noticed.
+    /// The head printed by an earlier report. The log must still contain it, which detects
+    /// truncation.
     #[arg(long)]
     head: Option<Head>,
 }

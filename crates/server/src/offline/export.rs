@@ -16,10 +16,10 @@ use crate::identity::DataDir;
 /// Which node, and by which order it was given up.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverExport {
-    /// The lost node's configuration.
+    /// The lost node's configuration file.
     #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The order by which the cluster was recovered.
+    /// The order that was used to recover the cluster.
     order: PathBuf,
 }
 
@@ -49,12 +49,12 @@ impl RecoverExport {
         let config = Config::load(&self.config)?;
         let data = DataDir::open(&config.node.data_dir)?;
         let Some(identity) = data.identity()? else {
-            bail!("{} holds no node of a cluster", config.node.data_dir.display());
+            bail!("{} contains no cluster node", config.node.data_dir.display());
         };
         let file = read_order(&self.order)?;
         let order = file.order();
         if (order.cluster, order.ends) != (identity.cluster()?, identity.incarnation()?) {
-            bail!("the order is about another cluster, or about another life of this one");
+            bail!("the order is for another cluster or another incarnation");
         }
         let former = former(&data, &identity)?;
         let changes = former.beyond(&order.last)?;

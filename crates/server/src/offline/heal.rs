@@ -30,7 +30,7 @@ const ASIDE: &str = "damaged-";
 /// Which node.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Damaged {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
 }
@@ -66,7 +66,7 @@ impl Damaged {
     pub(crate) fn switch(self) -> anyhow::Result<()> {
         let (_, data) = self.open()?;
         let text = input::text_from(io::stdin()).context("cannot read the pass")?;
-        let pass = from_toml(&text).context("standard input holds no pass")?;
+        let pass = from_toml(&text).context("standard input contains no pass")?;
         println!("{}", switch(&data, &pass)?.display());
         Ok(())
     }
@@ -82,9 +82,9 @@ impl Damaged {
 fn switch(data: &DataDir, pass: &Pass) -> anyhow::Result<PathBuf> {
     let _alone = data.lock()?;
     let key = data.path(SUCCESSOR).join("node.key");
-    ensure!(key.exists(), "{} is missing: type `twinkeep heal` again", key.display());
+    ensure!(key.exists(), "{} is missing: run `twinkeep heal` again", key.display());
     let aside = set_aside(data)?;
-    fs::rename(&key, data.path("node.key")).context("cannot put the new key in its place")?;
+    fs::rename(&key, data.path("node.key")).context("cannot install the new key")?;
     fs::remove_dir_all(data.path(SUCCESSOR)).context("cannot remove the new key's folder")?;
     data.write(RECOVERY_PASS, pass.to_toml()?.as_bytes())?;
     Ok(aside)
@@ -93,7 +93,8 @@ fn switch(data: &DataDir, pass: &Pass) -> anyhow::Result<PathBuf> {
 /// Moves the node's files into a new folder, which it returns.
 fn set_aside(data: &DataDir) -> anyhow::Result<PathBuf> {
     let mut folders = (1..).map(|number: u32| data.path(&format!("{ASIDE}{number}")));
-    let aside = folders.find(|folder| !folder.exists()).context("there is no name left")?;
+    let aside =
+        folders.find(|folder| !folder.exists()).context("no unused directory name is left")?;
     let aside_data = DataDir::open(&aside)?;
     let entries = fs::read_dir(data.path("")).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let entries = entries.context("cannot list the data folder")?;
@@ -121,10 +122,11 @@ fn act_as_owner_of(folder: &Path) -> anyhow::Result<()> {
     let owner = match fs::metadata(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             bail!(
-                "{shown} is not there: a new disk needs `install -d -m 0700 -o twinkeep {shown}` first"
+                "{shown} does not exist: on a new disk, run `install -d -m 0700 -o twinkeep \
+                 {shown}` first"
             )
         }
-        found => found.with_context(|| format!("cannot look at {shown}"))?,
+        found => found.with_context(|| format!("cannot inspect {shown}"))?,
     };
     if geteuid().is_root() && owner.uid() != 0 {
         set_thread_groups(&[])
@@ -145,9 +147,9 @@ mod tests {
     fn only_a_folder_that_is_not_there_is_taken_for_a_new_disk() {
         let home = tempfile::tempdir().unwrap();
         let said = |name| format!("{:#}", act_as_owner_of(&home.path().join(name)).unwrap_err());
-        assert!(said("data").contains("a new disk needs"));
+        assert!(said("data").contains("on a new disk, run"));
         fs::write(home.path().join("file"), "").unwrap();
-        assert!(said("file/data").starts_with("cannot look at"));
+        assert!(said("file/data").starts_with("cannot inspect"));
     }
 
     #[test]

@@ -19,10 +19,10 @@ use crate::identity::write_private;
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct OperatorKey {
-    /// Where the key goes; mode 0600, never overwritten.
+    /// File for the key, mode 0600. Never overwritten.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// A key that was made before: its public half is printed again.
+    /// Print the public key of an existing key file.
     #[arg(long, value_name = "FILE")]
     public: Option<PathBuf>,
 }
@@ -43,8 +43,8 @@ impl OperatorKey {
 fn make(path: &Path) -> anyhow::Result<Identity> {
     anyhow::ensure!(
         !path.exists(),
-        "{path} exists, and no key is made over another: `twinkeep operator key --public {path}` prints the public half of \
-         the one in it",
+        "{path} exists, and keys are never overwritten; print its public key with `twinkeep \
+         operator key --public {path}`",
         path = path.display()
     );
     let identity = Identity::generate();
@@ -60,7 +60,7 @@ pub(super) fn identity(path: &Path) -> anyhow::Result<Identity> {
         .map(str::trim)
         .find(|line| !line.is_empty() && !line.starts_with('#'));
     line.and_then(Identity::parse)
-        .with_context(|| format!("{} holds no key of an operator", path.display()))
+        .with_context(|| format!("{} contains no operator key", path.display()))
 }
 
 /// Shows an order and signs it: to admit a node, to recover the cluster, or to recover admin access.
@@ -69,7 +69,7 @@ pub(crate) struct OperatorApprove {
     /// The operator's key file.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// The operator's name, as the cluster has it.
+    /// The operator's name, as registered in the cluster.
     #[arg(long)]
     name: CallerName,
     /// The order, from `twinkeep cluster order`, `recover plan` or `recover admin-order`.
@@ -103,8 +103,10 @@ impl OperatorApprove {
             let order = file.order();
             check_life(order.expires_ms, SystemClock.unix_ms(), "twinkeep recover plan")?;
             eprintln!(
-                "operator {} approves that a cluster that has lost its quorum begins a new life, and says that the \
-                 nodes named here are powered off and stay so:\n{file}",
+                "operator {} approves recovering a cluster that has lost its quorum as a new \
+                 incarnation, and confirms that the nodes listed here are powered off and will \
+                 stay off:\n\
+                 {file}",
                 self.name
             );
             println!("{}", identity.approve_recovery(self.name, order));
@@ -120,7 +122,7 @@ impl OperatorApprove {
 /// The cluster decides; this saves the way to it.
 fn check_life(expires_ms: u64, now_ms: u64, writer: &str) -> anyhow::Result<()> {
     let holds = expires_ms > now_ms;
-    anyhow::ensure!(holds, "the order has lapsed: have a new one written with `{writer}`");
+    anyhow::ensure!(holds, "the order has expired; create a new one with `{writer}`");
     Ok(())
 }
 
@@ -169,10 +171,10 @@ mod tests {
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(identity(&path).unwrap().public_key(), made.public_key());
         let again = make(&path).unwrap_err().to_string();
-        assert!(again.contains("no key is made over another"), "{again}");
+        assert!(again.contains("keys are never overwritten"), "{again}");
         let wrong = folder.path().join("wrong");
         std::fs::write(&wrong, made.public_key().to_string()).unwrap();
-        assert!(identity(&wrong).unwrap_err().to_string().ends_with("holds no key of an operator"));
+        assert!(identity(&wrong).unwrap_err().to_string().ends_with("contains no operator key"));
         std::fs::write(&wrong, "#".repeat(input::SECRET_BYTES_MAX + 1)).unwrap();
         assert!(format!("{:#}", identity(&wrong).unwrap_err()).contains("over the limit"));
     }

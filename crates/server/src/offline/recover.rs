@@ -43,22 +43,22 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// By which order, and approved by whom.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverApply {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The order, as `twinkeep recover plan` wrote it.
+    /// The order file from `twinkeep recover plan`.
     order: PathBuf,
-    /// An approval, as `twinkeep operator approve` printed it; as many as the cluster needs.
+    /// An approval from `twinkeep operator approve`. Repeat until the approval threshold is met.
     #[arg(long = "approval", value_name = "TEXT", required = true)]
     approvals: Vec<Approval>,
-    /// The receipt of another survivor, as this command printed it there: of all of them, on the node that brings the
-    /// state.
+    /// The receipt that this command printed on another surviving node. The node that provides the
+    /// state needs all receipts.
     #[arg(long = "receipt", value_name = "NODE:DIGITS")]
     receipts: Vec<String>,
-    /// A file with a share of the unseal key, or with the passphrase, on the node that brings the state.
+    /// File with an unseal share or the passphrase, on the node that provides the state.
     #[arg(long = "unseal-from", value_name = "FILE")]
     unseal_from: Vec<PathBuf>,
-    /// Where the passes of the other survivors go.
+    /// Directory for the other survivors' join passes.
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     out: PathBuf,
 }
@@ -76,14 +76,14 @@ impl RecoverApply {
             None => data.identity()?,
         };
         let Some(identity) = identity else {
-            bail!("{} holds no node of a cluster", config.node.data_dir.display());
+            bail!("{} contains no cluster node", config.node.data_dir.display());
         };
         let node = identity.node()?;
         let Some(place) = order.survivors.iter().position(|survivor| survivor.former == node)
         else {
             bail!(
-                "the order does not let node {node} go on{}",
-                if order.lost.contains(&node) { ": it says that it is powered off" } else { "" }
+                "the order does not list node {node} as a survivor{}",
+                if order.lost.contains(&node) { ": the node is listed as powered off" } else { "" }
             );
         };
         if let Some(ended) = ended
@@ -114,7 +114,7 @@ impl RecoverApply {
         order: &RecoveryOrder,
         place: usize,
     ) -> anyhow::Result<bool> {
-        ensure!(ended.state != Progress::Lost, "this node was given up by this order");
+        ensure!(ended.state != Progress::Lost, "this node was excluded by this order");
         if place > 0 {
             make_empty(data, order, &ended, place)?;
             return Ok(true);
@@ -134,13 +134,14 @@ impl RecoverApply {
     /// Refuses what can be known to be wrong before anything is changed.
     fn check(&self, former: &Former, order: &RecoveryOrder) -> anyhow::Result<()> {
         let state = former.state.latest();
-        let cluster = ClusterRecord::load(&state, &())?.context("the cluster has not begun")?;
+        let cluster =
+            ClusterRecord::load(&state, &())?.context("the cluster is not initialized")?;
         order.check_signed(&self.approvals, &cluster, &CommandVerifier)?;
         let now_ms = SystemClock.unix_ms();
         ensure!(
             order.expires_ms > now_ms,
-            "the order has lapsed: start this node again and plan anew. Nodes that this order has stopped for good count as \
-             lost then: admit them again with empty data folders"
+            "the order has expired: restart this node and plan again. Nodes that this order has \
+             permanently stopped then count as lost; admit them again with empty data folders"
         );
         for record in NodeRecord::all(&state)? {
             let address = record.placement.peer_address;
@@ -148,7 +149,8 @@ impl RecoverApply {
             if record.standing != Standing::Removed && answers(address) {
                 let is = if stopped { "stopped" } else { "powered off" };
                 bail!(
-                    "something answers at {address}, where node {} belongs: it has to be {is} for the recovery",
+                    "a process is responding at {address}, the address of node {}; the node must \
+                     be {is} for the recovery",
                     record.id
                 );
             }
@@ -177,7 +179,7 @@ impl RecoverApply {
         let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
         let unsealer = Unsealer::new(Arc::clone(&vault), Arc::clone(&reborn.state));
         self.unseal(config, &unsealer)?;
-        eprintln!("recover: making the first snapshot of incarnation {}", record.incarnation);
+        eprintln!("recover: creating the first snapshot of incarnation {}", record.incarnation);
         let snapshots = SnapshotStore::open(&next.join("snapshots"), identity.cluster()?)?;
         let signer = Arc::<NodeVault>::clone(&vault);
         reborn.finish(signer, Arc::new(snapshots), &next.join("log"))?;
@@ -235,9 +237,10 @@ impl RecoverApply {
             let former = survivor.former;
             ensure!(
                 given.contains(receipt(order, survivor).as_str()),
-                "this node can bring the state, and nothing was changed: the receipt of node {former} is missing or wrong. Run \
-                 `twinkeep recover apply` there, so that it cannot start in the former life any more, and give what it \
-                 prints with --receipt; if its machine is gone, plan again without it"
+                "this node can provide the state, but nothing was changed: the receipt of node \
+                 {former} is missing or wrong. Run `twinkeep recover apply` on that node, so that \
+                 it can no longer start in the previous incarnation, and pass its output with \
+                 --receipt; if its machine is gone, plan again without it"
             );
         }
         Ok(())
@@ -259,7 +262,8 @@ impl RecoverApply {
         }
         ensure!(
             !unsealer.is_sealed(),
-            "the keys are still sealed: give the file of the passphrase, or of enough shares, with --unseal-from"
+            "the keys are still sealed: pass the passphrase file, or enough share files, with \
+             --unseal-from"
         );
         Ok(())
     }
@@ -272,7 +276,7 @@ pub(super) fn certify_first(
     issuer: &Issuer,
 ) -> anyhow::Result<String> {
     let state = reborn.state.latest();
-    let cluster = ClusterRecord::load(&state, &())?.context("the cluster has not begun")?;
+    let cluster = ClusterRecord::load(&state, &())?.context("the cluster is not initialized")?;
     let node_root = pem::certificates(&[cluster.roots.node.into()]);
     let key = node_key(data)?.public_key();
     ensure!(key.sha256() == reborn.record.spki_sha256, "node.key is not this node's key");
@@ -285,14 +289,15 @@ pub(super) fn certify_first(
 /// Reads an order as `twinkeep recover plan` wrote it.
 pub(super) fn read_order(path: &Path) -> anyhow::Result<RecoveryOrderFile> {
     let text = input::text(path).with_context(|| format!("cannot read {}", path.display()))?;
-    RecoveryOrderFile::parse(&text).with_context(|| format!("{} is no order", path.display()))
+    RecoveryOrderFile::parse(&text)
+        .with_context(|| format!("{} is not a valid order", path.display()))
 }
 
 /// Opens what the node had in the life that ends. Refused while its process runs.
 pub(super) fn former(data: &DataDir, identity: &Identity) -> anyhow::Result<Former> {
     let owner = twinkeep_storage::Identity { cluster: identity.cluster()?, node: identity.node()? };
     let log = LogDb::open(&data.path("log"), owner)
-        .context("the log cannot be opened; stop the node if it runs")?;
+        .context("the log cannot be opened; stop the node if it is running")?;
     let state = StateDb::open(&data.path("state"), owner).context("the state cannot be opened")?;
     let verifier = Arc::new(CommandVerifier);
     let (log, state) = (Arc::new(log), Arc::new(state));
@@ -323,9 +328,9 @@ fn make_empty(
     }
     let (first, survivor) = (order.survivors[0].former, &order.survivors[place]);
     eprintln!(
-        "incarnation {} has ended on node {}. Now, where node {first} is, which brings the state:\n  \
-         twinkeep recover apply … --receipt {}\n\
-         and then put the pass that it writes for node {} into {} and start this node",
+        "incarnation {} has ended on node {}. Next, on node {first}, which provides the state, \
+         run:\n  twinkeep recover apply … --receipt {}\n\
+         then copy the pass that it writes for node {} to {} and start this node",
         order.ends,
         survivor.former,
         receipt(order, survivor),
@@ -339,23 +344,24 @@ fn make_empty(
 fn say_begun(out: &Path, order: &RecoveryOrder) {
     let Survivor { former, node, .. } = &order.survivors[0];
     println!(
-        "node {former} has begun the next life of the cluster as node {node}: start it, and unless it unseals itself, \
-         unseal it on this machine with `twinkeep unseal --socket <data folder>/admin.sock`: then it serves and takes \
-         changes"
+        "node {former} has started the cluster's next incarnation as node {node}. Start it and, \
+         unless it auto-unseals, unseal it on this machine with `twinkeep unseal --socket <data \
+         folder>/admin.sock`; it then serves requests and accepts writes"
     );
     for Survivor { former, node, .. } in &order.survivors[1..] {
         let pass = pass_path(out, *node);
         println!(
-            "then carry {} to node {former}, put it into its data folder as {RECOVERY_PASS}, start it, and give it its vote \
-             with\n  twinkeep cluster promote {node}",
+            "then copy {} to node {former}, into its data folder as {RECOVERY_PASS}, start the \
+             node, and promote it with\n  twinkeep cluster promote {node}",
             pass.display(),
         );
         if !pass.exists() {
             // This is said again, and the pass was carried away or written elsewhere.
             println!(
-                "that pass is not there any more: if `twinkeep cluster members` lists node {node}, it has joined; leave its \
-                 folder alone. If not, look where `--out` pointed at first. Only if the pass is lost, admit node {former} \
-                 like a new one, with an empty data folder and `twinkeep cluster order`"
+                "that pass no longer exists. If `twinkeep cluster members` lists node {node}, it \
+                 has joined; do not modify its folder. Otherwise check the original `--out` \
+                 directory. Only if the pass is lost, admit node {former} as a new node, with an \
+                 empty data folder and `twinkeep cluster order`"
             );
         }
     }

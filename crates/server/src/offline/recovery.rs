@@ -14,7 +14,7 @@ use super::operator::identity;
 pub(crate) struct RecoveryVerify {
     /// The recovery bundle.
     bundle: PathBuf,
-    /// An operator's key file; as many as the bundle needs.
+    /// An operator's key file. Repeat until the bundle's threshold is met.
     #[arg(long = "identity", required = true)]
     identities: Vec<PathBuf>,
 }
@@ -24,16 +24,16 @@ impl RecoveryVerify {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let text = input::text(&self.bundle)
             .with_context(|| format!("cannot read {}", self.bundle.display()))?;
-        let bundle = Bundle::parse(&text).context("this is no recovery bundle")?;
+        let bundle = Bundle::parse(&text).context("this is not a recovery bundle")?;
         let identities = self
             .identities
             .iter()
             .map(|path| identity(path))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let holders = bundle.verify(&identities).context("the bundle does not open")?;
+        let holders = bundle.verify(&identities).context("the bundle cannot be decrypted")?;
         let names: Vec<_> = holders.iter().map(ToString::to_string).collect();
         println!(
-            "the bundle opens with the keys of {}; the root key's check value holds",
+            "the bundle was decrypted with the keys of {}; the root key's check value matches",
             names.join(", ")
         );
         Ok(())

@@ -46,7 +46,7 @@ struct Opening {
     /// The cluster's recovery bundle.
     #[arg(long)]
     bundle: PathBuf,
-    /// An operator's key file; as many as the bundle needs.
+    /// An operator's key file. Repeat until the bundle's threshold is met.
     #[arg(long = "identity", value_name = "FILE", required = true)]
     identities: Vec<PathBuf>,
 }
@@ -64,17 +64,17 @@ impl Opening {
         let text = input::text(&self.bundle)
             .with_context(|| format!("cannot read {}", self.bundle.display()))?;
         let bundle = Bundle::parse(&text)
-            .with_context(|| format!("{} is no recovery bundle", self.bundle.display()))?;
+            .with_context(|| format!("{} is not a recovery bundle", self.bundle.display()))?;
         let identities = self.identities.iter().map(|path| identity(path));
         let identities = identities.collect::<anyhow::Result<Vec<_>>>()?;
-        let root = bundle.recover(&identities).context("the bundle does not open")?;
+        let root = bundle.recover(&identities).context("the bundle cannot be decrypted")?;
         let cannot = || format!("cannot open {}", self.file.display());
         let file = SavedFile::read(BufReader::new(File::open(&self.file).with_context(cannot)?));
         let file = file.with_context(cannot)?;
         let about = *file.about();
         ensure!(
             about.cluster == bundle.cluster,
-            "{} is of cluster {}, and the recovery bundle is of cluster {}",
+            "{} belongs to cluster {}, but the recovery bundle belongs to cluster {}",
             self.file.display(),
             about.cluster,
             bundle.cluster
@@ -133,7 +133,8 @@ impl SnapshotVerify {
         self.opening.check_end(&mut content)?;
         version.check_understood().context("this software is too old to restore the snapshot")?;
         println!(
-            "the snapshot is whole, signed by its cluster, and opens with the recovery bundle: {}",
+            "the snapshot is complete, signed by its cluster, and can be decrypted with the \
+             recovery bundle: {}",
             describe(&about)
         );
         Ok(())
@@ -145,25 +146,27 @@ impl SnapshotVerify {
 pub(crate) struct SnapshotRestore {
     #[command(flatten)]
     opening: Opening,
-    /// The node's configuration. Its data folder must be empty or missing.
+    /// The node's configuration file. Its data directory must be empty or missing.
     #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
-    /// The incarnation that begins; one more than that of the snapshot without it. It must be higher than every
-    /// incarnation that clients have met, so name it if the cluster was recovered or restored after the snapshot was
-    /// saved.
+    /// The new incarnation. Default: the snapshot's incarnation plus one. It must be higher than
+    /// every incarnation that clients have seen, so specify it if the cluster was recovered or
+    /// restored after the snapshot was saved.
     #[arg(long)]
     incarnation: Option<u64>,
-    /// Replaces all seals by fresh shares, for when those of the cluster are lost: how many unseal a node, of how many.
+    /// Replace all seals with new shares, if the cluster's shares are lost: the unseal threshold
+    /// and the number of shares.
     #[arg(long, value_name = "K/N", requires = "out", value_parser = quorum)]
     new_shares: Option<Quorum>,
-    /// Where the fresh shares go; an empty or missing folder.
+    /// Directory for the new shares; must be empty or missing.
     #[arg(long, value_name = "FOLDER", requires = "new_shares")]
     out: Option<PathBuf>,
 }
 
 fn quorum(text: &str) -> Result<Quorum, String> {
-    let (threshold, shares) = text.split_once('/').ok_or("write K/N, for example 3/5")?;
-    let number = |text: &str| text.parse().map_err(|_| format!("`{text}` is no number up to 255"));
+    let (threshold, shares) = text.split_once('/').ok_or("expected K/N, for example 3/5")?;
+    let number =
+        |text: &str| text.parse().map_err(|_| format!("`{text}` is not a number up to 255"));
     Quorum::new(number(threshold)?, number(shares)?).map_err(|error| error.to_string())
 }
 
@@ -175,8 +178,9 @@ impl SnapshotRestore {
         let data = DataDir::open(&config.node.data_dir)?;
         if settle_the_rest(&data)? {
             println!(
-                "a restore that was cut off here is finished now: start the node, and unseal it, with the shares in the \
-                 --out of that restore if it made any; power the nodes of the former life off for good"
+                "an interrupted restore is now finished: start the node and unseal it, with the \
+                 shares in that restore's --out if it created any; permanently power off the \
+                 nodes of the previous incarnation"
             );
             return Ok(());
         }
@@ -184,7 +188,7 @@ impl SnapshotRestore {
         let Opened { bundle, root, about, mut content } = self.opening.open()?;
         if let Some(expected) = config.cluster_id()?.filter(|expected| *expected != about.cluster) {
             bail!(
-                "the snapshot is of cluster {}, and node.cluster-id is {expected}",
+                "the snapshot belongs to cluster {}, but node.cluster-id is {expected}",
                 about.cluster
             );
         }
@@ -199,7 +203,7 @@ impl SnapshotRestore {
         self.opening.check_end(&mut content)?;
 
         let keyring = Keyring::open_with_root(&saved.latest(), root, Arena::new(Keyring::SLOTS)?)
-            .context("the keys in the snapshot do not open")?;
+            .context("the keys in the snapshot cannot be decrypted")?;
         let resealed = self.reseal(&keyring)?;
         let spki_sha256 = node_key(&data)?.public_key().sha256();
         let seal = resealed.as_ref().map(|new| (new.seal.clone(), new.root.clone()));
@@ -211,7 +215,7 @@ impl SnapshotRestore {
         let reborn = Reborn::restored(&saved, first_node, begins, believes, &folder, now_ms)?;
         let former = former_nodes(&saved)?;
         drop(saved);
-        fs::remove_dir_all(next.join("saved")).context("cannot remove what was unpacked")?;
+        fs::remove_dir_all(next.join("saved")).context("cannot remove the unpacked files")?;
         let record = self.finish(&data, reborn, keyring, trust)?;
         if let (Some(resealed), Some(out)) = (&resealed, &self.out) {
             write_shares(out, resealed)?;
@@ -225,27 +229,31 @@ impl SnapshotRestore {
     fn check(&self, config: &Config, data: &DataDir) -> anyhow::Result<()> {
         let folder = config.node.data_dir.display();
         if is_used(data) {
-            bail!("{folder} is the folder of a node already; give this one an empty data folder");
+            bail!("{folder} already belongs to a node; give this node an empty data folder");
         }
         if SocketPath::new(&data.path("admin.sock"))
             .and_then(|short| UnixStream::connect(short.as_path()))
             .is_ok()
         {
-            bail!("a node runs in {folder} and waits for its cluster: stop it first");
+            bail!("a node is running in {folder} and waiting for its cluster: stop it first");
         }
         if config.node.role != Role::Data {
-            bail!("node.role: a witness serves nobody; a snapshot is restored on a data node");
+            bail!(
+                "node.role: a witness cannot serve requests; restore the snapshot on a data node"
+            );
         }
         if let (Some(_), Some(path)) = (&self.new_shares, &config.unseal.passphrase_file) {
             bail!(
-                "unseal.passphrase-file: {} opens a seal that --new-shares replaces; take it out of the configuration",
+                "unseal.passphrase-file: {} is for a seal that --new-shares replaces; remove it \
+                 from the configuration",
                 path.display()
             );
         }
         if let Some(out) = &self.out {
             ensure!(
                 !leads_into(out, &config.node.data_dir)?,
-                "--out {} lies in the node's data folder, beside what the shares unseal: name a folder elsewhere",
+                "--out {} is inside the node's data directory, next to the data that the shares \
+                 unseal; choose a directory elsewhere",
                 out.display()
             );
         }
@@ -254,7 +262,8 @@ impl SnapshotRestore {
                 fs::read_dir(out).with_context(|| format!("--out {}", out.display()))?;
             ensure!(
                 entries.next().is_none(),
-                "--out {} is not empty; name another folder. Shares of a restore that did not finish open nothing: destroy them",
+                "--out {} is not empty; choose another directory. Shares from an unfinished \
+                 restore are unusable: destroy them",
                 out.display()
             );
         }
@@ -264,7 +273,7 @@ impl SnapshotRestore {
     fn reseal(&self, keyring: &Keyring) -> anyhow::Result<Option<Resealed>> {
         let Some(quorum) = self.new_shares else { return Ok(None) };
         let resealed = reseal(keyring, &NewSeal::Shamir(quorum));
-        resealed.map(Some).context("no fresh shares were made")
+        resealed.map(Some).context("cannot create new shares")
     }
 
     /// Makes log, first snapshot, certificate and identity of the new life, in `next/`.
@@ -278,7 +287,7 @@ impl SnapshotRestore {
         let (record, next) = (reborn.record.clone(), data.path(NEXT));
         let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
         vault.unseal(keyring);
-        eprintln!("restore: making the first snapshot of incarnation {}", record.incarnation);
+        eprintln!("restore: creating the first snapshot of incarnation {}", record.incarnation);
         let snapshots = SnapshotStore::open(&next.join("snapshots"), trust.cluster)?;
         let signer = Arc::<NodeVault>::clone(&vault);
         reborn.finish(signer, Arc::new(snapshots), &next.join("log"))?;
@@ -299,7 +308,7 @@ fn trust(saved: &StateDb, bundle: &Bundle) -> anyhow::Result<Trust> {
     let known = &bundle.command_key;
     ensure!(
         cluster.command_key(known.epoch) == Some(&known.public),
-        "the snapshot has another command key of epoch {} than the recovery bundle",
+        "the snapshot's command key for epoch {} differs from the recovery bundle's",
         known.epoch
     );
     let genesis_key = *cluster.command_key(Epoch::FIRST).unwrap_or(&known.public);
@@ -324,13 +333,14 @@ fn write_shares(out: &Path, resealed: &Resealed) -> anyhow::Result<()> {
 
 fn say_restored(record: &NodeRecord, former: &[NodeRecord], data: &DataDir, out: Option<&Path>) {
     println!(
-        "node {} has begun incarnation {} of the cluster: start it, and unseal it on this machine, with {}: twinkeep \
-         unseal --socket {} --from <share>",
+        "node {} has started incarnation {} of the cluster: start it, and unseal it on this \
+         machine, with {}: twinkeep unseal --socket {} --from <share>",
         record.id,
         record.incarnation,
         match out {
-            Some(out) => format!("the fresh shares in {}, each for another person", out.display()),
-            None => "the shares that the cluster had".to_owned(),
+            Some(out) =>
+                format!("the new shares in {}, each for a different person", out.display()),
+            None => "the cluster's existing shares".to_owned(),
         },
         data.path("admin.sock").display()
     );
@@ -340,7 +350,8 @@ fn say_restored(record: &NodeRecord, former: &[NodeRecord], data: &DataDir, out:
     let addresses: Vec<_> = addresses.map(|address| address.to_string()).collect();
     if !addresses.is_empty() {
         println!(
-            "other nodes of the former life are not told: power them off for good ({}), and point clients at this one",
+            "other nodes of the previous incarnation are not notified: power them off permanently \
+             ({}), and point clients at this node",
             addresses.join(", ")
         );
     }

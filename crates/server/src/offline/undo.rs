@@ -15,12 +15,12 @@ use crate::lives::{Ended, Progress, RECOVERY_PASS};
 /// Which order is undone, and that it is meant.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecoverUndo {
-    /// The node's configuration.
+    /// The node's configuration file.
     #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
     config: PathBuf,
     /// The order that was applied here.
     order: PathBuf,
-    /// Says that nobody begins the next life by this order, now or later.
+    /// Confirm that this order will never be used to start the next incarnation.
     #[arg(long)]
     yes: bool,
 }
@@ -35,7 +35,7 @@ impl RecoverUndo {
         let order = file.order();
         let folder = config.node.data_dir.display();
         let Some(ended) = Ended::read(&data)?.filter(|ended| ended.is_by(order)) else {
-            bail!("this order has ended nothing in {folder}");
+            bail!("this order was not applied in {folder}");
         };
         let has_joined = match data.has_identity() {
             true => data.identity()?.is_some_and(|own| ended.is_over(&own).unwrap_or(true)),
@@ -43,27 +43,29 @@ impl RecoverUndo {
         };
         ensure!(
             !has_joined && matches!(ended.state, Progress::Moving | Progress::Empty),
-            "the next life of the cluster has begun, and {folder} belongs to it or was given up by it"
+            "the cluster's next incarnation has started, and {folder} belongs to it or was \
+             excluded from it"
         );
         let Some(former) = former_identity(&data, &ended)? else {
-            bail!("{folder} holds no node of a cluster");
+            bail!("{folder} contains no cluster node");
         };
         let (node, first) = (former.node()?, order.survivors[0].former);
         ensure!(
             node != first,
-            "node {node} brings the state: run `twinkeep recover apply` again with the same order, which finishes what was \
-             begun"
+            "node {node} provides the state: run `twinkeep recover apply` again with the same \
+             order to finish the recovery"
         );
         ensure!(
             self.yes,
-            "if node {first} has begun the next life, or does so later by this order, two clusters go on beside each other. \
-             Only if its disk is destroyed, or the order and all receipts are thrown away and it was started as it was: the \
-             same command with --yes"
+            "if node {first} has started the next incarnation, or later does so with this order, \
+             two clusters will run (split brain). Repeat the command with --yes only if that \
+             node's disk is destroyed, or if the order and all receipts are discarded and that \
+             node was restarted unchanged"
         );
         ended.undo(&data)?;
         println!(
-            "node {node} is again what it was in incarnation {}. Throw the order and the receipts away, start the node, and \
-             plan anew if the quorum is still lost",
+            "node {node} is restored to incarnation {}. Discard the order and the receipts, start \
+             the node, and plan again if quorum is still lost",
             order.ends
         );
         Ok(())

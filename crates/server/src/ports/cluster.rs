@@ -222,7 +222,7 @@ impl ClusterControl for Cluster {
         let command = Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals };
         let (applied, reached) = self.command(actor, command, deadline).await?;
         let Applied::Admission(admission) = applied else {
-            return Err(ClusterError::Failed("an admission led to something else".into()));
+            return Err(ClusterError::Failed("an admission returned an unexpected result".into()));
         };
         let pass = self.pass(admission.node, &node)?;
         Ok(Admitted { node: admission.node, expires_ms: admission.expires_ms, pass, reached })

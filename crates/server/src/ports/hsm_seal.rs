@@ -68,11 +68,11 @@ impl HsmSeal {
     async fn attempt(&self, unsealer: &Unsealer, tried: &mut Tried) -> anyhow::Result<()> {
         let found = unsealer.seal_of(|kind| matches!(kind, SealKind::Hsm(_)), "an HSM");
         let Ok(record @ SealRecord { kind: SealKind::Hsm(locked), .. }) = &found else {
-            bail!("the cluster has no seal by an HSM; `twinkeep cluster hsm-seal add` makes one");
+            bail!("the cluster has no HSM seal; create one with `twinkeep cluster hsm-seal add`");
         };
         let decrypted = self.reach(tried).await?.unwrap(locked).await?;
         let key = seal::hsm::open(record, &decrypted)
-            .context("the HSM gave another key than the seal's")?;
+            .context("the HSM returned a key that does not match the seal")?;
         if unsealer.is_untouched() {
             unsealer.open(&key)?;
         }

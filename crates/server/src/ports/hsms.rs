@@ -71,7 +71,7 @@ impl Open {
 
 /// Returns what is set up on this machine. The agent's program lies beside the node's.
 pub(crate) fn installation(config: &HsmConfig) -> anyhow::Result<Installation> {
-    let own = std::env::current_exe().context("the node does not find its own program")?;
+    let own = std::env::current_exe().context("the node cannot find its own executable")?;
     Ok(Installation {
         agent: own.with_file_name(AGENT),
         endpoints_dir: config.endpoints_dir.clone(),
@@ -154,7 +154,8 @@ impl NodeHsms {
         match self.control.freshness() {
             Freshness::Fresh => self.of(instance).map_err(|error| error.to_string()),
             Freshness::Stale { .. } => found(&self.open.read(), instance).ok_or_else(|| {
-                "the node's state may be old, so it logs in only for a call".to_owned()
+                "the node's state may be stale, so it logs in only when a call needs the HSM"
+                    .to_owned()
             }),
         }
     }

@@ -82,13 +82,13 @@ fn open_authority<P: Purpose>(
     root: Vec<u8>,
 ) -> Result<Authority<P>, IssueError> {
     let key = keyring.open_authority(state, name).map_err(|e| issue_error(vault_error(e)))?;
-    let key = key.ok_or_else(|| failed(Fault::new("the cluster holds no such authority")))?;
+    let key = key.ok_or_else(|| failed(Fault::new("the cluster has no such CA")))?;
     Authority::load(cluster, root.into(), key.danger_expose()).map_err(failed)
 }
 
 fn cluster(state: &dyn Read) -> Result<ClusterRecord, IssueError> {
     let record = ClusterRecord::load(state, &()).map_err(failed)?;
-    record.ok_or_else(|| failed(Fault::new("the cluster has not begun")))
+    record.ok_or_else(|| failed(Fault::new("the cluster is not initialized")))
 }
 
 fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> IssueError {

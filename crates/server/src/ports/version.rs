@@ -54,7 +54,8 @@ impl Cluster {
                 to: newest.0,
                 node: self.me,
                 why: format!(
-                    "understands version {} at most: install the newer software of other nodes there first",
+                    "supports at most version {}: first upgrade it to the release that the other \
+                     nodes run",
                     ClusterVersion::NEWEST.0
                 ),
             }),
@@ -80,9 +81,9 @@ impl Cluster {
 /// Says why a member might stop at a version, by what it last said of itself; `None` if it would not.
 fn objection(read: Option<Read>, to: ClusterVersion) -> Option<String> {
     match read.filter(|read| read.ago <= SILENT_MAX) {
-        None => Some("does not answer: start it, or remove it first".to_owned()),
+        None => Some("is unreachable: start it, or remove it first".to_owned()),
         Some(read) if read.cluster_version_max < to => Some(format!(
-            "understands version {} at most: install this software there first",
+            "supports at most version {}: first upgrade it to this release",
             read.cluster_version_max.0
         )),
         Some(_) => None,
@@ -107,9 +108,9 @@ mod tests {
     fn member_with_older_software_or_an_old_word_holds_the_version_back() {
         let to = ClusterVersion(4);
         assert_eq!(objection(read(1, 4), to), None);
-        assert!(objection(read(1, 3), to).unwrap().starts_with("understands version 3 at most"));
+        assert!(objection(read(1, 3), to).unwrap().starts_with("supports at most version 3"));
         for silent in [read(6, 4), None] {
-            assert!(objection(silent, to).unwrap().starts_with("does not answer"));
+            assert!(objection(silent, to).unwrap().starts_with("is unreachable"));
         }
     }
 }

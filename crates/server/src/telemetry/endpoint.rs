@@ -42,7 +42,7 @@ pub(super) fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
     std::net::TcpListener::bind(address)
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
         .and_then(TcpListener::from_std)
-        .with_context(|| format!("metrics.address {address} cannot be listened on"))
+        .with_context(|| format!("cannot listen on metrics.address {address}"))
 }
 
 /// Answers until the process ends.

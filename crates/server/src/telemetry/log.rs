@@ -17,7 +17,7 @@ use crate::config::{LogConfig, LogFormat};
 /// compared.
 pub(super) fn start(config: &LogConfig, traces: Option<&SdkTracerProvider>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.filter)
-        .with_context(|| format!("log.filter `{}` is no filter", config.filter))?;
+        .with_context(|| format!("log.filter `{}` is not a valid filter", config.filter))?;
     match traces {
         // One filter for everything: what it leaves out costs nothing.
         None => tracing_subscriber::registry().with(filter).with(messages(config)).init(),

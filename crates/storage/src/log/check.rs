@@ -28,14 +28,14 @@ use crate::record::{self, Damaged};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder belongs to another cluster or node.
-    #[error("the log belongs to somebody else")]
+    #[error("the log belongs to another node")]
     Foreign(#[from] Foreign),
     /// A record is damaged.
     #[error("the log is damaged")]
     Damaged(#[from] Damaged),
     /// A valid record stands behind a bad one, so what is bad had been synced.
     #[error(
-        "the log is damaged: {} has a valid record at byte {offset} behind an unreadable place",
+        "the log is damaged: {} has a valid record at byte {offset} after an unreadable region",
         .file.display()
     )]
     Stranded {
@@ -55,7 +55,7 @@ pub enum OpenError {
         acknowledged: u64,
     },
     /// Entries are missing before or between others.
-    #[error("the log is damaged: entry {found} stands where entry {expected} belongs")]
+    #[error("the log is damaged: found entry {found}, expected entry {expected}")]
     Gap {
         /// The entry that belongs there.
         expected: u64,
@@ -87,10 +87,10 @@ pub enum OpenError {
     #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
     /// RocksDB does not open the database or cannot read it.
-    #[error("rocksdb refuses the log")]
+    #[error("rocksdb cannot open the log")]
     Rocks(#[from] engine::Error),
     /// A file operation failed.
-    #[error("the folder of the log is not usable")]
+    #[error("the log directory is not usable")]
     Disk(#[from] DiskError),
 }
 
@@ -249,7 +249,7 @@ fn check_mark(found: u64, mark: &Mark) -> Result<(), OpenError> {
 fn check_committed(log: &Recovered) -> Result<(), OpenError> {
     let Some((index, _)) = log.committed else { return Ok(()) };
     if log.last().max(log.snapshot) < Some(index) {
-        let what = "what was committed";
+        let what = "the commit index";
         return Err(OpenError::EndsBelow { what, index, last: log.last() });
     }
     Ok(())

@@ -335,7 +335,7 @@ impl LogDb {
         }
         match applied {
             Some(index) if view.last().max(view.snapshot) < applied => {
-                let what = "what was applied";
+                let what = "the applied index";
                 Err(OpenError::EndsBelow { what, index, last: view.last() })
             }
             _ => Ok(()),

@@ -34,7 +34,7 @@ pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WriteError {
     /// A write or sync failed. The log takes no more changes; the process has to end.
-    #[error("the log failed and takes no more writes")]
+    #[error("the log failed and accepts no more writes")]
     Failed(#[source] Arc<Failure>),
     /// The entry does not follow the last one. Nothing was changed.
     #[error("entry {found} does not follow entry {last}")]
@@ -64,7 +64,7 @@ pub enum Failure {
     #[error("the acknowledged mark could not be written")]
     Mark(#[from] DiskError),
     /// The writer thread ended before it took the change.
-    #[error("the writer is gone")]
+    #[error("the log writer has stopped")]
     WriterGone,
 }
 

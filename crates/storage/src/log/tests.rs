@@ -432,7 +432,7 @@ fn log_that_ends_below_what_was_applied_is_refused() {
     log.check_applied(None).unwrap();
     log.check_applied(Some(9)).unwrap();
     let error = log.check_applied(Some(10)).unwrap_err();
-    assert_eq!(error.to_string(), "the log ends at entry 9, and what was applied reaches 10");
+    assert_eq!(error.to_string(), "the log ends at entry 9, and the applied index reaches 10");
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub enum InvalidManifest {
         max: usize,
     },
     /// A file name that no checkpoint has, or that is there twice.
-    #[error("the file name {0:?} does not belong into a snapshot")]
+    #[error("the file name {0:?} is not valid in a snapshot")]
     FileName(String),
     /// The number of checksums does not fit the length of the file.
     #[error("{file} of {bytes} bytes does not have {chunks} chunks")]
@@ -83,7 +83,7 @@ pub enum InvalidManifest {
         found: u64,
     },
     /// The snapshot is another cluster's.
-    #[error("the snapshot is of cluster {found}, not of cluster {expected}")]
+    #[error("the snapshot belongs to cluster {found}, not to cluster {expected}")]
     Foreign {
         /// Whose it is.
         found: ClusterId,

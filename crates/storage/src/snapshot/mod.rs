@@ -46,10 +46,10 @@ const MANIFEST_FILE: &str = "manifest";
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The manifest is not one.
-    #[error("the manifest is refused")]
+    #[error("the manifest is invalid")]
     Manifest(#[from] InvalidManifest),
     /// The signature is not that of a node that may sign.
-    #[error("the signature of snapshot {name} is refused")]
+    #[error("the signature of snapshot {name} is invalid")]
     Signature {
         /// The snapshot.
         name: String,
@@ -58,7 +58,7 @@ pub enum SnapshotError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// A file of the snapshot is not what the manifest says.
-    #[error("snapshot {name} is torn: chunk {chunk} ({file}) is not what was signed")]
+    #[error("snapshot {name} is torn: chunk {chunk} ({file}) does not match the signed manifest")]
     Torn {
         /// The snapshot.
         name: String,
@@ -68,7 +68,7 @@ pub enum SnapshotError {
         chunk: u64,
     },
     /// A chunk came out of turn.
-    #[error("chunk {found} came where chunk {expected} belongs")]
+    #[error("received chunk {found}, expected chunk {expected}")]
     OutOfTurn {
         /// The chunk that is next.
         expected: u64,

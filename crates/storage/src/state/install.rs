@@ -16,10 +16,10 @@ use crate::snapshot::{Manifest, Snapshot, SnapshotError};
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     /// The snapshot is torn, foreign or not signed by whom it should be.
-    #[error("the snapshot is refused")]
+    #[error("the snapshot was rejected")]
     Snapshot(#[from] SnapshotError),
     /// The files are what was signed, and the database in them is not used.
-    #[error("the database of the snapshot is refused")]
+    #[error("the snapshot's database was rejected")]
     Open(#[from] OpenError),
     /// The database holds another entry than the manifest says.
     #[error("the manifest says entry {manifest}, the database of the snapshot says {found:?}")]

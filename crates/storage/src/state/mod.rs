@@ -58,10 +58,10 @@ pub struct Applied {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder belongs to another cluster or node.
-    #[error("the state belongs to somebody else")]
+    #[error("the state belongs to another node")]
     Foreign(#[from] Foreign),
     /// The database belongs to another cluster.
-    #[error("the state is that of cluster {found}, not of cluster {expected}")]
+    #[error("the state belongs to cluster {found}, not to cluster {expected}")]
     ForeignCluster {
         /// Whose it is.
         found: ClusterId,
@@ -75,10 +75,10 @@ pub enum OpenError {
     #[error("the state is damaged: {} is missing", .0.display())]
     Missing(std::path::PathBuf),
     /// RocksDB does not open the database.
-    #[error("rocksdb refuses the state")]
+    #[error("rocksdb cannot open the state")]
     Rocks(#[from] engine::Error),
     /// A file operation failed.
-    #[error("the folder of the state is not usable")]
+    #[error("the state directory is not usable")]
     Disk(#[from] DiskError),
 }
 
@@ -189,7 +189,7 @@ impl StateDb {
         let store = self.current.read();
         let last = store.applied()?.map(|last| last.index);
         if last >= Some(applied.index) {
-            return Err(Fault::new(format!("entry {} is applied already", applied.index)));
+            return Err(Fault::new(format!("entry {} is already applied", applied.index)));
         }
         let mut changes = transaction.into_changes(&store)?;
         let meta = [&applied.index.to_be_bytes(), &applied.meta[..]].concat();

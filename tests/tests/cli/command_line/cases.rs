@@ -95,7 +95,7 @@ pub(crate) const CASES: &[Case] = &[
     other("decrypt").refuses("{message}", 1, "is not encrypted by Twinkeep"),
     one("instance create", "test-{n} --as admin").refuses("main --as admin", 4, "exists"),
     one("instance describe", "{instance}").refuses("{no-instance}", 4, "twinkeep instance list"),
-    one("instance list", "").refuses("--root {no-root}", 3, "check `root`"),
+    one("instance list", "").refuses("--root {no-root}", 3, "check that `root`"),
     // These need an HSM: tests/hsm and tests/secrets.rs.
     other("instance hsm connect").refuses("main", 2, "--via"),
     other("instance hsm reconnect").refuses("main --password-file {folder}/none", 1, "No such file"),
@@ -121,14 +121,14 @@ pub(crate) const CASES: &[Case] = &[
     other("zone drain").refuses("x", 4, "twinkeep zone list"),
     other("zone undrain").refuses("x", 4, "twinkeep zone list"),
     // What it finds depends on the moment, and it ends with 1 when it warns: tests/doctor.rs.
-    other("doctor").refuses(AWAY, 1, "leave `--endpoint` out"),
+    other("doctor").refuses(AWAY, 1, "omit `--endpoint`"),
     other("heal").refuses("{folder}/none", 1, "No such file"),
     one("cluster order", "--csr {csr} --zone b").refuses("--csr {folder}/none --zone b", 1, "No such file"),
     one("operator key", "--out {folder}/operator-{n}.age").refuses("", 2, "operator key --out"),
     one("operator approve", "--key {operator-key} --name operator-1 {order}")
-        .refuses("--key {message} --name operator-1 {order}", 1, "holds no key of an operator"),
-    one("cluster admit", "{order} --approval {approvals}").refuses("{order} --approval x", 1, "no approval"),
-    one("dev add-node", "b-{n} --zone b").refuses("x --zone x", 1, "there are a, b and w"),
+        .refuses("--key {message} --name operator-1 {order}", 1, "contains no operator key"),
+    one("cluster admit", "{order} --approval {approvals}").refuses("{order} --approval x", 1, "neither an approval"),
+    one("dev add-node", "b-{n} --zone b").refuses("x --zone x", 1, "the zones are a, b and w"),
     one("cluster promote", "{learner-{n}}").refuses("", 2, "--help"),
     one("cluster remove", "{learner-{n}} --yes").refuses("3", 2, "--yes"),
     one("seal", "{address}").refuses("", 2, "twinkeep seal <NODES>"),
@@ -136,14 +136,14 @@ pub(crate) const CASES: &[Case] = &[
     one("audit tail", "--count 3").streams().refuses("--node 127.0.0.1:1 --timeout 1", 5, LOOK),
     one("audit verify", "{audit}").refuses("{folder}/none", 1, "cannot be checked"),
     one("recovery verify", "{bundle} --identity {operator-key} --identity {other-operator-key}")
-        .refuses("{message} --identity {operator-key}", 1, "no recovery bundle"),
+        .refuses("{message} --identity {operator-key}", 1, "not a recovery bundle"),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
-    other("cluster snapshot save").refuses("{message}", 1, "exists already"),
+    other("cluster snapshot save").refuses("{message}", 1, "already exists"),
     other("cluster snapshot verify").refuses(
         "{message} --bundle {bundle} --identity {operator-key} --identity {other-operator-key}",
         1,
-        "no saved snapshot",
+        "not a saved snapshot",
     ),
     other("cluster snapshot restore").refuses(
         "{message} --bundle {bundle} --identity {operator-key} --config {folder}/none",
@@ -152,10 +152,10 @@ pub(crate) const CASES: &[Case] = &[
     ),
     // Nothing is lost here. What they do is done by the test `recovery` and by the book for the night.
     other("recover plan").refuses("--zone a", 1, "twinkeep doctor"),
-    other("recover apply").refuses("{message} --approval x", 1, "is no approval"),
+    other("recover apply").refuses("{message} --approval x", 1, "is neither an approval"),
     other("recover undo").refuses("--config {folder}/none {message}", 1, "No such file"),
     other("recover override").refuses("--socket {folder}/none", 1, "--yes"),
-    other("recover admin-order").refuses("ann --socket {folder}/none --out {folder}/ann", 1, "is twinkeepd running"),
+    other("recover admin-order").refuses("ann --socket {folder}/none --out {folder}/ann", 1, "twinkeepd is running"),
     other("recover admin").refuses("{message} --socket {folder}/none --approval x", 1, "recover admin-order"),
     other("recover export").refuses("--config {folder}/none {message}", 1, "No such file"),
     one("context set", "test-{n} --endpoint 127.0.0.1:1").refuses("dev --endpoint 127.0.0.1:1", 1, "another name"),
@@ -166,10 +166,10 @@ pub(crate) const CASES: &[Case] = &[
     one("init", "--socket {socket-{n}} --out {folder}/ceremony-{n} --operator one={operator} --operator two={other-operator}")
         .refuses("--socket {folder}/none --out {folder}/ceremony --operator one={operator}", 2, "--recovery-threshold 2 with 1 --operator"),
     one("dev status", "").refuses("--home {folder}/none", 1, "twinkeep dev up"),
-    one("dev kill-zone", "w").refuses("x", 1, "there are a, b and w"),
-    one("dev start-zone", "w").refuses("x", 1, "there are a, b and w"),
-    one("dev kill-node", "b2").refuses("x", 1, "there are a1"),
-    one("dev start-node", "b2").refuses("x", 1, "there are a1"),
+    one("dev kill-zone", "w").refuses("x", 1, "the zones are a, b and w"),
+    one("dev start-zone", "w").refuses("x", 1, "the zones are a, b and w"),
+    one("dev kill-node", "b2").refuses("x", 1, "the nodes are a1"),
+    one("dev start-node", "b2").refuses("x", 1, "the nodes are a1"),
     // It measures for half a minute: `make demo`.
     other("dev demo").refuses("extra", 2, "--help"),
     // It measures for a quarter of a minute, and a promise may be missed: tests/drill.rs.
@@ -178,5 +178,5 @@ pub(crate) const CASES: &[Case] = &[
     one("dev down", "").refuses("--home {folder}/none", 1, "twinkeep dev up"),
     one("dev up", "").refuses("--snapshot-every x", 2, "--help"),
     other("completions").refuses("csh", 2, "zsh"),
-    one("man", "--dir {folder}/man").refuses("--dir {message}/man", 1, "cannot make"),
+    one("man", "--dir {folder}/man").refuses("--dir {message}/man", 1, "cannot create"),
 ];

@@ -66,7 +66,7 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
     let seen = site
         .opens(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })
         .await;
-    ensure!(seen.is_err_and(|error| error.to_string().contains("does not open")));
+    ensure!(seen.is_err_and(|error| error.to_string().contains("cannot be decrypted")));
     let ends = Instant::now() + Duration::from_secs(3);
     let sender = async |_| {
         let mut refused = 0;
@@ -75,7 +75,7 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
                 hostile
                     .decrypt(garbage.clone())
                     .await
-                    .is_err_and(|error| error.to_string().contains("does not open")),
+                    .is_err_and(|error| error.to_string().contains("cannot be decrypted")),
             );
         }
         refused
@@ -167,7 +167,7 @@ async fn lost_hsms_are_told_of_and_stop_only_what_needs_them() -> anyhow::Result
     remove_token("b").await?;
     let Err(refused) = app.sign(sign.clone()).await else { bail!("signed without an HSM") };
     println!("both tokens removed: {refused}");
-    ensure!(refused.is_retryable() && refused.to_string().contains("HSM does not serve"));
+    ensure!(refused.is_retryable() && refused.to_string().contains("HSM is unavailable"));
     let verify =
         v1::VerifyRequest { key_id, message: sign.message, signature, ..Default::default() };
     ensure!(app.verify(verify).await?.valid);
@@ -194,7 +194,7 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     }
     let only = site.cluster.client_at("app", site.cluster.node("a1")?)?;
     let seen = only.decrypt(site.encrypt().await?).await;
-    ensure!(seen.is_err_and(|error| error.to_string().contains("does not find the key")));
+    ensure!(seen.is_err_and(|error| error.to_string().contains("cannot find the key")));
     Ok(())
 }
 

@@ -139,7 +139,7 @@ async fn new_password_fails_no_call_though_logins_take_longer_than_callers_wait(
     until(async || {
         ensure!(
             former.iter().all(|agent| test_kill_process(*agent).is_err()),
-            "former agents live on"
+            "previous agents live on"
         );
         Ok(())
     })
@@ -192,9 +192,9 @@ async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() 
 {
     let site = Site::start().await?;
     let (node, before) = (site.cluster.node("b2")?, site.encrypt().await?);
-    ensure!(!site.typed("cluster hsm-seal add")?.contains("former"));
+    ensure!(!site.typed("cluster hsm-seal add")?.contains("previous"));
     site.cluster.until_caught_up().await?;
-    ensure!(site.typed("cluster hsm-seal add")?.contains("the former key"));
+    ensure!(site.typed("cluster hsm-seal add")?.contains("the previous key"));
     site.cluster.kill([node])?;
     let path = site.cluster.path("b2/twinkeepd.toml");
     let config = fs::read_to_string(&path)?;
@@ -237,7 +237,7 @@ async fn import_whose_agent_dies_says_so() -> anyhow::Result<()> {
     }
     site.typed(RECONNECT)?;
     let said = format!("{:?}", site.app.import_key(begin_import(&site).await?).await);
-    ensure!(said.contains("begin another") && said.contains("the agent has ended"), "{said}");
+    ensure!(said.contains("start a new import") && said.contains("the agent has ended"), "{said}");
     Ok(())
 }
 

@@ -33,7 +33,7 @@ impl Future for Begun {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let call_id = self.call_id;
         let failed =
-            |_| failed(call_id, ErrorReason::Internal, "the service failed; its log says how");
+            |_| failed(call_id, ErrorReason::Internal, "internal error; see the service's logs");
         self.answering.poll_unpin(context).map(|ended| ended.unwrap_or_else(failed))
     }
 }
@@ -108,7 +108,7 @@ dispatch! {
 
 /// What a newer client asks for, an older node does not see.
 fn unknown() -> Answer {
-    let message = "the message holds no call that this node knows; set one field of `body`, or call a node of \
-                   the client's version";
+    let message = "the message contains no request known to this node; set one field of `body`, or call a \
+         node of the client's version";
     error(ErrorReason::Unimplemented, message)
 }

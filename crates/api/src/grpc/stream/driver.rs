@@ -110,7 +110,10 @@ impl Driver {
             // Two answers under one name would tell the caller nothing.
             let status = with_reason(
                 ErrorReason::InvalidField,
-                format!("call_id {call_id} is still open; give each call of a stream its own"),
+                format!(
+                    "call_id {call_id} is still in use; use a unique call_id for each call on a \
+                     stream"
+                ),
             );
             self.ending = Some(Ending::With(status));
             return None;

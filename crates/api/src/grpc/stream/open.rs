@@ -69,6 +69,6 @@ fn cancelled(call_id: u64) -> CryptoStreamResponse {
     dispatch::failed(
         call_id,
         twinkeep_proto::v1::ErrorReason::Cancelled,
-        "the caller gave the call up; it may have been made",
+        "the caller cancelled the call; it may have been executed",
     )
 }

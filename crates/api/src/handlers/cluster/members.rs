@@ -40,9 +40,9 @@ impl Handle<op::AdmitNode> for Cluster {
         let way_out = "send one request with one key";
         check("csr_pem", request.csr_pem.len(), CSR_BYTES_MAX, way_out)?;
         let (given, max) = (request.approvals.len(), AdmissionOrder::APPROVALS_MAX);
-        check("approvals", given, max, "give one approval of each operator")?;
+        check("approvals", given, max, "provide one approval per operator")?;
         if request.expires_unix_ms == 0 {
-            let way_out = "give the time that the operators signed";
+            let way_out = "provide the time that the operators signed";
             return Err(Invalid::Missing { field: "expires_unix_ms", way_out }.into());
         }
         let node = Admit {
@@ -74,7 +74,7 @@ impl Handle<op::PromoteNodes> for Cluster {
         request: &v1::PromoteNodesRequest,
     ) -> Result<v1::PromoteNodesResponse, CallError> {
         if request.node_ids.is_empty() {
-            let way_out = "name at least one learner";
+            let way_out = "specify at least one learner";
             return Err(Invalid::Missing { field: "node_ids", way_out }.into());
         }
         check("node_ids", request.node_ids.len(), PROMOTE_NODES_MAX, "promote in several calls")?;
@@ -157,7 +157,7 @@ fn approval(approval: &v1::Approval) -> Result<Approval, Invalid> {
     let signature = approval.signature.as_ref().try_into().map_err(|_| Invalid::Text {
         field: "approvals.signature",
         problem: format!(
-            "an Ed25519 signature has 64 bytes, that of operator {operator} has {}",
+            "an Ed25519 signature has 64 bytes, but the signature of operator {operator} has {}",
             approval.signature.len()
         ),
     })?;
@@ -165,6 +165,6 @@ fn approval(approval: &v1::Approval) -> Result<Approval, Invalid> {
 }
 
 fn node(field: &'static str, number: u64) -> Result<NodeId, Invalid> {
-    let range = "node ids count from 1; ListMembers shows them";
+    let range = "node ids start at 1; see ListMembers";
     NodeId::new(number).map_err(|_| Invalid::OutOfRange { field, number, range })
 }

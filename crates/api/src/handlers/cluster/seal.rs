@@ -53,12 +53,12 @@ fn secret(request: &v1::UnsealRequest) -> Result<Option<UnsealSecret>, CallError
         (false, true) => Ok(Some(UnsealSecret::Share(copy(&request.share)))),
         (true, false) => Ok(Some(UnsealSecret::Passphrase(copy(&request.passphrase)))),
         (false, false) => {
-            let way_out = "give one of them";
+            let way_out = "provide one of them";
             Err(Invalid::Both { one: "share", other: "passphrase", way_out }.into())
         }
     }
 }
 
 fn check_len(field: &'static str, text: &str) -> Result<(), CallError> {
-    Ok(check(field, text.len(), UNSEAL_SECRET_BYTES_MAX, "give it as it was printed")?)
+    Ok(check(field, text.len(), UNSEAL_SECRET_BYTES_MAX, "provide it exactly as it was printed")?)
 }

@@ -22,8 +22,8 @@ impl Handle<op::RaiseClusterVersion> for Cluster {
             to if to <= ClusterVersion::NEWEST.0 => Some(ClusterVersion(to)),
             to => {
                 let (field, number) = ("to", u64::from(to));
-                let range =
-                    "this node understands no such version; 0 takes the newest that it does";
+                let range = "this node does not support that version; use 0 for the newest supported \
+                     version";
                 return Err(Invalid::OutOfRange { field, number, range }.into());
             }
         };

@@ -126,21 +126,21 @@ fn at_risk(
         .iter()
         .map(|node| {
             let place = &node.placement.zone;
-            format!("node {} of zone {place} does not answer and is not counted on", node.id)
+            format!("node {} of zone {place} is unreachable and is not counted", node.id)
         })
         .collect();
     risks.push(match without.slack() {
         None => format!(
-            "once zone {zone} is stopped, {left} of {voters} voters are left, which is no majority: changes stop \
-             until it is back, and keys go on being used for as long as their grace"
+            "once zone {zone} is stopped, {left} of {voters} voters are left, which is not a \
+             majority: writes stop until it is back, and keys remain usable for their grace period"
         ),
         Some(0) => format!(
-            "once zone {zone} is stopped, {left} of {voters} voters are left: losing one more, the witness included, \
-             stops changes"
+            "once zone {zone} is stopped, {left} of {voters} voters are left: losing one more, \
+             the witness included, stops writes"
         ),
         Some(slack) => format!(
-            "once zone {zone} is stopped, {left} of {voters} voters are left: losing more than {slack} of them stops \
-             changes"
+            "once zone {zone} is stopped, {left} of {voters} voters are left: losing more than \
+             {slack} of them stops writes"
         ),
     });
     let serving: Vec<_> = others.iter().filter(|node| node.role == NodeRole::Data).collect();
@@ -151,7 +151,8 @@ fn at_risk(
         ));
     }
     risks.push(format!(
-        "once zone {zone} is stopped, changes are kept in one zone (SINGLE_ZONE) until it is back and has caught up"
+        "once zone {zone} is stopped, writes are stored in one zone (SINGLE_ZONE) until it is \
+         back and has caught up"
     ));
     risks
 }
@@ -187,15 +188,15 @@ mod tests {
     #[test]
     fn voters_that_do_not_answer_are_not_counted_on() {
         let text = risks_when_silent(&five(), &[4]);
-        assert!(text.contains("node 4 of zone b does not answer"), "{text}");
-        assert!(text.contains("2 of 5 voters are left, which is no majority"), "{text}");
+        assert!(text.contains("node 4 of zone b is unreachable"), "{text}");
+        assert!(text.contains("2 of 5 voters are left, which is not a majority"), "{text}");
         assert!(text.contains("node 3 of zone b is then the only one that can use"), "{text}");
         // What is to be stopped anyway may be silent already, and so may a learner.
         let learner = NodeRecord { standing: Standing::Learner, ..voter(6, "b", NodeRole::Data) };
         let six: Vec<_> = five().into_iter().chain([learner]).collect();
         let text = risks_when_silent(&six, &[1, 6]);
         assert!(text.contains("3 of 5 voters are left: losing one more"), "{text}");
-        assert!(!text.contains("does not answer"), "{text}");
+        assert!(!text.contains("is unreachable"), "{text}");
     }
 
     #[test]
@@ -212,7 +213,7 @@ mod tests {
         );
         let three = [nodes[0].clone(), nodes[1].clone(), nodes[3].clone()];
         let text = risks(&three);
-        assert!(text.contains("1 of 3 voters are left, which is no majority"), "{text}");
+        assert!(text.contains("1 of 3 voters are left, which is not a majority"), "{text}");
         assert!(text.contains("node 3 of zone b is then the only one"), "{text}");
     }
 }

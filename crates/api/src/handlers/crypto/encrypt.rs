@@ -35,7 +35,8 @@ impl Handle<op::Encrypt> for Crypto {
         call: &Entered<op::Encrypt>,
         request: &v1::EncryptRequest,
     ) -> Result<v1::EncryptResponse, CallError> {
-        let way_out = "encrypt the data with a data key (GenerateDataKey) and keep that beside it";
+        let way_out = "encrypt the data with a data key (GenerateDataKey) and store the encrypted data key \
+             with it";
         check("plaintext", request.plaintext.len(), PLAINTEXT_BYTES_MAX, way_out)?;
         let context =
             field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
@@ -204,8 +205,8 @@ fn header(ciphertext: &[u8]) -> Result<Header, Invalid> {
     Header::parse(ciphertext).map_err(|error| Invalid::Text {
         field: "ciphertext",
         problem: format!(
-            "{error}; send the bytes that Encrypt returned as they are, and key_id if the key is not of \
-             spec AES_256"
+            "{error}; send the unmodified bytes that Encrypt returned, and key_id if the key is \
+             not of spec AES_256"
         ),
     })
 }
@@ -215,6 +216,6 @@ pub(super) fn check_ciphertext(ciphertext: &[u8]) -> Result<(), CallError> {
         let way_out = "send the bytes that Encrypt returned";
         return Err(Invalid::Missing { field: "ciphertext", way_out }.into());
     }
-    let way_out = "no call makes a longer one";
+    let way_out = "the service never produces a longer ciphertext";
     Ok(check("ciphertext", ciphertext.len(), CIPHERTEXT_BYTES_MAX, way_out)?)
 }

@@ -50,7 +50,7 @@ impl Handle<op::VerifyMac> for Crypto {
         request: &v1::VerifyMacRequest,
     ) -> Result<v1::VerifyMacResponse, CallError> {
         check_message(&request.message)?;
-        check("mac", request.mac.len(), MAC_BYTES_MAX, "send the code as it was made")?;
+        check("mac", request.mac.len(), MAC_BYTES_MAX, "send the MAC unmodified")?;
         let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
         let verified_mac = checksum::verify("mac", &request.mac, request.mac_crc32c)?;
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;

@@ -26,7 +26,7 @@ impl Handle<op::GetPublicKey> for Crypto {
         call.draft().tell(|about| about.version(key.id, version.number));
         call.charge(1)?;
         let Some(public_key) = &version.public_key else {
-            let problem = format!("{} is of spec {}, which has no public half", key.id, key.spec);
+            let problem = format!("{} has spec {}, which has no public key", key.id, key.spec);
             return Err(Invalid::Text { field: "key_id", problem }.into());
         };
         authorized.use_public_key(&version)?;

@@ -22,10 +22,10 @@ impl Handle<op::GenerateRandom> for Crypto {
     ) -> Result<v1::GenerateRandomResponse, CallError> {
         let len = usize::try_from(request.length_bytes).unwrap_or(usize::MAX);
         if len == 0 {
-            let (field, range) = ("length_bytes", "ask for 1 to 65536");
+            let (field, range) = ("length_bytes", "request 1 to 65536");
             return Err(Invalid::OutOfRange { field, number: 0, range }.into());
         }
-        check("length_bytes", len, RANDOM_BYTES_MAX, "ask several times")?;
+        check("length_bytes", len, RANDOM_BYTES_MAX, "split the request into several calls")?;
         call.charge(u32::try_from(len.div_ceil(BYTES_PER_UNIT)).unwrap_or(u32::MAX))?;
         let data = twinkeep_crypto::random::bytes(len)?;
         // No key is used. The answer says all the same how old the roles are that allowed it.

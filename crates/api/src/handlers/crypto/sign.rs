@@ -58,7 +58,7 @@ impl Handle<op::Verify> for Crypto {
         request: &v1::VerifyRequest,
     ) -> Result<v1::VerifyResponse, CallError> {
         let message = message(&request.message, request.message_type)?;
-        let way_out = "no key here makes a longer one";
+        let way_out = "no supported key produces a longer signature";
         check("signature", request.signature.len(), SIGNATURE_BYTES_MAX, way_out)?;
         let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
         let verified_signature =

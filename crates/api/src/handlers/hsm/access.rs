@@ -23,7 +23,7 @@ const ENDPOINTS_MAX: usize = 4;
 const ROTATE_AFTER_MIN: u64 = 1000;
 
 pub(super) fn password(request: &v1::ConnectHsmRequest) -> Result<SecretBytes, CallError> {
-    let way_out = "give that of the HSM's user";
+    let way_out = "provide the HSM user's password";
     if request.password.is_empty() {
         return Err(Invalid::Missing { field: "password", way_out }.into());
     }
@@ -79,8 +79,10 @@ fn site(asked: &v1::HsmZone, nodes: &[NodeRecord]) -> Result<Site, CallError> {
         "" => only_vswitch(&zone, nodes)?,
         named => field::parse("zones.vswitch", named)?,
     };
-    let (field, way_out) =
-        ("zones.endpoints", "name 1 to 4 files of the nodes' hsm.endpoints-dir, without `.toml`");
+    let (field, way_out) = (
+        "zones.endpoints",
+        "specify 1 to 4 files from the nodes' hsm.endpoints-dir, without `.toml`",
+    );
     if asked.endpoints.is_empty() {
         return Err(Invalid::Missing { field, way_out }.into());
     }
@@ -101,7 +103,7 @@ fn only_vswitch(zone: &ZoneName, nodes: &[NodeRecord]) -> Result<VswitchName, Ca
     if vswitches.any(|other| other != first) {
         return Err(Invalid::Missing {
             field: "zones.vswitch",
-            way_out: "the zone has several: name one",
+            way_out: "the zone has several; specify one",
         }
         .into());
     }
@@ -126,7 +128,9 @@ fn security_domain(text: &str, now_unix: u64) -> Result<Vec<u8>, CallError> {
     check(field, text.len(), CERTIFICATE_BYTES_MAX, way_out)?;
     let certificates = pem::read_certificates(text.as_bytes()).unwrap_or_default();
     let [der] = &certificates[..] else {
-        return Err(unfit(&format!("holds {} certificates, not one", certificates.len())).into());
+        return Err(
+            unfit(&format!("contains {} certificates, expected one", certificates.len())).into()
+        );
     };
     let domain = SecurityDomain::of(der).map_err(|error| unfit(&error.to_string()))?;
     if !(domain.not_before_unix..=domain.not_after_unix).contains(&now_unix) {

@@ -174,7 +174,7 @@ impl Wanted {
             (Some(usage), _) => return Err(Refusal::UsageMismatch { spec, usage }.into()),
             (None, [only]) => *only,
             (None, _) => {
-                let way_out = "a key of this spec can sign or decrypt, not both: name one";
+                let way_out = "a key of this spec can sign or decrypt, not both: specify one usage";
                 return Err(Invalid::Missing { field: "usage", way_out }.into());
             }
         };

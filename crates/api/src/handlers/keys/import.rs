@@ -103,7 +103,7 @@ impl Keys {
         {
             let (other, way_out) = (
                 "spec, usage, description or when_stale",
-                "the key keeps its own; leave them empty",
+                "the existing key's settings apply; leave these fields empty",
             );
             return Err(Invalid::Both { one: "key_id", other, way_out }.into());
         }
@@ -164,7 +164,10 @@ impl Keys {
         };
         let material = material.ok_or_else(|| Invalid::Text {
             field: "wrapped_material",
-            problem: "cannot be unwrapped with this import's key; begin another import, and check the wrapping steps".to_owned(),
+            problem:
+                "cannot be unwrapped with this import's key; start a new import, and check the \
+                 wrapping steps"
+                    .to_owned(),
         })?;
         let generated = backend.import(limit, template, material).await?;
         let hash = match (&generated.public_key, &generated.material) {

@@ -141,9 +141,7 @@ pub(super) fn check_rotatable(
 ) -> Result<(), CallError> {
     let refused = |why| Err(CallError::NotRotatable { key: key.id, why });
     if !key.spec.makes_envelopes() {
-        return refused(
-            "only AES_256, AES_192 and AES_128 ciphertexts name the version that they need",
-        );
+        return refused("only AES_256, AES_192 and AES_128 ciphertexts identify their key version");
     }
     if primary.origin == Some(Origin::External) {
         return refused("its material was imported");

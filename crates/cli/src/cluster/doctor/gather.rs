@@ -144,7 +144,8 @@ fn security_domain(said: &v1::DescribeHsmResponse) -> Option<Certificate> {
         ),
         not_after_unix: said.cluster.as_ref()?.security_domain.as_ref()?.not_after_unix_ms / 1000,
         notice_days: AUTHORITY_NOTICE_DAYS,
-        way_out: "renew it as the HSM's vendor says, and give it with `twinkeep instance hsm reconnect --security-domain`",
+        way_out: "renew it following the HSM vendor's instructions, then run `twinkeep instance hsm \
+             reconnect --security-domain`",
     })
 }
 
@@ -183,7 +184,8 @@ fn renewed(certificate: &v1::CertificateEnd) -> Certificate {
                 "replace https.certificate-file and https.key-file, then send the node SIGHUP"
             }
             _ => {
-                "nodes renew it by themselves: see why not in the node's messages, and runbook.md, certificate-ends"
+                "nodes renew this certificate automatically; check the node's logs for the \
+                 failure, and see runbook.md, certificate-ends"
             }
         },
     }
@@ -191,10 +193,11 @@ fn renewed(certificate: &v1::CertificateEnd) -> Certificate {
 
 fn authority(certificate: &v1::CertificateEnd) -> Certificate {
     Certificate {
-        whose: format!("the authority of {} certificates", certificate.kind),
+        whose: format!("the CA for {} certificates", certificate.kind),
         not_after_unix: certificate.not_after_unix_s,
         notice_days: AUTHORITY_NOTICE_DAYS,
-        way_out: "everything that it signed ends with it: plan a new cluster, or a release that replaces authorities",
+        way_out: "all certificates that this CA signed expire with it; plan a new cluster, or an \
+             upgrade to a release that rotates CAs",
     }
 }
 
@@ -203,10 +206,11 @@ fn callers(path: &Path) -> anyhow::Result<Certificate> {
     let text = input::pem(path, input::TEXT_BYTES_MAX)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let chain = pem::read_certificates(&text)
-        .with_context(|| format!("{} holds no certificate", path.display()))?;
-    let own = chain.first().with_context(|| format!("{} holds no certificate", path.display()))?;
+        .with_context(|| format!("{} contains no certificate", path.display()))?;
+    let own =
+        chain.first().with_context(|| format!("{} contains no certificate", path.display()))?;
     let facts = CertificateFacts::of(own)
-        .with_context(|| format!("{} is no caller's certificate", path.display()))?;
+        .with_context(|| format!("{} is not a caller certificate", path.display()))?;
     Ok(Certificate {
         whose: format!("the caller's certificate {}", path.display()),
         not_after_unix: facts.not_after_unix,

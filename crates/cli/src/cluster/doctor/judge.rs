@@ -82,21 +82,24 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 fn leader(facts: &Facts) -> Option<Finding> {
     let (all, counted, majority) = (facts.voters().count(), facts.counted(), facts.majority());
     let serves = facts.nodes.iter().any(Node::serves);
-    let keys = if serves { "keys can be used for their grace" } else { "no key can be used" };
+    let keys =
+        if serves { "keys remain usable for their grace period" } else { "no key can be used" };
     if counted < majority {
         let text = format!(
-            "nothing can be changed: {counted} of {all} voters are there, and {majority} are needed; {keys}"
+            "writes are unavailable: {counted} of {all} voters are up, and {majority} are needed; \
+             {keys}"
         );
-        return Some(warning("no-majority", text, "start those that are silent"));
+        return Some(warning("no-majority", text, "start the unreachable nodes"));
     }
     if facts.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| own.is_sealed) {
-        let text = "no data node that answers is unsealed: no key can be used and nothing changed";
+        let text =
+            "all reachable data nodes are sealed: no key can be used and writes are unavailable";
         return Some(warning("all-sealed", text, "`twinkeep unseal`, see operations.md, the seal"));
     }
     let is_missing = facts.leader.is_none();
     is_missing.then(|| {
-        let way_out = "see who does not answer, and runbook.md, no-leader";
-        warning("no-leader", format!("nobody leads: {keys}, changes wait"), way_out)
+        let way_out = "check which nodes are unreachable; see runbook.md, no-leader";
+        warning("no-leader", format!("no leader: {keys}, writes are blocked"), way_out)
     })
 }
 
@@ -104,7 +107,7 @@ fn of_node(facts: &Facts, node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     found.extend(silence(facts, node));
     if let Some(behind) = node.behind.filter(|behind| *behind > BEHIND_MAX) {
-        let text = format!("node {} lacks {behind} committed entries", node.id);
+        let text = format!("node {} is {behind} committed entries behind", node.id);
         found.push(warning("node-behind", text, "see runbook.md, node-behind"));
     }
     found.extend(node.own.iter().flat_map(|own| of_state(node.id, own)));
@@ -132,47 +135,52 @@ fn machine_of<'a>(facts: &'a Facts, node: &'a Node) -> Option<(&'a Machine, &'a 
 fn silence(facts: &Facts, node: &Node) -> Option<Finding> {
     let id = node.id;
     if node.is_up.is_none() {
-        let text = format!("nobody who answered knows how node {id} is");
-        let way_out = "look on its machine whether it runs, and start it if not";
+        let text = format!("no reachable node knows the status of node {id}");
+        let way_out = "check that the node is running on its host, and start it if not";
         return Some(warning("node-unknown", text, way_out));
     }
     if node.is_up == Some(true) {
         let is_deaf = !node.is_witness && node.own.is_none();
         return is_deaf.then(|| {
-            let text = format!("node {id} is heard by its peers and does not answer callers");
+            let text =
+                format!("node {id} is reachable by its peers but does not respond to callers");
             warning(
                 "node-deaf",
                 text,
-                format!("read what it says on its machine: `journalctl -u twinkeepd` on node {id}"),
+                format!("check the logs: `journalctl -u twinkeepd` on node {id}"),
             )
         });
     }
     let heard = facts.nodes.iter().filter_map(|other| other.own.as_ref());
     let reading = heard.flat_map(|own| &own.peers).filter(|peer| peer.node == id);
     let since = reading.map(|peer| peer.read_ago_ms / 1000).min();
-    let since = since.map(|s| format!(", last heard {s} s ago")).unwrap_or_default();
+    let since = since.map(|s| format!(", last seen {s} s ago")).unwrap_or_default();
     let (all, counted) = (facts.voters().count(), facts.counted());
     let for_good = match counted < facts.majority() {
         // Nothing can be changed, members neither.
-        true => "if a majority is gone for good, recover the cluster with those that are left, `twinkeep recover plan`, see \
-                 operations.md, a zone and the witness"
-            .to_owned(),
+        true => {
+            "if a majority is permanently lost, recover the cluster from the remaining nodes with \
+             `twinkeep recover plan`; see operations.md, loss of a zone and the witness"
+                .to_owned()
+        }
         false => format!(
-            "if it is gone for good, `twinkeep cluster remove {id} --yes` and admit another one"
+            "if it is permanently lost, run `twinkeep cluster remove {id} --yes` and admit a \
+             replacement"
         ),
     };
     Some(match node.is_voter {
         true => warning(
             "dead-voter",
             format!(
-                "node {id} is silent{since}, and still counts: {counted} of {all} voters are there"
+                "node {id} is unreachable{since}, and is still a voter: {counted} of {all} voters \
+                 are up"
             ),
-            format!("start it again; {for_good}"),
+            format!("restart the node; {for_good}"),
         ),
         false => warning(
             "node-silent",
-            format!("node {id}, a serving learner, is silent{since}"),
-            format!("start it again; {for_good}"),
+            format!("node {id}, a serving learner, is unreachable{since}"),
+            format!("restart the node; {for_good}"),
         ),
     })
 }
@@ -180,23 +188,27 @@ fn silence(facts: &Facts, node: &Node) -> Option<Finding> {
 fn of_state(id: u64, own: &Own) -> Vec<Finding> {
     let mut found = Vec::new();
     if own.is_sealed {
-        let text = format!("node {id} is sealed: it uses no key and cannot lead");
+        let text = format!("node {id} is sealed: it cannot use keys or become leader");
         found.push(warning("node-sealed", text, "`twinkeep unseal`"));
     }
     if !own.is_disk_confirmed {
         let text = format!(
-            "node {id} uses no key: since it started nobody has confirmed that its disk is no old copy"
+            "node {id} cannot use keys: since it started, no peer has confirmed that its disk was \
+             not rolled back"
         );
-        let way_out = "start other nodes; if they are lost and nobody has put a copy back, on its machine `twinkeep recover \
-                       override`, see operations.md, a zone and the witness";
+        let way_out = "start other nodes; if they are lost and the disk was not restored from a copy, run \
+             `twinkeep recover override` on the node's host; see operations.md, loss of a zone \
+             and the witness";
         found.push(warning("disk-unconfirmed", text, way_out));
     }
     if !own.takes_part {
         let text = format!(
-            "node {id} does not vote: since it started it has not met enough others, or none who was there all the time"
+            "node {id} does not vote: since it started, it has not reached enough peers, or none \
+             that stayed up throughout"
         );
-        let way_out = "start the other zone; if that is lost and nobody has recovered the cluster without this node, on its \
-                       machine `twinkeep recover override`, see operations.md, a zone and the witness";
+        let way_out = "start the other zone; if that zone is lost and the cluster was not recovered without \
+             this node, run `twinkeep recover override` on the node's host; see operations.md, \
+             loss of a zone and the witness";
         found.push(warning("takes-no-part", text, way_out));
     }
     if !own.audit_problem.is_empty() {
@@ -219,7 +231,8 @@ fn of_state(id: u64, own: &Own) -> Vec<Finding> {
     }
     if !own.is_fresh {
         let text = format!(
-            "node {id} has heard from no leader for longer than a freshness lease: it does not learn what is disabled"
+            "node {id} has had no leader contact for longer than the freshness lease, so it does \
+             not see newly disabled keys"
         );
         found.push(warning("state-old", text, "see runbook.md, state-old"));
     }
@@ -235,19 +248,22 @@ fn of_disk(id: u64, machine: &Machine, timers: &Own) -> Vec<Finding> {
         let (p99, max, election) =
             (machine.log_sync_p99_us / 1000, sync_max_us / 1000, timers.election_min_ms);
         let text = format!(
-            "the disk of node {id} is slow for the timers: one in a hundred syncs of the log takes {p99} ms or more, \
-             over {max} ms, where elections begin after {election} ms"
+            "the disk of node {id} is too slow for the Raft timeouts: p99 log sync latency is \
+             {p99} ms or more, over the limit of {max} ms; the election timeout is {election} ms"
         );
         found.push(warning(
             "slow-disk",
             text,
-            "give the log a disk of its own; see runbook.md, log-sync-slow",
+            "put the Raft log on a dedicated disk; see runbook.md, log-sync-slow",
         ));
     }
     let (size, free) = machine.disk;
     if size > 0 && free < size / 100 * FREE_PERCENT_MIN {
-        let text =
-            format!("the disk of node {id} fills: {} of {} MiB are free", free >> 20, size >> 20);
+        let text = format!(
+            "the disk of node {id} is filling up: {} of {} MiB are free",
+            free >> 20,
+            size >> 20
+        );
         found.push(warning("disk-fills", text, "see runbook.md, disk-fills"));
     }
     found
@@ -261,11 +277,12 @@ fn slack(facts: &Facts) -> Vec<Finding> {
     }
     if counted == majority && all > 1 {
         let text = format!(
-            "nothing is left to lose: {counted} of {all} voters are there, and {majority} are needed"
+            "no further failure can be tolerated: {counted} of {all} voters are up, and \
+             {majority} are needed"
         );
         let way_out = match counted == all {
-            true => "admit further nodes: a data node in another zone first, then a witness",
-            false => "bring the others back before anything else",
+            true => "admit more nodes: first a data node in another zone, then a witness",
+            false => "restore the missing voters first",
         };
         return vec![warning("no-slack", text, way_out)];
     }
@@ -278,18 +295,23 @@ fn slack(facts: &Facts) -> Vec<Finding> {
             .as_ref()
             .is_some_and(|zone| survival.loss == format!("zone {zone}"));
         if is_zone && !survival.changes && !is_meant && zones.len() > 1 {
-            let text = format!("{} cannot be lost now: {}", survival.loss, survival.sentence);
+            let text = format!(
+                "the loss of {} cannot be tolerated now: {}",
+                survival.loss, survival.sentence
+            );
             let way_out = match facts.voters().all(Node::votes) {
-                true => "it has too many of the votes: add a voter or a witness outside it",
-                false => "bring back the nodes that are missing elsewhere",
+                true => "the zone has too many votes; add a voter or a witness outside it",
+                false => "restore the missing nodes outside this zone",
             };
             found.push(warning("zone-needed", text, way_out));
         } else if is_zone && survival.changes && survival.slack == 0 {
             let text = format!(
-                "without {} nothing more may be lost: changes then need every node that is left",
+                "without {}, no further failure can be tolerated: writes then need every \
+                 remaining node",
                 survival.loss
             );
-            let way_out = "it is so with this topology: look after the nodes that are left first";
+            let way_out = "this is inherent in the topology; after such a loss, protect the remaining nodes \
+                 first";
             found.push(note("survivor-no-slack", text, way_out));
         }
     }
@@ -305,20 +327,21 @@ fn replication(facts: &Facts) -> Option<Finding> {
         Mode::Sync => None,
         Mode::None => Some(warning(
             "no-modes",
-            "the cluster is at a version without replication modes: a change may be in one zone alone",
-            "once every node runs this software, `twinkeep cluster raise-version --yes`",
+            "the cluster version has no replication modes: a write may be stored in only one zone",
+            "once every node runs this release, run `twinkeep cluster raise-version --yes`",
         )),
         Mode::Degraded(zone) => Some(warning(
             "degraded",
             format!(
-                "changes are kept without zone {zone}{since}: what is changed meanwhile is in one zone"
+                "writes are committed without zone {zone}{since}: new writes are stored in only \
+                 one zone"
             ),
-            "bring the zone back; see runbook.md, zone-not-counted-on",
+            "restore the zone; see runbook.md, zone-not-counted-on",
         )),
         Mode::Recovering(zone) => Some(warning(
             "recovering",
-            format!("zone {zone} catches up{since}, and is not counted on yet"),
-            "wait; see runbook.md, zone-not-counted-on, if that takes minutes",
+            format!("zone {zone} is catching up{since}, and is not in sync yet"),
+            "wait; if this takes minutes, see runbook.md, zone-not-counted-on",
         )),
     }
 }
@@ -327,13 +350,12 @@ fn leadership(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     let leads_in = facts.leader.and_then(|leader| facts.zone_of(leader));
     if let Some(zone) = &facts.drained_zone {
-        let where_to =
-            if leads_in == Some(zone) { ", and the lead is there all the same" } else { "" };
+        let where_to = if leads_in == Some(zone) { ", but still has the leader" } else { "" };
         let text = format!("zone {zone} is drained since {}{where_to}", facts.drained_since);
         found.push(warning(
             "zone-drained",
             text,
-            format!("`twinkeep zone undrain {zone}` once its machines are back"),
+            format!("run `twinkeep zone undrain {zone}` once the zone's hosts are back"),
         ));
     }
     let home =
@@ -341,8 +363,9 @@ fn leadership(facts: &Facts) -> Vec<Finding> {
     if let (Some(home), Some(leads_in)) = (home, leads_in)
         && leads_in != home
     {
-        let text = format!("zone {home} is preferred, and the leader stands in zone {leads_in}");
-        let way_out = "it goes back once both zones were in sync for a while; if not, see who is missing there";
+        let text = format!("zone {home} is preferred, but the leader is in zone {leads_in}");
+        let way_out = "leadership moves back once both zones have been in sync for a while; otherwise check \
+             the preferred zone for missing nodes";
         found.push(warning("preferred-not-leading", text, way_out));
     }
     found
@@ -354,7 +377,7 @@ fn topology(facts: &Facts) -> Vec<Finding> {
     if facts.voters().filter(|node| !node.is_witness).count() == 1 {
         found.push(warning(
             "one-copy",
-            "one data node votes: whatever only it has is lost with its disk",
+            "only one data node votes: data stored only on that node is lost if its disk fails",
             "admit a data node in another zone",
         ));
         return found;
@@ -362,17 +385,18 @@ fn topology(facts: &Facts) -> Vec<Finding> {
     if facts.witness().is_none() && zones.len() > 1 {
         let text = match &facts.majority_zone {
             Some(zone) => format!(
-                "two zones and no third place: manual failover for the preferred zone. When zone {zone} is lost, \
-                 changes stop until an operator recovers the cluster; keys go on being used for their grace"
+                "two zones and no third site: manual failover for the preferred zone. If zone \
+                 {zone} is lost, writes stop until an operator recovers the cluster; keys remain \
+                 usable for their grace period"
             ),
             None => {
-                "two zones and no third place: when either is lost, changes may stop".to_owned()
+                "two zones and no third site: writes may stop if either zone is lost".to_owned()
             }
         };
         found.push(note(
             "two-places",
             text,
-            "a witness in a third place makes the loss of either zone pass by itself",
+            "add a witness at a third site for automatic failover from either zone",
         ));
     }
     for zone in zones {
@@ -382,7 +406,7 @@ fn topology(facts: &Facts) -> Vec<Finding> {
                 "zone {zone} has one voter, node {}: restarting it takes the zone out of sync",
                 only.id
             );
-            found.push(note("lone-voter", text, "a second data node in the zone spares that"));
+            found.push(note("lone-voter", text, "add a second data node to the zone"));
         }
     }
     found
@@ -398,27 +422,27 @@ fn clocks(facts: &Facts) -> Vec<Finding> {
         let bound = CLOCK_BOUND_MS / 1000;
         let effect = match apart_ms > CLOCK_BOUND_MS {
             true => format!(
-                "over {bound} s: a leader with a wrong clock lets the cluster's time stand still, and nothing expires or falls due"
+                "more than {bound} s: a leader with a wrong clock stalls the cluster time, so \
+                 nothing expires and no scheduled task runs"
             ),
-            false => format!("and at {bound} s the cluster's time may stand still"),
+            false => format!("and at {bound} s the cluster time may stall"),
         };
-        let text = format!("the clocks of nodes {one} and {other} lie {seconds} s apart, {effect}");
+        let text = format!("the clocks of nodes {one} and {other} are {seconds} s apart, {effect}");
         found.push(warning(
             "clocks-apart",
             text,
-            "have both machines follow the same time servers (chrony)",
+            "synchronize both hosts with the same time servers (chrony)",
         ));
     }
     let paused = facts.nodes.iter().filter(|n| n.own.as_ref().is_some_and(|own| own.may_be_paused));
     let paused: Vec<_> = paused.map(|node| node.id.to_string()).collect();
     if !paused.is_empty() {
         let text = format!(
-            "nodes on a hypervisor without a clock that knows of its pauses: {}. A node that is paused as a whole may use \
-             a key by a state that is older than its freshness lease, until its wall clock is set",
+            "nodes on a hypervisor without a pause-aware clock: {}. A paused VM may use a key \
+             based on state older than its freshness lease, until its wall clock is corrected",
             paused.join(", ")
         );
-        let way_out =
-            "do not suspend or migrate these machines while revocations have to be certain";
+        let way_out = "do not suspend or migrate these VMs while revocations must be guaranteed";
         found.push(note("pauses-unknown", text, way_out));
     }
     found
@@ -459,12 +483,17 @@ fn links(facts: &Facts) -> Vec<Finding> {
         pairs(facts, |peer| peer.round_trip_us).into_iter().filter(|(_, _, us)| *us > max_us);
     slow.map(|(one, other, us)| {
         let text = format!(
-            "the link between nodes {one} and {other} is slow for the timers: a round trip takes {} ms, and elections \
-             have room for {} ms",
+            "the link between nodes {one} and {other} is too slow for the Raft timeouts: the \
+             round-trip time is {} ms, and elections allow {} ms",
             us / 1000,
             max_us / 1000
         );
-        warning("slow-link", text, "see what the network between them does, and whether the machines are busy; zones should be within a few milliseconds")
+        warning(
+            "slow-link",
+            text,
+            "check the network between the nodes and the load on their hosts; zones should be \
+             within a few milliseconds of each other",
+        )
     })
     .collect()
 }
@@ -503,23 +532,18 @@ fn versions(facts: &Facts) -> Vec<Finding> {
             format!("{version} on {}", nodes.join(", "))
         });
         let text = format!("nodes run different software: {}", each.collect::<Vec<_>>().join("; "));
-        found.push(warning(
-            "versions-differ",
-            text,
-            "finish the upgrade, one node after the other",
-        ));
+        found.push(warning("versions-differ", text, "finish the upgrade, one node at a time"));
     }
     let understood =
         facts.nodes.iter().filter_map(|n| n.own.as_ref()).map(|own| own.cluster_version_max).min();
     let present = facts.cluster_version;
     if let Some(newest) = understood.filter(|newest| *newest > present && versions.len() == 1) {
-        let text = format!(
-            "the cluster behaves as version {present}, and every node that answers understands {newest}"
-        );
+        let text =
+            format!("the cluster version is {present}, but every reachable node supports {newest}");
         found.push(warning(
             "version-behind",
             text,
-            "`twinkeep cluster raise-version --yes`: what is newer is off until then",
+            "run `twinkeep cluster raise-version --yes` to enable the newer features",
         ));
     }
     found
@@ -534,8 +558,8 @@ fn certificate(certificate: &Certificate, node: Option<u64>, now_unix: u64) -> O
     let of = node.map(|id| format!(" of node {id}")).unwrap_or_default();
     let end = time(not_after_unix * 1000);
     let text = match left {
-        0 => format!("{whose}{of} has ended: {end}"),
-        left => format!("{whose}{of} ends in {} days: {end}", left / DAY_S),
+        0 => format!("{whose}{of} has expired: {end}"),
+        left => format!("{whose}{of} expires in {} days: {end}", left / DAY_S),
     };
     Some(warning("certificate-ends", text, *way_out))
 }
@@ -543,9 +567,10 @@ fn certificate(certificate: &Certificate, node: Option<u64>, now_unix: u64) -> O
 fn operators(facts: &Facts) -> Option<Finding> {
     let operators = facts.operators.filter(|operators| *operators < OPERATORS_MIN)?;
     let text = format!(
-        "the cluster has {operators} operator: whoever loses that key loses the recovery bundle with it"
+        "the cluster has {operators} operator: if that operator's key is lost, the recovery \
+         bundle cannot be decrypted"
     );
-    let way_out = "operators are named when a cluster begins: name two at least next time";
+    let way_out = "operators are set at cluster initialization; specify at least two next time";
     Some(match facts.dev {
         true => note("few-operators", text, way_out),
         false => warning("few-operators", text, way_out),
@@ -556,9 +581,11 @@ fn operators(facts: &Facts) -> Option<Finding> {
 fn bundle(facts: &Facts) -> Option<Finding> {
     let all = facts.operators.filter(|all| *all == facts.approvals_min && !facts.dev)?;
     let text = format!(
-        "it takes all {all} operators to open the recovery bundle, to recover the cluster and to admit a node: one lost key ends that"
+        "all {all} operators are required to decrypt the recovery bundle, recover the cluster or \
+         admit a node: one lost key makes these impossible"
     );
-    let way_out = "keep a second copy of each operator's key in another place, and try them with `twinkeep recovery verify`";
+    let way_out = "keep a backup of each operator's key in a separate location, and test the backups with \
+         `twinkeep recovery verify`";
     Some(note("bundle-no-slack", text, way_out))
 }
 

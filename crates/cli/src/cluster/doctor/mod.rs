@@ -19,12 +19,13 @@ use crate::output::{Show, columns, plain, show};
 use judge::{Finding, Level, findings};
 use survival::{Survival, survivals};
 
-/// Says what the cluster can and cannot survive right now, and what needs care.
+/// Check the cluster's health and print findings with remedies.
 ///
-/// Asks every node. Ends with 0 if nothing needs care and with 1 if there is a warning; notes tell of what is as it was
-/// set up. Warns of: voters that are dead, sealed nodes, zones that are not in sync or drained, a preferred zone that
-/// does not lead, clocks that differ, disks and links that are slow for the timers, full disks, certificates that end,
-/// software that differs, HSMs that do not serve.
+/// Queries every node. Exits with 0 if no action is needed and with 1 on any warning; notes
+/// describe the configured setup. Warns about: dead voters, sealed nodes, zones that are out of
+/// sync or drained, a preferred zone without the leader, clock skew, disks and links too slow for
+/// the Raft timeouts, full disks, expiring certificates, mixed software versions, and unavailable
+/// HSMs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {}
 
@@ -32,7 +33,7 @@ impl Doctor {
     /// Asks, judges, prints, and says how it is by the exit code.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         if context.pinned().is_some() {
-            bail!("the doctor asks every node: leave `--endpoint` out, or give several");
+            bail!("`doctor` queries every node; omit `--endpoint`, or pass several");
         }
         let client = context.client()?;
         let status = Status::of(&client, false).await?;
@@ -65,9 +66,9 @@ impl Show for Report {
         let of = |level| self.findings.iter().filter(move |finding| finding.level == level);
         match of(Level::Warning).count() {
             0 if of(Level::Note).next().is_some() => {
-                writeln!(out, "healthy: nothing needs care; what to know of it is noted below\n")?;
+                writeln!(out, "healthy: no action needed; see the notes below\n")?;
             }
-            0 => writeln!(out, "healthy: nothing needs care\n")?,
+            0 => writeln!(out, "healthy: no action needed\n")?,
             1 => writeln!(out, "1 warning\n")?,
             count => writeln!(out, "{count} warnings\n")?,
         }
@@ -104,9 +105,9 @@ mod tests {
     #[test]
     fn healthy_cluster_is_called_so_and_what_it_survives_is_listed() {
         let text = printed(&facts(two_two_one()));
-        assert!(text.starts_with("healthy: nothing needs care; "), "{text}");
+        assert!(text.starts_with("healthy: no action needed; "), "{text}");
         assert!(text.contains("below\n\nIF THIS IS LOST"), "{text}");
-        assert!(text.contains("\n- without zone a nothing more may be lost"), "{text}");
+        assert!(text.contains("\n- without zone a, no further failure can be tolerated"), "{text}");
         for loss in
             ["any one node ", "zone a ", "zone b ", "the witness ", "zone a and the witness "]
         {
@@ -122,7 +123,7 @@ mod tests {
         let facts = facts(nodes);
         assert!(!Report::of(&facts).healthy);
         let text = printed(&facts);
-        assert!(text.contains("warnings\n\n! node 4 is silent"), "{text}");
+        assert!(text.contains("warnings\n\n! node 4 is unreachable"), "{text}");
         assert!(text.contains("twinkeep cluster remove 4 --yes"), "{text}");
     }
 

@@ -118,30 +118,31 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
 fn named(facts: &Facts, mut survival: Survival) -> Survival {
     let Survival { changes, slack, keys, durable, .. } = survival;
     let changes = match (changes, slack) {
-        (true, 0) => "changes go on, and one more node lost stops them".to_owned(),
-        (true, 1) => "changes go on, and one more node may be lost".to_owned(),
-        (true, slack) => format!("changes go on, and {slack} more nodes may be lost"),
-        (false, _) => "changes stop until it is back".to_owned(),
+        (true, 0) => "writes continue, but stop if one more node fails".to_owned(),
+        (true, 1) => "writes continue, and one more node may be lost".to_owned(),
+        (true, slack) => format!("writes continue, and {slack} more nodes may be lost"),
+        (false, _) => "writes stop until it is back".to_owned(),
     };
     let keys = match (keys, survival.changes) {
-        (true, true) => "keys go on being used",
-        (true, false) => "keys go on being used for their grace, and those that fail closed stop",
+        (true, true) => "keys remain usable",
+        (true, false) => "keys remain usable for their grace period, except fail-closed keys",
         (false, _) => "no key can be used",
     };
     let durable = match durable {
-        true => "nothing that was acknowledged is lost".to_owned(),
+        true => "no acknowledged write is lost".to_owned(),
         false if !facts.is_mode_known() => {
-            "acknowledged changes may be lost: no leader says who has them".to_owned()
+            "acknowledged writes may be lost: no leader reports where they are stored".to_owned()
         }
         false => match facts.mode.missing() {
             Some(_) if !facts.mode_since.is_empty() => {
-                format!("what was changed since {} may be lost", facts.mode_since)
+                format!("writes since {} may be lost", facts.mode_since)
             }
-            _ => "acknowledged changes may be lost".to_owned(),
+            _ => "acknowledged writes may be lost".to_owned(),
         },
     };
     let stopped = survival.without_hsm.iter().filter(|_| survival.keys);
-    let but: String = stopped.map(|id| format!(" (those of {id} stop: NO HSM is left)")).collect();
+    let but: String =
+        stopped.map(|id| format!(" (except those of {id}: NO HSM is left)")).collect();
     survival.sentence = format!("{changes}; {keys}{but}; {durable}");
     survival
 }

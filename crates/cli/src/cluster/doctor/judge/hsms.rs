@@ -16,14 +16,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn disconnected(instance: &str, why: &str) -> Finding {
-    let why = if why.is_empty() { "it is being connected" } else { why };
-    let way_out =
-        format!("an admin gives the password with `twinkeep instance hsm reconnect {instance}`");
+    let why = if why.is_empty() { "the connection is in progress" } else { why };
+    let way_out = format!(
+        "an admin must supply the password with `twinkeep instance hsm reconnect {instance}`"
+    );
     warning("hsm-disconnected", format!("no key of {instance} can be used: {why}"), way_out)
 }
 
 fn down(node: u64, Hsm { instance, down, .. }: &Hsm) -> Option<Finding> {
     let text =
-        format!("node {node} does not reach the HSM of {instance} through {}", down.join("; "));
+        format!("node {node} cannot reach the HSM of {instance} through {}", down.join("; "));
     (!down.is_empty()).then(|| warning("hsm-down", text, "see runbook.md, hsm-down"))
 }

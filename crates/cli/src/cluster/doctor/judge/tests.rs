@@ -137,7 +137,7 @@ fn own_of(facts: &mut Facts, id: u64) -> &mut Own {
 fn healthy_cluster_has_no_warning_and_is_told_what_its_topology_costs() {
     assert_eq!(codes(&healthy()), INHERENT);
     let text = text(&healthy(), "survivor-no-slack");
-    assert!(text.starts_with("without zone a nothing more may be lost"), "{text}");
+    assert!(text.starts_with("without zone a, no further failure can be tolerated"), "{text}");
     // Of three voters in each zone and a witness, a zone that is lost leaves just as many as are needed, too.
     let mut nodes = two_two_one();
     nodes.extend([data(6, "a"), data(7, "b")]);
@@ -156,7 +156,7 @@ fn lost_majority_is_said_to_stop_changes() {
     [2, 3, 4].iter().for_each(|id| silence(of(&mut facts, *id)));
     let first = findings(&facts).swap_remove(0);
     assert_eq!(first.code, "no-majority");
-    assert!(first.text.contains("2 of 5 voters are there, and 3 are needed"), "{}", first.text);
+    assert!(first.text.contains("2 of 5 voters are up, and 3 are needed"), "{}", first.text);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn dead_voter_lingers_and_costs_a_zone() {
     let text = text(&facts, "dead-voter");
     assert_eq!(
         text,
-        "node 4 is silent, last heard 180 s ago, and still counts: 4 of 5 voters are there"
+        "node 4 is unreachable, last seen 180 s ago, and is still a voter: 4 of 5 voters are up"
     );
 }
 
@@ -321,7 +321,7 @@ fn zone_that_is_drained_is_found() {
     assert_eq!(found(drain("b")), ["zone-drained"]);
     let mut facts = healthy();
     drain("a")(&mut facts);
-    assert!(text(&facts, "zone-drained").ends_with("the lead is there all the same"));
+    assert!(text(&facts, "zone-drained").ends_with("but still has the leader"));
 }
 
 #[test]
@@ -360,7 +360,10 @@ fn clocks_that_differ_are_found() {
     for id in 2..=4 {
         own_of(&mut facts, id).peers.retain(|peer| peer.node != 5);
     }
-    assert!(text(&facts, "clocks-apart").contains("over 5 s"), "the witness's, seen from one node");
+    assert!(
+        text(&facts, "clocks-apart").contains("more than 5 s"),
+        "the witness's, seen from one node"
+    );
     // What was read long ago tells nothing of now.
     own_of(&mut facts, 1).peers.iter_mut().for_each(|peer| peer.read_ago_ms = 6_000);
     assert_eq!(codes(&facts), INHERENT);
@@ -432,10 +435,10 @@ fn certificate_that_ends_is_found_in_time() {
     own_of(&mut facts, 2).machine.certificates = vec![end("the node certificate", 3, 14)];
     assert_eq!(
         text(&facts, "certificate-ends"),
-        "the node certificate of node 2 ends in 3 days: 2027-01-18T08:00:00Z"
+        "the node certificate of node 2 expires in 3 days: 2027-01-18T08:00:00Z"
     );
     facts.now_unix += 4 * DAY_S;
-    assert!(text(&facts, "certificate-ends").contains("has ended"));
+    assert!(text(&facts, "certificate-ends").contains("has expired"));
 }
 
 #[test]
@@ -466,10 +469,7 @@ fn two_zones_without_a_third_place_are_labelled() {
     facts.majority_zone = Some("a".to_owned());
     assert_eq!(codes(&facts), ["-survivor-no-slack", "-two-places", "-lone-voter"]);
     let label = text(&facts, "two-places");
-    assert!(
-        label.contains("manual failover for the preferred zone. When zone a is lost"),
-        "{label}"
-    );
+    assert!(label.contains("manual failover for the preferred zone. If zone a is lost"), "{label}");
     // The loss of the preferred zone is what the label is about; any other need is a warning.
     let survivals = survivals(&facts);
     let zone = |name: &str| survivals.iter().find(|s| s.loss == name).unwrap();
@@ -500,12 +500,12 @@ fn two_two_one_survives_any_zone_and_the_witness_but_not_both() {
     );
     assert_eq!(
         lost(&survivals, "zone a").sentence,
-        "changes go on, and one more node lost stops them; keys go on being used; nothing that was acknowledged is lost"
+        "writes continue, but stop if one more node fails; keys remain usable; no acknowledged write is lost"
     );
     assert_eq!(
         lost(&survivals, "zone a and the witness").sentence,
-        "changes stop until it is back; keys go on being used for their grace, and those that fail closed stop; nothing \
-         that was acknowledged is lost"
+        "writes stop until it is back; keys remain usable for their grace period, except \
+         fail-closed keys; no acknowledged write is lost"
     );
 }
 
@@ -518,7 +518,7 @@ fn what_is_acknowledged_without_a_zone_may_be_lost_with_the_other_and_the_witnes
     assert!(lost(&survivals, "zone a").durable, "the witness has it");
     let both = lost(&survivals, "zone a and the witness");
     assert!(
-        !both.durable && both.sentence.ends_with("what was changed since noon may be lost"),
+        !both.durable && both.sentence.ends_with("writes since noon may be lost"),
         "{}",
         both.sentence
     );
@@ -539,7 +539,11 @@ fn mode_that_no_leader_vouches_for_promises_nothing() {
         let survivals = survivals(&facts);
         assert!(lost(&survivals, "zone b").durable, "it is no majority");
         let both = lost(&survivals, "zone b and the witness");
-        assert!(!both.durable && both.sentence.ends_with("who has them"), "{}", both.sentence);
+        assert!(
+            !both.durable && both.sentence.ends_with("where they are stored"),
+            "{}",
+            both.sentence
+        );
     }
 }
 
