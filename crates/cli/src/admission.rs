@@ -301,7 +301,7 @@ mod tests {
         assert!(refused("ann:0a").starts_with("`ann:0a` is neither an approval"));
         for text in ["", "\n", "ann:0a\n"] {
             std::fs::write(path, text).unwrap();
-            assert!(refused(path).contains("approvals holds"), "{}", refused(path));
+            assert!(refused(path).contains("approvals contains"), "{}", refused(path));
         }
     }
 }

@@ -332,6 +332,6 @@ mod tests {
         let approvals = read(format!("{ann}\n\nbob:0b\n{ann}\n  {bob}\r\n")).unwrap();
         assert_eq!(approvals, [ann.parse().unwrap(), bob.parse().unwrap()]);
         let refused = read(format!("{ann}\n{ann}\n")).unwrap_err().to_string();
-        assert!(refused.starts_with("1 of 2 approvals"), "{refused}");
+        assert!(refused.starts_with("received 1 of 2 approvals"), "{refused}");
     }
 }

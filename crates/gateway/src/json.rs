@@ -7,6 +7,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor,
     SerializeOptions,
 };
+use serde_json::Value;
 use serde_json::error::Category;
 use serde_path_to_error::{Path, Segment, Track};
 use twinkeep_proto::v1::method::Method;
@@ -46,7 +47,9 @@ pub fn to_protobuf(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, 
     );
     match parsed.and_then(|parsed| parser.end().map(|()| parsed)) {
         Ok(parsed) => Ok(parsed.encode_to_vec()),
-        Err(error) if error.classify() == Category::Data => Err(explain(message, &track.path())),
+        Err(error) if error.classify() == Category::Data => {
+            Err(explain(message, &track.path(), body))
+        }
         Err(error) => Err(format!(
             "the body is not valid JSON at line {}, column {}",
             error.line(),
@@ -89,40 +92,46 @@ fn check_shape(body: &[u8]) -> Result<(), String> {
 }
 
 /// Says what the schema expects at the place where parsing failed.
-fn explain(root: &MessageDescriptor, path: &Path) -> String {
-    let (mut message, mut place) = (Some(root.clone()), String::new());
+fn explain(root: &MessageDescriptor, path: &Path, body: &[u8]) -> String {
+    let document: Value = serde_json::from_slice(body).unwrap_or_default();
+    let (mut message, mut value, mut place) = (Some(root.clone()), &document, String::new());
     let mut expected = "a JSON object".to_owned();
     let mut field: Option<FieldDescriptor> = None;
+    let find = |parent: &MessageDescriptor, key: &str| {
+        parent.get_field_by_json_name(key).or_else(|| parent.get_field_by_name(key))
+    };
     for segment in path {
         match (segment, &message, &field) {
             (Segment::Map { key }, Some(parent), _) => {
-                let Some(found) =
-                    parent.get_field_by_json_name(key).or_else(|| parent.get_field_by_name(key))
-                else {
-                    let known: Vec<_> =
-                        parent.fields().map(|field| field.json_name().to_owned()).collect();
-                    return format!(
-                        "{} has no field {}; its fields are {}",
-                        parent.name(),
-                        shown(key),
-                        known.join(", ")
-                    );
-                };
+                let Some(found) = find(parent, key) else { break };
                 place = if place.is_empty() { key.clone() } else { format!("{place}.{key}") };
                 expected = if found.is_list() {
                     "an array".to_owned()
                 } else {
                     expectation(&found.kind())
                 };
-                message = found.kind().as_message().cloned();
+                (message, value) = (found.kind().as_message().cloned(), &value[key]);
                 field = Some(found);
             }
             (Segment::Seq { index }, _, Some(list)) => {
                 place = format!("{place}[{index}]");
                 expected = expectation(&list.kind());
+                value = &value[index];
             }
             _ => break,
         }
+    }
+    // The path of an unknown field ends at its object.
+    if let Some((parent, object)) = message.zip(value.as_object())
+        && let Some(key) = object.keys().find(|key| find(&parent, key).is_none())
+    {
+        let known: Vec<_> = parent.fields().map(|field| field.json_name().to_owned()).collect();
+        return format!(
+            "{} has no field {}; its fields are {}",
+            parent.name(),
+            shown(key),
+            known.join(", ")
+        );
     }
     format!("{} must be {expected}", if place.is_empty() { "the body" } else { &place })
 }

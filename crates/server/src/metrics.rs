@@ -183,6 +183,7 @@ mod tests {
         "leader",
         "out",
         "sealed",
+        "held",
         "sync",
     ];
 

@@ -53,13 +53,7 @@ async fn bad_requests_are_explained_and_a_sealed_node_is_not_ready() -> anyhow::
     for version in ["--http1.1", "--http2"] {
         for (options, path, status, reason, words) in [
             ("--json '{}'".to_owned(), "/v1/ListKeys", 401, "NO_CREDENTIAL", "client certificate"),
-            (
-                format!("{APP} --json '{{}}'"),
-                "/v1/ListRoleBindings",
-                403,
-                "PERMISSION_DENIED",
-                "ADMIN",
-            ),
+            (format!("{APP} --json '{{}}'"), "/v1/GrantRoles", 403, "PERMISSION_DENIED", "ADMIN"),
             (format!("{APP} -d '{{}}'"), "/v1/ListKeys", 415, "INVALID_FIELD", "Content-Type"),
             (format!("{APP} --json '{{\"key\":1}}'"), "/v1/Encrypt", 400, "INVALID_FIELD", "keyId"),
             (

@@ -245,7 +245,7 @@ async fn restoring_a_snapshot_from_before_a_cancellation_destroys_no_key() -> an
     restart_with_clocks(&cluster, [cluster.node("a1")?])?;
     // The restore alone places the hold, however soon it happens.
     eventually(|| cluster.succeeds("twinkeep cluster confirm-deletions | grep 'after a restore'"))?;
-    set_clocks(&cluster, cluster.nodes(), 30 * DAY_S)?;
+    set_clocks(&cluster, cluster.nodes(), 8 * DAY_S)?;
     overdue_hold(&cluster, "clock step")?;
     cluster.succeeds("sleep 3; twinkeep key cancel-deletion alias/doomed")?;
     ensure!(cluster.succeeds("twinkeep crypto decrypt old")? == "kept\n");

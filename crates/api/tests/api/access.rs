@@ -97,7 +97,7 @@ async fn admin_does_not_give_up_the_role_to_a_name_that_may_be_nobody() {
     };
     let status = node.access("admin").revoke_roles(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("grant it to another caller first"), "{}", status.message());
+    assert!(status.message().contains("grant the role to another caller"), "{}", status.message());
 }
 
 #[tokio::test]

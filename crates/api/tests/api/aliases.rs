@@ -46,7 +46,7 @@ async fn alias_follows_its_updates_and_is_gone_when_deleted() {
     let node = TestNode::start().await;
     let (first, second) =
         (node.key(KeySpec::Aes256).await.key_id, node.key(KeySpec::Aes256).await.key_id);
-    assert_eq!(encrypt(&node, "key-user", "alias/db").await, "NOT_FOUND");
+    assert_eq!(encrypt(&node, "key-user", "alias/db").await, "PERMISSION_DENIED");
     assert_eq!(create(&node, "key-admin", "alias/db", &first).await, "OK");
     assert_eq!(create(&node, "key-admin", "alias/db", &second).await, "ALREADY_EXISTS");
     assert_eq!(encrypt(&node, "key-user", "alias/db").await, first);
@@ -63,7 +63,7 @@ async fn alias_follows_its_updates_and_is_gone_when_deleted() {
         node.keys("key-admin").delete_alias(request).await.unwrap().into_inner().key_id,
         second
     );
-    assert_eq!(encrypt(&node, "key-user", "alias/db").await, "NOT_FOUND");
+    assert_eq!(encrypt(&node, "key-user", "alias/db").await, "PERMISSION_DENIED");
 }
 
 #[tokio::test]

@@ -134,7 +134,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "DisconnectHsm" DisconnectHsmRequest { instance_id: main.clone() } => main;
         "DestroyHsmOrphan" DestroyHsmOrphanRequest { instance_id: main.clone(), object_id: "ver-01" }
             => format!("{main} hsm-object/ver-01");
-        "BeginImport" BeginImportRequest { instance_id: main.clone() } => main;
+        "BeginImport" BeginImportRequest { instance_id: main.clone() } => format!("{main} import/*");
         "ImportKey" ImportKeyRequest { instance_id: main.clone(), import_id: "ver-02", spec: KeySpec::Aes256 }
             => format!("{main} import/ver-02 spec/AES_256");
         "SetHsmSeal" SetHsmSealRequest { remove: true } => "action/remove";

@@ -209,7 +209,7 @@ async fn key_pending_deletion_is_not_enabled() {
     let request = v1::EnableKeyRequest { key_id, ..Default::default() };
     let status = node.keys("key-admin").enable_key(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert_eq!(status.message(), "a key that is PENDING_DELETION does not take ENABLE");
+    assert_eq!(status.message(), "the key is PENDING_DELETION, which does not allow ENABLE");
 }
 
 #[tokio::test]

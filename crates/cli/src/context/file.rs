@@ -259,7 +259,7 @@ mod tests {
     fn unknown_context_is_answered_with_those_that_exist() {
         let file = read(&manual(1)).1.unwrap();
         let error = file.take("test", Path::new("config.toml")).unwrap_err().to_string();
-        assert!(error.contains("there is prod") && error.contains("context list"), "{error}");
+        assert!(error.contains("available: prod") && error.contains("context list"), "{error}");
     }
 
     #[test]

@@ -64,9 +64,9 @@ pub(super) struct Described {
     key: KeyView,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     versions: Vec<VersionView>,
-    /// Absent if no use is recorded.
+    /// Null if no use is recorded, and absent where the response does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_used: Option<String>,
+    last_used: Option<Option<String>>,
     /// `None` where the response does not say.
     #[serde(skip)]
     last_used_unix_ms: Option<u64>,
@@ -139,7 +139,7 @@ impl Described {
     }
 
     pub(super) fn used_at(self, unix_ms: u64) -> Self {
-        Self { last_used: optional_time(unix_ms), last_used_unix_ms: Some(unix_ms), ..self }
+        Self { last_used: Some(optional_time(unix_ms)), last_used_unix_ms: Some(unix_ms), ..self }
     }
 
     pub(super) fn revoked(

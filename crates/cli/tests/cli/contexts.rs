@@ -57,7 +57,7 @@ fn contexts_are_set_used_shown_and_removed() {
     assert_eq!(json["zone"], "a");
 
     assert!(out(&run(&["context", "remove", "test"])).contains("there is no current context"));
-    assert!(said(&run(&["context", "use", "test"])).contains("there is prod"));
+    assert!(said(&run(&["context", "use", "test"])).contains("available: prod"));
 }
 
 #[test]

@@ -507,7 +507,7 @@ mod tests {
             .replacen("# otlp-endpoint = \"\"", "otlp-endpoint = \"https://far\"", 1)
             .replacen("sample-ratio = 0.01", "sample-ratio = 1.5", 1);
         let problem = problem(&text);
-        assert!(problem.contains("`https://far` is no") && problem.contains("1.5"), "{problem}");
+        assert!(problem.contains("`https://far` must") && problem.contains("1.5"), "{problem}");
     }
 
     #[test]

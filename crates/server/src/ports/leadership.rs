@@ -151,7 +151,7 @@ mod tests {
         // Asked again because the answer was lost.
         assert_eq!(changed(back.clone(), &LeadershipChange::Undrain(zone("b"))).unwrap(), back);
         let other = changed(drained, &LeadershipChange::Undrain(zone("a"))).unwrap_err();
-        assert!(other.to_string().contains("zone a is not drained: b is"), "{other}");
+        assert!(other.to_string().contains("zone a is not drained, but b is"), "{other}");
     }
 
     #[test]

@@ -201,7 +201,8 @@ impl MemoryControl {
     fn commit(&self, proposal: Proposal) -> Committed {
         let mut state = self.state.lock();
         let index = self.applied.load(Ordering::Relaxed) + 1;
-        let batch = Batch { not_after_ms: u64::MAX, commands: vec![proposal] }.to_bytes();
+        let not_after_ms = twinkeep_core::apply::now_ms(&**state).unwrap() + Batch::LIFE_MS;
+        let batch = Batch { not_after_ms, commands: vec![proposal] }.to_bytes();
         let signed = SignedBatch {
             incarnation: Incarnation::FIRST,
             epoch: Epoch::FIRST,
