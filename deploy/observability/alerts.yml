@@ -195,3 +195,35 @@ groups:
         annotations:
           summary: 'The scheduled task {{ $labels.task }} keeps failing'
           runbook_url: docs/runbook.md#scheduled-work-fails
+      - alert: TwinkeepQuotaHigh
+        expr: max by (quota) (twinkeep_api_quota_usage_max_ratio{job="twinkeep"}) >= 0.7
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'An instance uses at least 70 % of its {{ $labels.quota }} quota'
+          runbook_url: docs/runbook.md#quota-high
+      - alert: TwinkeepQuotaNearlyExhausted
+        expr: max by (quota) (twinkeep_api_quota_usage_max_ratio{job="twinkeep"}) >= 0.9
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'An instance uses at least 90 % of its {{ $labels.quota }} quota'
+          runbook_url: docs/runbook.md#quota-high
+      - alert: TwinkeepInstanceExpires
+        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'An instance expires within 30 days'
+          runbook_url: docs/runbook.md#instance-expires
+      - alert: TwinkeepInstanceExpiresSoon
+        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 3 * 86400
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'An instance expires within 3 days, or has expired'
+          runbook_url: docs/runbook.md#instance-expires

@@ -236,3 +236,33 @@ tests:
         exp_alerts:
           - exp_labels: { task: rotate, severity: warning }
             exp_annotations: { summary: The scheduled task rotate keeps failing, runbook_url: docs/runbook.md#scheduled-work-fails }
+
+  - name: quotas fill up and an instance expires
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_quota_usage_max_ratio{job="twinkeep", node="a1", quota="qps"}', values: '0.75x10' }
+      - { series: 'twinkeep_api_quota_usage_max_ratio{job="twinkeep", node="a1", quota="keys"}', values: '0.9x10' }
+      - { series: 'twinkeep_api_instance_expiry_min_seconds{job="twinkeep", node="a1"}', values: '86400x10' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TwinkeepQuotaHigh
+        exp_alerts:
+          - exp_labels: { quota: qps, severity: warning }
+            exp_annotations: { summary: 'An instance uses at least 70 % of its qps quota', runbook_url: docs/runbook.md#quota-high }
+          - exp_labels: { quota: keys, severity: warning }
+            exp_annotations: { summary: 'An instance uses at least 70 % of its keys quota', runbook_url: docs/runbook.md#quota-high }
+      - eval_time: 10m
+        alertname: TwinkeepQuotaNearlyExhausted
+        exp_alerts:
+          - exp_labels: { quota: keys, severity: critical }
+            exp_annotations: { summary: 'An instance uses at least 90 % of its keys quota', runbook_url: docs/runbook.md#quota-high }
+      - eval_time: 10m
+        alertname: TwinkeepInstanceExpires
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'An instance expires within 30 days', runbook_url: docs/runbook.md#instance-expires }
+      - eval_time: 10m
+        alertname: TwinkeepInstanceExpiresSoon
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires }

@@ -87,6 +87,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
     let called = error.chain().find_map(|cause| cause.downcast_ref::<Error>());
     let built = error.chain().find_map(|cause| cause.downcast_ref::<BuildError>());
     Some(match (called, built) {
+        (Some(error), _) if error.reason() == Some(ErrorReason::NetworkDenied) => {
+            "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc list` their CIDRs"
+        }
         (Some(Error::Denied(_)), _) => {
             "an admin can list roles with `twinkeep access list` and grant them with `twinkeep \
              access grant`; in a development cluster add `--as admin` to both commands"
@@ -118,11 +121,11 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep key import FILE --into KEY` restores the material"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
-            "`twinkeep key unprotect KEY` turns it off"
+            "`twinkeep key unprotect KEY` or `twinkeep instance unprotect INSTANCE` turns it off"
         }
         (Some(Error::NotFound(_)), _) => {
-            "list resources with `twinkeep key list`, `twinkeep instance list`, `twinkeep cluster \
-             members` or `twinkeep zone list`"
+            "list resources with `twinkeep key list`, `twinkeep instance list`, `twinkeep network vswitch list`, \
+             `twinkeep cluster members` or `twinkeep zone list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \

@@ -45,6 +45,7 @@ mod interrupt;
 mod key;
 mod manual;
 mod names;
+mod network;
 mod offline;
 mod output;
 mod recover;
@@ -82,6 +83,9 @@ enum Command {
     Key(key::Key),
     #[command(subcommand)]
     Alias(alias::Alias),
+    /// Record the region, VPCs and vSwitches that instances are enabled in.
+    #[command(subcommand)]
+    Network(network::Network),
     /// Encrypt, decrypt, sign, and generate MACs, data keys and random bytes.
     #[command(subcommand)]
     Crypto(crypto::Crypto),
@@ -153,6 +157,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,
+        Command::Network(command) => command.run(context).await?,
         Command::Crypto(command) => command.run(context).await?,
         Command::Encrypt(command) => command.run(context).await?,
         Command::Decrypt(command) => command.run(context).await?,

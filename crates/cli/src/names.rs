@@ -87,6 +87,7 @@ named! {
     Standing "STANDING_" "standing";
     InstanceType "INSTANCE_TYPE_" "instance type";
     InstanceStatus "INSTANCE_STATUS_" "instance status";
+    InstanceState "INSTANCE_STATE_" "instance state";
     Durability "DURABILITY_" "durability";
     ReplicationMode "REPLICATION_MODE_" "replication mode";
 }

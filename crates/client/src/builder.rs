@@ -262,13 +262,21 @@ impl Builder {
         let own = self.read_identity()?.map(Arc::new);
         let memory = Arc::new(self.read_memory()?);
         let config = tls::wary_caller(own.clone(), &roots, Arc::clone(&memory) as _)?;
-        let connector = Connector::new(config, self.connect_limit).tcp_limit(self.tcp_limit);
+        let mut connector = Connector::new(config, self.connect_limit).tcp_limit(self.tcp_limit);
         if self.endpoints.is_empty() {
             return Err(BuildError::NoEndpoint);
         }
         for (address, _) in &mut self.endpoints {
             *address = host_and_port(address).to_owned();
             check_endpoint(address)?;
+        }
+        // Nodes that are discovered by address are then reached as that instance too.
+        let mut hosts =
+            self.endpoints.iter().filter_map(|(address, _)| Some(address.rsplit_once(':')?.0));
+        if let Some(name) = hosts.next().filter(|first| {
+            twinkeep_pki::sni::is_instance_name(first) && hosts.all(|host| host == *first)
+        }) {
+            connector = connector.server_name(name);
         }
         let dialler = Dialler::new(connector, self.connect_limit);
         let dial = dial(dialler, self.keep_alive);

@@ -138,3 +138,4 @@ twinkeep_proto::data_key_service_rpcs!(service {});
 twinkeep_proto::hsm_service_rpcs!(service {});
 twinkeep_proto::instance_service_rpcs!(service {});
 twinkeep_proto::key_service_rpcs!(service {});
+twinkeep_proto::network_service_rpcs!(service {});

@@ -9,6 +9,7 @@ use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::hsm_service_client::HsmServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
+use twinkeep_proto::v1::network_service_client::NetworkServiceClient;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -41,6 +42,10 @@ const fn is_rsa(spec: v1::KeySpec) -> bool {
 macro_rules! safety {
     (CreateKey WithToken) => {
         of_key
+    };
+    // Each attempt with a wrong password brings the HSM's user closer to a lockout.
+    (EnableInstance Idempotent) => {
+        |request| if request.password.is_empty() { Safety::Repeatable } else { Safety::Once }
     };
     (GenerateDataKeyPair Crypto) => {
         |request| of_pair(request.key_pair_spec())
@@ -124,3 +129,4 @@ twinkeep_proto::data_key_service_rpcs!(methods { DataKeyServiceClient by exchang
 twinkeep_proto::hsm_service_rpcs!(methods { HsmServiceClient by exchange });
 twinkeep_proto::instance_service_rpcs!(methods { InstanceServiceClient by exchange });
 twinkeep_proto::key_service_rpcs!(methods { KeyServiceClient by exchange });
+twinkeep_proto::network_service_rpcs!(methods { NetworkServiceClient by exchange });

@@ -110,6 +110,32 @@ closed_set! {
         DescribeInstance = 49, "DESCRIBE_INSTANCE";
         /// `InstanceService.ListInstances`.
         ListInstances = 50, "LIST_INSTANCES";
+        /// `InstanceService.EnableInstance`.
+        EnableInstance = 51, "ENABLE_INSTANCE";
+        /// `InstanceService.UpgradeInstance`.
+        UpgradeInstance = 52, "UPGRADE_INSTANCE";
+        /// `InstanceService.RenewInstance`.
+        RenewInstance = 53, "RENEW_INSTANCE";
+        /// `InstanceService.UpdateInstance`.
+        UpdateInstance = 54, "UPDATE_INSTANCE";
+        /// `InstanceService.ReleaseInstance`.
+        ReleaseInstance = 55, "RELEASE_INSTANCE";
+        /// `InstanceService.CancelInstanceRelease`.
+        CancelInstanceRelease = 56, "CANCEL_INSTANCE_RELEASE";
+        /// `NetworkService.DescribeNetwork`.
+        DescribeNetwork = 57, "DESCRIBE_NETWORK";
+        /// `NetworkService.SetRegion`.
+        SetRegion = 58, "SET_REGION";
+        /// `NetworkService.CreateVpc`.
+        CreateVpc = 59, "CREATE_VPC";
+        /// `NetworkService.UpdateVpc`.
+        UpdateVpc = 60, "UPDATE_VPC";
+        /// `NetworkService.DeleteVpc`.
+        DeleteVpc = 61, "DELETE_VPC";
+        /// `NetworkService.CreateVswitch`.
+        CreateVswitch = 62, "CREATE_VSWITCH";
+        /// `NetworkService.DeleteVswitch`.
+        DeleteVswitch = 63, "DELETE_VSWITCH";
         /// `AccessService.IssueCallerCertificate`.
         IssueCallerCertificate = 64, "ISSUE_CALLER_CERTIFICATE";
         /// `AccessService.GrantRoles`.
@@ -172,6 +198,19 @@ impl Role {
             Self::Admin => matches!(
                 permission,
                 P::CreateInstance
+                    | P::EnableInstance
+                    | P::UpgradeInstance
+                    | P::RenewInstance
+                    | P::UpdateInstance
+                    | P::ReleaseInstance
+                    | P::CancelInstanceRelease
+                    | P::DescribeNetwork
+                    | P::SetRegion
+                    | P::CreateVpc
+                    | P::UpdateVpc
+                    | P::DeleteVpc
+                    | P::CreateVswitch
+                    | P::DeleteVswitch
                     | P::ConnectHsm
                     | P::DisconnectHsm
                     | P::DescribeHsm
@@ -208,6 +247,7 @@ impl Role {
                     | P::RaiseClusterVersion
                     | P::SetClusterClock
                     | P::ConfirmKeyDeletions
+                    | P::DescribeNetwork
                     | P::ListInstances
                     | P::DescribeHsm
                     | P::ListHsmOrphans
@@ -267,6 +307,7 @@ impl Role {
             Self::Auditor => matches!(
                 permission,
                 P::TailAudit
+                    | P::DescribeNetwork
                     | P::DescribeHsm
                     | P::ListHsmOrphans
                     | P::DescribeKey

@@ -385,6 +385,19 @@ pub enum Command {
     /// A change to a key's aliases, tags, rotation, deletion or imported material.
     #[n(18)]
     Lifecycle(#[n(0)] Box<crate::lifecycle::Change>),
+    /// A change to an instance's placement, terms or release.
+    #[n(19)]
+    Instance(#[n(0)] Box<crate::instance::Change>),
+    /// A change to the region, VPCs or vSwitches.
+    #[n(20)]
+    Network {
+        /// The change.
+        #[n(0)]
+        edit: Box<crate::network::Edit>,
+        /// The network's revision that the proposer saw.
+        #[n(1)]
+        expected: Revision,
+    },
 }
 
 impl Command {
@@ -420,6 +433,7 @@ impl Command {
             Self::SetClock { .. } => ClusterVersion::SET_CLOCK,
             Self::RotateKey { .. } => ClusterVersion::ROTATION,
             Self::Lifecycle(_) => ClusterVersion::LIFECYCLE,
+            Self::Instance(_) | Self::Network { .. } => ClusterVersion::INSTANCES,
         }
     }
 
@@ -448,6 +462,8 @@ impl Command {
             Self::SetLeadership { .. } => ("say where the lead belongs", None),
             Self::Hsm(change) => change.summary(),
             Self::Lifecycle(change) => change.summary(),
+            Self::Instance(change) => change.summary(),
+            Self::Network { .. } => ("change the network", None),
         }
     }
 }

@@ -108,6 +108,10 @@ name! {
     ZoneName, 32, "a zone's name"
 }
 name! {
+    /// Names the cluster's region.
+    RegionName, 64, "a region's name"
+}
+name! {
     /// Names a VPC.
     VpcName, 64, "a VPC's name"
 }

@@ -365,6 +365,22 @@ pub enum Refusal {
         #[from]
         crate::lifecycle::Refusal,
     ),
+    /// It has to do with an instance's placement, terms or release.
+    #[error(transparent)]
+    #[n(41)]
+    Instance(
+        #[n(0)]
+        #[from]
+        crate::instance::Refusal,
+    ),
+    /// It has to do with VPCs and vSwitches.
+    #[error(transparent)]
+    #[n(42)]
+    Network(
+        #[n(0)]
+        #[from]
+        crate::network::Refusal,
+    ),
 }
 
 /// Returns how much later the one is, in seconds rounded up.

@@ -282,14 +282,14 @@ pub fn check_voters<'a>(
 }
 
 /// Stores addresses and ranges as their text.
-mod text {
+pub(crate) mod text {
     use std::fmt::Display;
     use std::str::FromStr;
 
     use minicbor::decode::{Decoder, Error};
     use minicbor::encode::{Encoder, Write};
 
-    pub(super) fn encode<T: Display, C, W: Write>(
+    pub(crate) fn encode<T: Display, C, W: Write>(
         value: &T,
         e: &mut Encoder<W>,
         _: &mut C,
@@ -297,7 +297,7 @@ mod text {
         e.str(&value.to_string())?.ok()
     }
 
-    pub(super) fn decode<T: FromStr, C>(d: &mut Decoder<'_>, _: &mut C) -> Result<T, Error>
+    pub(crate) fn decode<T: FromStr, C>(d: &mut Decoder<'_>, _: &mut C) -> Result<T, Error>
     where
         T::Err: Display,
     {

@@ -320,6 +320,7 @@ fn hardware_instance_is_written_as_it_was() {
         when_stale: None,
         hsm: Some(Box::new(connection())),
         reason: Some("why".into()),
+        settings: Default::default(),
     };
     check("hardware-instance", &instance);
 }
@@ -547,4 +548,104 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         Erasure { index: 7 },
     );
     check("lifecycle-records", &rows);
+}
+
+#[test]
+fn instance_and_network_commands_and_records_keep_their_encoding() {
+    use twinkeep_core::instance::{
+        self, Change, Edit, KeyCount, Properties, Release, Settings, Subnet, Terms,
+    };
+    use twinkeep_core::network::{self, Cidr, Network, Vpc, Vswitch};
+    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+        text.parse().unwrap()
+    }
+    let (instance, expected) = (InstanceId::from_bytes([0x20; 16]), Revision::FIRST);
+    let terms = Terms {
+        qps: Some(1),
+        keys: Some(2),
+        secrets: Some(3),
+        vpcs: Some(4),
+        expires_ms: Some(5),
+        auto_renew_months: Some(6),
+    };
+    let properties = Properties {
+        tags: [(name("team"), name("billing"))].into(),
+        more_vpcs: [name("partner")].into(),
+        protected: true,
+    };
+    let edits = [
+        Edit::Enable {
+            vpc: name("v"),
+            vswitches: [name("a"), name("b")],
+            hsm: Some(Box::new((connection(), sealed()))),
+        },
+        Edit::SetTerms(terms),
+        Edit::SetProperties(name("main"), properties.clone()),
+        Edit::ScheduleRelease(7),
+        Edit::CancelRelease,
+        Edit::ContinueRelease,
+    ];
+    let new = CreateInstance {
+        id: instance,
+        name: name("main"),
+        kind: InstanceKind::Software,
+        sealed: sealed(),
+        when_stale: None,
+    };
+    let changes = edits
+        .map(|edit| Change::Edit { instance, edit, expected })
+        .into_iter()
+        .chain([Change::Create { new, awaits_enable: true, terms }]);
+    check("instance-commands", &changes.map(Command::from).collect::<Vec<_>>());
+
+    let (v4, v6): (Cidr, Cidr) = (name("10.0.0.0/24"), name("fd00::/64"));
+    let vswitch = Vswitch { zone: name("a"), cidr: v4 };
+    let edits = [
+        network::Edit::SetRegion(name("eu")),
+        network::Edit::CreateVpc(name("v"), vec![v4]),
+        network::Edit::UpdateVpc { vpc: name("v"), remove: vec![v4], add: vec![v6] },
+        network::Edit::DeleteVpc(name("v")),
+        network::Edit::CreateVswitch(name("v"), name("a"), vswitch.clone()),
+        network::Edit::DeleteVswitch(name("a")),
+    ];
+    check(
+        "network-commands",
+        &edits.map(|edit| Command::Network { edit: Box::new(edit), expected }).to_vec(),
+    );
+
+    let subnet = |zone, address| Subnet {
+        zone: name(zone),
+        vswitch: name(zone),
+        addresses: vec![name(address)],
+    };
+    let settings = Settings {
+        awaits_enable: true,
+        placement: Some(instance::Placement {
+            vpc: name("v"),
+            subnets: [subnet("a", "10.0.0.254"), subnet("b", "fd00::1")],
+        }),
+        terms,
+        properties,
+        release: Some(Release::Pending(8)),
+        connection_revision: Some(expected),
+    };
+    let record = InstanceRecord {
+        id: instance,
+        name: name("main"),
+        kind: InstanceKind::Software,
+        status: InstanceStatus::Connected,
+        key_version: InstanceKeyVersion::FIRST,
+        created_by: caller(),
+        created_ms: 1,
+        revision: expected,
+        when_stale: None,
+        hsm: None,
+        reason: None,
+        settings,
+    };
+    let vpc = Vpc { cidrs: vec![v6], vswitches: [(name("a"), vswitch)].into() };
+    let network =
+        Network { region: Some(name("eu")), vpcs: [(name("v"), vpc)].into(), revision: expected };
+    let releases = [Release::Running(Some(KeyId::from_bytes([0xa0; 16]))), Release::Done(9)];
+    check("instance-records", &(record, releases, KeyCount { instance, keys: 7 }, network));
 }

@@ -16,3 +16,5 @@ pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most concurrent requests on one HTTP/2 connection.
 pub const STREAMS_MAX: u32 = 128;
+/// How long a connection stays open without a new request, and then how long its requests have to finish.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,6 +9,8 @@ use futures::StreamExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
@@ -17,7 +19,7 @@ use twinkeep_api::Peer;
 use twinkeep_pki::Incoming;
 use twinkeep_pki::server::TlsConnection;
 
-use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, STREAMS_MAX};
+use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX};
 
 const PING_EVERY: Duration = Duration::from_secs(10);
 
@@ -34,7 +36,10 @@ pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationTok
 
 async fn serve_connection(connection: TlsConnection, router: Router, stop: CancellationToken) {
     let peer = Arc::new(Peer::from(&connection.connect_info()));
+    let requested = Arc::new(Notify::new());
+    let on_request = Arc::clone(&requested);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+        on_request.notify_one();
         request.extensions_mut().insert(Arc::clone(&peer));
         router.clone().oneshot(request)
     });
@@ -51,11 +56,13 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX as u32);
     let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
-    let ended = match stop.run_until_cancelled(serving.as_mut()).await {
-        Some(ended) => ended,
-        None => {
+    let idle = async { while timeout(IDLE_TIMEOUT, requested.notified()).await.is_ok() {} };
+    let ended = tokio::select! {
+        biased;
+        ended = serving.as_mut() => ended,
+        _ = stop.run_until_cancelled(idle) => {
             serving.as_mut().graceful_shutdown();
-            serving.await
+            timeout(IDLE_TIMEOUT, serving).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {

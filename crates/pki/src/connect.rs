@@ -43,6 +43,7 @@ pub struct Connector {
     tcp_limit: Duration,
     observer: Option<Observer>,
     sent: Option<Counter>,
+    server_name: Option<Arc<str>>,
 }
 
 impl fmt::Debug for Connector {
@@ -56,13 +57,26 @@ impl Connector {
     /// to the end of the handshake.
     #[must_use]
     pub fn new(config: Arc<ClientConfig>, limit: Duration) -> Self {
-        Self { tls: config.into(), limit, tcp_limit: limit, observer: None, sent: None }
+        Self {
+            tls: config.into(),
+            limit,
+            tcp_limit: limit,
+            observer: None,
+            sent: None,
+            server_name: None,
+        }
     }
 
     /// Bounds the wait for each address of the host on its own: a silent one leaves time for the next.
     #[must_use]
     pub fn tcp_limit(self, tcp_limit: Duration) -> Self {
         Self { tcp_limit, ..self }
+    }
+
+    /// Asks every server for this name and verifies it, whichever host is dialed.
+    #[must_use]
+    pub fn server_name(self, name: &str) -> Self {
+        Self { server_name: Some(name.into()), ..self }
     }
 
     /// Tells somebody of each new connection: who answers, and the keying material that a join is bound to.
@@ -90,7 +104,8 @@ impl Connector {
 
     async fn shake_hands(self, uri: &Uri) -> io::Result<Connection> {
         let (host, port) = host_and_port(uri)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(invalid)?;
+        let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(host).to_owned())
+            .map_err(invalid)?;
         let (tcp, remote) = connect_tcp(host, port, self.tcp_limit).await?;
         let stream = self.tls.connect(name, Ahead::new(Counted::new(tcp, self.sent))).await?;
         if let Some(observer) = &self.observer {
@@ -98,7 +113,7 @@ impl Connector {
             let exporter = tls
                 .export_keying_material([0; 32], EXPORTER_LABEL, None)
                 .map_err(io::Error::other)?;
-            observer(&ConnectInfo::of(remote, tls, exporter).map_err(io::Error::other)?);
+            observer(&ConnectInfo::of(remote, tls, exporter, None).map_err(io::Error::other)?);
         }
         Ok(Gathered::new(stream))
     }

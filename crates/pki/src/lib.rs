@@ -31,6 +31,7 @@ pub mod order;
 pub mod pem;
 mod recovery_order;
 pub mod server;
+pub mod sni;
 pub mod socket_path;
 pub mod supplied;
 pub mod text;

@@ -19,6 +19,8 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::instance::endpoint::instance_of;
 
 use crate::ahead::Ahead;
 use crate::certificate::{Facts, InvalidCertificate};
@@ -63,6 +65,7 @@ struct Connection {
     remote: SocketAddr,
     peer: Option<Facts>,
     exporter: [u8; 32],
+    instance: Option<InstanceId>,
 }
 
 impl ConnectInfo {
@@ -71,10 +74,16 @@ impl ConnectInfo {
         remote: SocketAddr,
         tls: &CommonState,
         exporter: [u8; 32],
+        server_name: Option<&str>,
     ) -> Result<Self, InvalidCertificate> {
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
         let peer = certificate.map(Facts::of).transpose()?;
-        Ok(Self(Arc::new(Connection { remote, peer, exporter })))
+        Ok(Self(Arc::new(Connection {
+            remote,
+            peer,
+            exporter,
+            instance: server_name.and_then(instance_of),
+        })))
     }
 
     /// Returns the address at the other end.
@@ -90,6 +99,12 @@ impl ConnectInfo {
     #[must_use]
     pub fn peer(&self) -> Option<&Facts> {
         self.0.peer.as_ref()
+    }
+
+    /// Returns the instance whose name the client asked for (SNI).
+    #[must_use]
+    pub fn instance(&self) -> Option<InstanceId> {
+        self.0.instance
     }
 
     /// Returns who is at the other end.
@@ -126,7 +141,8 @@ pub(crate) async fn shake_hands(
     let tls = stream.get_ref().1;
     let exporter =
         tls.export_keying_material([0; 32], EXPORTER_LABEL, None).map_err(io::Error::other)?;
-    let info = ConnectInfo::of(remote, tls, exporter).map_err(io::Error::other)?;
+    let info =
+        ConnectInfo::of(remote, tls, exporter, tls.server_name()).map_err(io::Error::other)?;
     Ok(TlsConnection { stream: Gathered::new(stream), info, end: None, _place: place })
 }
 

@@ -20,7 +20,7 @@ const ROOT: &str = "../../proto";
 const PUBLIC: &str = "twinkeep.v1";
 const PUBLIC_FILES: &[&str] = &[
     "access", "audit", "cluster", "common", "crypto", "data_key", "hsm", "instance", "key",
-    "options",
+    "network", "options",
 ];
 const PEER_FILES: &[&str] = &["twinkeep/peer/v1/peer.proto"];
 const LOCAL_FILES: &[&str] = &["twinkeep/local/v1/local.proto"];

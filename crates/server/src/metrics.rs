@@ -41,6 +41,7 @@ pub(crate) const SCRAPES_TOTAL: &str = "twinkeep_server_scrapes_total";
 pub(crate) fn describe_all() {
     twinkeep_api::metrics::describe();
     twinkeep_audit::metrics::describe();
+    twinkeep_dns::describe_metrics();
     twinkeep_pkcs11::metrics::describe();
     twinkeep_raft::metrics::describe();
     twinkeep_storage::metrics::describe();
@@ -157,9 +158,10 @@ mod tests {
     use super::*;
 
     const DOCS: &str = include_str!("../../../docs/observability.md");
-    const CRATES: [&str; 6] = ["api", "audit", "pkcs11", "raft", "server", "storage"];
+    const CRATES: [&str; 7] = ["api", "audit", "dns", "pkcs11", "raft", "server", "storage"];
     /// What a name may end with: what it counts, or what one of it is.
-    const UNITS: [&str; 24] = [
+    const UNITS: [&str; 26] = [
+        "ratio",
         "endpoints",
         "objects",
         "total",
@@ -213,7 +215,8 @@ mod tests {
     #[test]
     fn no_two_crates_share_a_name() {
         let mut names = BTreeSet::new();
-        let describes: [fn(); 6] = [
+        let describes: [fn(); 7] = [
+            twinkeep_dns::describe_metrics,
             twinkeep_api::metrics::describe,
             twinkeep_audit::metrics::describe,
             twinkeep_pkcs11::metrics::describe,

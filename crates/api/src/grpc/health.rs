@@ -12,6 +12,7 @@ use twinkeep_proto::v1::data_key_service_server::SERVICE_NAME as DATA_KEY;
 use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
 use twinkeep_proto::v1::key_service_server::SERVICE_NAME as KEY;
+use twinkeep_proto::v1::network_service_server::SERVICE_NAME as NETWORK;
 
 /// What a node can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +37,7 @@ const SERVICES: &[(&str, bool)] = &[
     (HSM, true),
     (INSTANCE, true),
     (KEY, true),
+    (NETWORK, true),
     // The node as a whole: where callers are sent.
     ("", true),
 ];

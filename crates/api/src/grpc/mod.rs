@@ -23,6 +23,7 @@ use twinkeep_proto::v1::data_key_service_server::{DataKeyService, DataKeyService
 use twinkeep_proto::v1::hsm_service_server::{HsmService, HsmServiceServer};
 use twinkeep_proto::v1::instance_service_server::{InstanceService, InstanceServiceServer};
 use twinkeep_proto::v1::key_service_server::{KeyService, KeyServiceServer};
+use twinkeep_proto::v1::network_service_server::{NetworkService, NetworkServiceServer};
 
 use self::context::split;
 use self::status::{respond, status};
@@ -74,6 +75,7 @@ twinkeep_proto::data_key_service_rpcs!(forward { DataKeyService });
 twinkeep_proto::hsm_service_rpcs!(forward { HsmService });
 twinkeep_proto::instance_service_rpcs!(forward { InstanceService });
 twinkeep_proto::key_service_rpcs!(forward { KeyService });
+twinkeep_proto::network_service_rpcs!(forward { NetworkService });
 twinkeep_proto::crypto_service_rpcs!(forward { CryptoService
     type CryptoStreamStream = stream::Driver;
 
@@ -90,7 +92,7 @@ pub fn routes(operations: &Arc<Operations>) -> Routes {
             Routes::default()$(.add_service($server::new(Grpc(Arc::clone(operations))).max_decoding_message_size(REQUEST_BYTES_MAX)))+
         };
     }
-    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer)
+    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer NetworkServiceServer)
 }
 
 /// Adds gRPC reflection (v1 and v1alpha, as older clients ask) for the public services and health. Peer

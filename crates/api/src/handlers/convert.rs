@@ -2,7 +2,9 @@
 
 use twinkeep_core::access as core_access;
 use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::instance::{Release, Settings};
 use twinkeep_core::lifecycle::{AliasName, Task};
+use twinkeep_core::record::InstanceStatus;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Origin};
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::tag::Tags;
@@ -75,7 +77,9 @@ pub(crate) fn algorithms(key: &KeyRecord) -> Vec<i32> {
 }
 
 /// Returns an instance as callers see it.
-pub(crate) fn instance(instance: &InstanceRecord) -> v1::Instance {
+pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
+    let Settings { placement, terms, properties, release, .. } = &instance.settings;
+    let limit = |limit: Option<u32>| limit.map(|limit| i32::try_from(limit).unwrap_or(i32::MAX));
     v1::Instance {
         instance_id: instance.id.to_string(),
         name: instance.name.to_string(),
@@ -84,6 +88,40 @@ pub(crate) fn instance(instance: &InstanceRecord) -> v1::Instance {
         revision: instance.revision.get(),
         status: instance.status.to_wire(),
         when_stale: instance.when_stale.map(when_stale),
+        state: instance_state(instance, now_ms).into(),
+        vpc: placement.as_ref().map(|placement| placement.vpc.to_string()).unwrap_or_default(),
+        associated_vpcs: instance.settings.associated_vpcs().map(ToString::to_string).collect(),
+        specification: Some(v1::InstanceSpecification {
+            qps: limit(terms.qps),
+            keys: limit(terms.keys),
+            secrets: limit(terms.secrets),
+            vpcs: limit(terms.vpcs),
+        }),
+        expires_unix_ms: terms.expires_ms.unwrap_or(0),
+        auto_renew_months: terms.auto_renew_months.unwrap_or(0),
+        tags: tags(&properties.tags),
+        deletion_protection: properties.protected,
+        release_unix_ms: match release {
+            Some(Release::Pending(at_ms) | Release::Done(at_ms)) => *at_ms,
+            Some(Release::Running(_)) => now_ms,
+            None => 0,
+        },
+    }
+}
+
+fn instance_state(instance: &InstanceRecord, now_ms: u64) -> v1::InstanceState {
+    use v1::InstanceState as State;
+    let settings = &instance.settings;
+    match (settings.release, instance.status) {
+        (Some(Release::Pending(_)), _) => State::PendingRelease,
+        (Some(Release::Running(_)), _) => State::Releasing,
+        (Some(Release::Done(_)), _) => State::Released,
+        _ if settings.terms.stops_ms().is_some_and(|at_ms| at_ms <= now_ms) => State::Expired,
+        (None, InstanceStatus::Connecting) => State::Creating,
+        (None, InstanceStatus::Error) => State::Failed,
+        (None, InstanceStatus::Disconnected) => State::Disabled,
+        (None, InstanceStatus::Connected) if !settings.awaits_enable => State::Enabled,
+        (None, InstanceStatus::Connected | InstanceStatus::Uninitialized) => State::NotEnabled,
     }
 }
 

@@ -9,6 +9,7 @@ mod hsm;
 mod instances;
 mod keys;
 mod material;
+mod network;
 mod objects;
 mod operations;
 mod scheduler;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join};
+use futures::future::{BoxFuture, join3};
 use prost::{DecodeError, Message};
 use twinkeep_core::id::{ClusterId, NodeId, RequestId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
@@ -19,8 +19,9 @@ use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::crypto::Crypto;
 use super::hsm::{self, Hardware};
-use super::instances::Instances;
+use super::instances::{Instances, exchange_reports};
 use super::keys::Keys;
+use super::network::Networks;
 use super::objects::EncryptionCounter;
 use super::scheduler;
 use crate::pipeline::{Gate, RequestContext, Responses, operation as op};
@@ -40,8 +41,9 @@ pub struct Operations {
     cluster: Cluster,
     pub(crate) crypto: Crypto,
     hsm: Hardware,
-    instances: Instances,
+    pub(super) instances: Instances,
     keys: Keys,
+    networks: Networks,
 }
 
 /// The request id with the response, or why there is none.
@@ -61,8 +63,9 @@ impl Operations {
             cluster: Cluster::new(Arc::clone(&caches), &ports),
             crypto: Crypto::new(Arc::clone(&counter), &ports),
             hsm: Hardware::new(&ports),
-            instances: Instances::new(&ports),
+            instances: Instances::new(Arc::clone(&caches), &ports),
             keys: Keys::new(&ports),
+            networks: Networks::new(&ports),
             caches,
             counter,
             ports,
@@ -89,10 +92,17 @@ impl Operations {
         }
     }
 
-    /// Returns the background work of the node `me`: the scheduler and HSM maintenance. It runs until the node stops.
+    /// Returns the background work of the node `me`: the scheduler, HSM maintenance and reports to peers. It runs until the node stops.
     pub fn background(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
         let hardware = hsm::upkeep(self.ports.clone(), Arc::clone(&self.counter), me);
-        join(hardware, scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me)).map(drop)
+        let reports = exchange_reports(self.ports.clone(), Arc::clone(&self.caches));
+        join3(hardware, reports, scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me))
+            .map(drop)
+    }
+
+    /// Says whether this node serves keys. Only then do instances' names resolve to it.
+    pub fn set_serving(&self, is_serving: bool) {
+        self.caches.peers.is_serving.store(is_serving, Ordering::Relaxed);
     }
 
     /// Drops all open keys. Call it after the vault was sealed by other means than the `Seal` call.
@@ -145,7 +155,7 @@ pub struct EncodedRpc {
 impl EncodedRpc {
     /// Returns all unary RPCs.
     pub fn all() -> impl Iterator<Item = Self> {
-        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY]
+        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY, NETWORK]
             .into_iter()
             .flatten()
             .copied()
@@ -227,3 +237,4 @@ twinkeep_proto::data_key_service_rpcs!(route { DATA_KEY to crypto });
 twinkeep_proto::hsm_service_rpcs!(route { HSM to hsm });
 twinkeep_proto::instance_service_rpcs!(route { INSTANCE to instances });
 twinkeep_proto::key_service_rpcs!(route { KEY to keys });
+twinkeep_proto::network_service_rpcs!(route { NETWORK to networks });

@@ -102,6 +102,18 @@ impl Actor {
         .await
     }
 
+    /// Records scheduled work on an instance, and waits until the record is synced.
+    pub(crate) async fn record_instance_task(
+        &self,
+        ports: &Ports,
+        id: InstanceId,
+        operation: &'static str,
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        write(ports, self.record(ports, id, operation, vec![Resource::Instance { id }], outcome))
+            .await
+    }
+
     fn record(
         &self,
         ports: &Ports,

@@ -224,7 +224,12 @@ impl PendingRecord {
             (inner.permit.take(), wait, inner.admitted)
         };
         let Some(permit) = permit else { return Ok(()) };
-        let denied = matches!(error, Some(CallError::Unauthenticated(_) | CallError::Denied(_)));
+        let denied = matches!(
+            error,
+            Some(
+                CallError::Unauthenticated(_) | CallError::Denied(_) | CallError::OutsideVpc { .. }
+            )
+        );
         let decision = if denied || !admitted { Decision::Deny } else { Decision::Allow };
         // Queued before the first await, so that the call does not carry its record along.
         let record = self.record(failure::name(code), decision, output_bytes, now);

@@ -64,6 +64,11 @@ pub(crate) struct Effect {
     pub(crate) pending_in: Vec<PendingZone>,
 }
 
+impl Effect {
+    /// Of a change that takes nothing away.
+    pub(crate) const EVERYWHERE: Self = Self { effective_everywhere: true, pending_in: Vec::new() };
+}
+
 /// What says where something that was taken away may still be used.
 struct Stragglers {
     nodes: Vec<NodeRecord>,
@@ -178,6 +183,49 @@ impl Changes {
             Outcome::Applied(applied) => Done::Applied(applied, committed.reached),
             Outcome::Refused(refusal) => Done::Refused(refusal, committed.reached),
         })
+    }
+
+    /// Proposes a command that is built from this node's state and names a revision, again if another change came first. Returns
+    /// once this node has applied it.
+    pub(crate) async fn propose_on_latest<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        token: Option<Token>,
+        command: impl Fn() -> Result<Command, CallError> + Send,
+    ) -> Result<(Applied, Reached), CallError> {
+        // The command must not be refused by old state while it is built.
+        self.control.catch_up(call.deadline()).await?;
+        loop {
+            let done = match self.earlier(call, token.as_ref()).await? {
+                Some(earlier) => earlier,
+                None => {
+                    let command = command()?;
+                    self.propose(call, token.clone(), command).await?
+                }
+            };
+            let (Done::Applied(_, reached) | Done::Refused(_, reached)) = done;
+            self.caught_up(call, reached).await?;
+            if !matches!(done, Done::Refused(Refusal::RevisionMismatch { .. }, _))
+                || Instant::now() >= call.deadline()
+            {
+                return done.applied();
+            }
+            call.draft().retried();
+        }
+    }
+
+    /// As [`Self::everywhere`], for a change that concerns keys with any grace period.
+    pub(crate) async fn everywhere_for_all_keys<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        reached: Reached,
+    ) -> Result<Effect, CallError> {
+        self.everywhere(
+            call,
+            reached,
+            Duration::from_secs(twinkeep_core::freshness::WhenStale::GRACE_SECONDS_MAX.into()),
+        )
+        .await
     }
 
     /// Waits until this node has applied what was just committed elsewhere.

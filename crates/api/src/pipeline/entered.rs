@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use twinkeep_core::access::{Permission, Resource};
-use twinkeep_core::id::KeyId;
+use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{InstanceRecord, KeyRecord};
 
@@ -32,6 +32,8 @@ pub(crate) struct Entered<O> {
     pub(super) caches: Arc<Caches>,
     /// The keys that the handler has used so far.
     pub(super) dependencies: Mutex<Vec<KeyDependency>>,
+    /// The instance whose QPS quota has counted the call.
+    pub(super) counted_in: Mutex<Option<InstanceId>>,
     pub(super) deadline: Instant,
     /// When the call entered, or the batch that it is an item of.
     pub(super) entered: Instant,
@@ -87,6 +89,7 @@ impl<O: Operation> Entered<O> {
             _place: None,
             caches: Arc::clone(&self.caches),
             dependencies: Mutex::default(),
+            counted_in: Mutex::default(),
             deadline: self.deadline,
             entered: self.entered,
             state_index: self.state_index,
@@ -145,29 +148,54 @@ impl<O: Operation> Entered<O> {
         Ok(Authorized { entered: self, resource: key })
     }
 
-    /// Finds the key of an alias. Keys on which the caller lacks the permission do not make it ambiguous, so another tenant's
-    /// aliases neither show nor interfere.
+    /// Finds the key of an alias. Only instances in which the caller has no role are ignored, so another tenant's aliases neither
+    /// show nor interfere, and an alias means the same key in every operation.
     fn resolve(&self, alias: &AliasRef) -> Result<KeyId, CallError> {
-        let (mut allowed, mut denied) = ((0, None), (0, None));
-        self.records().alias_targets(alias, |instance, key| {
-            let found =
-                if self.sees(Resource::Key(instance, key)) { &mut allowed } else { &mut denied };
-            *found = (found.0 + 1, Some(key));
+        let (mut first, mut more) = (None, Vec::new());
+        self.records().alias_targets(alias, |instance, key| match first {
+            _ if self.endpoint_instance().is_some_and(|only| only != instance) => {}
+            None => first = Some((instance, key)),
+            Some(_) => more.push((instance, key)),
         })?;
-        match (allowed, denied) {
-            // A denied key is returned too, so that the audit record names it.
-            ((1, Some(key)), _) | ((0, _), (1, Some(key))) => {
-                self.draft.tell(|about| about.resolved_key(key));
-                Ok(key)
+        if !more.is_empty() {
+            let mut by_key = Vec::new();
+            for id in &self.caller.keys {
+                by_key.extend(self.records().key(*id)?.map(|key| key.instance));
             }
-            ((0, _), _) => Err(self.missing("alias", alias.to_string(), Permission::ListKeys)),
-            _ => Err(CallError::AmbiguousAlias(alias.name.clone())),
+            // Every role that can do anything with a key can describe it.
+            let has_role = |instance| {
+                by_key.contains(&instance)
+                    || self
+                        .caller
+                        .rights
+                        .allow(Permission::DescribeKey, Resource::Instance(instance))
+            };
+            let mut own = first.into_iter().chain(more).filter(|(instance, _)| has_role(*instance));
+            first = own.next();
+            if own.next().is_some() {
+                return Err(CallError::AmbiguousAlias(alias.name.clone()));
+            }
         }
+        // A key that will be denied is returned too, so that the audit record names it.
+        let (_, key) = first.ok_or_else(|| {
+            self.missing("a key with the alias", alias.to_string(), Permission::ListKeys)
+        })?;
+        self.draft.tell(|about| about.resolved_key(key));
+        Ok(key)
     }
 
     /// Authorises the operation on what a list shows: the caller asks for each entry.
     pub(crate) fn sees(&self, resource: Resource) -> bool {
-        self.caller.rights.allow(O::PERMISSION, resource)
+        let is_reached = self.endpoint_instance().is_none_or(|only| match resource {
+            Resource::Cluster => false,
+            Resource::Instance(instance) | Resource::Key(instance, _) => instance == only,
+        });
+        is_reached && self.caller.rights.allow(O::PERMISSION, resource)
+    }
+
+    /// Returns the instance whose name the caller connected to. The call reaches nothing else.
+    pub(crate) fn endpoint_instance(&self) -> Option<InstanceId> {
+        self.draft.peer.instance
     }
 
     fn require(&self, resource: Resource) -> Result<(), CallError> {

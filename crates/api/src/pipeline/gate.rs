@@ -290,6 +290,7 @@ impl Gate {
             _place: place,
             caches: Arc::clone(&self.caches),
             dependencies: Mutex::default(),
+            counted_in: Mutex::default(),
             deadline,
             entered: Instant::now(),
             state_index,

@@ -4,6 +4,7 @@
 //! seen, the permission in any scope, the handler, the freshness recheck, the audit record. A handler gets an [`Entered`] call and
 //! must authorize each resource that it touches. A caller without the permission learns nothing about its request.
 
+mod admission;
 mod attempt;
 mod audit;
 mod batch;

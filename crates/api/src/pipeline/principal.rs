@@ -27,12 +27,15 @@ pub struct Peer {
     pub remote: Option<SocketAddr>,
     /// Its credential.
     pub principal: Principal,
+    /// The instance whose name it asked for in the TLS handshake.
+    pub instance: Option<twinkeep_core::id::InstanceId>,
 }
 
 impl From<&ConnectInfo> for Peer {
     fn from(info: &ConnectInfo) -> Self {
         Self {
             remote: Some(info.remote()),
+            instance: info.instance(),
             principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
         }
     }
@@ -94,7 +97,7 @@ mod tests {
     fn peer(identity: Identity) -> Peer {
         let certificate =
             Facts { identity, spki_sha256: [7; 32], not_before_unix: 100, not_after_unix: 200 };
-        Peer { remote: None, principal: Principal::Certificate(certificate) }
+        Peer { principal: Principal::Certificate(certificate), ..Peer::default() }
     }
 
     fn caller(cluster: ClusterId) -> Peer {

@@ -16,7 +16,7 @@ use twinkeep_crypto::{Call, KeyHandle};
 use super::operation::Operation;
 use super::{Authorized, Entered};
 use crate::ports::error::CallError;
-use crate::ports::{Backend, Backends, Freshness, check_connected};
+use crate::ports::{Backend, Backends, Freshness};
 use crate::state::open_keys::{OpenKeys, Opened};
 use crate::state::records::Cached;
 
@@ -75,7 +75,7 @@ impl<O: Operation> Authorized<'_, O, Cached<KeyRecord>> {
     fn dependency(&self, version: &Cached<KeyVersionRecord>) -> Result<KeyDependency, CallError> {
         self.check_enabled()?;
         let instance = self.call().records().instance_of(self.resource())?;
-        check_connected(&instance)?;
+        self.call().admit_to(&instance)?;
         Ok(KeyDependency {
             key: self.resource().clone(),
             version_shown_at: version.shown_at(),
@@ -127,6 +127,8 @@ impl KeyDependency {
         if !holds && !is_off(Guarantee::SecondCheck) {
             return Err(CallError::ConcurrentChange);
         }
+        // The VPC's ranges are not part of the instance's record.
+        call.check_source(&self.instance)?;
         call.rest_on(self.key.shown_at().max(self.version_shown_at).max(self.instance.shown_at()));
         self.check_freshness(call, freshness)
     }

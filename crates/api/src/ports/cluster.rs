@@ -29,6 +29,9 @@ pub trait ClusterControl: Send + Sync {
     /// Returns what this node knows of each other node's health. Nodes that it does not list are unknown.
     fn peers(&self) -> BTreeMap<NodeId, PeerHealth>;
 
+    /// Offers a report to the other nodes, and returns the latest ones of those that respond.
+    fn exchange_reports(&self, own: Bytes) -> Vec<(NodeId, Bytes)>;
+
     /// Says what this node knows of its machine and its peers.
     fn diagnose(&self) -> Diagnosis;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use twinkeep_audit::{AppendError, Outage, TailError};
 use twinkeep_core::access::{Permission, Role};
-use twinkeep_core::id::{KeyId, KeyVersionNumber, NodeId};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::key::{KeyState, KeyUsage};
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -77,6 +77,40 @@ pub enum CallError {
     /// The caller may use aliases of this name in several instances.
     #[error("{0} exists in several instances; write INSTANCE/{0}")]
     AmbiguousAlias(AliasName),
+    /// The instance's end date has passed.
+    #[error(
+        "instance {0} has expired and keeps all its keys; an admin can renew it with `twinkeep instance renew {0} --months N`"
+    )]
+    InstanceExpired(InstanceId),
+    /// The call comes from outside the instance's VPCs.
+    #[error(
+        "the source address {} is in no VPC that is associated with instance {instance}; an admin can run `twinkeep instance \
+         associate-vpc`, or add the address to a VPC",
+        address.map_or_else(|| "of this call".to_owned(), |address| address.to_string())
+    )]
+    OutsideVpc {
+        /// The instance.
+        instance: InstanceId,
+        /// The TCP peer.
+        address: Option<std::net::IpAddr>,
+    },
+    /// This node is in neither of the instance's zones.
+    #[error(
+        "this node's zone does not serve instance {0}; call a node in one of the instance's zones"
+    )]
+    OtherZone(InstanceId),
+    /// The instance's callers exceed its QPS quota.
+    #[error(
+        "instance {instance} is over its quota of {qps} operations per second; retry later, or have an admin upgrade it"
+    )]
+    Throttled {
+        /// The instance.
+        instance: InstanceId,
+        /// Its quota.
+        qps: u32,
+        /// When the quota has room again.
+        retry_after: Duration,
+    },
     /// A re-import brings other material.
     #[error(
         "the material differs from what was first imported into key {0}; import it as a new key instead"
@@ -317,6 +351,12 @@ impl From<twinkeep_core::hsm::Refusal> for CallError {
 
 impl From<twinkeep_core::lifecycle::Refusal> for CallError {
     fn from(refusal: twinkeep_core::lifecycle::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_core::instance::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::instance::Refusal) -> Self {
         Self::Refused(refusal.into())
     }
 }

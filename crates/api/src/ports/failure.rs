@@ -156,10 +156,11 @@ fn retry_after(error: &CallError) -> Option<Duration> {
                     | Unavailable::KeyNotFound
             ))
     );
-    if matches!(error, CallError::Overloaded) {
-        return Some(OVERLOADED_RETRY);
+    match error {
+        CallError::Overloaded => Some(OVERLOADED_RETRY),
+        CallError::Throttled { retry_after, .. } => Some(*retry_after),
+        _ => is_busy.then_some(BUSY_RETRY),
     }
-    is_busy.then_some(BUSY_RETRY)
 }
 
 /// Returns the error of one item of a batch.

@@ -35,6 +35,16 @@ pub(crate) fn key(field: &'static str, text: &str) -> Result<KeyRef, Invalid> {
     parse(field, text)
 }
 
+/// Reads a repeated field of at most `max` items.
+pub(crate) fn list<T: FromStr<Err: std::fmt::Display>>(
+    field: &'static str,
+    texts: &[String],
+    max: usize,
+) -> Result<Vec<T>, CallError> {
+    check(field, texts.len(), max, "give fewer")?;
+    Ok(texts.iter().map(|text| parse(field, text)).collect::<Result<_, _>>()?)
+}
+
 /// Reads tags. No key may occur twice.
 pub(crate) fn tags(wire: &[v1::Tag]) -> Result<Tags, CallError> {
     check("tags", wire.len(), TAGS_MAX, "a resource cannot have more")?;

@@ -26,6 +26,9 @@ pub trait Hsms: Send + Sync {
     /// Says how each way to an instance's HSM is; none for one that is not connected. Sends no password that may be an old one.
     fn endpoints(&self, instance: &InstanceRecord) -> Vec<EndpointStatus>;
 
+    /// Returns the instances whose HSM this node reaches now.
+    fn serving(&self) -> Vec<twinkeep_core::id::InstanceId>;
+
     /// Tries a password and finds out what the HSM offers; returns that and the password, sealed.
     ///
     /// # Errors

@@ -39,6 +39,11 @@ pub const SCHEDULED_TASKS_TOTAL: &str = "twinkeep_api_scheduled_tasks_total";
 /// Whether deletions wait for an operator.
 pub const DELETIONS_HELD: &str = "twinkeep_api_deletions_held";
 
+/// The highest share of a quota that any instance uses.
+pub const QUOTA_USAGE_MAX_RATIO: &str = "twinkeep_api_quota_usage_max_ratio";
+/// Time until the first instance expires.
+pub const INSTANCE_EXPIRY_MIN_SECONDS: &str = "twinkeep_api_instance_expiry_min_seconds";
+
 /// Tells the process's recorder what the metrics of this crate mean.
 pub fn describe() {
     describe_counter!(
@@ -71,6 +76,11 @@ pub fn describe() {
     describe_gauge!(
         DELETIONS_HELD,
         "1 while the destruction of keys waits for an operator's confirmation"
+    );
+    describe_gauge!(QUOTA_USAGE_MAX_RATIO, "The highest share of a `quota` that any instance uses");
+    describe_gauge!(
+        INSTANCE_EXPIRY_MIN_SECONDS,
+        "Time until the first instance without auto-renewal expires; negative after that, and at most a year"
     );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Messages of crypto streams under way");

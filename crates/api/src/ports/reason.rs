@@ -37,7 +37,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::InvalidApproval
         | R::InvalidUnsealSecret => Code::InvalidArgument,
         R::NoCredential | R::InvalidCredential | R::CredentialExpired => Code::Unauthenticated,
-        R::PermissionDenied => Code::PermissionDenied,
+        R::PermissionDenied | R::NetworkDenied => Code::PermissionDenied,
         R::NotFound => Code::NotFound,
         R::AlreadyExists => Code::AlreadyExists,
         R::KeyDisabled
@@ -53,6 +53,12 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ClusterState
         | R::AdmissionRequired
         | R::InstanceState
+        | R::InstanceNotEnabled
+        | R::InstanceExpired
+        | R::InstanceReleased
+        | R::NetworkConflict
+        | R::AddressesExhausted
+        | R::BelowUsage
         | R::HsmRejected
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
@@ -82,7 +88,12 @@ impl Coded for CallError {
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
             Self::OverLimit(_) => R::RequestTooLarge,
-            Self::Busy | Self::Overloaded | Self::TooManyStreams => R::Throttled,
+            Self::Busy | Self::Overloaded | Self::TooManyStreams | Self::Throttled { .. } => {
+                R::Throttled
+            }
+            Self::InstanceExpired(_) => R::InstanceExpired,
+            Self::OutsideVpc { .. } => R::NetworkDenied,
+            Self::OtherZone(_) => R::NodeUnavailable,
             Self::Checksum { .. } => R::ChecksumMismatch,
             Self::NotFound { .. } => R::NotFound,
             Self::KeyUnusable { state, .. } => state.reason(),
@@ -163,6 +174,8 @@ impl Coded for Refusal {
             Self::LimitReached { .. } => R::QuotaExceeded,
             Self::Hsm(refusal) => refusal.reason(),
             Self::Lifecycle(refusal) => refusal.reason(),
+            Self::Instance(refusal) => refusal.reason(),
+            Self::Network(refusal) => refusal.reason(),
         }
     }
 }
@@ -191,6 +204,35 @@ impl Coded for LifecycleRefusal {
             Self::NoAlias(_) => R::NotFound,
             Self::NoImport(_) => R::ImportFailed,
             Self::OtherHold(_) => R::RevisionMismatch,
+        }
+    }
+}
+
+impl Coded for twinkeep_core::instance::Refusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::NotEnabled(_) => R::InstanceNotEnabled,
+            Self::PendingRelease(_) | Self::Released(_) => R::InstanceReleased,
+            Self::NotPendingRelease(_) | Self::EnabledElsewhere(_) | Self::NoEndDate => {
+                R::InstanceState
+            }
+            Self::Protected(_) => R::DeletionProtected,
+            Self::SameZone(_) | Self::HsmZones(..) => R::InvalidField,
+            Self::AddressesLacking { .. } => R::AddressesExhausted,
+            Self::BelowUsage { .. } => R::BelowUsage,
+        }
+    }
+}
+
+impl Coded for twinkeep_core::network::Refusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::Missing(_) => R::NotFound,
+            Self::Exists(_) => R::AlreadyExists,
+            Self::Overlaps(..)
+            | Self::OutsideVpc(..)
+            | Self::InUse(..)
+            | Self::Elsewhere { .. } => R::NetworkConflict,
         }
     }
 }

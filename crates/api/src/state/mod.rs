@@ -4,6 +4,8 @@ mod cache;
 mod keyed_locks;
 pub(crate) mod open_keys;
 pub(crate) mod page;
+pub(crate) mod peers;
+pub(crate) mod quota;
 pub(crate) mod records;
 pub(crate) mod usage;
 
@@ -19,6 +21,8 @@ pub(crate) struct Caches {
     pub(crate) records: Records,
     pub(crate) open_keys: OpenKeys,
     pub(crate) usage: UsedKeys,
+    pub(crate) quotas: quota::Quotas,
+    pub(crate) peers: peers::Peers,
 }
 
 impl Caches {
@@ -27,6 +31,8 @@ impl Caches {
             records: Records::new(Arc::clone(&ports.control)),
             open_keys: OpenKeys::new(ports),
             usage: UsedKeys::default(),
+            quotas: quota::Quotas::default(),
+            peers: peers::Peers::new(ports.cluster.status().node),
         }
     }
 }

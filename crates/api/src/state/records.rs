@@ -13,10 +13,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
-use twinkeep_core::access::Rights;
+use twinkeep_core::access::{Rights, Scope};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, Revision};
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::name::{CallerName, InstanceName};
+use twinkeep_core::network::Network;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
 use twinkeep_core::state::{Fault, RowMark};
 
@@ -33,6 +34,7 @@ pub(crate) struct Records {
     instances: Cache<InstanceRecord, InstanceRecord>,
     callers: Cache<Binding, Caller>,
     aliases: Cache<AliasTargets, AliasTargets>,
+    network: Cache<Network, Network>,
 }
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
@@ -90,6 +92,8 @@ impl Stamped {
 pub(crate) struct Caller {
     pub(crate) name: CallerName,
     pub(crate) rights: Rights,
+    /// The keys that its grants name.
+    pub(crate) keys: Vec<KeyId>,
     /// Of the binding.
     pub(crate) revision: Revision,
     /// Stands for the caller where callers share workers. Two callers may have the same.
@@ -112,6 +116,7 @@ impl Records {
             instances: Bounded::new("instances", RECORDS_CACHED_MAX),
             callers: Bounded::new("callers", RECORDS_CACHED_MAX),
             aliases: Bounded::new("aliases", RECORDS_CACHED_MAX),
+            network: Bounded::new("network", 1),
         }
     }
 
@@ -129,6 +134,11 @@ impl Records {
 
     pub(crate) fn instance(&self, id: InstanceId) -> Result<Option<Cached<InstanceRecord>>, Fault> {
         self.fetch(&self.instances, &id, |instance| instance)
+    }
+
+    /// Returns the stored network. There is one if any instance has a placement.
+    pub(crate) fn network(&self) -> Result<Option<Cached<Network>>, Fault> {
+        self.fetch(&self.network, &(), |network| network)
     }
 
     /// Returns the instance of a key, which always exists.
@@ -179,6 +189,13 @@ impl Records {
     pub(crate) fn caller(&self, name: &CallerName) -> Result<Option<Cached<Caller>>, Fault> {
         self.fetch(&self.callers, name, |binding: Binding| Caller {
             rights: Rights::of(&binding.grants),
+            keys: binding
+                .grants
+                .iter()
+                .filter_map(
+                    |grant| if let Scope::Key(key) = grant.scope { Some(key) } else { None },
+                )
+                .collect(),
             share: FixedState::default().hash_one(binding.caller.as_str()),
             name: binding.caller,
             revision: binding.revision,

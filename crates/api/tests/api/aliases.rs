@@ -82,6 +82,14 @@ async fn one_tenant_can_neither_shadow_nor_discover_the_alias_of_another() {
         assert_eq!(encrypt(&node, "app", hidden).await, "PERMISSION_DENIED", "{hidden}");
     }
     assert_eq!(encrypt(&node, "key-user", "alias/db").await, "AMBIGUOUS_NAME");
+    // The permission of the operation must not choose among the caller's instances.
+    let unnamed = node.key_in(OTHER, KeySpec::Aes256, KeyUsage::Unspecified).await.key_id;
+    for grant in [on_instance(Role::KeyAdmin, OTHER), on_key(Role::KeyUser, &unnamed)] {
+        node.bind("both", &[on_instance(Role::KeyUser, MAIN), grant]);
+        assert_eq!(encrypt(&node, "both", "alias/db").await, "AMBIGUOUS_NAME");
+    }
+    assert_eq!(update(&node, "key-admin", "main/alias/db", &unnamed).await, "INVALID_FIELD");
+    assert_eq!(update(&node, "key-admin", "other/alias/db", &theirs).await, "OK");
     assert_eq!(encrypt(&node, "key-user", "other/alias/db").await, theirs);
     assert_eq!(encrypt(&node, "key-user", &format!("{MAIN}/alias/db")).await, mine);
 }

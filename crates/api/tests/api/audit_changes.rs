@@ -12,7 +12,8 @@ use twinkeep_proto::v1::{self, KeySpec, method};
 use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table below.
-const READS: [&str; 14] = [
+const READS: [&str; 15] = [
+    "DescribeNetwork",
     "ListAliases",
     "DescribeKey",
     "ListKeys",
@@ -115,6 +116,21 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "ConfirmKeyDeletions" ConfirmKeyDeletionsRequest { hold_id: 5_u64 } => "hold/5";
         "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }
             => format!("name/billing type/SOFTWARE {}*", &main[..4]);
+        "EnableInstance" EnableInstanceRequest { instance_id: main.clone(), vpc: "v", vswitches: vec!["a".to_owned(), "b".to_owned()], password: "canary" }
+            => format!("{main} vpc/v vswitch/a vswitch/b");
+        "UpgradeInstance" UpgradeInstanceRequest { instance_id: main.clone(), expires_unix_ms: 1_900_000_000_000, specification: v1::InstanceSpecification { keys: Some(9), ..Default::default() } }
+            => format!("{main} keys/9 expires-unix-ms/1900000000000");
+        "RenewInstance" RenewInstanceRequest { instance_id: main.clone(), months: 1_u32 } => format!("{main} months/1 expires-unix-ms/1902678400000");
+        "UpdateInstance" UpdateInstanceRequest { instance_id: main.clone(), name: "new", dissociate_vpcs: vec!["v".to_owned()] }
+            => format!("{main} name/new dissociate-vpc/v");
+        "ReleaseInstance" ReleaseInstanceRequest { instance_id: main.clone(), pending_window_days: 7_u32 } => format!("{main} window-days/7");
+        "CancelInstanceRelease" CancelInstanceReleaseRequest { instance_id: main.clone() } => main;
+        "SetRegion" SetRegionRequest { region: "eu" } => "region/eu";
+        "CreateVpc" CreateVpcRequest { vpc: "v", cidrs: vec!["10.0.0.0/8".to_owned()] } => "vpc/v cidr/10.0.0.0/8";
+        "UpdateVpc" UpdateVpcRequest { vpc: "v", add_cidrs: vec!["fd00::/8".to_owned()] } => "vpc/v add-cidr/fd00::/8";
+        "CreateVswitch" CreateVswitchRequest { vswitch: "s", vpc: "v", zone: "a", cidr: "10.0.0.0/24" } => "vswitch/s vpc/v zone/a cidr/10.0.0.0/24";
+        "DeleteVswitch" DeleteVswitchRequest { vswitch: "s" } => "vswitch/s";
+        "DeleteVpc" DeleteVpcRequest { vpc: "v" } => "vpc/v";
         "IssueCallerCertificate" IssueCallerCertificateRequest { caller: "eve", csr_pem: "-----BEGIN CERTIFICATE REQUEST-----" }
             => "caller/eve not-after-unix-ms/*";
         "GrantRoles" GrantRolesRequest { caller: "eve", grants: grants.clone() } => granted;

@@ -50,7 +50,7 @@ async fn every_unary_rpc_and_role_has_the_same_decision_and_reason() {
 
             let request = http::Request::post(format!("/v1/{}", method.name))
                 .header("content-type", "application/json")
-                .extension(Arc::new(Peer { remote: None, principal: principal(caller) }))
+                .extension(Arc::new(Peer { principal: principal(caller), ..Peer::default() }))
                 .body(Full::new(Bytes::from(json.clone())));
             let response = router.call(request.unwrap()).await.unwrap();
             node.vault.unseal();

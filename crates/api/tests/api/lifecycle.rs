@@ -11,14 +11,7 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_proto::v1::{self, KeySpec, KeyState};
 
-use crate::node::{TestNode, reason_of};
-
-/// Calls an RPC with these fields and returns its reason.
-macro_rules! call {
-    ($client:expr, $rpc:ident, $request:ident { $($field:ident: $value:expr),* }) => {
-        reason_of(&$client.$rpc(v1::$request { $($field: $value.into(),)* ..Default::default() }).await)
-    };
-}
+use crate::node::TestNode;
 
 fn record(node: &TestNode, key_id: &str) -> KeyRecord {
     KeyRecord::load(&*node.control.view(), &key_id.parse::<KeyId>().unwrap()).unwrap().unwrap()
@@ -30,7 +23,7 @@ fn step(node: &TestNode, ms: u64) {
     node.control.apply(None, Command::Clock { unix_ms });
 }
 
-fn pass_days(node: &TestNode, days: u64) {
+pub(crate) fn pass_days(node: &TestNode, days: u64) {
     (0..days).for_each(|_| step(node, DAY_MS));
 }
 

@@ -2,6 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "an unwrap that fails is a test that fails")]
 
+/// Calls an RPC with these fields and returns its reason.
+macro_rules! call {
+    ($client:expr, $rpc:ident, $request:ident { $($field:ident: $value:expr),* }) => {
+        crate::node::reason_of(&$client.$rpc(twinkeep_proto::v1::$request { $($field: $value.into(),)* ..Default::default() }).await)
+    };
+}
+
 mod access;
 mod aliases;
 mod audit;
@@ -10,6 +17,7 @@ mod batch;
 mod cluster;
 mod crypto;
 mod ground;
+mod instances;
 mod json;
 mod keys;
 mod layers;

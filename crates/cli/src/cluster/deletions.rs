@@ -24,12 +24,20 @@ impl ConfirmDeletions {
                     ..Default::default()
                 })
                 .await?;
-            return said(format, "deletions are not held; overdue keys are being destroyed");
+            return said(
+                format,
+                "no hold is in place now; scheduled deletions go ahead when they are due",
+            );
         }
         let node = client.diagnose(v1::DiagnoseRequest::default()).await?;
         let key = |key: v1::HeldKey| Key {
+            action: match (key.instance_id.is_empty(), key.expiry) {
+                (false, _) => "release the instance",
+                (true, true) => "delete expired material",
+                (true, false) => "destroy",
+            },
             key_id: key.key_id,
-            action: if key.expiry { "delete expired material" } else { "destroy" },
+            instance_id: key.instance_id,
             due: time(key.due_unix_ms),
             overdue: key.due_unix_ms <= node.cluster_time_unix_ms,
         };
@@ -65,7 +73,10 @@ struct Hold {
 
 #[derive(Debug, Serialize)]
 struct Key {
+    #[serde(skip_serializing_if = "String::is_empty")]
     key_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    instance_id: String,
     action: &'static str,
     due: String,
     overdue: bool,
@@ -83,7 +94,7 @@ impl Show for Review {
         )?;
         let row = |key: &Key| {
             [
-                key.key_id.clone(),
+                format!("{}{}", key.key_id, key.instance_id),
                 key.action.to_owned(),
                 key.due.clone(),
                 if key.overdue { "yes" } else { "" }.to_owned(),
@@ -91,7 +102,7 @@ impl Show for Review {
         };
         columns(
             out,
-            ["KEY", "ACTION", "DUE", "OVERDUE"],
+            ["KEY OR INSTANCE", "ACTION", "DUE", "OVERDUE"],
             &keys.iter().map(row).collect::<Vec<_>>(),
         )?;
         if *more_keys {
@@ -99,7 +110,7 @@ impl Show for Review {
         }
         writeln!(
             out,
-            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion`. Then run\n\
+            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion` or `instance cancel-release`. Then run\n\
              `twinkeep cluster confirm-deletions --hold {id}`, which destroys the overdue keys at once."
         )
     }

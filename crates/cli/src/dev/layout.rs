@@ -16,7 +16,7 @@ use twinkeep_pki::text::from_toml;
 use super::topology::Topology;
 
 /// The ports that a cluster takes when they are free on all its addresses.
-const PORTS: [u16; 4] = [7100, 7101, 7102, 7103];
+const PORTS: [u16; 5] = [7100, 7101, 7102, 7103, 7104];
 /// The nodes' metrics, for deploy/observability/prometheus.yml.
 const TARGETS: &str = "prometheus-targets.json";
 /// How often other ports are tried.
@@ -120,8 +120,8 @@ impl Settings {
         }
     }
 
-    /// Chooses the four ports of every node.
-    fn ports(&self) -> anyhow::Result<([u16; 4], Held)> {
+    /// Chooses the five ports of every node.
+    fn ports(&self) -> anyhow::Result<([u16; 5], Held)> {
         match self.namespaces {
             // Nobody else is there.
             Some(_) => Ok((PORTS, Held(Vec::new()))),
@@ -154,6 +154,8 @@ pub(crate) struct DevNode {
     pub(crate) metrics_address: Option<SocketAddr>,
     /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version created.
     pub(crate) https_address: Option<SocketAddr>,
+    /// The same for DNS.
+    pub(crate) dns_address: Option<SocketAddr>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -224,7 +226,8 @@ impl Layout {
         let last =
             last.with_context(|| format!("zone {zone} has no data nodes; specify a or b"))?;
         let (mut client, mut peer) = (last.client_address, last.peer_address);
-        let (mut metrics, mut https) = (last.metrics_address, last.https_address);
+        let (mut metrics, mut https, mut dns) =
+            (last.metrics_address, last.https_address, last.dns_address);
         let std::net::IpAddr::V4(ip) = client.ip() else {
             bail!("the cluster has no IPv4 addresses")
         };
@@ -232,7 +235,11 @@ impl Layout {
         octets[3] = octets[3].checked_add(1).context("the zone has no address left")?;
         client.set_ip(octets.into());
         peer.set_ip(octets.into());
-        metrics.iter_mut().chain(&mut https).for_each(|address| address.set_ip(octets.into()));
+        metrics
+            .iter_mut()
+            .chain(&mut https)
+            .chain(&mut dns)
+            .for_each(|address| address.set_ip(octets.into()));
         Ok(DevNode {
             name: name.to_owned(),
             zone: zone.to_owned(),
@@ -241,6 +248,7 @@ impl Layout {
             peer_address: peer,
             metrics_address: metrics,
             https_address: https,
+            dns_address: dns,
         })
     }
 
@@ -292,6 +300,11 @@ impl Layout {
             bail!("there is no zone `{zone}`; the zones are a, b and w");
         }
         Ok(nodes)
+    }
+
+    /// Returns a range with all nodes and the machine's own address.
+    pub(super) fn vpc_cidr(&self) -> String {
+        format!("{}/16", std::net::Ipv4Addr::from(self.settings.address(0, 0)))
     }
 
     /// Returns the zone that may hold a majority of the voters.
@@ -390,6 +403,9 @@ impl Layout {
         if let Some(address) = node.https_address.filter(|_| !node.witness) {
             text += &format!("\n[https]\naddress = \"{address}\"\n");
         }
+        if let Some(address) = node.dns_address.filter(|_| !node.witness) {
+            text += &format!("\n[dns]\naddress = \"{address}\"\n");
+        }
         if let Some(filter) = &self.settings.log_filter {
             text += &format!("\n[log]\nfilter = {}\n", toml::Value::String(filter.clone()));
         }
@@ -412,7 +428,7 @@ impl Layout {
     }
 }
 
-fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 4]) -> DevNode {
+fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 5]) -> DevNode {
     DevNode {
         name: name.to_owned(),
         zone: zone.to_owned(),
@@ -421,41 +437,43 @@ fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 4]) -> DevNode {
         peer_address: SocketAddr::from((ip, ports[1])),
         metrics_address: Some(SocketAddr::from((ip, ports[2]))),
         https_address: Some(SocketAddr::from((ip, ports[3]))),
+        dns_address: Some(SocketAddr::from((ip, ports[4]))),
     }
 }
 
-/// Finds four ports that are free on every address of the three ranges that nodes will use.
-fn free_ports() -> anyhow::Result<([u16; 4], Held)> {
+/// Finds five ports that are free on every address of the three ranges that nodes will use.
+fn free_ports() -> anyhow::Result<([u16; 5], Held)> {
     if let Some(held) = hold(PORTS) {
         return Ok((PORTS, held));
     }
     for _ in 0..PORT_TRIES {
         let port = TcpListener::bind("127.0.1.1:0")?.local_addr()?.port();
-        let Some(last) = port.checked_add(3) else { continue };
-        let ports = [port, port + 1, port + 2, last];
+        let Some(last) = port.checked_add(4) else { continue };
+        let ports = [port, port + 1, port + 2, port + 3, last];
         if let Some(held) = hold(ports) {
             return Ok((ports, held));
         }
     }
     bail!(
-        "no four consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop the processes that \
+        "no five consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop the processes that \
          listen there"
     )
 }
 
-/// Holds four ports, if they are free.
+/// Holds five ports, if they are free.
 ///
 /// Nodes listen one after the other, seconds after their ports were chosen. Held first and looked at then: who
 /// looks at the addresses of nodes takes them for a moment, and no node of a cluster that is being made may
 /// find its own taken.
-fn hold(ports: [u16; 4]) -> Option<Held> {
+fn hold(ports: [u16; 5]) -> Option<Held> {
     let bind = |ip: [u8; 4], port| TcpListener::bind(SocketAddr::from((ip, port))).ok();
     let held = ports.into_iter().map(|port| bind(HOLD, port)).collect::<Option<_>>()?;
     let free = |port| {
         let mut nets = 1..=3;
         nets.all(|net| (1..=4).all(|host| bind([127, 0, net, host], port).is_some()))
     };
-    ports.into_iter().all(free).then_some(Held(held))
+    let is_udp_free = std::net::UdpSocket::bind(SocketAddr::from((HOLD, ports[4]))).is_ok();
+    (is_udp_free && ports.into_iter().all(free)).then_some(Held(held))
 }
 
 #[cfg(test)]

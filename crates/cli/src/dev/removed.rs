@@ -119,6 +119,7 @@ mod tests {
             peer_address: "127.0.2.2:7101".parse().unwrap(),
             metrics_address: None,
             https_address: None,
+            dns_address: None,
         };
         let member = |address: &str, standing: v1::Standing| v1::Member {
             placement: Some(v1::Placement {

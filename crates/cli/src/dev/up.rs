@@ -61,6 +61,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     progress("creating the first instance, caller and key");
     let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
     new_caller(&layout, &admin, CALLER, roles.map(grant).to_vec()).await?;
+    cover_loopback(&layout, &admin).await?;
     let furnished = furnish(&layout, &admin, backend).await?;
     // From here on there are keys, and the next call must not take the folder for a half-made one.
     std::fs::write(layout.path("ready"), "").context("cannot finalize the cluster's directory")?;
@@ -68,6 +69,21 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     wait_until_all_know(&layout, &furnished).await?;
     hsm::wait_until_served(&layout, &admin).await?;
     Ok(layout)
+}
+
+/// Adds the addresses of local callers to the nodes' VPC, so that they can use an instance that is enabled there.
+async fn cover_loopback(layout: &Layout, admin: &Client) -> anyhow::Result<()> {
+    let request = v1::UpdateVpcRequest {
+        vpc: "vpc-dev".to_owned(),
+        add_cidrs: vec![layout.vpc_cidr()],
+        ..Default::default()
+    };
+    match admin.update_vpc(request).await {
+        Err(error) if error.reason() != Some(v1::ErrorReason::ClusterVersionTooLow) => {
+            Err(error).context("cannot add a CIDR to vpc-dev")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A cluster whose making was cut short holds nothing yet: it is made anew.

@@ -25,6 +25,7 @@ struct Process {
     client_address: Option<String>,
     /// The JSON API.
     https_url: Option<String>,
+    dns_address: Option<String>,
     /// The process id while it runs.
     process: Option<i32>,
 }
@@ -48,6 +49,10 @@ impl Processes {
             node: node.name.clone(),
             zone: node.zone.clone(),
             client_address: (!node.witness).then(|| node.client_address.to_string()),
+            dns_address: node
+                .dns_address
+                .filter(|_| !node.witness)
+                .map(|address| address.to_string()),
             https_url: node
                 .https_address
                 .filter(|_| !node.witness)

@@ -35,7 +35,7 @@ pub(crate) struct Import {
     spec: Option<v1::KeySpec>,
     #[command(flatten)]
     properties: Properties,
-    /// When the material expires, such as `90d` or `2030-01-31T00:00:00Z`. Software instances only. Default: never.
+    /// When the material expires, such as `90d` or `2030-01-31T00:00:00Z`, or `never`. Software instances only. Default: never, or with --into the key's present expiry time.
     #[arg(long, value_name = "WHEN", value_parser = expiry_ms)]
     expires: Option<u64>,
     /// Import the same material into this key again, after it expired or to replace its expiry time.
@@ -44,14 +44,18 @@ pub(crate) struct Import {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a duration counts from the user's clock")]
-fn expiry_ms(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn expiry_ms(text: &str) -> Result<u64, &'static str> {
+    if text.eq_ignore_ascii_case("never") {
+        return Ok(0);
+    }
     let after = || {
         humantime::parse_duration(text).ok().and_then(|time| SystemTime::now().checked_add(time))
     };
-    let at = humantime::parse_rfc3339_weak(text).ok().or_else(after);
+    let date = || humantime::parse_rfc3339_weak(&format!("{text}T00:00:00Z")).ok();
+    let at = humantime::parse_rfc3339_weak(text).ok().or_else(date).or_else(after);
     let ms = at.and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok());
     ms.filter(|ms| *ms != 0)
-        .ok_or("give a duration such as 90d, or a UTC time such as 2030-01-31T00:00:00Z")
+        .ok_or("give a duration such as 90d, a UTC time such as 2030-01-31T00:00:00Z, or `never`")
 }
 
 impl Import {
@@ -68,6 +72,7 @@ impl Import {
                     v1::ImportKeyRequest {
                         instance_id: key.instance_id,
                         key_id: key.key_id,
+                        material_expires_unix_ms: key.material_expires_unix_ms,
                         ..Default::default()
                     },
                     material,
@@ -104,7 +109,7 @@ impl Import {
             sha1: begun.oaep_sha1,
         })?;
         request.import_id = begun.import_id;
-        request.material_expires_unix_ms = self.expires.unwrap_or(0);
+        request.material_expires_unix_ms = self.expires.unwrap_or(request.material_expires_unix_ms);
         request.wrapped_transport_key = wrapped.transport_key.into();
         request.wrapped_material = wrapped.material.into();
         request.public_key_der =

@@ -7,6 +7,7 @@ mod view;
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
 
+pub(crate) use self::import::expiry_ms;
 use self::view::{Described, KeyView, Keys, NO_KEY, Versions};
 use crate::context::Context;
 use crate::instance;

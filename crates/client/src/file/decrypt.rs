@@ -86,7 +86,8 @@ struct Opened {
 fn check_key(asked: &str, wrapped: &[u8]) -> Result<(), DecryptError> {
     let Ok(header) = Header::parse(wrapped) else { return Ok(()) };
     let found = header.key().to_string();
-    if asked.is_empty() || asked == found {
+    // Only the service knows which key an alias means.
+    if asked.is_empty() || asked.contains('/') || asked == found {
         return Ok(());
     }
     Err(DecryptError::WrongKey { asked: asked.to_owned(), found })

@@ -3,7 +3,7 @@
 use super::keys::restart_rotation_period;
 use super::{Apply, Stop, check_revision, following, is_fresh, needs_version, now_ms};
 use crate::command::CreateKey;
-use crate::hsm::{self, Change, Connection, reserve_addresses};
+use crate::hsm::{self, Change, Connection};
 use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
@@ -76,14 +76,18 @@ impl<S: Write> Apply<'_, S> {
         expected: Revision,
         event: InstanceEvent,
     ) -> Result<InstanceRecord, Stop> {
-        let found = self.hardware(instance)?;
+        let mut found = self.hardware(instance)?;
         check_revision(found.revision, expected)?;
+        if found.is_released() {
+            return Err(crate::instance::Refusal::Released(instance).into());
+        }
+        found.settings.connection_revision = None;
         let illegal = hsm::Refusal::Status { instance, status: found.status };
         let status = found.status.on(event).ok_or(illegal)?;
         Ok(InstanceRecord { status, revision: following(expected)?, reason: None, ..found })
     }
 
-    fn plug(
+    pub(super) fn plug(
         &mut self,
         mut instance: InstanceRecord,
         mut connection: Connection,
@@ -93,7 +97,7 @@ impl<S: Write> Apply<'_, S> {
             return Err(Refusal::SealedElsewhere.into());
         }
         let (nodes, instances) = (NodeRecord::all(self.state)?, InstanceRecord::all(self.state)?);
-        reserve_addresses(&mut connection.access.sites, instance.id, &nodes, &instances)?;
+        instance.reserve_sites(&mut connection.access.sites, &nodes, &instances)?;
         instance.hsm = Some(Box::new(connection));
         credential.store(self.state);
         instance.store(self.state);
@@ -259,7 +263,7 @@ impl<S: Write> Apply<'_, S> {
     }
 }
 
-fn credential_row(instance: InstanceId) -> Vec<u8> {
+pub(super) fn credential_row(instance: InstanceId) -> Vec<u8> {
     SealedRecord::row(&(
         RecordKind::BackendCredential,
         instance,

@@ -3,6 +3,7 @@
 use super::{Apply, Done, check_when_stale, needs_version, now_ms, refuse};
 use crate::command::CreateInstance;
 use crate::id::{InstanceId, InstanceKeyVersion, Revision};
+use crate::instance::{KeyCount, Settings};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
@@ -17,6 +18,7 @@ impl<S: Write> Apply<'_, S> {
     pub(super) fn create_instance(
         &mut self,
         new: CreateInstance,
+        settings: Settings,
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Done {
@@ -25,6 +27,7 @@ impl<S: Write> Apply<'_, S> {
             return refuse(refusal);
         }
         let status = match new.kind {
+            InstanceKind::Software if settings.awaits_enable => InstanceStatus::Uninitialized,
             InstanceKind::Software => InstanceStatus::Connected,
             InstanceKind::Hardware => match needs_version(cluster, ClusterVersion::HARDWARE) {
                 Ok(()) => InstanceStatus::Uninitialized,
@@ -37,7 +40,7 @@ impl<S: Write> Apply<'_, S> {
         {
             return refuse(Refusal::InstanceExists { id: new.id, name: new.name });
         }
-        if existing.len() >= INSTANCES_MAX {
+        if existing.iter().filter(|old| !old.is_released()).count() >= INSTANCES_MAX {
             let what = "instances in a cluster".to_owned();
             return refuse(Refusal::LimitReached { what, max: INSTANCES_MAX as u64 });
         }
@@ -58,7 +61,11 @@ impl<S: Write> Apply<'_, S> {
             when_stale: new.when_stale,
             hsm: None,
             reason: None,
+            settings,
         };
+        if cluster.version >= ClusterVersion::INSTANCES {
+            KeyCount { instance: new.id, keys: 0 }.store(self.state);
+        }
         new.sealed.store(self.state);
         instance.store(self.state);
         Ok(Ok(Applied::Instance(Box::new(instance))))

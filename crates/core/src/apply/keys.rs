@@ -3,7 +3,8 @@
 use super::{Apply, Done, check_when_stale, following, is_fresh, needs_version, now_ms, refuse};
 use crate::clock::UnixMs;
 use crate::command::CreateKey;
-use crate::id::{KeyId, KeyVersionId, KeyVersionNumber, Revision};
+use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
+use crate::instance::KeyCount;
 use crate::key::{KeyEvent, KeyState};
 use crate::lifecycle::{Due, Hold, Lifecycle};
 use crate::name::{CallerName, Description};
@@ -36,8 +37,17 @@ impl<S: Write> Apply<'_, S> {
             }
             (Some(_), _) => InstanceKind::Hardware,
         };
-        if InstanceRecord::load(self.state, &new.instance)?.is_none_or(|found| found.kind != kind) {
+        let Some(instance) =
+            InstanceRecord::load(self.state, &new.instance)?.filter(|found| found.kind == kind)
+        else {
             return refuse(Refusal::NoInstance(new.instance));
+        };
+        if let Err(refusal) = instance
+            .check_active()
+            .map_err(Refusal::from)
+            .and(instance.check_key_quota(self.state)?)
+        {
+            return refuse(refusal);
         }
         if KeyRecord::load(self.state, &new.id)?.is_some() {
             return refuse(Refusal::KeyExists(new.id));
@@ -78,6 +88,7 @@ impl<S: Write> Apply<'_, S> {
         new.sealed.store(self.state);
         version.store(self.state);
         key.store(self.state);
+        self.count_keys(key.instance, 1)?;
         Ok(Ok(Applied::Key(Box::new(key))))
     }
 
@@ -175,6 +186,18 @@ impl<S: Write> Apply<'_, S> {
             self.state.delete(Due::TABLE, &due.own_row());
         }
         after.iter().for_each(|due| due.store(self.state));
+        self.end_needless_hold()
+    }
+
+    /// Updates an instance's key count, if it has one.
+    pub(super) fn count_keys(&mut self, instance: InstanceId, change: i64) -> Result<(), Fault> {
+        if let Some(count) = KeyCount::load(self.state, &instance)? {
+            KeyCount { instance, keys: count.keys.saturating_add_signed(change) }.store(self.state);
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_needless_hold(&mut self) -> Result<(), Fault> {
         if Hold::load(self.state, &())?.is_some() && !Hold::is_needed(self.state)? {
             self.state.delete(Hold::TABLE, &Hold::row(&()));
         }

@@ -109,11 +109,13 @@ impl<S: Write> Apply<'_, S> {
             self.index_alias(key.instance, name, None)?;
         }
         self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
+        // For the fingerprint, if the material was erased earlier.
+        Erasure { index: self.index }.store(self.state);
         key.lifecycle.hsm_objects_left = self.primary(key)?.backend == BackendKind::Pkcs11;
         key.lifecycle.deletion_ms = Some(now_ms(self.state)?);
         key.lifecycle.rotation = None;
         key.state = KeyState::Destroyed;
-        Ok(())
+        self.count_keys(key.instance, -1)
     }
 
     /// Deletes the sealed material of all versions.

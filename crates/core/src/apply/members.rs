@@ -7,6 +7,7 @@ use crate::admission::{AdmissionOrder, Approval};
 use crate::clock::UnixMs;
 use crate::command::StandingChange;
 use crate::id::{NodeId, Revision};
+use crate::network::Network;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, RecoveryRecord};
 use crate::state::{Fault, Read, Write};
@@ -91,6 +92,13 @@ impl<S: Write> Apply<'_, S> {
         }
         if let Err(misplaced) = check_join(&recorded, node.role, &node.placement) {
             return refuse(Refusal::Misplaced(misplaced));
+        }
+        if let Some(mut network) = Network::load(self.state, &())? {
+            if let Err(refusal) = network.check_node(&node.placement) {
+                return refuse(refusal.into());
+            }
+            network.add_node(&node.placement);
+            network.store(self.state);
         }
         self.state.delete(Admission::TABLE, &admission.own_row());
         node.store(self.state);

@@ -8,12 +8,14 @@ mod access;
 mod aliases;
 mod cluster;
 mod hsm;
+mod instance_settings;
 mod instances;
 mod keys;
 mod leadership;
 mod lifecycle;
 mod material;
 mod members;
+mod release;
 mod replication;
 
 use std::time::Duration;
@@ -175,7 +177,7 @@ impl<S: Write> Apply<'_, S> {
                 self.set_clock(unix_ms, expected_ms, &cluster)
             }
             (Command::CreateInstance(new), Some(cluster)) => {
-                self.create_instance(*new, actor, &cluster)
+                self.create_instance(*new, crate::instance::Settings::default(), actor, &cluster)
             }
             (Command::CreateKey(new), Some(cluster)) => {
                 self.create_key(*new, None, actor, &cluster)
@@ -218,6 +220,12 @@ impl<S: Write> Apply<'_, S> {
             (Command::Hsm(change), Some(cluster)) => Stop::done(self.hsm(*change, actor, cluster)),
             (Command::Lifecycle(change), Some(cluster)) => {
                 Stop::done(self.lifecycle(*change, actor, &cluster))
+            }
+            (Command::Instance(change), Some(cluster)) => {
+                Stop::done(self.manage_instance(*change, actor, &cluster))
+            }
+            (Command::Network { edit, expected }, Some(cluster)) => {
+                Stop::done(self.edit_network(*edit, expected, &cluster))
             }
         }
     }

@@ -69,6 +69,26 @@ impl InstanceRecord {
     /// Returns the addresses that the instance holds.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let sites = self.hsm.iter().flat_map(|hsm| &hsm.access.sites);
-        sites.flat_map(|site| site.addresses.iter().copied())
+        let subnets = self.settings.placement.iter().flat_map(|placement| &placement.subnets);
+        sites
+            .flat_map(|site| &site.addresses)
+            .chain(subnets.flat_map(|subnet| &subnet.addresses))
+            .copied()
+    }
+
+    /// Gives the sites of its HSM their addresses: those of its placement, or else new ones.
+    ///
+    /// # Errors
+    /// As [`reserve_addresses`] and [`crate::instance::Placement::place_sites`].
+    pub fn reserve_sites(
+        &self,
+        sites: &mut [Site],
+        nodes: &[NodeRecord],
+        instances: &[Self],
+    ) -> Result<(), crate::outcome::Refusal> {
+        match &self.settings.placement {
+            Some(placement) => Ok(placement.place_sites(sites)?),
+            None => Ok(reserve_addresses(sites, self.id, nodes, instances)?),
+        }
     }
 }

@@ -4,7 +4,7 @@ use super::DAY_MS;
 use crate::clock::UnixMs;
 use crate::id::KeyId;
 use crate::key::{KeyState, closed_set};
-use crate::record::{KeyRecord, Record};
+use crate::record::{InstanceRecord, KeyRecord, Record};
 use crate::state::{Fault, Read, Table, Write};
 
 closed_set! {
@@ -137,7 +137,9 @@ impl Hold {
                 return Ok(true);
             }
         }
-        Ok(false)
+        Ok(InstanceRecord::all(state)?
+            .iter()
+            .any(|instance| instance.settings.pending_release_ms().is_some()))
     }
 }
 

@@ -21,7 +21,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::LIFECYCLE;
+    pub const NEWEST: Self = Self::INSTANCES;
     /// From here on the cluster has a replication mode, and key versions wait for their marker
     /// ([`crate::replication`]).
     pub const ZONE_GUARANTEES: Self = Self(2);
@@ -44,6 +44,8 @@ impl ClusterVersion {
     pub const ROTATION: Self = Self(8);
     /// Adds [`crate::lifecycle`], and HTTPS as a surface in audit records.
     pub const LIFECYCLE: Self = Self(9);
+    /// Adds [`crate::instance`] and [`crate::network`].
+    pub const INSTANCES: Self = Self(10);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

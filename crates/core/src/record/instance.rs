@@ -4,6 +4,7 @@ use crate::clock::UnixMs;
 use crate::freshness::WhenStale;
 use crate::hsm::Connection;
 use crate::id::{InstanceId, InstanceKeyVersion, Revision};
+use crate::instance::Settings;
 use crate::key::closed_set;
 use crate::name::{CallerName, InstanceName};
 use crate::record::Record;
@@ -104,6 +105,9 @@ pub struct InstanceRecord {
     /// Why it is not connected, for people.
     #[n(10)]
     pub reason: Option<String>,
+    /// Placement, terms, tags and release.
+    #[cbor(n(11), with = "super::omit_default", has_nil)]
+    pub settings: Settings,
 }
 
 impl InstanceRecord {

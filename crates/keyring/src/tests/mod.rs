@@ -152,5 +152,6 @@ fn instance(id: InstanceId) -> InstanceRecord {
         when_stale: None,
         hsm: None,
         reason: None,
+        settings: Default::default(),
     }
 }

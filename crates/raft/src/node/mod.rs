@@ -124,6 +124,8 @@ pub(crate) struct Shared {
     pub(crate) opened: Instant,
     /// What peers are told of this node's machine.
     pub(crate) machine: Mutex<Option<Machine>>,
+    /// What [`Node::publish`] was given last.
+    pub(crate) report: Mutex<bytes::Bytes>,
     /// When it was last said that a clock is wrong, by this node's own.
     discord_told_ms: AtomicU64,
     heard: Mutex<Option<(u64, Instant)>>,
@@ -322,6 +324,21 @@ impl Node {
     /// Has peers told how this node's machine is, from their next greeting on.
     pub fn tell_of_machine(&self, machine: Machine) {
         *self.shared.machine.lock() = Some(machine);
+    }
+
+    /// Sets the bytes that peers get with their next greeting, about once a second.
+    pub fn publish(&self, report: bytes::Bytes) {
+        *self.shared.report.lock() = report;
+    }
+
+    /// Returns what each peer has published, unless it was last heard over `age_max` ago.
+    #[must_use]
+    pub fn reports(&self, age_max: Duration) -> Vec<(u64, bytes::Bytes)> {
+        let readings = self.shared.links.readings().into_iter();
+        readings
+            .filter(|(_, reading)| reading.at.elapsed() <= age_max)
+            .map(|(node, reading)| (node, reading.report))
+            .collect()
     }
 
     /// Makes new connections to all peers: to be called when this node has a new certificate.

@@ -112,6 +112,7 @@ impl Node {
             disk,
             opened: Instant::now(),
             machine: Mutex::default(),
+            report: Mutex::default(),
             discord_told_ms: AtomicU64::new(0),
             heard: Mutex::default(),
             asking: tokio::sync::Mutex::default(),

@@ -122,6 +122,8 @@ pub struct Reading {
     pub cluster_version_max: ClusterVersion,
     /// How its machine is, if it tells.
     pub machine: Option<Machine>,
+    /// What it has [published](crate::Node::publish).
+    pub report: bytes::Bytes,
 }
 
 impl Reading {
@@ -537,6 +539,7 @@ impl Peer {
             is_sealed: answer.sealed,
             cluster_version_max: ClusterVersion(answer.cluster_version_max),
             machine: answer.machine.map(wire::machine_in),
+            report: answer.report,
         });
         Ok(())
     }

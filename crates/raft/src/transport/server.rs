@@ -54,7 +54,9 @@ impl PeerServer {
     fn hello_answer(&self) -> pb::HelloResponse {
         let sealed = self.shared.signer.is_sealed();
         let machine = self.shared.machine.lock().map(wire::machine_out);
+        let report = self.shared.report.lock().clone();
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
+            report,
             unix_ms: self.shared.clock.unix_ms(),
             applied_index: metrics.last_applied.map(|id| id.index),
             snapshot: metrics.snapshot.as_ref().map(wire::log_id_out),

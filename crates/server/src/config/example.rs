@@ -30,6 +30,7 @@ fn shown() -> Config {
         unseal: UnsealConfig::default(),
         hsm: HsmConfig::default(),
         api: ApiConfig::default(),
+        dns: Default::default(),
         https: HttpsConfig::default(),
         certificates: CertificatesConfig::default(),
         audit: AuditConfig::default(),

@@ -3,6 +3,7 @@
 //! The doc comments are the manual: [`example()`] prints `deploy/twinkeepd.example.toml` from them, and
 //! a test compares. Secrets are file paths, never values.
 
+mod dns;
 mod example;
 mod https;
 
@@ -44,6 +45,9 @@ pub(crate) struct Config {
     /// The JSON API and health checks over HTTPS; see docs/json-api.md.
     #[serde(default)]
     pub(crate) https: HttpsConfig,
+    /// Private DNS for the names of instances; see docs/instances.md.
+    #[serde(default)]
+    pub(crate) dns: dns::DnsConfig,
     /// Automatic certificate renewal.
     #[serde(default)]
     pub(crate) certificates: CertificatesConfig,
@@ -415,6 +419,7 @@ impl Config {
         problems.extend(self.metrics.problem(&self.node));
         problems.extend(self.hsm.problem(self.node.role));
         problems.extend(self.https.problem(self));
+        problems.extend(self.dns.problem(self));
         problems.extend(self.tracing.problems());
         if problems.is_empty() { Ok(()) } else { bail!(problems.join("; ")) }
     }

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_pki::net::network;
+use twinkeep_pki::sni::{InstanceCertificates, with_instances};
 use twinkeep_pki::supplied::SuppliedCertificate;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
 
@@ -34,6 +35,7 @@ pub(super) async fn listen(
     cluster: &ClusterRecord,
     endpoint: Arc<Credential>,
     supplied: Option<Arc<SuppliedCertificate>>,
+    instances: Arc<dyn InstanceCertificates>,
 ) -> anyhow::Result<Vec<Lane>> {
     let Some(address) = config.https.address else { return Ok(Vec::new()) };
     let listener = network()
@@ -48,7 +50,7 @@ pub(super) async fn listen(
     tracing::info!(%address, "serving HTTPS");
     let limits =
         Limits { connections_max: Connections::grpc_and_https(config).1, ..Limits::default() };
-    Ok(lanes(listener, tls, limits, config.api.threads()))
+    Ok(lanes(listener, with_instances(tls, instances), limits, config.api.threads()))
 }
 
 async fn reload_on_hangup(supplied: Arc<SuppliedCertificate>) {

@@ -19,6 +19,7 @@ mod https;
 mod join;
 mod join_desk;
 mod local_desk;
+mod names;
 pub(crate) mod possession;
 mod renewal;
 mod serve;

@@ -26,7 +26,7 @@ use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{damage, endpoint, fence, https, local_desk};
+use super::{damage, endpoint, fence, https, local_desk, names};
 use crate::config::{Config, Role};
 use crate::host::Serving;
 use crate::identity::DataDir;
@@ -264,7 +264,7 @@ async fn serve_callers(
     let (reporter, health) = tonic_health::server::health_reporter();
     tokio::spawn(hsms.follow(reporter.clone(), leaving.clone()));
     tokio::spawn(operations.background(assembly.me.node));
-    let watched = (Arc::clone(assembly), Arc::clone(&audit));
+    let watched = (Arc::clone(assembly), Arc::clone(&audit), Arc::clone(&operations));
     let readiness = Readiness::default();
     tokio::spawn(report_health(watched, leaving.clone(), reporter, readiness.clone()));
     tokio::spawn(renewal(config, data, assembly).of_endpoint(Arc::clone(&credential)));
@@ -275,10 +275,27 @@ async fn serve_callers(
         .await
         .with_context(|| format!("cannot listen on node.client-address {address}"))?;
     let caller_roots = [cluster.roots.caller.clone().into()];
-    let mut https_lanes =
-        https::listen(config, &cluster, Arc::clone(&credential), supplied).await?;
+    names::serve_dns(config, &cluster.domain, Arc::clone(&operations), stop.clone()).await?;
+    let instances = Arc::new(names::Certificates {
+        assembly: Arc::clone(assembly),
+        operations: Arc::clone(&operations),
+        domain: cluster.domain.clone(),
+        key: twinkeep_pki::PrivateKey::generate()?,
+        issued: Default::default(),
+    });
+    let mut https_lanes = https::listen(
+        config,
+        &cluster,
+        Arc::clone(&credential),
+        supplied,
+        Arc::clone(&instances) as _,
+    )
+    .await?;
     let router = config.https.address.map(|_| twinkeep_gateway::router(&operations, readiness));
-    let tls = tls::endpoint(credential, &caller_roots, cluster.id)?;
+    let tls = twinkeep_pki::sni::with_instances(
+        tls::endpoint(credential, &caller_roots, cluster.id)?,
+        instances,
+    );
     let limits =
         Limits { connections_max: Connections::grpc_and_https(config).0, ..Limits::default() };
     let traced = TraceCalls::of(config, Begin::Sampled);
@@ -390,7 +407,7 @@ fn open_audit(config: &Config, data: &DataDir, assembly: &Assembly) -> anyhow::R
 
 /// Reports to load balancers and clients what the node can do; once it leaves, that it serves nothing.
 async fn report_health(
-    (assembly, audit): (Arc<Assembly>, Arc<Log>),
+    (assembly, audit, operations): (Arc<Assembly>, Arc<Log>, Arc<Operations>),
     leaving: CancellationToken,
     reporter: tonic_health::server::HealthReporter,
     readiness: Readiness,
@@ -410,6 +427,7 @@ async fn report_health(
         if reported != Some(condition) {
             health::report(&reporter, condition).await;
             readiness.set(condition == Condition::Serving);
+            operations.set_serving(condition == Condition::Serving);
             reported = Some(condition);
         }
         let is_fresh =
@@ -420,6 +438,7 @@ async fn report_health(
         leaving.run_until_cancelled(sleep(HEALTH_INTERVAL)).await;
     }
     readiness.set(false);
+    operations.set_serving(false);
     health::report(&reporter, Condition::Down).await;
     health::report_fresh(&reporter, false).await;
 }

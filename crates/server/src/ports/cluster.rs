@@ -171,6 +171,22 @@ fn request_error(error: IssueError) -> ClusterError {
 
 #[tonic::async_trait]
 impl ClusterControl for Cluster {
+    fn exchange_reports(&self, own: bytes::Bytes) -> Vec<(NodeId, bytes::Bytes)> {
+        /// Two greetings, so that one late response removes no node from DNS.
+        const AGE_MAX: Duration = Duration::from_millis(2200);
+        let node = self.control.node();
+        node.publish(own);
+        // The witness serves nobody, and is not trusted to say otherwise.
+        let records = node.roster().records();
+        let data_node = |id| {
+            records.values().find(|record| record.id.get() == id && record.role == NodeRole::Data)
+        };
+        node.reports(AGE_MAX)
+            .into_iter()
+            .filter_map(|(id, report)| Some((data_node(id)?.id, report)))
+            .collect()
+    }
+
     fn status(&self) -> NodeStatus {
         let status = self.node().status();
         NodeStatus {

@@ -1,4 +1,4 @@
-//! This node's connections to HSM clusters: one for each connected instance, made anew with each of its revisions.
+//! This node's connections to HSM clusters: one for each connected instance, made anew whenever its connection changes.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -162,7 +162,8 @@ impl NodeHsms {
 
     fn close(&self, instance: &InstanceRecord) {
         let mut all = self.open.write();
-        if let Some(open) = all.get(&instance.id).filter(|open| open.revision <= instance.revision)
+        if let Some(open) =
+            all.get(&instance.id).filter(|open| open.revision <= instance.connection_revision())
         {
             open.former.iter().chain([&open.backend]).for_each(|backend| backend.close());
             all.remove(&instance.id);
@@ -172,7 +173,10 @@ impl NodeHsms {
     /// Disconnects an instance whose password the HSM has refused, so that no other node tries it.
     async fn tell_of_refusal(&self, instance: &InstanceRecord) {
         let refused = |open: &Open| {
-            open.credential.refusal().filter(|_| open.revision == instance.revision).cloned()
+            open.credential
+                .refusal()
+                .filter(|_| open.revision == instance.connection_revision())
+                .cloned()
         };
         let Some(answer) = self.open.read().get(&instance.id).and_then(refused) else { return };
         let reason = Some(format!("the HSM refused the credential at node {} ({answer})", self.me));
@@ -193,7 +197,7 @@ impl NodeHsms {
         let password =
             self.vault.keyring()?.open_credential(&*view, instance.id).map_err(vault_error)?;
         let is_current = InstanceRecord::load(&*view, &instance.id)?
-            .is_some_and(|now| now.revision == instance.revision);
+            .is_some_and(|now| now.connection_revision() == instance.connection_revision());
         let (true, Some(password), Some(hsm)) = (is_current, password, &instance.hsm) else {
             return Err(CallError::ConcurrentChange);
         };
@@ -212,7 +216,7 @@ impl NodeHsms {
             &self.runtime,
         );
         Ok(Open {
-            revision: instance.revision,
+            revision: instance.connection_revision(),
             backend: Arc::new(backend),
             credential,
             former: None,
@@ -241,6 +245,11 @@ impl NodeHsms {
 
 #[tonic::async_trait]
 impl Hsms for NodeHsms {
+    fn serving(&self) -> Vec<InstanceId> {
+        let serves = |open: &Open| open.in_use().endpoints().iter().any(|one| one.serving.is_ok());
+        self.open.read().iter().filter(|(_, open)| serves(open)).map(|(id, _)| *id).collect()
+    }
+
     fn of(&self, instance: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
         if let Some(hsm) = found(&self.open.read(), instance) {
             return Ok(hsm);
@@ -309,6 +318,7 @@ impl Hsms for NodeHsms {
 }
 
 fn found(all: &HashMap<InstanceId, Open>, instance: &InstanceRecord) -> Option<Arc<dyn Hsm>> {
-    let open = all.get(&instance.id).filter(|open| open.revision >= instance.revision)?;
+    let open =
+        all.get(&instance.id).filter(|open| open.revision >= instance.connection_revision())?;
     Some(open.in_use() as _)
 }

@@ -1,7 +1,7 @@
 //! The deletion hold: showing it, and ConfirmKeyDeletions.
 
 use twinkeep_core::lifecycle::{Change, Due, Hold, Task};
-use twinkeep_core::record::Record as _;
+use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_proto::v1;
 
@@ -30,20 +30,35 @@ impl Handle<op::ConfirmKeyDeletions> for Cluster {
 
 pub(super) fn hold(state: &dyn Read) -> Result<Option<v1::DeletionHold>, Fault> {
     let Some(hold) = Hold::load(state, &())? else { return Ok(None) };
-    let mut held = Vec::new();
+    let release = |instance: &InstanceRecord| {
+        let due_unix_ms = instance.settings.pending_release_ms()?;
+        Some(v1::HeldKey {
+            instance_id: instance.id.to_string(),
+            due_unix_ms,
+            ..Default::default()
+        })
+    };
+    let mut keys = Vec::new();
     for task in Task::HELD {
-        held.extend(Due::page(state, task, None, LISTED_MAX + 1)?);
+        keys.extend(Due::page(state, task, None, LISTED_MAX + 1)?);
     }
-    held.sort_by_key(|due| due.at_ms);
-    let shown = |due: &Due| v1::HeldKey {
+    keys.sort_by_key(|due| due.at_ms);
+    let key = |due: &Due| v1::HeldKey {
         key_id: due.key.to_string(),
         due_unix_ms: due.at_ms,
         expiry: due.task == Task::ExpireMaterial,
+        instance_id: String::new(),
     };
+    // Instances first, so that many keys cannot hide one.
+    let held: Vec<_> = InstanceRecord::all(state)?
+        .iter()
+        .filter_map(release)
+        .chain(keys.iter().map(key))
+        .collect();
     Ok(Some(v1::DeletionHold {
         hold_id: hold.id,
         cause: hold.cause.to_string(),
-        keys: held.iter().take(LISTED_MAX).map(shown).collect(),
+        keys: held.iter().take(LISTED_MAX).cloned().collect(),
         more_keys: held.len() > LISTED_MAX,
     }))
 }

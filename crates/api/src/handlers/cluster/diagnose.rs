@@ -29,6 +29,7 @@ impl Handle<op::Diagnose> for Cluster {
         let Diagnosis { heartbeat, election_min, election_max, log_sync_p99, .. } = machine;
         let (disk_size_bytes, disk_free_bytes) = machine.disk.unwrap_or_default();
         let audit = self.audit.status();
+        let instances = InstanceRecord::all(&*control.view())?;
         Ok(v1::DiagnoseResponse {
             node_id: node.node.get(),
             software_version: node.software_version.to_owned(),
@@ -55,7 +56,12 @@ impl Handle<op::Diagnose> for Cluster {
             log_end: machine.log_end.map(log_end),
             takes_part: machine.takes_part,
             node_public_key: machine.public_key.into(),
-            hsms: describe_all(&self.backends, &InstanceRecord::all(&*control.view())?),
+            hsms: describe_all(&self.backends, &instances, machine.unix_ms),
+            instance_warnings: crate::handlers::instances::warnings(
+                &self.caches,
+                &instances,
+                machine.unix_ms,
+            )?,
             cluster_time_unix_ms: twinkeep_core::apply::now_ms(&*control.view())?,
             audit_problem: audit.outage.map(|outage| outage.to_string()).unwrap_or_default(),
             audit_segments_lost: audit.segments_lost,

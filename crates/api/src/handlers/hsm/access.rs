@@ -1,6 +1,6 @@
 //! The fields of ConnectHsm, checked before any HSM hears of them.
 
-use twinkeep_core::hsm::{Access, Site, USER_DEFAULT, reserve_addresses};
+use twinkeep_core::hsm::{Access, Site, USER_DEFAULT};
 use twinkeep_core::name::{VswitchName, ZoneName};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{InstanceRecord, NodeRecord, Record as _, Wear};
@@ -22,13 +22,13 @@ const ENDPOINTS_MAX: usize = 4;
 /// Less would fill an HSM with versions.
 const ROTATE_AFTER_MIN: u64 = 1000;
 
-pub(super) fn password(request: &v1::ConnectHsmRequest) -> Result<SecretBytes, CallError> {
+pub(super) fn password(password: &str) -> Result<SecretBytes, CallError> {
     let way_out = "provide the HSM user's password";
-    if request.password.is_empty() {
+    if password.is_empty() {
         return Err(Invalid::Missing { field: "password", way_out }.into());
     }
-    check("password", request.password.len(), PASSWORD_BYTES_MAX, way_out)?;
-    Ok(SecretBytes::copy_of(request.password.as_bytes()))
+    check("password", password.len(), PASSWORD_BYTES_MAX, way_out)?;
+    Ok(SecretBytes::copy_of(password.as_bytes()))
 }
 
 /// Returns what the request says, and for the rest what the instance had before.
@@ -47,10 +47,13 @@ pub(super) fn access(
     let view = ports.control.view();
     let nodes = NodeRecord::all(&*view)?;
     if !request.zones.is_empty() {
-        access.sites =
-            request.zones.iter().map(|zone| site(zone, &nodes)).collect::<Result<_, _>>()?;
+        access.sites = request
+            .zones
+            .iter()
+            .map(|zone| site(zone, instance, &nodes))
+            .collect::<Result<_, _>>()?;
     }
-    reserve_addresses(&mut access.sites, instance.id, &nodes, &InstanceRecord::all(&*view)?)?;
+    instance.reserve_sites(&mut access.sites, &nodes, &InstanceRecord::all(&*view)?)?;
     if !request.user.is_empty() {
         access.user = user(&request.user)?;
     }
@@ -73,11 +76,24 @@ pub(super) fn access(
     Ok(access)
 }
 
-fn site(asked: &v1::HsmZone, nodes: &[NodeRecord]) -> Result<Site, CallError> {
+fn site(
+    asked: &v1::HsmZone,
+    instance: &InstanceRecord,
+    nodes: &[NodeRecord],
+) -> Result<Site, CallError> {
     let zone = field::parse("zones.zone", &asked.zone)?;
-    let vswitch = match asked.vswitch.as_str() {
-        "" => only_vswitch(&zone, nodes)?,
-        named => field::parse("zones.vswitch", named)?,
+    let placed = instance.settings.placement.as_ref().and_then(|placement| placement.subnet(&zone));
+    let vswitch = match (asked.vswitch.as_str(), placed) {
+        ("", None) => only_vswitch(&zone, nodes)?,
+        (named, None) => field::parse("zones.vswitch", named)?,
+        (named, Some(subnet)) if named.is_empty() || named == subnet.vswitch.as_str() => {
+            subnet.vswitch.clone()
+        }
+        (_, Some(subnet)) => {
+            let problem =
+                format!("the instance is enabled in {} there; leave it empty", subnet.vswitch);
+            return Err(Invalid::Text { field: "zones.vswitch", problem }.into());
+        }
     };
     let (field, way_out) = (
         "zones.endpoints",

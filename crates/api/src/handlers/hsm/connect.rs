@@ -2,13 +2,11 @@
 //!
 //! One node tries a password, once, before it is stored: the others never see one that was wrong from the start.
 
-use std::time::Duration;
-
-use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::{Change, Connection};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus};
+use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus, SealedRecord};
 use twinkeep_crypto::Call;
+use twinkeep_envelope::SecretBytes;
 use twinkeep_proto::v1;
 
 use super::{Hardware, access, on_hardware};
@@ -25,28 +23,10 @@ impl Handle<op::ConnectHsm> for Hardware {
         call: &Entered<op::ConnectHsm>,
         request: &v1::ConnectHsmRequest,
     ) -> Result<v1::ConnectHsmResponse, CallError> {
-        let password = access::password(request)?;
-        let mut instance =
-            InstanceRecord::clone(on_hardware(call, &request.instance_id)?.resource());
-        let access = access::access(&self.ports, &instance, request)?;
-        self.changes.still_allowed(call).await?;
-        // One that is connected goes on with its old password, whatever becomes of the new one.
-        if instance.status != InstanceStatus::Connected {
-            (instance, _) =
-                self.begin(call, moving(&instance, InstanceEvent::Connect, None)).await?;
-        }
-        call.draft().actor().announce(&self.ports, instance.id, Attempt::Connect).await?;
-        let hsms = &self.ports.backends.hardware;
-        let (findings, credential) =
-            match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
-                Ok(surveyed) => surveyed,
-                Err(error) => return Err(self.failed(call, &instance, error).await),
-            };
-        if instance.hsm.is_none() {
-            // Should the change below fail, nothing else names it.
-            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
-        }
-        let connection = Connection { access, findings };
+        let password = access::password(&request.password)?;
+        let found = on_hardware(call, &request.instance_id)?;
+        let (instance, connection, credential) =
+            self.survey(call, found.resource(), request, password).await?;
         let connected = Change::Connected {
             instance: instance.id,
             expected: instance.revision,
@@ -54,8 +34,10 @@ impl Handle<op::ConnectHsm> for Hardware {
             credential,
         };
         let (instance, reached) = self.change(call, connected).await?;
-        let (instance, durability) =
-            (Some(convert::instance(&instance)), convert::durability(reached));
+        let (instance, durability) = (
+            Some(convert::instance(&instance, self.ports.clock.unix_ms())),
+            convert::durability(reached),
+        );
         Ok(v1::ConnectHsmResponse { instance, durability, state_index: reached.index })
     }
 }
@@ -70,12 +52,12 @@ impl Handle<op::DisconnectHsm> for Hardware {
         let reason = Some(format!("disconnected by {}", call.caller()));
         let (instance, reached) =
             self.begin(call, moving(found.resource(), InstanceEvent::Disconnect, reason)).await?;
-        // Keys differ in how long they are used on a stale node; none is for longer than this.
-        let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere(call, reached, grace).await?;
-        let (instance, durability) =
-            (Some(convert::instance(&instance)), convert::durability(reached));
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        let (instance, durability) = (
+            Some(convert::instance(&instance, self.ports.clock.unix_ms())),
+            convert::durability(reached),
+        );
         Ok(v1::DisconnectHsmResponse {
             instance,
             effective_everywhere,
@@ -87,6 +69,45 @@ impl Handle<op::DisconnectHsm> for Hardware {
 }
 
 impl Hardware {
+    /// Tries a password once. Returns the instance as it is stored now, and what a command needs to connect it.
+    pub(crate) async fn try_password<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        instance: &InstanceRecord,
+        request: &v1::ConnectHsmRequest,
+        password: &str,
+    ) -> Result<(InstanceRecord, Connection, SealedRecord), CallError> {
+        self.survey(call, instance, request, access::password(password)?).await
+    }
+
+    async fn survey<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        instance: &InstanceRecord,
+        request: &v1::ConnectHsmRequest,
+        password: SecretBytes,
+    ) -> Result<(InstanceRecord, Connection, SealedRecord), CallError> {
+        let access = access::access(&self.ports, instance, request)?;
+        self.changes.still_allowed(call).await?;
+        let instance = match instance.status {
+            // It goes on with its old password, whatever becomes of the new one.
+            InstanceStatus::Connected => instance.clone(),
+            _ => self.begin(call, moving(instance, InstanceEvent::Connect, None)).await?.0,
+        };
+        call.draft().actor().announce(&self.ports, instance.id, Attempt::Connect).await?;
+        let hsms = &self.ports.backends.hardware;
+        let (findings, credential) =
+            match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
+                Ok(surveyed) => surveyed,
+                Err(error) => return Err(self.failed(call, &instance, error).await),
+            };
+        if instance.hsm.is_none() {
+            // Should the connection not be stored, nothing else names it.
+            tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
+        }
+        Ok((instance, Connection { access, findings }, credential))
+    }
+
     /// Makes a call's first change. Where this node knew an older revision, the gate begins the call anew.
     async fn begin<O: Operation>(
         &self,
@@ -112,9 +133,9 @@ impl Hardware {
 
     /// Notes why an instance was not connected, and returns that. No other error may take its place: a client that is told of a
     /// lost leader would send the wrong password again.
-    async fn failed(
+    async fn failed<O: Operation>(
         &self,
-        call: &Entered<op::ConnectHsm>,
+        call: &Entered<O>,
         instance: &InstanceRecord,
         why: CallError,
     ) -> CallError {

@@ -22,7 +22,7 @@ impl Handle<op::DescribeHsm> for Hardware {
         request: &v1::DescribeHsmRequest,
     ) -> Result<v1::DescribeHsmResponse, CallError> {
         let authorized = on_hardware(call, &request.instance_id)?;
-        Ok(described(&self.ports.backends, authorized.resource()))
+        Ok(described(&self.ports.backends, authorized.resource(), self.ports.clock.unix_ms()))
     }
 }
 
@@ -30,13 +30,22 @@ impl Handle<op::DescribeHsm> for Hardware {
 pub(crate) fn describe_all(
     backends: &Backends,
     instances: &[InstanceRecord],
+    now_ms: u64,
 ) -> Vec<v1::DescribeHsmResponse> {
-    instances.iter().filter(|one| one.hsm.is_some()).map(|one| described(backends, one)).collect()
+    instances
+        .iter()
+        .filter(|one| one.hsm.is_some())
+        .map(|one| described(backends, one, now_ms))
+        .collect()
 }
 
-fn described(backends: &Backends, instance: &InstanceRecord) -> v1::DescribeHsmResponse {
+fn described(
+    backends: &Backends,
+    instance: &InstanceRecord,
+    now_ms: u64,
+) -> v1::DescribeHsmResponse {
     v1::DescribeHsmResponse {
-        instance: Some(convert::instance(instance)),
+        instance: Some(convert::instance(instance, now_ms)),
         reason: instance.reason.clone().unwrap_or_default(),
         cluster: instance.hsm.as_deref().map(cluster),
         endpoints: backends.hardware.endpoints(instance).into_iter().map(endpoint).collect(),

@@ -35,6 +35,7 @@ impl Handle<op::BeginImport> for Hardware {
         request: &v1::BeginImportRequest,
     ) -> Result<v1::BeginImportResponse, CallError> {
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
+        call.check_serving(instance.resource())?;
         if instance.resource().kind == InstanceKind::Software {
             return self.keys.begin_import(&instance).await;
         }
@@ -100,6 +101,7 @@ impl Hardware {
         )?;
         let (template, import) = (wanted.template, field::parse("import_id", &request.import_id)?);
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
+        instance.check_accepts_keys()?;
         if instance.resource().kind == InstanceKind::Software {
             return self.keys.import(&instance, wanted, request).await;
         }

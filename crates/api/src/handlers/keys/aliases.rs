@@ -11,7 +11,7 @@ use crate::handlers::{convert, instances};
 use crate::pipeline::operation::{self as op, Operation};
 use crate::pipeline::{Entered, Handle};
 use crate::ports::error::{CallError, Invalid};
-use crate::ports::reference::{AliasRef, KeyRef};
+use crate::ports::reference::{AliasRef, InstanceRef, KeyRef};
 use crate::ports::{Reached, field};
 
 impl Keys {
@@ -19,6 +19,7 @@ impl Keys {
         &self,
         call: &Entered<O>,
         key: KeyRef,
+        instance: Option<InstanceRef>,
         edit: Edit,
         token: Option<Token>,
     ) -> Result<(Box<KeyRecord>, Reached), CallError> {
@@ -30,7 +31,16 @@ impl Keys {
             return Ok((key, reached));
         }
         let key = call.on_key(key)?;
-        call.on_instance(key.resource().instance)?;
+        let own = call.on_instance(key.resource().instance)?;
+        if let Some(named) = instance
+            && call.on_instance(named)?.resource().id != own.resource().id
+        {
+            return Err(Invalid::Text {
+                field: "key_id",
+                problem: "the key is in another instance than the alias".to_owned(),
+            }
+            .into());
+        }
         self.edit(call, key.resource().id, edit, None, token).await
     }
 }
@@ -39,9 +49,9 @@ macro_rules! point_alias {
     ($($operation:ident $request:ident $response:ident $edit:ident;)*) => {$(
         impl Handle<op::$operation> for Keys {
             async fn handle(&self, call: &Entered<op::$operation>, request: &v1::$request) -> Result<v1::$response, CallError> {
-                let name: AliasName = field::parse("alias", &request.alias)?;
+                let AliasRef { instance, name } = field::parse("alias", &request.alias)?;
                 let (key, token) = (field::key("key_id", &request.key_id)?, self.changes.token::<op::$operation>(request)?);
-                let (key, reached) = self.edit_alias(call, key, Edit::$edit(name.clone()), token).await?;
+                let (key, reached) = self.edit_alias(call, key, instance, Edit::$edit(name.clone()), token).await?;
                 let alias = Some(convert::alias(&key, &name).ok_or(Refusal::NoAlias(name))?);
                 Ok(v1::$response { alias, durability: convert::durability(reached), state_index: reached.index })
             }
@@ -65,7 +75,7 @@ impl Handle<op::DeleteAlias> for Keys {
             Edit::RemoveAlias(alias.name.clone()),
             self.changes.token::<op::DeleteAlias>(request)?,
         );
-        let (key, reached) = self.edit_alias(call, KeyRef::Alias(alias), edit, token).await?;
+        let (key, reached) = self.edit_alias(call, KeyRef::Alias(alias), None, edit, token).await?;
         Ok(v1::DeleteAliasResponse {
             key_id: key.id.to_string(),
             durability: convert::durability(reached),

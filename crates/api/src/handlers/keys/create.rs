@@ -70,6 +70,7 @@ impl Handle<op::CreateKey> for Keys {
         }
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?;
+        instance.check_accepts_keys()?;
         let (generated, source) = match instance.resource().kind {
             InstanceKind::Software => {
                 let deadline = Call::until(call.deadline()).of(call.share());

@@ -3,6 +3,7 @@
 //! Each command names the key's revision, and `apply` checks again that a destruction is due. Work therefore happens once, whichever
 //! nodes believe that they lead.
 
+mod instances;
 mod tasks;
 mod usage;
 
@@ -10,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, join4};
+use futures::future::{join_all, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
@@ -49,8 +50,13 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
     let scheduler = Scheduler { ports, caches, me };
     // One loop for each task: an HSM that hangs in a rotation must not delay deletions.
     let tasks = join_all(Task::ALL.iter().map(|task| scheduler.work_on(*task)));
-    let all =
-        join4(scheduler.advance_clock(), scheduler.follow_state(), scheduler.report_usage(), tasks);
+    let all = join5(
+        scheduler.advance_clock(),
+        scheduler.follow_state(),
+        scheduler.report_usage(),
+        scheduler.tend_instances(),
+        tasks,
+    );
     scheduler.ports.stop.run_until_cancelled(all).await;
 }
 

@@ -74,6 +74,74 @@ answer!(CreateInstanceResponse, |m, a| m
     .instance
     .iter()
     .for_each(|new| a.instance(&new.instance_id)));
+request!(EnableInstanceRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.word("vpc", &m.vpc);
+    a.words("vswitch", &m.vswitches);
+    m.zones.iter().take(2).for_each(|zone| a.words("endpoint", &zone.endpoints));
+    a.word("hsm-user", &m.user);
+}, wiping password);
+answer!(EnableInstanceResponse);
+request!(UpgradeInstanceRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.terms(m.specification, m.expires_unix_ms, m.auto_renew_months);
+});
+answer!(UpgradeInstanceResponse);
+request!(RenewInstanceRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.detail("months", m.months);
+});
+answer!(RenewInstanceResponse, |m, a| m
+    .instance
+    .iter()
+    .for_each(|renewed| a.detail("expires-unix-ms", renewed.expires_unix_ms)));
+request!(UpdateInstanceRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.word("name", &m.name);
+    m.deletion_protection
+        .iter()
+        .for_each(|on| a.detail("protection", if *on { "on" } else { "off" }));
+    a.words("associate-vpc", &m.associate_vpcs);
+    a.words("dissociate-vpc", &m.dissociate_vpcs);
+    a.tags(&m.tags);
+    a.tag_keys(&m.remove_tag_keys);
+});
+answer!(UpdateInstanceResponse);
+request!(ReleaseInstanceRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.detail("window-days", m.pending_window_days);
+});
+answer!(ReleaseInstanceResponse);
+request!(CancelInstanceReleaseRequest, |m, a| a.instance(&m.instance_id));
+answer!(CancelInstanceReleaseResponse);
+
+request!(DescribeNetworkRequest, |_m, _a| ());
+answer!(DescribeNetworkResponse);
+request!(SetRegionRequest, |m, a| a.word("region", &m.region));
+answer!(SetRegionResponse);
+request!(CreateVpcRequest, |m, a| {
+    a.word("vpc", &m.vpc);
+    a.cidrs("cidr", &m.cidrs);
+});
+answer!(CreateVpcResponse);
+request!(UpdateVpcRequest, |m, a| {
+    a.word("vpc", &m.vpc);
+    a.cidrs("add-cidr", &m.add_cidrs);
+    a.cidrs("remove-cidr", &m.remove_cidrs);
+});
+answer!(UpdateVpcResponse);
+request!(DeleteVpcRequest, |m, a| a.word("vpc", &m.vpc));
+answer!(DeleteVpcResponse);
+request!(CreateVswitchRequest, |m, a| {
+    a.word("vswitch", &m.vswitch);
+    a.word("vpc", &m.vpc);
+    a.zone(&m.zone);
+    a.cidrs("cidr", std::slice::from_ref(&m.cidr));
+});
+answer!(CreateVswitchResponse);
+request!(DeleteVswitchRequest, |m, a| a.word("vswitch", &m.vswitch));
+answer!(DeleteVswitchResponse);
+
 request!(DescribeInstanceRequest, |m, a| a.instance(&m.instance_id));
 answer!(DescribeInstanceResponse);
 request!(ListInstancesRequest, |_m, _a| ());

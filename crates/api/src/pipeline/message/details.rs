@@ -8,6 +8,7 @@ use std::fmt::Display;
 use twinkeep_audit::Text;
 use twinkeep_audit::call::Resource;
 use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
+use twinkeep_core::network::{CIDRS_MAX, Cidr, VPCS_MAX};
 use twinkeep_core::record::Binding;
 use twinkeep_core::tag::{TAGS_MAX, TagKey};
 use twinkeep_pki::{Facts, pem};
@@ -33,6 +34,30 @@ impl About {
         if (1..=64).contains(&text.len()) && text.bytes().all(fits) {
             self.detail(kind, text);
         }
+    }
+
+    pub(super) fn words(&mut self, kind: &'static str, texts: &[String]) {
+        texts.iter().take(VPCS_MAX).for_each(|text| self.word(kind, text));
+    }
+
+    pub(super) fn cidrs(&mut self, kind: &'static str, texts: &[String]) {
+        for cidr in texts.iter().take(CIDRS_MAX).filter_map(|text| text.parse::<Cidr>().ok()) {
+            self.detail(kind, cidr);
+        }
+    }
+
+    pub(super) fn terms(
+        &mut self,
+        quotas: Option<v1::InstanceSpecification>,
+        expires_ms: Option<u64>,
+        months: Option<u32>,
+    ) {
+        let v1::InstanceSpecification { qps, keys, secrets, vpcs } = quotas.unwrap_or_default();
+        for (kind, limit) in [("qps", qps), ("keys", keys), ("secrets", secrets), ("vpcs", vpcs)] {
+            limit.iter().for_each(|limit| self.detail(kind, limit));
+        }
+        expires_ms.iter().for_each(|at_ms| self.detail("expires-unix-ms", at_ms));
+        months.iter().for_each(|months| self.detail("auto-renew-months", months));
     }
 
     /// Adds an enum value by its name without the prefix, unless it is unspecified.
@@ -82,6 +107,15 @@ impl About {
             self.detail("name", name);
         }
         self.choice("type", request.r#type().as_str_name(), "INSTANCE_TYPE_");
+        if request.no_enable {
+            self.detail("action", "no-enable");
+        }
+        let (expires_ms, months) = (request.expires_unix_ms, request.auto_renew_months);
+        self.terms(
+            request.specification,
+            Some(expires_ms).filter(|ms| *ms != 0),
+            Some(months).filter(|months| *months != 0),
+        );
         self.when_stale(request.when_stale.as_ref());
     }
 

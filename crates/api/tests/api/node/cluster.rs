@@ -54,6 +54,10 @@ impl FakeCluster {
 
 #[tonic::async_trait]
 impl ClusterControl for FakeCluster {
+    fn exchange_reports(&self, _: bytes::Bytes) -> Vec<(NodeId, bytes::Bytes)> {
+        Vec::new()
+    }
+
     fn status(&self) -> NodeStatus {
         let index = self.control.applied_index();
         NodeStatus {

@@ -29,6 +29,10 @@ impl NoHsms {
 
 #[async_trait::async_trait]
 impl Hsms for NoHsms {
+    fn serving(&self) -> Vec<twinkeep_core::id::InstanceId> {
+        Vec::new()
+    }
+
     fn of(&self, _: &InstanceRecord) -> Result<Arc<dyn Hsm>, CallError> {
         self.none()
     }

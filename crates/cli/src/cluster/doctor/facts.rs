@@ -85,6 +85,7 @@ pub(super) struct Own {
     pub(super) audit_problem: String,
     /// Why the destruction of keys is paused, if it is.
     pub(super) deletions_held: Option<String>,
+    pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
     pub(super) audit_segments_lost: u64,
     pub(super) heartbeat_ms: u64,
     pub(super) election_min_ms: u64,

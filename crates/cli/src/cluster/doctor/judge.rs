@@ -3,6 +3,7 @@
 mod hsms;
 
 use serde::Serialize;
+use twinkeep_client::v1;
 
 use super::facts::{Certificate, Facts, Machine, Mode, Node, Own};
 use super::survival::survivals;
@@ -71,6 +72,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(clocks(facts));
     all.extend(cluster_clock(facts));
     all.extend(deletions_held(facts));
+    all.extend(instances(facts));
     all.extend(links(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
@@ -472,6 +474,24 @@ fn deletions_held(facts: &Facts) -> Option<Finding> {
     let cause = current.find_map(|own| own.deletions_held.as_ref())?;
     let text = format!("scheduled key deletions are paused after a {cause}");
     Some(warning("deletions-held", text, "review them with `twinkeep cluster confirm-deletions`"))
+}
+
+fn instances(facts: &Facts) -> Vec<Finding> {
+    let own =
+        facts.nodes.iter().filter_map(|node| node.own.as_ref()).max_by_key(|own| own.is_fresh);
+    let finding = |v1::InstanceWarning { name, expires_unix_ms, quota, used, limit }: &v1::InstanceWarning| {
+        let (end, renew) = (crate::output::time(*expires_unix_ms), format!("run `twinkeep instance renew {name} --months N`"));
+        match quota.as_str() {
+            "" if expires_unix_ms / 1000 <= facts.now_unix => warning("instance-expired", format!("instance {name} expired at {end} and refuses calls"), renew),
+            "" => warning("instance-expires", format!("instance {name} expires at {end}"), renew),
+            _ => {
+                let level = if used * 10 >= limit * 9 { warning } else { note };
+                let text = format!("instance {name} uses {used} of its quota of {limit} {quota}");
+                level("quota-high", text, format!("raise it with `twinkeep instance upgrade {name} --{quota} N`"))
+            }
+        }
+    };
+    own.iter().flat_map(|own| &own.instance_warnings).map(finding).collect()
 }
 
 fn links(facts: &Facts) -> Vec<Finding> {

@@ -20,6 +20,7 @@ fn reading(at: Instant, clock_ahead_ms: i64) -> Reading {
         is_sealed: false,
         cluster_version_max: ClusterVersion::NEWEST,
         machine: None,
+        report: bytes::Bytes::new(),
     }
 }
 

@@ -38,6 +38,7 @@ fn own() -> Own {
         cluster_clock_ahead_ms: 0,
         audit_problem: String::new(),
         deletions_held: None,
+        instance_warnings: Vec::new(),
         audit_segments_lost: 0,
         heartbeat_ms: 50,
         election_min_ms: 150,

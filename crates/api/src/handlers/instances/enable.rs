@@ -1,0 +1,122 @@
+//! EnableInstance. One command stores the placement, the addresses and the HSM connection, or none of them.
+
+use twinkeep_core::hsm::{Connection, Refusal};
+use twinkeep_core::instance::{Edit, Placement};
+use twinkeep_core::name::{VpcName, VswitchName};
+use twinkeep_core::network::{Network, members};
+use twinkeep_core::record::{
+    ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, Record as _, SealedRecord,
+};
+use twinkeep_proto::v1;
+
+use super::{Instances, as_cluster_admin};
+use crate::handlers::convert::durability;
+use crate::pipeline::change::Effect;
+use crate::pipeline::{Entered, Handle, operation as op};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+
+impl Handle<op::EnableInstance> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::EnableInstance>,
+        request: &v1::EnableInstanceRequest,
+    ) -> Result<v1::EnableInstanceResponse, CallError> {
+        let id = as_cluster_admin(call, &request.instance_id)?;
+        let vpc: VpcName = field::parse("vpc", &request.vpc)?;
+        let vswitches: [VswitchName; 2] = match &request.vswitches[..] {
+            [one, other] => [field::parse("vswitches", one)?, field::parse("vswitches", other)?],
+            _ => {
+                return Err(Invalid::Text {
+                    field: "vswitches",
+                    problem: "give two, one in each zone".to_owned(),
+                }
+                .into());
+            }
+        };
+        self.changes.control().catch_up(call.deadline()).await?;
+        self.changes.cluster_from(ClusterVersion::INSTANCES)?;
+        let before = self.latest(id)?;
+        before.check_kept()?;
+        let tested = self.test_hsm(call, &before, (&vpc, &vswitches), request).await?;
+        let edit = |latest: &InstanceRecord| match &tested {
+            // Somebody has disconnected it or given another password meanwhile.
+            Some((instance, _))
+                if instance.connection_revision() != latest.connection_revision() =>
+            {
+                Err(Refusal::Status { instance: id, status: latest.status }.into())
+            }
+            _ => Ok(Edit::Enable {
+                vpc: vpc.clone(),
+                vswitches: vswitches.clone(),
+                hsm: tested.as_ref().map(|(_, hsm)| hsm.clone()),
+            }),
+        };
+        let (instance, reached) = self.edit(call, (id, None), edit).await?;
+        // An instance that served without restriction has lost callers.
+        let Effect { effective_everywhere, pending_in } =
+            match before.settings.placement.is_none() && before.settings.awaits_enable {
+                true => Effect::EVERYWHERE,
+                false => self.changes.everywhere_for_all_keys(call, reached).await?,
+            };
+        Ok(v1::EnableInstanceResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+type Tested = (InstanceRecord, Box<(Connection, SealedRecord)>);
+
+impl Instances {
+    /// Tries the HSM password, if the request has one or needs one.
+    async fn test_hsm(
+        &self,
+        call: &Entered<op::EnableInstance>,
+        instance: &InstanceRecord,
+        wanted: (&VpcName, &[VswitchName; 2]),
+        request: &v1::EnableInstanceRequest,
+    ) -> Result<Option<Tested>, CallError> {
+        let is_given = !(request.zones.is_empty()
+            && request.user.is_empty()
+            && request.password.is_empty()
+            && request.security_domain_pem.is_empty());
+        match (instance.kind, is_given) {
+            (InstanceKind::Software, true) => return Err(Refusal::NotHardware(instance.id).into()),
+            (InstanceKind::Software, false) => return Ok(None),
+            (InstanceKind::Hardware, false) if instance.status == InstanceStatus::Connected => {
+                return Ok(None);
+            }
+            (InstanceKind::Hardware, _) => {}
+        }
+        // A placement that would be refused must not cost a login.
+        let mut planned = instance.clone();
+        planned.settings.placement = {
+            let view = self.changes.control().view();
+            Some(Placement::plan(
+                instance,
+                wanted,
+                &Network::current(&*view)?,
+                &members(&*view)?,
+                &InstanceRecord::all(&*view)?,
+            )?)
+        };
+        let zone = |zone: &v1::InstanceHsmZone| v1::HsmZone {
+            zone: zone.zone.clone(),
+            endpoints: zone.endpoints.clone(),
+            ..Default::default()
+        };
+        let settings = v1::ConnectHsmRequest {
+            zones: request.zones.iter().map(zone).collect(),
+            user: request.user.clone(),
+            security_domain_pem: request.security_domain_pem.clone(),
+            ..Default::default()
+        };
+        let (instance, connection, credential) =
+            self.hardware.try_password(call, &planned, &settings, &request.password).await?;
+        Ok(Some((instance, Box::new((connection, credential)))))
+    }
+}

@@ -1,0 +1,160 @@
+//! Which nodes can serve an instance now, for DescribeInstance and DNS. Nodes learn that from each other's reports.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::ZoneName;
+use twinkeep_core::network::Network;
+use twinkeep_core::record::{InstanceKind, InstanceRecord};
+use twinkeep_core::state::Fault;
+
+use super::Instances;
+use crate::handlers::Operations;
+use crate::ports::{Freshness, Ports};
+use crate::state::Caches;
+use crate::state::peers::{Demand, ENTRIES_MAX, Report};
+use crate::state::records::Cached;
+
+const TICK: Duration = Duration::from_millis(250);
+
+/// Publishes this node's health and load, and reads the others', until the node stops.
+pub(crate) async fn exchange_reports(ports: Ports, caches: Arc<Caches>) {
+    let bytes = |id: &InstanceId| Bytes::copy_from_slice(id.as_bytes());
+    let mut last = Instant::now();
+    while ports.stop.run_until_cancelled(sleep(TICK)).await.is_some() {
+        let demand = caches.quotas.tick(std::mem::replace(&mut last, Instant::now()).elapsed());
+        let own = Report {
+            is_serving: caches.peers.is_serving.load(Ordering::Relaxed),
+            is_fresh: ports.control.freshness() == Freshness::Fresh,
+            hsms: ports.backends.hardware.serving().iter().take(ENTRIES_MAX).map(bytes).collect(),
+            demand: demand
+                .iter()
+                .take(ENTRIES_MAX)
+                .map(|(id, rate)| Demand { instance: bytes(id), rate: *rate })
+                .collect(),
+        };
+        let mut reports = HashMap::new();
+        let mut others: HashMap<InstanceId, u32> = HashMap::new();
+        for (node, report) in ports.cluster.exchange_reports(own.encode_to_vec().into()) {
+            let Ok(report) = Report::decode(report) else { continue };
+            for Demand { instance, rate } in report.demand.iter().take(ENTRIES_MAX) {
+                let Ok(id) = instance[..].try_into() else { continue };
+                let sum = others.entry(InstanceId::from_bytes(id)).or_default();
+                *sum = sum.saturating_add(*rate);
+            }
+            reports.insert(node, report);
+        }
+        caches.quotas.set_others(&others);
+        reports.insert(caches.peers.me, own);
+        *caches.peers.reports.write() = reports;
+    }
+}
+
+/// A data node, as an instance's callers would find it.
+pub(super) struct Node {
+    pub(super) zone: ZoneName,
+    address: IpAddr,
+    pub(super) is_serving: bool,
+    pub(super) has_backend: bool,
+    is_fresh: bool,
+    is_drained: bool,
+}
+
+impl Instances {
+    /// Returns the data nodes in the instance's zones.
+    pub(super) fn nodes(&self, instance: &InstanceRecord) -> Vec<Node> {
+        let (topology, reports) = (self.ports.cluster.topology(), self.caches.peers.reports.read());
+        let (topology, none) = (topology.borrow(), Report::default());
+        let all = topology.endpoints.iter().map(|endpoint| {
+            let report = reports.get(&endpoint.node).unwrap_or(&none);
+            Node {
+                zone: endpoint.zone.clone(),
+                address: endpoint.address.ip(),
+                is_serving: report.is_serving,
+                has_backend: instance.kind == InstanceKind::Software
+                    || report.hsms.iter().any(|id| id[..] == instance.id.as_bytes()[..]),
+                is_fresh: report.is_fresh,
+                is_drained: endpoint.draining,
+            }
+        });
+        let mut nodes = all.collect();
+        prefer(&mut nodes, |node| {
+            instance
+                .settings
+                .placement
+                .as_ref()
+                .is_none_or(|placement| placement.subnet(&node.zone).is_some())
+        });
+        nodes
+    }
+
+    fn with_endpoint(&self, id: InstanceId) -> Result<Option<Cached<InstanceRecord>>, Fault> {
+        // An expired instance keeps its name, so that callers learn why they are refused.
+        Ok(self
+            .caches
+            .records
+            .instance(id)?
+            .filter(|instance| !instance.settings.awaits_enable && !instance.is_released()))
+    }
+}
+
+/// Keeps only the nodes that are `wanted`, if there are any.
+fn prefer(nodes: &mut Vec<Node>, wanted: impl Fn(&Node) -> bool) {
+    if nodes.iter().any(&wanted) {
+        nodes.retain(wanted);
+    }
+}
+
+impl Operations {
+    /// Tells whether an instance has a DNS name.
+    #[must_use]
+    pub fn has_endpoint(&self, instance: InstanceId) -> bool {
+        self.instances.with_endpoint(instance).is_ok_and(|found| found.is_some())
+    }
+
+    /// Returns the addresses of the nodes that can serve an instance, those in the asker's zone first. `turn` rotates the order within
+    /// a zone. `None` if the instance has no name, or none in the asker's VPC.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn resolve(
+        &self,
+        instance: InstanceId,
+        asker: IpAddr,
+        turn: usize,
+    ) -> Result<Option<Vec<IpAddr>>, Fault> {
+        let Instances { caches, ports, .. } = &self.instances;
+        let Some(instance) = self.instances.with_endpoint(instance)? else { return Ok(None) };
+        let (stored, derived) = (caches.records.network()?, &mut None);
+        let network = match &stored {
+            Some(stored) => &**stored,
+            None => derived.insert(Network::current(&*ports.control.view())?),
+        };
+        if instance.settings.placement.is_some()
+            && !network.covers(instance.settings.associated_vpcs(), asker)
+        {
+            return Ok(None);
+        }
+        let mut nodes = self.instances.nodes(&instance);
+        nodes.retain(|node| node.is_serving);
+        prefer(&mut nodes, |node| node.has_backend);
+        prefer(&mut nodes, |node| node.is_fresh);
+        prefer(&mut nodes, |node| !node.is_drained);
+        // An asker outside all vSwitches is taken to be near the node that it asked.
+        let near = network.zone_of(asker).or(caches.peers.zone(|| ports.control.view())?);
+        let (mut first, mut rest): (Vec<_>, Vec<_>) =
+            nodes.iter().partition(|node| Some(&node.zone) == near);
+        for group in [&mut first, &mut rest] {
+            let by = turn.checked_rem(group.len()).unwrap_or(0);
+            group.rotate_left(by);
+        }
+        Ok(Some(first.into_iter().chain(rest).map(|node| node.address).collect()))
+    }
+}

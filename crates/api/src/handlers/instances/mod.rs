@@ -1,0 +1,197 @@
+//! Instances: `twinkeep.v1.InstanceService`.
+
+mod describe;
+mod enable;
+mod health;
+mod terms;
+mod update;
+mod warnings;
+
+use std::sync::Arc;
+
+use twinkeep_core::access::Resource;
+use twinkeep_core::command::{Command, CreateInstance};
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::instance::{Change, Edit, Terms};
+use twinkeep_core::name::InstanceName;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _, Token};
+use twinkeep_crypto::random;
+use twinkeep_proto::v1;
+
+pub(crate) use self::health::exchange_reports;
+pub(crate) use self::terms::renewed;
+pub(crate) use self::warnings::{show_metrics, warnings};
+use crate::handlers::convert;
+use crate::handlers::hsm::Hardware;
+use crate::pipeline::change::{Changes, strange};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::reference::InstanceRef;
+use crate::ports::wire::Wire as _;
+use crate::ports::{Ports, Reached, field};
+use crate::state::{Caches, page};
+
+/// `twinkeep.v1.InstanceService`.
+pub(crate) struct Instances {
+    changes: Changes,
+    caches: Arc<Caches>,
+    hardware: Hardware,
+    ports: Ports,
+}
+
+/// Returns the instance that a request names, else the one whose endpoint was called, else the only one of the cluster.
+pub(crate) fn named_or_only<O: Operation>(
+    call: &Entered<O>,
+    text: &str,
+) -> Result<InstanceRef, CallError> {
+    if !text.is_empty() {
+        return Ok(field::parse("instance_id", text)?);
+    }
+    if let Some(instance) = call.endpoint_instance() {
+        return Ok(instance.into());
+    }
+    let kept = |instance: &InstanceRecord| !instance.is_released();
+    let two = page::read(&*call.records().control().view(), None, 2, kept, |instance| {
+        instance.id.to_string()
+    })?;
+    match two.shown.as_slice() {
+        [only] if two.next_token.is_empty() => Ok(only.id.into()),
+        _ => {
+            let way_out = "give an instance's name or id (--instance); it can be omitted only if the cluster has exactly one instance";
+            Err(Invalid::Missing { field: "instance_id", way_out }.into())
+        }
+    }
+}
+
+/// Authorizes a call that only the cluster's administrators may make. An instance's own could otherwise lift its limits.
+fn as_cluster_admin<O: Operation>(
+    call: &Entered<O>,
+    instance: &str,
+) -> Result<InstanceId, CallError> {
+    let id = call.on_instance(field::parse::<InstanceRef>("instance_id", instance)?)?.resource().id;
+    call.on_cluster()?;
+    Ok(id)
+}
+
+impl Handle<op::CreateInstance> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateInstance>,
+        request: &v1::CreateInstanceRequest,
+    ) -> Result<v1::CreateInstanceResponse, CallError> {
+        let name = field::parse::<InstanceName>("name", &request.name)?;
+        let kind = InstanceKind::required("type", request.r#type)?;
+        let when_stale = field::when_stale(request.when_stale.as_ref())?;
+        call.on_cluster()?;
+        if kind == InstanceKind::Hardware {
+            self.changes.cluster_from(ClusterVersion::HARDWARE)?;
+        }
+        let token = self.changes.token::<op::CreateInstance>(request)?;
+        let (applied, reached) = match self.changes.earlier(call, token.as_ref()).await? {
+            Some(earlier) => earlier.applied()?,
+            None => {
+                let subscription = (Some(request.expires_unix_ms), Some(request.auto_renew_months));
+                let terms = terms::changed(
+                    Terms::default(),
+                    request.specification,
+                    subscription,
+                    self.ports.clock.unix_ms(),
+                )?;
+                let new = self.new_instance(name, kind, when_stale)?;
+                let command = match request.no_enable || terms != Terms::default() {
+                    true => Change::Create { new, awaits_enable: request.no_enable, terms }.into(),
+                    false => Command::CreateInstance(Box::new(new)),
+                };
+                self.changes.propose(call, token, command).await?.applied()?
+            }
+        };
+        let Applied::Instance(instance) = applied else { return Err(strange(applied)) };
+        call.draft().tell(|about| about.instance = Some(instance.id));
+        let durability = convert::durability(reached);
+        Ok(v1::CreateInstanceResponse {
+            instance: Some(self.shown(&instance)),
+            durability,
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::ListInstances> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListInstances>,
+        request: &v1::ListInstancesRequest,
+    ) -> Result<v1::ListInstancesResponse, CallError> {
+        let size = field::page_size(request.page_size)?;
+        let after = match request.page_token.as_str() {
+            "" => None,
+            text => Some(field::parse::<InstanceId>("page_token", text)?),
+        };
+        // Each instance is authorised on its own: the list shows what its caller may see.
+        let seen = |instance: &InstanceRecord| {
+            !instance.is_released() && call.sees(Resource::Instance(instance.id))
+        };
+        let view = self.changes.control().view();
+        let token = |instance: &InstanceRecord| instance.id.to_string();
+        let page = page::read(&*view, after.as_ref(), size, seen, token)?;
+        Ok(v1::ListInstancesResponse {
+            instances: page.shown.iter().map(|instance| self.shown(instance)).collect(),
+            next_page_token: page.next_token,
+            state_index: 0,
+        })
+    }
+}
+
+impl Instances {
+    pub(crate) fn new(caches: Arc<Caches>, ports: &Ports) -> Self {
+        Self {
+            changes: Changes::new(ports),
+            caches,
+            hardware: Hardware::new(ports),
+            ports: ports.clone(),
+        }
+    }
+
+    fn shown(&self, instance: &InstanceRecord) -> v1::Instance {
+        convert::instance(instance, self.ports.clock.unix_ms())
+    }
+
+    fn latest(&self, id: InstanceId) -> Result<InstanceRecord, CallError> {
+        Ok(InstanceRecord::load(&*self.changes.control().view(), &id)?
+            .ok_or(Refusal::NoInstance(id))?)
+    }
+
+    /// Applies the edit that `edit` derives from the instance's latest record.
+    async fn edit<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        (id, token): (InstanceId, Option<Token>),
+        edit: impl Fn(&InstanceRecord) -> Result<Edit, CallError> + Send + Sync,
+    ) -> Result<(Option<v1::Instance>, Reached), CallError> {
+        let command = || {
+            let instance = self.latest(id)?;
+            Ok(Change::Edit { instance: id, edit: edit(&instance)?, expected: instance.revision }
+                .into())
+        };
+        match self.changes.propose_on_latest(call, token, command).await? {
+            (Applied::Instance(instance), reached) => Ok((Some(self.shown(&instance)), reached)),
+            (other, _) => Err(strange(other)),
+        }
+    }
+
+    fn new_instance(
+        &self,
+        name: InstanceName,
+        kind: InstanceKind,
+        when_stale: Option<WhenStale>,
+    ) -> Result<CreateInstance, CallError> {
+        let mut bytes = [0; 16];
+        random::fill(&mut bytes)?;
+        let id = InstanceId::from_bytes(bytes);
+        let sealed = self.changes.vault().seal_instance_key(&*self.changes.control().view(), id)?;
+        Ok(CreateInstance { id, name, kind, sealed, when_stale })
+    }
+}

@@ -1,0 +1,137 @@
+//! UpdateInstance, ReleaseInstance and CancelInstanceRelease.
+
+use twinkeep_core::instance::Edit;
+use twinkeep_core::lifecycle::DELETION_DAYS;
+use twinkeep_core::name::{InstanceName, VpcName};
+use twinkeep_core::network::{Network, VPCS_MAX};
+use twinkeep_core::record::InstanceRecord;
+use twinkeep_core::tag::{TAGS_MAX, TagKey};
+use twinkeep_proto::v1;
+
+use super::{Instances, as_cluster_admin};
+use crate::handlers::convert::durability;
+use crate::pipeline::change::Effect;
+use crate::pipeline::{Entered, Handle, operation as op};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::reference::InstanceRef;
+
+impl Handle<op::UpdateInstance> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::UpdateInstance>,
+        request: &v1::UpdateInstanceRequest,
+    ) -> Result<v1::UpdateInstanceResponse, CallError> {
+        let id = call
+            .on_instance(field::parse::<InstanceRef>("instance_id", &request.instance_id)?)?
+            .resource()
+            .id;
+        if !request.name.is_empty() {
+            // Names are shared by all tenants, and callers refer to instances by them.
+            call.on_cluster()?;
+        }
+        let token = self.changes.token::<op::UpdateInstance>(request)?;
+        let (instance, reached) = self
+            .edit(call, (id, token), |instance| {
+                updated(instance, &Network::current(&*self.changes.control().view())?, request)
+            })
+            .await?;
+        let Effect { effective_everywhere, pending_in } = match request.dissociate_vpcs.is_empty() {
+            true => Effect::EVERYWHERE,
+            false => self.changes.everywhere_for_all_keys(call, reached).await?,
+        };
+        Ok(v1::UpdateInstanceResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+fn updated(
+    instance: &InstanceRecord,
+    network: &Network,
+    request: &v1::UpdateInstanceRequest,
+) -> Result<Edit, CallError> {
+    let name: InstanceName = match request.name.as_str() {
+        "" => instance.name.clone(),
+        name if name.starts_with("kst-") => {
+            return Err(Invalid::Text {
+                field: "name",
+                problem: "`kst-` starts an instance's id; choose another name".to_owned(),
+            }
+            .into());
+        }
+        name => field::parse("name", name)?,
+    };
+    let mut properties = instance.settings.properties.clone();
+    for key in field::list::<TagKey>("remove_tag_keys", &request.remove_tag_keys, TAGS_MAX)? {
+        properties.tags.remove(&key);
+    }
+    properties.tags.extend(field::tags(&request.tags)?);
+    let own = instance.settings.placement.as_ref().map(|placement| &placement.vpc);
+    for vpc in field::list::<VpcName>("dissociate_vpcs", &request.dissociate_vpcs, VPCS_MAX)? {
+        if Some(&vpc) == own {
+            let problem = format!("the instance is enabled in {vpc}, which stays associated");
+            return Err(Invalid::Text { field: "dissociate_vpcs", problem }.into());
+        }
+        // A mistyped name must not look like a revocation. A VPC that exists may have been dissociated by an earlier call.
+        if !properties.more_vpcs.remove(&vpc) && !network.vpcs.contains_key(&vpc) {
+            return Err(CallError::NotFound { what: "VPC", id: vpc.to_string() });
+        }
+    }
+    let more = field::list::<VpcName>("associate_vpcs", &request.associate_vpcs, VPCS_MAX)?;
+    properties.more_vpcs.extend(more.into_iter().filter(|vpc| Some(vpc) != own));
+    properties.protected = request.deletion_protection.unwrap_or(properties.protected);
+    Ok(Edit::SetProperties(name, properties))
+}
+
+impl Handle<op::ReleaseInstance> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::ReleaseInstance>,
+        request: &v1::ReleaseInstanceRequest,
+    ) -> Result<v1::ReleaseInstanceResponse, CallError> {
+        let (id, days) =
+            (as_cluster_admin(call, &request.instance_id)?, request.pending_window_days);
+        if !DELETION_DAYS.contains(&days) {
+            return Err(Invalid::OutOfRange {
+                field: "pending_window_days",
+                number: days.into(),
+                range: "give 7 to 366",
+            }
+            .into());
+        }
+        let token = self.changes.token::<op::ReleaseInstance>(request)?;
+        let (instance, reached) =
+            self.edit(call, (id, token), |_| Ok(Edit::ScheduleRelease(days))).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::ReleaseInstanceResponse {
+            instance,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::CancelInstanceRelease> for Instances {
+    async fn handle(
+        &self,
+        call: &Entered<op::CancelInstanceRelease>,
+        request: &v1::CancelInstanceReleaseRequest,
+    ) -> Result<v1::CancelInstanceReleaseResponse, CallError> {
+        let id = as_cluster_admin(call, &request.instance_id)?;
+        let token = self.changes.token::<op::CancelInstanceRelease>(request)?;
+        let (instance, reached) = self.edit(call, (id, token), |_| Ok(Edit::CancelRelease)).await?;
+        Ok(v1::CancelInstanceReleaseResponse {
+            instance,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

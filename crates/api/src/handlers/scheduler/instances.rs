@@ -1,0 +1,122 @@
+//! Scheduled work on instances: auto-renewal and release. There are few enough of them to need no index.
+
+use std::time::Duration;
+
+use metrics::counter;
+use tokio::time::sleep;
+use twinkeep_audit::call::ATTEMPTED;
+use twinkeep_core::apply::now_ms;
+use twinkeep_core::id::RequestId;
+use twinkeep_core::instance::{Change, Edit};
+use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::record::{InstanceRecord, Record as _};
+
+use super::Scheduler;
+use crate::handlers::instances::{renewed, show_metrics};
+use crate::handlers::material::drawn;
+use crate::handlers::objects::propose;
+use crate::pipeline::Actor;
+use crate::pipeline::change::strange;
+use crate::ports::error::CallError;
+use crate::ports::metrics::SCHEDULED_TASKS_TOTAL;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+/// How long before its end date an instance is renewed automatically.
+const RENEW_BEFORE_MS: u64 = 7 * DAY_MS;
+const RENEW: &str = "renew-instance";
+const RELEASE: &str = "release-instance";
+
+impl Scheduler {
+    pub(super) async fn tend_instances(&self) {
+        let count =
+            |task, outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => task, "outcome" => outcome);
+        // Registered at zero, so that an alert sees the first failure as an increase.
+        [RENEW, RELEASE].into_iter().for_each(|task| count(task, "failed").increment(0));
+        loop {
+            // A store that fails stops the node.
+            let instances = InstanceRecord::all(&*self.ports.control.view()).unwrap_or_default();
+            drop(show_metrics(&self.caches, &instances, self.ports.clock.unix_ms()));
+            for instance in instances {
+                let (id, settings) = (instance.id, &instance.settings);
+                let (task, result) = match (settings.release, settings.terms.auto_renew_months) {
+                    (Some(_), _) if !instance.is_released() && self.leads() => {
+                        (RELEASE, self.release(instance).await)
+                    }
+                    (None, Some(months)) if self.leads() => {
+                        (RENEW, self.renew(&instance, months).await)
+                    }
+                    _ => continue,
+                };
+                match result {
+                    Ok(true) => count(task, "done").increment(1),
+                    // The next pass sees whether work is left.
+                    Ok(false)
+                    | Err(
+                        CallError::Refused(
+                            Refusal::RevisionMismatch { .. } | Refusal::Lifecycle(_),
+                        )
+                        | CallError::Control(_),
+                    ) => {}
+                    Err(error) => {
+                        tracing::warn!(instance = %id, task, %error, "scheduled work failed and will be retried");
+                        count(task, "failed").increment(1);
+                    }
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn edit_instance(
+        &self,
+        instance: &InstanceRecord,
+        edit: Edit,
+    ) -> Result<InstanceRecord, CallError> {
+        match propose(
+            &self.ports,
+            Change::Edit { instance: instance.id, edit, expected: instance.revision },
+        )
+        .await?
+        {
+            Applied::Instance(instance) => Ok(*instance),
+            other => Err(strange(other)),
+        }
+    }
+
+    /// Returns whether it was due.
+    async fn renew(&self, instance: &InstanceRecord, months: u32) -> Result<bool, CallError> {
+        let (terms, now) = (instance.settings.terms, now_ms(&*self.ports.control.view())?);
+        if terms.expires_ms.is_none_or(|at_ms| at_ms > now + RENEW_BEFORE_MS) {
+            return Ok(false);
+        }
+        self.edit_instance(instance, Edit::SetTerms(renewed(terms, months, now)?)).await?;
+        Actor::cluster(RequestId::from_bytes(drawn()?))
+            .record_instance_task(&self.ports, instance.id, "ScheduledRenewal", "OK")
+            .await?;
+        Ok(true)
+    }
+
+    /// Takes all steps that are possible now. Returns whether the release has finished.
+    async fn release(&self, mut instance: InstanceRecord) -> Result<bool, CallError> {
+        let (actor, id) = (Actor::cluster(RequestId::from_bytes(drawn()?)), instance.id);
+        let record =
+            |outcome| actor.record_instance_task(&self.ports, id, "ScheduledRelease", outcome);
+        loop {
+            let is_due = instance.is_release_due(&*self.ports.control.view())?;
+            if !is_due {
+                break;
+            }
+            if instance.settings.pending_release_ms().is_some() {
+                // First, because this node may fail before it learns the outcome.
+                record(ATTEMPTED).await?;
+            }
+            instance = self.edit_instance(&instance, Edit::ContinueRelease).await?;
+        }
+        if instance.is_released() {
+            tracing::info!(instance = %id, "an instance was released");
+            record("OK").await?;
+        }
+        Ok(instance.is_released())
+    }
+}

@@ -1,0 +1,74 @@
+//! What data nodes report to each other about once a second: health and load. None of it is replicated.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use twinkeep_core::id::NodeId;
+use twinkeep_core::name::ZoneName;
+use twinkeep_core::record::{NodeRecord, Record as _};
+use twinkeep_core::state::{Fault, Read};
+
+/// Most entries of each list in a report. Reports share a connection with heartbeats.
+pub(crate) const ENTRIES_MAX: usize = 512;
+
+/// One node's report. The witness and older software send an empty one.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Report {
+    /// Whether it serves keys.
+    #[prost(bool, tag = "1")]
+    pub(crate) is_serving: bool,
+    /// Whether it holds a freshness lease.
+    #[prost(bool, tag = "2")]
+    pub(crate) is_fresh: bool,
+    /// Ids of the instances whose HSM it reaches.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) hsms: Vec<Bytes>,
+    /// Its busiest instances among those with a QPS quota.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) demand: Vec<Demand>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Demand {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) instance: Bytes,
+    /// Operations requested per second.
+    #[prost(uint32, tag = "2")]
+    pub(crate) rate: u32,
+}
+
+/// This node among the others.
+pub(crate) struct Peers {
+    pub(crate) me: NodeId,
+    pub(crate) is_serving: AtomicBool,
+    /// Of this node and of those that respond.
+    pub(crate) reports: RwLock<HashMap<NodeId, Report>>,
+    zone: OnceLock<ZoneName>,
+}
+
+impl Peers {
+    pub(crate) fn new(me: NodeId) -> Self {
+        Self {
+            me,
+            is_serving: AtomicBool::new(false),
+            reports: RwLock::default(),
+            zone: OnceLock::new(),
+        }
+    }
+
+    /// Returns this node's zone, once its record has arrived.
+    pub(crate) fn zone<'v>(
+        &self,
+        view: impl FnOnce() -> Box<dyn Read + Send + 'v>,
+    ) -> Result<Option<&ZoneName>, Fault> {
+        if self.zone.get().is_none()
+            && let Some(node) = NodeRecord::load(&*view(), &self.me)?
+        {
+            self.zone.get_or_init(|| node.placement.zone);
+        }
+        Ok(self.zone.get())
+    }
+}

@@ -1,0 +1,207 @@
+//! Commands that manage instances and the network. Each makes all its checks before it writes.
+
+use super::{Apply, Stop, check_revision, following, needs_version, now_ms};
+use crate::hsm::{self, Connection};
+use crate::id::{InstanceId, Revision};
+use crate::instance::{
+    self, Change, Edit, KeyCount, Placement, Properties, Release, Settings, Terms,
+};
+use crate::lifecycle::{DAY_MS, DELETION_DAYS};
+use crate::name::{CallerName, InstanceName, VpcName, VswitchName};
+use crate::network::{self, Network};
+use crate::outcome::{Applied, Refusal};
+use crate::record::{
+    ClusterRecord, ClusterVersion, InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus,
+    Record, SealedRecord,
+};
+use crate::state::Write;
+use crate::tag::TAGS_MAX;
+
+impl From<instance::Refusal> for Stop {
+    fn from(refusal: instance::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn edit_network(
+        &mut self,
+        edit: network::Edit,
+        expected: Revision,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::INSTANCES)?;
+        let network = Network::current(self.state)?;
+        check_revision(network.revision, expected)?;
+        let edited = network.edited(
+            edit,
+            &network::members(self.state)?,
+            &InstanceRecord::all(self.state)?,
+        )?;
+        Network { revision: following(expected)?, ..edited }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    pub(super) fn manage_instance(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::INSTANCES)?;
+        match change {
+            Change::Create { new, awaits_enable, terms } => Ok(self.create_instance(
+                new,
+                Settings { awaits_enable, terms, ..Settings::default() },
+                actor,
+                cluster,
+            )??),
+            Change::Edit { instance, edit, expected } => {
+                self.edit_instance(instance, edit, expected)
+            }
+        }
+    }
+
+    fn edit_instance(
+        &mut self,
+        id: InstanceId,
+        edit: Edit,
+        expected: Revision,
+    ) -> Result<Applied, Stop> {
+        let mut instance = InstanceRecord::load(self.state, &id)?.ok_or(Refusal::NoInstance(id))?;
+        check_revision(instance.revision, expected)?;
+        if !matches!(edit, Edit::CancelRelease | Edit::ContinueRelease) {
+            instance.check_kept()?;
+        }
+        instance.settings.connection_revision.get_or_insert(expected);
+        instance.revision = following(expected)?;
+        let may_end_hold = edit == Edit::CancelRelease;
+        match edit {
+            Edit::Enable { vpc, vswitches, hsm } => {
+                return self.enable(instance, (&vpc, &vswitches), hsm);
+            }
+            Edit::SetTerms(terms) => self.set_terms(&mut instance, terms)?,
+            Edit::SetProperties(name, properties) => {
+                self.set_properties(&mut instance, name, properties)?
+            }
+            Edit::ScheduleRelease(_) if instance.settings.properties.protected => {
+                return Err(instance::Refusal::Protected(id).into());
+            }
+            Edit::ScheduleRelease(days) if !DELETION_DAYS.contains(&days) => {
+                return Err(Refusal::Malformed.into());
+            }
+            Edit::ScheduleRelease(days) => {
+                let now = now_ms(self.state)?.max(self.signed_ms);
+                instance.settings.release =
+                    Some(Release::Pending(now.saturating_add(u64::from(days) * DAY_MS)));
+            }
+            Edit::CancelRelease => match instance.settings.release.take() {
+                Some(Release::Pending(_)) => {}
+                Some(_) => return Err(instance::Refusal::Released(id).into()),
+                None => return Err(instance::Refusal::NotPendingRelease(id).into()),
+            },
+            Edit::ContinueRelease => self.continue_release(&mut instance)?,
+        }
+        instance.store(self.state);
+        if may_end_hold {
+            self.end_needless_hold()?;
+        }
+        Ok(Applied::Instance(Box::new(instance)))
+    }
+
+    fn enable(
+        &mut self,
+        mut instance: InstanceRecord,
+        wanted: (&VpcName, &[VswitchName; 2]),
+        hsm: Option<Box<(Connection, SealedRecord)>>,
+    ) -> Result<Applied, Stop> {
+        let network = Network::current(self.state)?;
+        let placement = Placement::plan(
+            &instance,
+            wanted,
+            &network,
+            &network::members(self.state)?,
+            &InstanceRecord::all(self.state)?,
+        )?;
+        instance.settings.properties.more_vpcs.remove(&placement.vpc);
+        instance.settings.placement = Some(placement.clone());
+        instance.settings.awaits_enable = false;
+        let illegal = hsm::Refusal::Status { instance: instance.id, status: instance.status };
+        match (instance.kind, hsm, instance.hsm.as_mut()) {
+            (InstanceKind::Software, None, _) => instance.status = InstanceStatus::Connected,
+            (InstanceKind::Software, Some(_), _) => {
+                return Err(hsm::Refusal::NotHardware(instance.id).into());
+            }
+            (InstanceKind::Hardware, Some(hsm), _) => {
+                instance.status = instance.status.on(InstanceEvent::Succeed).ok_or(illegal)?;
+                (instance.reason, instance.settings.connection_revision) = (None, None);
+                let (connection, credential) = *hsm;
+                let applied = self.plug(instance, connection, &credential)?;
+                network.store(self.state);
+                return Ok(applied);
+            }
+            (InstanceKind::Hardware, None, Some(connection))
+                if instance.status == InstanceStatus::Connected =>
+            {
+                placement.place_sites(&mut connection.access.sites)?;
+            }
+            (InstanceKind::Hardware, None, _) => return Err(illegal.into()),
+        }
+        network.store(self.state);
+        instance.store(self.state);
+        Ok(Applied::Instance(Box::new(instance)))
+    }
+
+    fn set_terms(&mut self, instance: &mut InstanceRecord, terms: Terms) -> Result<(), Stop> {
+        let check = |quota: &str, limit: Option<u32>, used: u64| match limit {
+            Some(limit) if u64::from(limit) < used => {
+                Err(instance::Refusal::BelowUsage { quota: quota.to_owned(), limit, used })
+            }
+            _ => Ok(()),
+        };
+        check("VPCs", terms.vpcs, instance.settings.associated_vpcs().count() as u64)?;
+        if terms.keys.is_some() {
+            let count = KeyCount::of(self.state, instance.id)?;
+            check("keys", terms.keys, count.keys)?;
+            count.store(self.state);
+        }
+        instance.settings.terms = terms;
+        Ok(())
+    }
+
+    fn set_properties(
+        &mut self,
+        instance: &mut InstanceRecord,
+        name: InstanceName,
+        properties: Properties,
+    ) -> Result<(), Stop> {
+        if name != instance.name
+            && let Some(other) =
+                InstanceRecord::all(self.state)?.into_iter().find(|other| other.name == name)
+        {
+            return Err(Refusal::InstanceExists { id: other.id, name }.into());
+        }
+        let limit =
+            |what: &str, max| Err(Refusal::LimitReached { what: what.to_owned(), max }.into());
+        if properties.tags.len() > TAGS_MAX {
+            return limit("tags on an instance", TAGS_MAX as u64);
+        }
+        if !properties.more_vpcs.is_empty() && instance.settings.placement.is_none() {
+            return Err(instance::Refusal::NotEnabled(instance.id).into());
+        }
+        let network = Network::current(self.state)?;
+        if let Some(unknown) =
+            properties.more_vpcs.iter().find(|vpc| !network.vpcs.contains_key(vpc))
+        {
+            return Err(Refusal::from(network::Refusal::no_vpc(unknown)).into());
+        }
+        (instance.name, instance.settings.properties) = (name, properties);
+        match instance.settings.terms.vpcs.map(u64::from) {
+            Some(max) if instance.settings.associated_vpcs().count() as u64 > max => limit(
+                "VPCs for this instance; an admin can raise the quota with `twinkeep instance upgrade --vpcs`",
+                max,
+            ),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Releases an instance in steps, so that one with many keys does not stall the log.
+
+use super::{Apply, Stop, now_ms};
+use crate::instance::{KeyCount, Release, Settings};
+use crate::key::KeyState;
+use crate::lifecycle::{self, OpenImport, keys_of};
+use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
+use crate::state::{Fault, Write};
+
+/// Most keys of one step.
+const STEP_KEYS: usize = 256;
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn continue_release(&mut self, instance: &mut InstanceRecord) -> Result<(), Stop> {
+        if !instance.is_release_due(self.state)? {
+            return Err(lifecycle::Refusal::NotDue.into());
+        }
+        let mut done = match instance.settings.release {
+            Some(Release::Running(after)) => after,
+            _ => None,
+        };
+        let keys = keys_of(self.state, instance.id, done, STEP_KEYS)?;
+        if keys.is_empty() {
+            return Ok(self.finish_release(instance)?);
+        }
+        let mut waits_for_hsm = false;
+        for id in keys {
+            let before = KeyRecord::load(self.state, &id)?
+                .ok_or_else(|| Fault::new(format!("{id} has no record")))?;
+            let mut key = before.clone();
+            if key.state != KeyState::Destroyed {
+                self.destroy(&mut key)?;
+            }
+            // Without a credential, nobody can remove them. They stay in the HSM.
+            key.lifecycle.hsm_objects_left &= instance.status == InstanceStatus::Connected;
+            if key != before {
+                self.touch(&mut key)?;
+                self.save_key(&key)?;
+            }
+            waits_for_hsm |= key.lifecycle.hsm_objects_left;
+            if !waits_for_hsm {
+                done = Some(id);
+            }
+        }
+        instance.settings.release = Some(Release::Running(done));
+        Ok(())
+    }
+
+    fn finish_release(&mut self, instance: &mut InstanceRecord) -> Result<(), Fault> {
+        for import in
+            OpenImport::list(self.state, &OpenImport::prefix(instance.id), &[], usize::MAX)?
+        {
+            self.state.delete(OpenImport::TABLE, &import.own_row());
+        }
+        self.state
+            .delete(crate::record::SealedRecord::TABLE, &super::hsm::credential_row(instance.id));
+        KeyCount { instance: instance.id, keys: 0 }.store(self.state);
+        instance.name = instance
+            .id
+            .to_string()
+            .parse()
+            .map_err(|_| Fault::new("an instance's id is not a valid name"))?;
+        (instance.status, instance.hsm, instance.reason) =
+            (InstanceStatus::Disconnected, None, None);
+        instance.settings =
+            Settings { release: Some(Release::Done(now_ms(self.state)?)), ..Settings::default() };
+        Ok(())
+    }
+}

@@ -1,0 +1,257 @@
+//! The region, VPCs and vSwitches. Needs cluster version 10.
+//!
+//! A caller's VPC is identified by its source address, so no two VPCs overlap. Those that nodes name exist automatically.
+
+mod edit;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use ipnet::IpNet;
+
+pub use self::edit::{Edit, Refusal};
+use crate::id::Revision;
+use crate::name::{RegionName, VpcName, VswitchName, ZoneName};
+use crate::record::{InstanceRecord, NodeRecord, Record};
+use crate::state::{Fault, Read, Table};
+use crate::topology::{Placement, Standing};
+
+/// Most VPCs of a cluster.
+pub const VPCS_MAX: usize = 256;
+/// Most CIDRs of a VPC.
+pub const CIDRS_MAX: usize = 32;
+/// Most vSwitches of a cluster.
+pub const VSWITCHES_MAX: usize = 1024;
+
+/// An address range without host bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Cidr(#[cbor(n(0), with = "crate::topology::text")] IpNet);
+
+impl Cidr {
+    /// Tells whether the range has an address.
+    #[must_use]
+    pub fn contains(self, address: IpAddr) -> bool {
+        self.0.contains(&address.to_canonical())
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        self.0.contains(&other.0) || other.0.contains(&self.0)
+    }
+
+    /// Returns the free host addresses, highest first.
+    pub fn free(self, taken: &BTreeSet<IpAddr>) -> impl Iterator<Item = IpAddr> {
+        self.0.hosts().rev().filter(|address| !taken.contains(address))
+    }
+
+    /// Counts the free host addresses, up to `u64::MAX`.
+    #[must_use]
+    pub fn free_count(self, taken: &BTreeSet<IpAddr>) -> u64 {
+        let number = |address| match address {
+            IpAddr::V4(address) => u128::from(address.to_bits()),
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        let Some((first, last)) = self.0.hosts().next().zip(self.0.hosts().next_back()) else {
+            return 0;
+        };
+        let hosts = (number(last) - number(first)).saturating_add(1);
+        u64::try_from(hosts - taken.range(first..=last).count() as u128).unwrap_or(u64::MAX)
+    }
+}
+
+impl FromStr for Cidr {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let net: IpNet =
+            text.trim().parse().map_err(|_| "write a CIDR such as 10.1.0.0/16 or fd00:1::/64")?;
+        if net != net.trunc() {
+            return Err(format!("{net} has host bits set; write {}", net.trunc()));
+        }
+        if net.addr() != net.addr().to_canonical() {
+            return Err("write an IPv4 range in IPv4 notation".to_owned());
+        }
+        Ok(Self(net))
+    }
+}
+
+impl fmt::Display for Cidr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// An address range in one zone.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Vswitch {
+    /// Its zone.
+    #[n(0)]
+    pub zone: ZoneName,
+    /// Its range.
+    #[n(1)]
+    pub cidr: Cidr,
+}
+
+impl From<&Placement> for Vswitch {
+    fn from(node: &Placement) -> Self {
+        Self { zone: node.zone.clone(), cidr: Cidr(node.cidr.trunc()) }
+    }
+}
+
+/// A named set of address ranges.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Vpc {
+    /// Its own ranges.
+    #[n(0)]
+    pub cidrs: Vec<Cidr>,
+    /// Its vSwitches. Their ranges belong to it too.
+    #[n(1)]
+    pub vswitches: BTreeMap<VswitchName, Vswitch>,
+}
+
+impl Vpc {
+    fn ranges(&self) -> impl Iterator<Item = Cidr> {
+        self.cidrs.iter().copied().chain(self.vswitches.values().map(|vswitch| vswitch.cidr))
+    }
+}
+
+/// The whole network. Row of the cluster table: `network`. It is stored before the first instance is enabled.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Network {
+    /// The region, once it is named.
+    #[n(0)]
+    pub region: Option<RegionName>,
+    /// The VPCs.
+    #[n(1)]
+    pub vpcs: BTreeMap<VpcName, Vpc>,
+    /// Counts the edits.
+    #[n(2)]
+    pub revision: Revision,
+}
+
+impl Network {
+    /// Reads the network, including what only the nodes' records name so far.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn current(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
+        let empty = || Self { region: None, vpcs: BTreeMap::new(), revision: Revision::FIRST };
+        let mut network = Self::load(state, &())?.unwrap_or_else(empty);
+        for node in members(state)? {
+            network.add_node(&node.placement);
+        }
+        Ok(network)
+    }
+
+    pub(crate) fn add_node(&mut self, node: &Placement) {
+        if self.vswitch(&node.vswitch).is_none() {
+            self.vpcs
+                .entry(node.vpc.clone())
+                .or_default()
+                .vswitches
+                .insert(node.vswitch.clone(), node.into());
+        }
+    }
+
+    /// Returns the region's name.
+    #[must_use]
+    pub fn region(&self) -> &str {
+        self.region.as_ref().map_or("local", RegionName::as_str)
+    }
+
+    fn vswitches(&self) -> impl Iterator<Item = (&VswitchName, &Vswitch)> {
+        self.vpcs.values().flat_map(|vpc| &vpc.vswitches)
+    }
+
+    /// Finds a vSwitch and its VPC.
+    #[must_use]
+    pub fn vswitch(&self, name: &VswitchName) -> Option<(&VpcName, &Vswitch)> {
+        self.vpcs.iter().find_map(|(vpc_name, vpc)| Some((vpc_name, vpc.vswitches.get(name)?)))
+    }
+
+    /// Tells whether an address is in any of these VPCs.
+    pub fn covers<'a>(&self, vpcs: impl IntoIterator<Item = &'a VpcName>, address: IpAddr) -> bool {
+        vpcs.into_iter()
+            .filter_map(|name| self.vpcs.get(name))
+            .flat_map(Vpc::ranges)
+            .any(|cidr| cidr.contains(address))
+    }
+
+    /// Returns the zone of an address in a vSwitch.
+    #[must_use]
+    pub fn zone_of(&self, address: IpAddr) -> Option<&ZoneName> {
+        self.vswitches()
+            .find(|(_, vswitch)| vswitch.cidr.contains(address))
+            .map(|(_, vswitch)| &vswitch.zone)
+    }
+}
+
+impl Record for Network {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"network".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// Reads the nodes that are not removed.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn members(state: &(impl Read + ?Sized)) -> Result<Vec<NodeRecord>, Fault> {
+    let mut nodes = NodeRecord::all(state)?;
+    nodes.retain(|node| node.standing != Standing::Removed);
+    Ok(nodes)
+}
+
+/// Returns the addresses that these nodes and instances have.
+pub fn taken<'a>(
+    nodes: &[NodeRecord],
+    instances: impl IntoIterator<Item = &'a InstanceRecord>,
+) -> BTreeSet<IpAddr> {
+    let of_nodes = nodes
+        .iter()
+        .flat_map(|node| [node.placement.client_address.ip(), node.placement.peer_address.ip()]);
+    of_nodes.chain(instances.into_iter().flat_map(InstanceRecord::addresses)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn free_addresses_are_counted_as_they_are_handed_out() {
+        let taken = ["10.0.0.0", "10.0.0.1", "10.0.0.200", "10.0.1.1", "fd00::1"]
+            .map(|text| text.parse().unwrap())
+            .into();
+        for text in [
+            "10.0.0.0/24",
+            "10.0.0.0/30",
+            "10.0.0.0/31",
+            "10.0.0.1/32",
+            "10.0.0.9/32",
+            "fd00::/120",
+        ] {
+            let cidr: Cidr = text.parse().unwrap();
+            assert_eq!(cidr.free_count(&taken), cidr.free(&taken).count() as u64, "{text}");
+        }
+        assert_eq!("::/0".parse::<Cidr>().unwrap().free_count(&taken), u64::MAX);
+    }
+
+    #[test]
+    fn cidr_has_one_spelling_and_contains_mapped_addresses() {
+        assert!("10.0.0.5/24".parse::<Cidr>().unwrap_err().ends_with("write 10.0.0.0/24"));
+        for bad in ["", "10.0.0.0", "10.0.0.0/33", "::ffff:10.0.0.0/120"] {
+            assert!(bad.parse::<Cidr>().is_err(), "{bad}");
+        }
+        assert!(
+            " 10.0.0.0/24 ".parse::<Cidr>().unwrap().contains("::ffff:10.0.0.7".parse().unwrap())
+        );
+    }
+}

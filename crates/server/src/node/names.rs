@@ -1,0 +1,103 @@
+//! The private names of instances: their DNS server, and their certificates.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use twinkeep_api::Operations;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::instance::endpoint;
+use twinkeep_dns::{Listeners, Zone};
+use twinkeep_pki::authority::Hosts;
+use twinkeep_pki::sni::InstanceCertificates;
+use twinkeep_pki::{Credential, PrivateKey};
+
+use super::assembly::Assembly;
+use crate::config::Config;
+
+/// How long an instance's certificate is valid. It is replaced after half of that.
+const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Starts the DNS server, if one is configured.
+pub(super) async fn serve_dns(
+    config: &Config,
+    domain: &str,
+    operations: Arc<Operations>,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let Some(address) = config.dns.address else { return Ok(()) };
+    let resolver = move |instance, asker, turn| {
+        operations.resolve(instance, asker, turn).unwrap_or(Some(Vec::new()))
+    };
+    let zone = Zone::new(domain, Box::new(resolver))
+        .context("the cluster's domain is not a DNS name; remove dns.address")?;
+    let listeners = Listeners::bind(address)
+        .await
+        .with_context(|| format!("cannot listen on dns.address {address}"))?;
+    tracing::info!(%address, zone = endpoint::zone(domain), "serving DNS");
+    tokio::spawn(listeners.serve(zone, stop));
+    Ok(())
+}
+
+/// Issues each instance's certificate when it is first asked for, and keeps it in memory.
+pub(super) struct Certificates {
+    pub(super) assembly: Arc<Assembly>,
+    pub(super) operations: Arc<Operations>,
+    pub(super) domain: String,
+    /// Of all these certificates. It lasts as long as the process.
+    pub(super) key: PrivateKey,
+    pub(super) issued: Mutex<HashMap<InstanceId, Arc<Credential>>>,
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
+    }
+}
+
+impl Certificates {
+    fn issue(&self, instance: InstanceId, now_unix: u64) -> anyhow::Result<Credential> {
+        let Assembly { issuer, state, me, .. } = &*self.assembly;
+        let authority = issuer.endpoints(&state.latest())?;
+        let hosts =
+            Hosts { dns: vec![endpoint::name(instance, &self.domain)], addresses: Vec::new() };
+        let validity = issuer.validity(LIFETIME).until(authority.not_after_unix());
+        let certificate = authority.issue_endpoint(
+            &self.key.public_key(),
+            me.node,
+            me.incarnation,
+            &hosts,
+            validity,
+        )?;
+        Ok(Credential::new(vec![certificate], &self.key, now_unix)?)
+    }
+}
+
+impl InstanceCertificates for Certificates {
+    fn of(&self, instance: InstanceId) -> Option<Arc<Credential>> {
+        let mut issued = self.issued.lock();
+        if !self.operations.has_endpoint(instance) {
+            issued.remove(&instance);
+            return None;
+        }
+        let now_unix = self.assembly.clock.unix_ms() / 1000;
+        let is_young = |credential: &Arc<Credential>| {
+            let from = credential.facts().not_before_unix;
+            (from..from + LIFETIME.as_secs() / 2).contains(&now_unix)
+        };
+        // A sealed node cannot issue one, and goes on with what it has.
+        if !issued.get(&instance).is_some_and(is_young) {
+            match self.issue(instance, now_unix) {
+                Ok(credential) => drop(issued.insert(instance, Arc::new(credential))),
+                Err(error) => {
+                    tracing::debug!(%instance, error = format!("{error:#}"), "no certificate was issued for an instance")
+                }
+            }
+        }
+        issued.get(&instance).cloned()
+    }
+}
