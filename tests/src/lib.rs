@@ -2,6 +2,7 @@
 //! test's own, on free ports. Two copies of the tests run side by side without meeting.
 
 pub mod clocks;
+mod isolation;
 pub mod network;
 mod process;
 mod programs;
@@ -24,6 +25,7 @@ use twinkeep_client::{Builder, Client, v1};
 use twinkeep_pki::text::from_toml;
 use twinkeep_pki::{Connector, pem, tls};
 
+pub use isolation::in_private_network;
 pub use process::Process;
 pub use programs::program;
 pub use shell::{Ran, eventually, faketime};
@@ -59,6 +61,9 @@ pub struct Node {
     /// Where it serves the JSON API. The witness has none.
     #[serde(default)]
     pub https_address: Option<SocketAddr>,
+    /// Where it serves DNS.
+    #[serde(default)]
+    pub dns_address: Option<SocketAddr>,
 }
 
 #[derive(Deserialize)]
@@ -150,9 +155,10 @@ impl Cluster {
     fn hold_ports(&mut self) {
         let Some(node) = self.nodes.first() else { return };
         let addresses = [node.client_address, node.peer_address, node.metrics_address];
+        let addresses = addresses.into_iter().chain(node.https_address).chain(node.dns_address);
         // In a network of its own there is nobody else, and this address may not be there.
         let hold = |address: SocketAddr| TcpListener::bind((HOLD, address.port())).ok();
-        self.held = addresses.into_iter().filter_map(hold).collect();
+        self.held = addresses.filter_map(hold).collect();
     }
 
     /// Returns a path in the cluster's folder.

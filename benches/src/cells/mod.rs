@@ -6,6 +6,7 @@ mod fairness;
 mod footprint;
 mod front_ends;
 mod hotpath;
+mod instances;
 mod library;
 mod overload;
 mod peers;
@@ -52,6 +53,7 @@ cells! {
     "createkey" "CreateKey on five nodes beside etcd's put on three" control::run;
     "overload" "three times the capacity, in an open loop" overload::run;
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
+    "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster" instances::run;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
 }

@@ -52,6 +52,14 @@ async fn material_expires_on_an_idle_cluster_and_only_the_same_material_restores
     cluster.start_all()?;
     ensure!(eventually(|| cluster.succeeds("twinkeep crypto decrypt old"))? == "kept\n");
 
+    let expiry = "--output json | jq -e .key.material_expires";
+    let set = cluster.succeeds(&format!(
+        "twinkeep key import material --into alias/byok --expires 90d {expiry}"
+    ))?;
+    ensure!(
+        cluster.succeeds(&format!("twinkeep key import material --into alias/byok {expiry}"))?
+            == set
+    );
     // Generating the wrapping key can take longer than the material lasts, which is refused.
     eventually(|| {
         cluster.succeeds("twinkeep key import material --into alias/byok --expires 10s")
@@ -64,7 +72,8 @@ fn data_keys(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kill(cluster.zone("a"))?;
     eventually(|| cluster.succeeds("twinkeep alias create alias/main --key $KEY"))?;
     cluster.succeeds(
-        "openssl genrsa -out recipient.key 2048
+        "echo kept | twinkeep encrypt --key alias/main | twinkeep decrypt --key alias/main | grep kept
+         openssl genrsa -out recipient.key 2048
          openssl pkey -in recipient.key -pubout -out recipient.pem
          unwrap() {
              openssl pkeyutl -decrypt -inkey recipient.key -pkeyopt rsa_padding_mode:oaep -pkeyopt rsa_oaep_md:$1 -in $2

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use anyhow::{Context as _, ensure};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
-use twinkeep_tests::{Cluster, eventually};
+use twinkeep_tests::{Cluster, eventually, in_private_network};
 
 const PAGE: &str = include_str!("../../../docs/json-api.md");
 const CURL: &str = "curl --silent --show-error --noproxy '*' --cacert callers/endpoint-root.pem";
@@ -26,10 +26,13 @@ fn curl(cluster: &Cluster, options: &str, path: &str) -> anyhow::Result<(u16, St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documented_commands_work_and_are_audited() -> anyhow::Result<()> {
+    if !in_private_network(&["curl"])? {
+        return Ok(());
+    }
     let cluster = Cluster::start().await?;
     let script = PAGE.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());
     let script =
-        script.context("no example")?.replace("https://127.0.1.11:7103", &url(&cluster, "a1")?);
+        script.context("no example")?.replace("https://127.0.1.1:7103", &url(&cluster, "a1")?);
     let printed = cluster.succeeds(&format!("export no_proxy='*'; ln -s . .dev\n{script}"))?;
     ensure!(printed.ends_with("\nhello\nready\n"), "{printed}");
 
@@ -48,6 +51,9 @@ async fn documented_commands_work_and_are_audited() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_requests_are_explained_and_a_sealed_node_is_not_ready() -> anyhow::Result<()> {
+    if !in_private_network(&["curl"])? {
+        return Ok(());
+    }
     let cluster = Cluster::start().await?;
     cluster.succeeds("head -c 2097153 /dev/zero | tr '\\0' ' ' >large")?;
     for version in ["--http1.1", "--http2"] {
@@ -106,6 +112,9 @@ async fn bad_requests_are_explained_and_a_sealed_node_is_not_ready() -> anyhow::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn supplied_certificate_is_served_and_reloaded() -> anyhow::Result<()> {
+    if !in_private_network(&["curl"])? {
+        return Ok(());
+    }
     let cluster = Cluster::start().await?;
     let b2 = cluster.node("b2")?;
     let issue = |name: &str| {

@@ -144,6 +144,8 @@ impl Furnished {
         std::fs::write(approvals, approved)?;
         // Ids count: five nodes begin, `cluster admit` gives one to the node of the order, and `dev add-node` one
         // to each node that it adds.
+        self.put("cidr-json", "10.1.0.0/24");
+        self.put("cidr-yaml", "10.2.0.0/24");
         self.put("learner-json", "7");
         self.put("learner-yaml", "8");
         for (name, key) in
