@@ -50,7 +50,7 @@ async fn connections_cannot_take_the_files_that_storage_needs() -> anyhow::Resul
 
     cluster.restart_after(b2, "ulimit -n 1024")?;
     until_serving(&cluster, b2)?;
-    until_logged(&cluster, b2, "allowed=512")?;
+    until_logged(&cluster, b2, "allowed=384")?;
     let mut held = Vec::new();
     for _ in 0..1000 {
         // The node leaves connections over its limit in the listen queue, or closes them.
@@ -58,7 +58,7 @@ async fn connections_cannot_take_the_files_that_storage_needs() -> anyhow::Resul
         let Ok(Ok(channel)) = channel else { break };
         held.push(channel);
     }
-    ensure!((400..=512).contains(&held.len()), "{} connections", held.len());
+    ensure!((300..=384).contains(&held.len()), "{} connections", held.len());
     let waiting: Vec<_> =
         (0..100).filter_map(|_| TcpStream::connect(b2.client_address).ok()).collect();
     let client = cluster.client_at("app", cluster.node("a1")?)?;

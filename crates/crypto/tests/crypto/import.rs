@@ -133,7 +133,7 @@ async fn public_half_of_another_key_is_refused() {
     let other = ec_pkcs8(&lc::ECDSA_P256_SHA256_ASN1_SIGNING);
     let point_at = mixed.len() - 64;
     mixed[point_at..].copy_from_slice(&other[point_at..]);
-    assert!(problem(import(KeySpec::EcP256, KeyUsage::SignVerify, &mixed).await).contains("sound"));
+    assert!(problem(import(KeySpec::EcP256, KeyUsage::SignVerify, &mixed).await).contains("valid"));
 
     let one = Ed25519KeyPair::generate().unwrap().to_pkcs8().unwrap();
     let other = Ed25519KeyPair::generate().unwrap().to_pkcs8().unwrap();
@@ -141,7 +141,7 @@ async fn public_half_of_another_key_is_refused() {
     let point_at = mixed.len() - 32;
     mixed[point_at..].copy_from_slice(&other.as_ref()[point_at..]);
     assert!(
-        problem(import(KeySpec::Ed25519, KeyUsage::SignVerify, &mixed).await).contains("sound")
+        problem(import(KeySpec::Ed25519, KeyUsage::SignVerify, &mixed).await).contains("valid")
     );
 }
 
@@ -153,7 +153,7 @@ async fn rsa_numbers_that_do_not_fit_each_other_are_refused() {
         let mut damaged = sound.clone();
         damaged[at] ^= 4;
         let refused = import(KeySpec::Rsa2048, KeyUsage::SignVerify, &damaged).await;
-        assert!(problem(refused).contains("sound"), "byte {at}");
+        assert!(problem(refused).contains("valid"), "byte {at}");
     }
 }
 

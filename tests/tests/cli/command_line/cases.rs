@@ -81,7 +81,7 @@ pub(crate) const CASES: &[Case] = &[
     one("key untag", "{key} team").refuses("{key}", 2, "TAG_KEY"),
     // It needs an imported key: cluster/import.rs.
     other("key delete-material").refuses("{key}", 2, "--yes"),
-    one("alias create", "alias/{n} --key {key}").refuses("billing --key {key}", 2, "`alias/`"),
+    one("alias create", "alias/{n} --key {key}").refuses("billing --key {key}", 2, "alias/NAME"),
     one("alias update", "alias/{n} --key {spare-key}").refuses("alias/none --key {key}", 4, "alias/none"),
     one("alias list", "--key {spare-key}").refuses("--key {no-key}", 4, KEYS),
     one("alias delete", "alias/{n}").refuses("alias/none", 4, "alias/none"),
