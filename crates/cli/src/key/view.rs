@@ -96,7 +96,8 @@ impl KeyView {
             revision: key.revision,
             primary_version: key.primary_version.as_ref().map(VersionView::of),
             algorithms: key.algorithms.iter().map(|&number| v1::Algorithm::name(number)).collect(),
-            when_stale: stale::words(key.when_stale.as_ref(), "instance default"),
+            // Programs compare this value in JSON output.
+            when_stale: stale::words(key.when_stale.as_ref(), "as its instance says"),
             aliases: key.aliases.clone(),
             tags: key.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             rotation_period_days: Some(key.rotation_period_days).filter(|days| *days != 0),
