@@ -210,9 +210,9 @@ groups:
           severity: critical
         annotations:
           summary: 'An instance uses at least 90 % of its {{ $labels.quota }} quota'
-          runbook_url: docs/runbook.md#quota-high
+          runbook_url: docs/runbook.md#quota-nearly-exhausted
       - alert: TwinkeepInstanceExpires
-        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 30 * 86400
+        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 2592000
         for: 5m
         labels:
           severity: warning
@@ -220,10 +220,10 @@ groups:
           summary: 'An instance expires within 30 days'
           runbook_url: docs/runbook.md#instance-expires
       - alert: TwinkeepInstanceExpiresSoon
-        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 3 * 86400
+        expr: min(twinkeep_api_instance_expiry_min_seconds{job="twinkeep"}) < 259200
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: 'An instance expires within 3 days, or has expired'
-          runbook_url: docs/runbook.md#instance-expires
+          runbook_url: docs/runbook.md#instance-expires-soon

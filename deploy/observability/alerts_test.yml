@@ -255,7 +255,7 @@ tests:
         alertname: TwinkeepQuotaNearlyExhausted
         exp_alerts:
           - exp_labels: { quota: keys, severity: critical }
-            exp_annotations: { summary: 'An instance uses at least 90 % of its keys quota', runbook_url: docs/runbook.md#quota-high }
+            exp_annotations: { summary: 'An instance uses at least 90 % of its keys quota', runbook_url: docs/runbook.md#quota-nearly-exhausted }
       - eval_time: 10m
         alertname: TwinkeepInstanceExpires
         exp_alerts:
@@ -265,4 +265,4 @@ tests:
         alertname: TwinkeepInstanceExpiresSoon
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires }
+            exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires-soon }

@@ -48,6 +48,8 @@ impl Zone {
     /// When the domain is not a DNS name.
     pub fn new(domain: &str, resolver: Resolver) -> Result<Self, ProtoError> {
         let origin = Name::from_ascii(format!("{}.", endpoint::zone(domain)))?;
+        metrics::counter!(crate::RESPONSES_TOTAL, "code" => ResponseCode::NoError.to_str())
+            .increment(0);
         // There are no secondaries, so the serial and their timers mean nothing.
         let soa = SOA::new(
             origin.clone(),
