@@ -34,7 +34,7 @@ pub(crate) enum Vpc {
     List,
     /// Add CIDRs to a VPC. Its instances then accept calls from them.
     AddCidr(Ranges),
-    /// Remove CIDRs from a VPC. Its vSwitches stay part of it.
+    /// Remove CIDRs from a VPC. The vSwitches of nodes stay part of it.
     RemoveCidr(Ranges),
     /// Delete a VPC that has no vSwitches and no instances.
     Delete {

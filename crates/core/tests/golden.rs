@@ -575,8 +575,11 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
     };
     let edits = [
         Edit::Enable {
-            vpc: name("v"),
-            vswitches: [name("a"), name("b")],
+            wanted: instance::Wanted {
+                vpc: name("v"),
+                vswitches: [name("a"), name("b")],
+                may_move: true,
+            },
             hsm: Some(Box::new((connection(), sealed()))),
         },
         Edit::SetTerms(terms),

@@ -271,3 +271,31 @@ async fn instances_of_an_older_cluster_serve_unchanged_and_can_then_be_managed()
     ensure!(agent().await? == before, "managing the instance made nodes log in again");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn enabled_instance_serves_after_a_restore_into_another_vpc() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.succeeds(&format!(
+        "echo kept | twinkeep crypto encrypt --key $KEY -o old
+         {ADMIN} instance enable main {PLACE}
+         {ADMIN} network vpc remove-cidr vpc-dev --cidr 127.0.0.0/16
+         twinkeep cluster snapshot save saved"
+    ))?;
+    cluster.kill(cluster.nodes())?;
+    // The new site has the callers' address in its vSwitch, and another name for everything.
+    let site = format!("127.0.0.9:{}", cluster.node("a1")?.client_address.port());
+    cluster.succeeds(
+        r#"rm -r */data
+           sed -i 's/vpc-dev/vpc-dr/; s/vsw-a/vsw-dr/; s/^zone = .*/zone = "dr"/; s/127.0.1.0/127.0.0.0/; s/127.0.1.1:/127.0.0.9:/' a1/twinkeepd.toml
+           twinkeep cluster snapshot restore saved --bundle callers/recovery-bundle --identity operator-1.age \
+               --identity operator-2.age --config a1/twinkeepd.toml"#,
+    )?;
+    cluster.restart_after(cluster.node("a1")?, "")?;
+    let decrypt = format!("twinkeep --endpoint {site} crypto decrypt old");
+    eventually(|| cluster.fails(&decrypt, 3, "NETWORK_DENIED"))?;
+    eventually(|| {
+        cluster.succeeds(&format!("{ADMIN} --endpoint {site} instance associate-vpc main vpc-dr"))
+    })?;
+    ensure!(cluster.succeeds(&decrypt)? == "kept\n");
+    Ok(())
+}

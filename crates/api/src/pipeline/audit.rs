@@ -227,7 +227,10 @@ impl PendingRecord {
         let denied = matches!(
             error,
             Some(
-                CallError::Unauthenticated(_) | CallError::Denied(_) | CallError::OutsideVpc { .. }
+                CallError::Unauthenticated(_)
+                    | CallError::Denied(_)
+                    | CallError::OutsideVpc { .. }
+                    | CallError::InstanceEndpoint
             )
         );
         let decision = if denied || !admitted { Decision::Deny } else { Decision::Allow };

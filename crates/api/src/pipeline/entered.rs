@@ -199,7 +199,12 @@ impl<O: Operation> Entered<O> {
     }
 
     fn require(&self, resource: Resource) -> Result<(), CallError> {
-        if self.sees(resource) { Ok(()) } else { Err(CallError::Denied(O::PERMISSION)) }
+        match self.endpoint_instance() {
+            _ if self.sees(resource) => Ok(()),
+            // Only about the cluster: any other answer would tell a missing key from another tenant's.
+            Some(_) if matches!(resource, Resource::Cluster) => Err(CallError::InstanceEndpoint),
+            _ => Err(CallError::Denied(O::PERMISSION)),
+        }
     }
 
     fn missing(&self, what: &'static str, id: String, sees_all: Permission) -> CallError {

@@ -77,6 +77,11 @@ pub enum CallError {
     /// The caller may use aliases of this name in several instances.
     #[error("{0} exists in several instances; write INSTANCE/{0}")]
     AmbiguousAlias(AliasName),
+    /// A call about the whole cluster came by an instance's name.
+    #[error(
+        "an instance's endpoint reaches only that instance; for this call, connect to a node's own name or address"
+    )]
+    InstanceEndpoint,
     /// The instance's end date has passed.
     #[error(
         "instance {0} has expired and keeps all its keys; an admin can renew it with `twinkeep instance renew {0} --months N`"

@@ -83,7 +83,7 @@ impl Coded for CallError {
     fn reason(&self) -> R {
         match self {
             Self::Unauthenticated(error) => error.reason(),
-            Self::Denied(_) => R::PermissionDenied,
+            Self::Denied(_) | Self::InstanceEndpoint => R::PermissionDenied,
             Self::Invalid(_) => R::InvalidField,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
@@ -229,10 +229,9 @@ impl Coded for twinkeep_core::network::Refusal {
         match self {
             Self::Missing(_) => R::NotFound,
             Self::Exists(_) => R::AlreadyExists,
-            Self::Overlaps(..)
-            | Self::OutsideVpc(..)
-            | Self::InUse(..)
-            | Self::Elsewhere { .. } => R::NetworkConflict,
+            Self::Overlaps(..) | Self::OutsideVpc(..) | Self::InUse(..) | Self::OtherVpc(..) => {
+                R::NetworkConflict
+            }
         }
     }
 }

@@ -65,16 +65,18 @@ async fn network_refuses_overlaps_and_the_deletion_of_what_is_in_use() {
         "INSTANCE_STATE" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "b2"]) });
         "NETWORK_CONFLICT" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b" });
         "NETWORK_CONFLICT" network.delete_vpc(DeleteVpcRequest { vpc: "v" });
+        "NETWORK_CONFLICT" network.update_vpc(UpdateVpcRequest { vpc: "v", remove_cidrs: texts(["10.0.0.0/8"]) });
+        "OK" network.update_vpc(UpdateVpcRequest { vpc: "v", remove_cidrs: texts(["10.0.0.0/8"]), add_cidrs: texts(["10.0.0.0/16"]) });
+        "INVALID_FIELD" instances.create_instance(CreateInstanceRequest { name: MAIN.to_string(), r#type: v1::InstanceType::Software });
         "OK" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b2" });
         "OK" instances.upgrade_instance(UpgradeInstanceRequest { instance_id: "main", specification: v1::InstanceSpecification { vpcs: Some(1), ..Default::default() } });
         "QUOTA_EXCEEDED" instances.update_instance(UpdateInstanceRequest { instance_id: "main", associate_vpcs: texts(["vpc-1"]) });
         "INVALID_FIELD" instances.update_instance(UpdateInstanceRequest { instance_id: "main", dissociate_vpcs: texts(["v"]) });
         "ALREADY_EXISTS" instances.update_instance(UpdateInstanceRequest { instance_id: "main", name: "other" });
     }
-    // A zone that was replaced lets the instance move.
     put_node(&node, 2, "zone-c");
     steps! {
-        "OK" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "c"]) });
+        "OK" instances.enable_instance(EnableInstanceRequest { instance_id: "main", vpc: "v", vswitches: texts(["a", "c"]), allow_move: true });
         "OK" network.delete_vswitch(DeleteVswitchRequest { vswitch: "b" });
     }
 }

@@ -84,6 +84,8 @@ impl Status {
                 .await;
         let endpoints: Vec<_> = asked.into_iter().flatten().collect();
         let shown_as = match instance.status() {
+            _ if instance.state() == v1::InstanceState::Expired => "Expired",
+            _ if instance.state() == v1::InstanceState::PendingRelease => "Pending release",
             v1::InstanceStatus::Connected if endpoints.iter().any(|one| one.serving) => "Enabled",
             v1::InstanceStatus::Connected => "Degraded",
             v1::InstanceStatus::Uninitialized | v1::InstanceStatus::Connecting => "Creating",

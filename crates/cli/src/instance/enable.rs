@@ -23,6 +23,9 @@ pub(crate) struct Enable {
     /// A vSwitch of that VPC, once for each of the two zones. Each needs one free address, or four for a hardware instance.
     #[arg(long = "vswitch", value_name = "VSWITCH", required = true)]
     vswitches: Vec<String>,
+    /// Move an instance that is enabled in other vSwitches. It gives up its addresses there.
+    #[arg(long = "move")]
+    allow_move: bool,
     /// Hardware: the HSM endpoints of a zone, once per zone, such as `a=hsm-a`. They name files in the nodes' `hsm.endpoints-dir`.
     #[arg(long, value_name = "ZONE=ENDPOINTS", value_parser = zone)]
     via: Vec<v1::InstanceHsmZone>,
@@ -86,6 +89,7 @@ impl Enable {
                 .to_owned(),
                 false => String::new(),
             },
+            allow_move: self.allow_move,
             min_state_index: 0,
         };
         let response = patient(context, client).enable_instance(request).await?;

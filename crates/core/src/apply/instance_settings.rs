@@ -7,7 +7,7 @@ use crate::instance::{
     self, Change, Edit, KeyCount, Placement, Properties, Release, Settings, Terms,
 };
 use crate::lifecycle::{DAY_MS, DELETION_DAYS};
-use crate::name::{CallerName, InstanceName, VpcName, VswitchName};
+use crate::name::{CallerName, InstanceName};
 use crate::network::{self, Network};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
@@ -77,8 +77,8 @@ impl<S: Write> Apply<'_, S> {
         instance.revision = following(expected)?;
         let may_end_hold = edit == Edit::CancelRelease;
         match edit {
-            Edit::Enable { vpc, vswitches, hsm } => {
-                return self.enable(instance, (&vpc, &vswitches), hsm);
+            Edit::Enable { wanted, hsm } => {
+                return self.enable(instance, &wanted, hsm);
             }
             Edit::SetTerms(terms) => self.set_terms(&mut instance, terms)?,
             Edit::SetProperties(name, properties) => {
@@ -112,7 +112,7 @@ impl<S: Write> Apply<'_, S> {
     fn enable(
         &mut self,
         mut instance: InstanceRecord,
-        wanted: (&VpcName, &[VswitchName; 2]),
+        wanted: &instance::Wanted,
         hsm: Option<Box<(Connection, SealedRecord)>>,
     ) -> Result<Applied, Stop> {
         let network = Network::current(self.state)?;

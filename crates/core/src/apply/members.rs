@@ -93,15 +93,9 @@ impl<S: Write> Apply<'_, S> {
         if let Err(misplaced) = check_join(&recorded, node.role, &node.placement) {
             return refuse(Refusal::Misplaced(misplaced));
         }
-        if let Some(mut network) = Network::load(self.state, &())? {
-            if let Err(refusal) = network.check_node(&node.placement) {
-                return refuse(refusal.into());
-            }
-            network.add_node(&node.placement);
-            network.store(self.state);
-        }
         self.state.delete(Admission::TABLE, &admission.own_row());
         node.store(self.state);
+        Network::refresh(self.state)?;
         Ok(Ok(Applied::Nodes(vec![node])))
     }
 

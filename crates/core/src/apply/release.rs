@@ -32,7 +32,7 @@ impl<S: Write> Apply<'_, S> {
                 self.destroy(&mut key)?;
             }
             // Without a credential, nobody can remove them. They stay in the HSM.
-            key.lifecycle.hsm_objects_left &= instance.status == InstanceStatus::Connected;
+            key.lifecycle.hsm_objects_left &= instance.status != InstanceStatus::Disconnected;
             if key != before {
                 self.touch(&mut key)?;
                 self.save_key(&key)?;

@@ -1,10 +1,10 @@
 //! Commands that manage instances, and their refusals. Numbers are stored and signed; they are not reused.
 
-use super::{Properties, Terms};
+use super::{Properties, Terms, Wanted};
 use crate::command::{Command, CreateInstance};
 use crate::hsm::Connection;
 use crate::id::{InstanceId, Revision};
-use crate::name::{InstanceName, VpcName, VswitchName, ZoneName};
+use crate::name::{InstanceName, VswitchName, ZoneName};
 use crate::record::SealedRecord;
 
 /// A command about one instance.
@@ -44,14 +44,11 @@ pub enum Edit {
     /// Places it and reserves its addresses.
     #[n(1)]
     Enable {
-        /// Its VPC.
+        /// Where.
         #[n(0)]
-        vpc: VpcName,
-        /// One vSwitch in each zone.
-        #[n(1)]
-        vswitches: [VswitchName; 2],
+        wanted: Wanted,
         /// The HSM that the proposer has tested, and the sealed password. They are stored in the same step.
-        #[n(2)]
+        #[n(1)]
         hsm: Option<Box<(Connection, SealedRecord)>>,
     },
     /// Replaces quotas and subscription.
@@ -124,7 +121,7 @@ pub enum Refusal {
     Protected(#[n(0)] InstanceId),
     /// It has another placement.
     #[error(
-        "instance {0} is already enabled in other vSwitches, which cannot change; associate another VPC instead"
+        "instance {0} is already enabled in other vSwitches; associate another VPC, or move it with `twinkeep instance enable --move`"
     )]
     #[n(6)]
     EnabledElsewhere(#[n(0)] InstanceId),

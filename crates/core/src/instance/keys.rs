@@ -77,7 +77,7 @@ impl InstanceRecord {
         let Some(next) = keys_of(state, self.id, after, 1)?.pop() else { return Ok(true) };
         let waits_for_hsm =
             KeyRecord::load(state, &next)?.is_some_and(|key| key.lifecycle.hsm_objects_left);
-        Ok(!waits_for_hsm || self.status != InstanceStatus::Connected)
+        Ok(!waits_for_hsm || self.status == InstanceStatus::Disconnected)
     }
 
     /// Checks that the quota allows one more key.

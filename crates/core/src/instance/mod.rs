@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 pub use self::change::{Change, Edit, Refusal};
 pub use self::keys::KeyCount;
-pub use self::placement::{Placement, Subnet};
+pub use self::placement::{Placement, Subnet, Wanted};
 use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::name::VpcName;

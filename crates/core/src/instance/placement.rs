@@ -35,6 +35,20 @@ pub struct Subnet {
     pub addresses: Vec<IpAddr>,
 }
 
+/// Where an administrator wants an instance.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Wanted {
+    /// Its VPC.
+    #[n(0)]
+    pub vpc: VpcName,
+    /// One vSwitch in each zone.
+    #[n(1)]
+    pub vswitches: [VswitchName; 2],
+    /// Whether it may leave another placement.
+    #[n(2)]
+    pub may_move: bool,
+}
+
 fn has_data(members: &[NodeRecord], zone: &ZoneName) -> bool {
     members.iter().any(|node| node.role == NodeRole::Data && node.placement.zone == *zone)
 }
@@ -42,24 +56,23 @@ fn has_data(members: &[NodeRecord], zone: &ZoneName) -> bool {
 impl Placement {
     /// Returns the placement that enabling gives an instance: the present one if it is in these vSwitches already.
     ///
-    /// An instance can move only after one of its zones has lost all data nodes.
-    ///
     /// # Errors
     /// The first rule that the request breaks.
     pub fn plan(
         instance: &InstanceRecord,
-        (vpc, vswitches): (&VpcName, &[VswitchName; 2]),
+        wanted: &Wanted,
         network: &Network,
         members: &[NodeRecord],
         instances: &[InstanceRecord],
     ) -> Result<Self, outcome::Refusal> {
+        let Wanted { vpc, vswitches, may_move } = wanted;
         if let Some(present) = &instance.settings.placement {
             if present.vpc == *vpc
                 && present.subnets.iter().all(|subnet| vswitches.contains(&subnet.vswitch))
             {
                 return Ok(present.clone());
             }
-            if present.subnets.iter().all(|subnet| has_data(members, &subnet.zone)) {
+            if !may_move {
                 return Err(Refusal::EnabledElsewhere(instance.id).into());
             }
         }
@@ -76,12 +89,7 @@ impl Placement {
             let (owner, found) =
                 network.vswitch(name).ok_or_else(|| network::Refusal::no_vswitch(name))?;
             if owner != vpc {
-                return Err(network::Refusal::Elsewhere {
-                    name: name.clone(),
-                    vpc: owner.clone(),
-                    found: found.clone(),
-                }
-                .into());
+                return Err(network::Refusal::OtherVpc(name.clone(), owner.clone()).into());
             }
             if !has_data(members, &found.zone) {
                 return Err(outcome::Refusal::NoDataZone(found.zone.clone()));

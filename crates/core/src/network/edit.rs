@@ -62,20 +62,10 @@ pub enum Refusal {
     #[error("{0} is in use by {1}")]
     #[n(5)]
     InUse(#[n(0)] String, #[n(1)] String),
-    /// A vSwitch is not where the request or node says.
-    #[error("vSwitch {name} is {} in zone {} of VPC {vpc}, which does not fit; check the VPC, zone and CIDR", found.cidr, found.zone)]
+    /// A vSwitch belongs to another VPC.
+    #[error("vSwitch {0} is in VPC {1}; give that VPC, or another vSwitch")]
     #[n(6)]
-    Elsewhere {
-        /// The vSwitch.
-        #[n(0)]
-        name: VswitchName,
-        /// Its VPC.
-        #[n(1)]
-        vpc: VpcName,
-        /// Its record.
-        #[n(2)]
-        found: Vswitch,
-    },
+    OtherVpc(#[n(0)] VswitchName, #[n(1)] VpcName),
 }
 
 impl Refusal {
@@ -86,6 +76,10 @@ impl Refusal {
     pub(crate) fn no_vswitch(name: &VswitchName) -> Self {
         Self::Missing(format!("vSwitch {name}"))
     }
+}
+
+fn is_of(node: &NodeRecord, vswitch: &VswitchName, cidr: Cidr) -> bool {
+    node.placement.vswitch == *vswitch && node.placement.cidr.trunc() == cidr.0
 }
 
 fn check_limit(count: usize, max: usize, what: &str) -> Result<(), outcome::Refusal> {
@@ -113,7 +107,23 @@ impl Network {
                 check_limit(self.vpcs.len(), VPCS_MAX, "VPCs in a cluster")?;
                 self.set_cidrs(&name, &[], &cidrs)?;
             }
-            Edit::UpdateVpc { vpc, remove, add } => self.set_cidrs(&vpc, &remove, &add)?,
+            Edit::UpdateVpc { vpc: name, remove, add } => {
+                self.set_cidrs(&name, &remove, &add)?;
+                // A vSwitch would keep its part of the range in the VPC. Those of nodes need no CIDR around them.
+                let vpc = self.vpcs.get(&name).ok_or_else(|| Refusal::no_vpc(&name))?;
+                for (vswitch, Vswitch { cidr, .. }) in &vpc.vswitches {
+                    if let Some(removed) = remove.iter().find(|removed| removed.overlaps(*cidr))
+                        && !vpc.cidrs.iter().any(|own| own.0.contains(&cidr.0))
+                        && !nodes.iter().any(|node| is_of(node, vswitch, *cidr))
+                    {
+                        return Err(Refusal::InUse(
+                            format!("CIDR {removed}"),
+                            format!("vSwitch {vswitch}"),
+                        )
+                        .into());
+                    }
+                }
+            }
             Edit::DeleteVpc(name) => {
                 let vpc = self.vpcs.remove(&name).ok_or_else(|| Refusal::no_vpc(&name))?;
                 let instance = instances
@@ -144,7 +154,7 @@ impl Network {
                 let cidr = removed.ok_or_else(|| Refusal::no_vswitch(&name))?.cidr;
                 let node = nodes
                     .iter()
-                    .find(|node| node.placement.vswitch == name)
+                    .find(|node| is_of(node, &name, cidr))
                     .map(|node| format!("node {}", node.id));
                 let instance = instances
                     .iter()
@@ -183,19 +193,19 @@ impl Network {
         Ok(())
     }
 
-    /// Checks that a joining node agrees with the network.
-    pub(crate) fn check_node(&self, node: &Placement) -> Result<(), Refusal> {
-        let said = Vswitch::from(node);
-        match self.vswitch(&node.vswitch) {
-            Some((vpc, found)) if (vpc, found) == (&node.vpc, &said) => Ok(()),
-            Some((vpc, found)) => Err(Refusal::Elsewhere {
-                name: node.vswitch.clone(),
-                vpc: vpc.clone(),
-                found: found.clone(),
-            }),
-            None => self
-                .check_apart_from_vswitches(said.cidr)
-                .and_then(|()| self.check_apart_from_other_vpcs(said.cidr, &node.vpc)),
+    /// Adds a node's vSwitch unless its name or range is taken. Such a node still joins: a restore elsewhere must not wait for the
+    /// records of the lost site to be cleaned up.
+    pub(super) fn add_node(&mut self, node: &Placement) {
+        let new = Vswitch::from(node);
+        if self.vswitch(&node.vswitch).is_none()
+            && self.check_apart_from_vswitches(new.cidr).is_ok()
+            && self.check_apart_from_other_vpcs(new.cidr, &node.vpc).is_ok()
+        {
+            self.vpcs
+                .entry(node.vpc.clone())
+                .or_default()
+                .vswitches
+                .insert(node.vswitch.clone(), new);
         }
     }
 

@@ -15,7 +15,7 @@ pub use self::edit::{Edit, Refusal};
 use crate::id::Revision;
 use crate::name::{RegionName, VpcName, VswitchName, ZoneName};
 use crate::record::{InstanceRecord, NodeRecord, Record};
-use crate::state::{Fault, Read, Table};
+use crate::state::{Fault, Read, Table, Write};
 use crate::topology::{Placement, Standing};
 
 /// Most VPCs of a cluster.
@@ -144,14 +144,12 @@ impl Network {
         Ok(network)
     }
 
-    pub(crate) fn add_node(&mut self, node: &Placement) {
-        if self.vswitch(&node.vswitch).is_none() {
-            self.vpcs
-                .entry(node.vpc.clone())
-                .or_default()
-                .vswitches
-                .insert(node.vswitch.clone(), node.into());
+    /// Stores the vSwitches of new nodes, if the network is stored at all.
+    pub(crate) fn refresh(state: &mut impl Write) -> Result<(), Fault> {
+        if Self::load(state, &())?.is_some() {
+            Self::current(state)?.store(state);
         }
+        Ok(())
     }
 
     /// Returns the region's name.

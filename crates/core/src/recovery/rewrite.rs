@@ -75,6 +75,7 @@ pub fn recover(
     ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Recovery }.place(state)?;
+    crate::network::Network::refresh(state)?;
     let (order, approvals) = (Some(order.clone()), approvals.to_vec());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
     Ok(Ok(first))
@@ -197,6 +198,7 @@ pub fn restore(
     ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Restore }.place(state)?;
+    crate::network::Network::refresh(state)?;
     let (order, approvals) = (None, Vec::new());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
     Ok(Ok(first))

@@ -22,8 +22,11 @@ impl Handle<op::DescribeInstance> for Instances {
         call: &Entered<op::DescribeInstance>,
         request: &v1::DescribeInstanceRequest,
     ) -> Result<v1::DescribeInstanceResponse, CallError> {
-        let authorized =
-            call.on_instance(field::parse::<InstanceRef>("instance_id", &request.instance_id)?)?;
+        let named = match call.endpoint_instance() {
+            Some(own) if request.instance_id.is_empty() => own.into(),
+            _ => field::parse::<InstanceRef>("instance_id", &request.instance_id)?,
+        };
+        let authorized = call.on_instance(named)?;
         let instance: &InstanceRecord = authorized.resource();
         let usage = v1::InstanceUsage {
             qps: instance.settings.terms.qps.map(|_| self.caches.quotas.demand(instance.id)),

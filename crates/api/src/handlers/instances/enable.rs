@@ -1,7 +1,7 @@
 //! EnableInstance. One command stores the placement, the addresses and the HSM connection, or none of them.
 
 use twinkeep_core::hsm::{Connection, Refusal};
-use twinkeep_core::instance::{Edit, Placement};
+use twinkeep_core::instance::{Edit, Placement, Wanted};
 use twinkeep_core::name::{VpcName, VswitchName};
 use twinkeep_core::network::{Network, members};
 use twinkeep_core::record::{
@@ -34,11 +34,12 @@ impl Handle<op::EnableInstance> for Instances {
                 .into());
             }
         };
+        let wanted = Wanted { vpc, vswitches, may_move: request.allow_move };
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.cluster_from(ClusterVersion::INSTANCES)?;
         let before = self.latest(id)?;
         before.check_kept()?;
-        let tested = self.test_hsm(call, &before, (&vpc, &vswitches), request).await?;
+        let tested = self.test_hsm(call, &before, &wanted, request).await?;
         let edit = |latest: &InstanceRecord| match &tested {
             // Somebody has disconnected it or given another password meanwhile.
             Some((instance, _))
@@ -47,8 +48,7 @@ impl Handle<op::EnableInstance> for Instances {
                 Err(Refusal::Status { instance: id, status: latest.status }.into())
             }
             _ => Ok(Edit::Enable {
-                vpc: vpc.clone(),
-                vswitches: vswitches.clone(),
+                wanted: wanted.clone(),
                 hsm: tested.as_ref().map(|(_, hsm)| hsm.clone()),
             }),
         };
@@ -77,7 +77,7 @@ impl Instances {
         &self,
         call: &Entered<op::EnableInstance>,
         instance: &InstanceRecord,
-        wanted: (&VpcName, &[VswitchName; 2]),
+        wanted: &Wanted,
         request: &v1::EnableInstanceRequest,
     ) -> Result<Option<Tested>, CallError> {
         let is_given = !(request.zones.is_empty()

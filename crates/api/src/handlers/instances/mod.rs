@@ -66,6 +66,17 @@ pub(crate) fn named_or_only<O: Operation>(
     }
 }
 
+/// Reads the name for an instance. An id wins over a name wherever both are accepted, so a name may not be one.
+fn new_name(text: &str) -> Result<InstanceName, Invalid> {
+    match text.parse::<InstanceId>() {
+        Ok(_) => Err(Invalid::Text {
+            field: "name",
+            problem: "it has the form of an instance id; choose another name".to_owned(),
+        }),
+        Err(_) => field::parse("name", text),
+    }
+}
+
 /// Authorizes a call that only the cluster's administrators may make. An instance's own could otherwise lift its limits.
 fn as_cluster_admin<O: Operation>(
     call: &Entered<O>,
@@ -82,7 +93,7 @@ impl Handle<op::CreateInstance> for Instances {
         call: &Entered<op::CreateInstance>,
         request: &v1::CreateInstanceRequest,
     ) -> Result<v1::CreateInstanceResponse, CallError> {
-        let name = field::parse::<InstanceName>("name", &request.name)?;
+        let name = new_name(&request.name)?;
         let kind = InstanceKind::required("type", request.r#type)?;
         let when_stale = field::when_stale(request.when_stale.as_ref())?;
         call.on_cluster()?;

@@ -107,11 +107,10 @@ pub(super) fn changed(
         None => before.expires_ms,
         Some(0) => None,
         Some(at_ms) if (now_ms..=LATEST_MS).contains(&at_ms) => Some(at_ms),
-        Some(number) => {
-            return Err(Invalid::OutOfRange {
+        Some(_) => {
+            return Err(Invalid::Text {
                 field: "expires_unix_ms",
-                number,
-                range: "give a time in the future",
+                problem: "the end date must be in the future, and before the year 10000".to_owned(),
             });
         }
     };

@@ -57,14 +57,7 @@ fn updated(
 ) -> Result<Edit, CallError> {
     let name: InstanceName = match request.name.as_str() {
         "" => instance.name.clone(),
-        name if name.starts_with("kst-") => {
-            return Err(Invalid::Text {
-                field: "name",
-                problem: "`kst-` starts an instance's id; choose another name".to_owned(),
-            }
-            .into());
-        }
-        name => field::parse("name", name)?,
+        name => super::new_name(name)?,
     };
     let mut properties = instance.settings.properties.clone();
     for key in field::list::<TagKey>("remove_tag_keys", &request.remove_tag_keys, TAGS_MAX)? {

@@ -108,6 +108,11 @@ impl Scheduler {
                 break;
             }
             if instance.settings.pending_release_ms().is_some() {
+                if instance.hsm.is_some()
+                    && instance.status == twinkeep_core::record::InstanceStatus::Disconnected
+                {
+                    tracing::warn!(instance = %id, "the instance is released while disconnected, so its keys stay in the HSM");
+                }
                 // First, because this node may fail before it learns the outcome.
                 record(ATTEMPTED).await?;
             }

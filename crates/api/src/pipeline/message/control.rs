@@ -80,6 +80,9 @@ request!(EnableInstanceRequest, |m, a| {
     a.words("vswitch", &m.vswitches);
     m.zones.iter().take(2).for_each(|zone| a.words("endpoint", &zone.endpoints));
     a.word("hsm-user", &m.user);
+    if m.allow_move {
+        a.detail("action", "move");
+    }
 }, wiping password);
 answer!(EnableInstanceResponse);
 request!(UpgradeInstanceRequest, |m, a| {
