@@ -39,7 +39,7 @@ pub struct Cluster {
     programs: Option<PathBuf>,
     /// Keeps other clusters from its ports while its nodes are down; see `crates/cli/src/dev/layout.rs`.
     held: Vec<TcpListener>,
-    _turn: OwnedSemaphorePermit,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 /// One node of a cluster.
@@ -131,8 +131,20 @@ impl Cluster {
 
     /// Starts a fresh cluster with the programs in a directory, or with those of this build.
     pub async fn start_from(programs: Option<&Path>, arguments: &[&str]) -> anyhow::Result<Self> {
-        let programs = programs.map(Path::to_owned);
         let turn = Arc::clone(&TURN).acquire_owned().await?;
+        Self::launch(programs.map(Path::to_owned), arguments, Some(turn))
+    }
+
+    /// Starts a second cluster while this one runs. [`Cluster::start`] would wait for this one to stop.
+    pub fn start_beside(&self) -> anyhow::Result<Self> {
+        Self::launch(self.programs.clone(), &[], None)
+    }
+
+    fn launch(
+        programs: Option<PathBuf>,
+        arguments: &[&str],
+        turn: Option<OwnedSemaphorePermit>,
+    ) -> anyhow::Result<Self> {
         let home = tempfile::Builder::new().prefix("twinkeep-test-").tempdir()?;
         let mut cluster = Self { home, nodes: Vec::new(), programs, held: Vec::new(), _turn: turn };
         cluster.twinkeep(&[&["dev", "up"], arguments].concat())?;

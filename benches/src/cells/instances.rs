@@ -39,8 +39,8 @@ struct Site {
 }
 
 impl Site {
-    async fn start() -> anyhow::Result<Self> {
-        let nodes = Nodes::start().await?;
+    async fn start(bench: &Bench) -> anyhow::Result<Self> {
+        let nodes = bench.nodes.start_beside()?;
         let (admin, (_, node)) =
             (nodes.cluster().client("admin")?, nodes.leader_and_follower().await?);
         for (zone, cidr) in [("a", "127.0.16.0/20"), ("b", "127.0.32.0/20")] {
@@ -102,7 +102,7 @@ impl Site {
 }
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let mut site = Site::start().await?;
+    let mut site = Site::start(bench).await?;
     let (app, process) =
         (site.nodes.client(&site.node)?, site.nodes.server(&site.node, APP)?.process);
     let (roomy, limited) =
@@ -172,9 +172,10 @@ async fn overload(bench: &mut Bench, site: &Site, noisy: &Subject) -> anyhow::Re
 /// Alternates short windows with and without the overloaded neighbor.
 async fn neighbor(bench: &mut Bench, quiet: &Subject, noisy: &Subject) -> anyhow::Result<()> {
     let stage = Stage::set(bench, quiet)?;
-    let (own, theirs) = (quiet.connect().await?, noisy.connect().await?);
     let mut p99_us = [Vec::new(), Vec::new()];
     for round in 0..8 * bench.rounds(Effort::Gate) {
+        // A window ends by cancelling its open calls, and the server closes a connection that resets many streams.
+        let (own, theirs) = (quiet.connect().await?, noisy.connect().await?);
         let window = Window::new();
         let (tally, other) = (Tally::new(&window), Tally::new(&window));
         let noise = async {

@@ -45,6 +45,11 @@ impl Nodes {
         Ok(nodes)
     }
 
+    /// Starts a second cluster while this one runs.
+    pub(crate) fn start_beside(&self) -> anyhow::Result<Self> {
+        Ok(Self { cluster: self.cluster.start_beside()? })
+    }
+
     fn callers(&self) -> PathBuf {
         self.cluster.path("callers")
     }
