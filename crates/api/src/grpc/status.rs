@@ -137,7 +137,7 @@ mod tests {
         assert!(status.metadata().contains_key(metadata::NOT_DONE));
     }
 
-    /// Only the leader can hand over before it is taken out, and a client sends a removal on only if it surely has not begun.
+    /// Only the leader can transfer leadership before its removal, and a client retries a removal only if it has not started.
     #[test]
     fn removal_of_the_leader_is_sent_on_to_it() {
         let answer = |error: ControlError| {

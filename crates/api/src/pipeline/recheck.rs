@@ -133,7 +133,7 @@ impl KeyDependency {
         self.check_freshness(call, freshness)
     }
 
-    /// Refuses what rests on a state that is too old for the key, and notes the age of one that is not.
+    /// Refuses the call if the node's state is too stale for the key; otherwise records the state's age.
     fn check_freshness<O: Operation>(
         &self,
         call: &Entered<O>,

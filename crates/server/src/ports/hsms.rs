@@ -1,4 +1,4 @@
-//! This node's connections to HSM clusters: one for each connected instance, made anew whenever its connection changes.
+//! This node's connections to HSM clusters: one for each connected instance, recreated whenever its settings change.
 
 use std::collections::HashMap;
 use std::fmt::Display;
