@@ -60,7 +60,8 @@ async fn name_resolves_to_serving_nodes_and_a_client_needs_nothing_else() -> any
 
     // The documented lines, with this cluster's addresses.
     let lines =
-        PAGE.lines().filter(|line| line.starts_with("server=/")).collect::<Vec<_>>().join("\n");
+        PAGE.split("For dnsmasq:\n\n```text\n").nth(1).and_then(|rest| rest.split("```").next());
+    let lines = lines.context("the page has no dnsmasq configuration")?;
     std::fs::write(
         cluster.path("dnsmasq.conf"),
         lines.replace("10.66.1.11", "127.0.1.1").replace("10.66.2.11", "127.0.2.1"),
