@@ -85,6 +85,22 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.node }} is full for the audit reserve'
           runbook_url: docs/runbook.md#audit-reserve-short
+      - alert: TwinkeepAuditDeliveryBehind
+        expr: twinkeep_audit_delivery_lag_seconds{job="twinkeep"} > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Audit delivery of {{ $labels.node }} is over 15 minutes late'
+          runbook_url: docs/runbook.md#audit-delivery-behind
+      - alert: TwinkeepAuditBacklogHigh
+        expr: twinkeep_audit_backlog_max_ratio{job="twinkeep"} > 0.7
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'An audit backlog of {{ $labels.node }} is over 70 % of its bound'
+          runbook_url: docs/runbook.md#audit-backlog-high
       - alert: TwinkeepDiskFills
         expr: twinkeep_server_data_free_bytes{job="twinkeep"} / twinkeep_server_data_size_bytes{job="twinkeep"} < 0.1
         for: 5m

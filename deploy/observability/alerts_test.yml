@@ -266,3 +266,22 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires-soon }
+
+  - name: an audit bucket is down
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_audit_delivery_lag_seconds{job="twinkeep", node="a1"}', values: '0+60x20' }
+      - { series: 'twinkeep_audit_backlog_max_ratio{job="twinkeep", node="a1"}', values: '0+0.04x20' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TwinkeepAuditDeliveryBehind
+      - eval_time: 20m
+        alertname: TwinkeepAuditDeliveryBehind
+        exp_alerts:
+          - exp_labels: { job: twinkeep, node: a1, severity: warning }
+            exp_annotations: { summary: Audit delivery of a1 is over 15 minutes late, runbook_url: docs/runbook.md#audit-delivery-behind }
+      - eval_time: 20m
+        alertname: TwinkeepAuditBacklogHigh
+        exp_alerts:
+          - exp_labels: { job: twinkeep, node: a1, severity: critical }
+            exp_annotations: { summary: 'An audit backlog of a1 is over 70 % of its bound', runbook_url: docs/runbook.md#audit-backlog-high }

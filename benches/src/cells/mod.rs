@@ -1,5 +1,6 @@
 //! What is compared with what.
 
+mod audit;
 mod batch;
 mod control;
 mod fairness;
@@ -54,6 +55,7 @@ cells! {
     "overload" "three times the capacity, in an open loop" overload::run;
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
     "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster" instances::run;
+    "audit" "Encrypt with and without delivery, bytes of a stored record, search" audit::run;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
 }

@@ -126,5 +126,6 @@ fn call() -> Call {
         latency_us: 31,
         retries: 0,
         state_age_ms: None,
+        count: None,
     }
 }

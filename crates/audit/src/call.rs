@@ -91,6 +91,9 @@ pub struct Call {
     /// How old the state may be that the answer rests on, in milliseconds; `None` while it is fresh.
     #[n(18)]
     pub state_age_ms: Option<u64>,
+    /// How many refused calls the record summarizes; `None` for one call.
+    #[n(19)]
+    pub count: Option<u64>,
 }
 
 /// Who called.
@@ -199,6 +202,18 @@ pub enum Resource {
         #[n(1)]
         name: Text<256>,
     },
+}
+
+impl std::fmt::Display for Resource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Key { id, version: None } => id.fmt(f),
+            Self::Key { id, version: Some(version) } => write!(f, "{id}/{version}"),
+            Self::Instance { id } => id.fmt(f),
+            Self::Node { id } => write!(f, "node-{id}"),
+            Self::Named { kind, name } => write!(f, "{kind}/{name}"),
+        }
+    }
 }
 
 /// What a call touched, at most [`RESOURCES_MAX`] of it by name.

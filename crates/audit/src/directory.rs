@@ -7,16 +7,36 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt as _, MetadataExt};
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, Dir, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::segment;
+use crate::compressed;
+use crate::segment::{self, Header, SEGMENT_BYTES_MAX};
 
 /// Files of a log that hold no records yet.
 const SPARE_PREFIX: &str = "spare-";
+/// The pruning marker.
+pub(crate) const MARKER: &str = "pruned";
+/// A file that retention is still writing.
+const STAGING: &str = "staging";
+
+/// The open file of a segment.
+pub(crate) struct Stored {
+    pub(crate) file: File,
+    pub(crate) is_compressed: bool,
+}
+
+impl Stored {
+    pub(crate) fn header(&self) -> io::Result<Header> {
+        let mut bytes = [0; segment::HEADER_BYTES];
+        self.file.read_exact_at(&mut bytes, 0)?;
+        Header::from_bytes(&bytes)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}
 
 /// The names in a log's directory.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -89,13 +109,14 @@ impl Directory {
         for entry in Dir::read_from(&self.fd)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             match segment::number_of(&name) {
-                _ if name == "." || name == ".." => {}
+                _ if [".", "..", MARKER, STAGING].contains(&name.as_str()) => {}
                 Some(number) => listing.segments.push(number),
                 None if name.starts_with(SPARE_PREFIX) => listing.spares.push(name),
                 None => listing.strangers.push(name),
             }
         }
         listing.segments.sort_unstable();
+        listing.segments.dedup();
         listing.spares.sort_unstable();
         listing.strangers.sort_unstable();
         Ok(listing)
@@ -150,6 +171,55 @@ impl Directory {
         let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
         file.take(bytes_max).read_to_end(&mut bytes)?;
         Ok(bytes)
+    }
+
+    /// Opens a segment to read. Compression adds the new file before it removes the old one, so this order always finds one.
+    pub(crate) fn segment(&self, number: u64) -> io::Result<Stored> {
+        match self.read(&segment::file_name(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored {
+                file: self.read(&segment::compressed_name(number))?,
+                is_compressed: true,
+            }),
+            file => Ok(Stored { file: file?, is_compressed: false }),
+        }
+    }
+
+    /// Reads a whole segment as it was written.
+    pub(crate) fn segment_contents(&self, number: u64) -> io::Result<Vec<u8>> {
+        match self.contents(&segment::file_name(number), SEGMENT_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                compressed::inflate(&self.read(&segment::compressed_name(number))?)
+            }
+            contents => contents,
+        }
+    }
+
+    /// Removes a segment in either form.
+    pub(crate) fn remove_segment(&self, number: u64) -> io::Result<()> {
+        self.remove_if_present(&segment::compressed_name(number))?;
+        self.remove_if_present(&segment::file_name(number))
+    }
+
+    fn remove_if_present(&self, name: &str) -> io::Result<()> {
+        match self.remove(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Creates or replaces a file atomically and durably. One thread at a time may call this.
+    pub(crate) fn replace<T>(
+        &self,
+        name: &str,
+        write: impl FnOnce(&File) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.remove_if_present(STAGING)?;
+        let file = self.create(STAGING)?;
+        let written = write(&file).inspect_err(|_| drop(self.remove(STAGING)))?;
+        file.sync_all()?;
+        rustix::fs::renameat(&self.fd, STAGING, &self.fd, name)?;
+        self.sync()?;
+        Ok(written)
     }
 
     /// Renames a file. The new name must be free.

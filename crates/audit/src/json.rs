@@ -2,104 +2,189 @@
 //!
 //! Names are those of the fields; what is absent is left out. Times are RFC 3339 in UTC with
 //! nanoseconds, ids are written as everywhere, digests as `sha256:` and hex.
+//!
+//! The text is written without an intermediate tree, because delivery converts every record.
 
-use serde_json::{Map, Value, json};
+use std::fmt::Display;
+use std::io::Write as _;
+
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::call::{
-    Call, Context, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
-};
+use crate::call::{Call, Context, Decision, PrincipalKind, Resource, Surface};
 use crate::record::{Entry, Mark, MarkEvent, Record};
 
 impl Record {
     /// Returns the record as a JSON object on one line, without the line's end.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let mut out = Map::new();
-        let stamp = &self.stamp;
-        out.insert("version".into(), stamp.version.into());
-        out.insert("sequence".into(), stamp.sequence.into());
-        out.insert("event".into(), stamp.event.to_string().into());
-        out.insert("cluster".into(), stamp.cluster.to_string().into());
-        out.insert("node".into(), stamp.node.get().into());
-        out.insert("zone".into(), stamp.zone.as_str().into());
+        let mut out = Vec::with_capacity(1024);
+        self.write_json(&mut out);
+        String::from_utf8(out).expect("JSON is UTF-8")
+    }
+
+    /// Appends what [`Self::to_json`] returns.
+    pub fn write_json(&self, out: &mut Vec<u8>) {
+        let (stamp, mut json) = (&self.stamp, Object::open(out));
+        json.number("version", stamp.version.into());
+        json.number("sequence", stamp.sequence);
+        json.hex("event", "evt-", stamp.event.as_bytes());
+        json.safe("cluster", stamp.cluster);
+        json.number("node", stamp.node.get());
+        json.text("zone", stamp.zone.as_str());
         match &self.entry {
-            Entry::Call(call) => put_call(&mut out, call),
-            Entry::Mark(mark) => put_mark(&mut out, mark),
+            Entry::Call(call) => put_call(&mut json, call),
+            Entry::Mark(mark) => put_mark(&mut json, mark),
         }
-        Value::Object(out).to_string()
     }
 }
 
-fn put_call(out: &mut Map<String, Value>, call: &Call) {
-    out.insert("kind".into(), "call".into());
-    out.insert("time".into(), rfc3339(call.time_unix_ns).into());
-    out.insert("request".into(), call.request.to_string().into());
-    put(out, "client_trace", call.client_trace.as_ref().map(|trace| trace.as_str().into()));
-    out.insert("instance".into(), call.instance.to_string().into());
-    out.insert("principal".into(), principal(&call.principal));
-    put(out, "source", call.source.map(|source| source.to_string().into()));
-    out.insert("surface".into(), surface(call.surface).into());
-    out.insert("operation".into(), call.operation.as_str().into());
-    put_resources(out, &call.resources);
-    put(out, "algorithm", call.algorithm.as_ref().map(|name| name.as_str().into()));
-    if let Some(context) = &call.context {
-        put_context(out, context);
-    }
-    out.insert("input_bytes".into(), call.input_bytes.into());
-    out.insert("output_bytes".into(), call.output_bytes.into());
-    out.insert("decision".into(), decision(call.decision).into());
-    out.insert("outcome".into(), call.outcome.as_str().into());
-    put(out, "backend", call.backend.as_ref().map(|name| name.as_str().into()));
-    out.insert("latency_us".into(), call.latency_us.into());
-    out.insert("retries".into(), call.retries.into());
-    put(out, "state_age_ms", call.state_age_ms.map(Value::from));
+/// An object that is being written. Dropping it closes it.
+struct Object<'a> {
+    out: &'a mut Vec<u8>,
+    is_empty: bool,
 }
 
-fn put_mark(out: &mut Map<String, Value>, mark: &Mark) {
-    out.insert("kind".into(), "mark".into());
-    out.insert("time".into(), rfc3339(mark.time_unix_ns).into());
+impl<'a> Object<'a> {
+    fn open(out: &'a mut Vec<u8>) -> Self {
+        out.push(b'{');
+        Self { out, is_empty: true }
+    }
+
+    fn next_field(&mut self) {
+        if !std::mem::take(&mut self.is_empty) {
+            self.out.push(b',');
+        }
+    }
+
+    fn field(&mut self, name: &'static str) -> &mut Vec<u8> {
+        self.next_field();
+        self.out.push(b'"');
+        self.out.extend_from_slice(name.as_bytes());
+        self.out.extend_from_slice(b"\":");
+        self.out
+    }
+
+    fn number(&mut self, name: &'static str, value: u64) {
+        serde_json::to_writer(self.field(name), &value).expect("a vector takes all bytes");
+    }
+
+    fn text(&mut self, name: &'static str, value: &str) {
+        quote(self.field(name), value);
+    }
+
+    /// Adds a value that needs no escaping: an id or an address.
+    fn safe(&mut self, name: &'static str, value: impl Display) {
+        write!(self.field(name), "\"{value}\"").expect("a vector takes all bytes");
+    }
+
+    fn hex(&mut self, name: &'static str, prefix: &str, bytes: &[u8]) {
+        let out = self.field(name);
+        out.push(b'"');
+        out.extend_from_slice(prefix.as_bytes());
+        let start = out.len();
+        out.resize(start + 2 * bytes.len(), 0);
+        hex::encode_to_slice(bytes, &mut out[start..]).expect("each byte has two digits");
+        out.push(b'"');
+    }
+}
+
+impl Drop for Object<'_> {
+    fn drop(&mut self) {
+        self.out.push(b'}');
+    }
+}
+
+/// Writes a JSON string. Beyond what JSON requires, it escapes what some tools take for a line break or a terminal command.
+fn quote(out: &mut Vec<u8>, text: &str) {
+    out.push(b'"');
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\') {
+        out.extend_from_slice(text.as_bytes());
+    } else {
+        for c in text.chars() {
+            match c {
+                '"' | '\\' => out.extend_from_slice(&[b'\\', c as u8]),
+                '\n' => out.extend_from_slice(b"\\n"),
+                _ if c.is_control()
+                    || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') =>
+                {
+                    write!(out, "\\u{:04x}", u32::from(c)).expect("a vector takes all bytes");
+                }
+                _ => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+            }
+        }
+    }
+    out.push(b'"');
+}
+
+fn put_call(json: &mut Object<'_>, call: &Call) {
+    json.text("kind", "call");
+    json.text("time", &rfc3339(call.time_unix_ns));
+    json.safe("request", call.request);
+    call.client_trace.iter().for_each(|trace| json.text("client_trace", trace.as_str()));
+    json.safe("instance", call.instance);
+    {
+        let mut principal = Object::open(json.field("principal"));
+        principal.text("kind", principal_kind(call.principal.kind));
+        principal.text("name", call.principal.name.as_str());
+        call.principal
+            .credential
+            .iter()
+            .for_each(|key| principal.hex("credential", "sha256:", key));
+    }
+    call.source.iter().for_each(|source| json.safe("source", source));
+    json.text("surface", surface(call.surface));
+    json.text("operation", call.operation.as_str());
+    put_resources(json.field("resources"), call.resources.listed());
+    if call.resources.omitted() > 0 {
+        json.number("resources_omitted", call.resources.omitted());
+    }
+    call.algorithm.iter().for_each(|name| json.text("algorithm", name.as_str()));
+    call.context.iter().for_each(|context| put_context(json, context));
+    json.number("input_bytes", call.input_bytes);
+    json.number("output_bytes", call.output_bytes);
+    json.text("decision", if call.decision == Decision::Allow { "allow" } else { "deny" });
+    json.text("outcome", call.outcome.as_str());
+    call.backend.iter().for_each(|name| json.text("backend", name.as_str()));
+    json.number("latency_us", call.latency_us);
+    json.number("retries", call.retries.into());
+    call.state_age_ms.iter().for_each(|age| json.number("state_age_ms", *age));
+    call.count.iter().for_each(|count| json.number("count", *count));
+}
+
+fn put_mark(json: &mut Object<'_>, mark: &Mark) {
+    json.text("kind", "mark");
+    json.text("time", &rfc3339(mark.time_unix_ns));
     let name = match mark.event {
         MarkEvent::Opened => "opened",
         MarkEvent::Closed => "closed",
         MarkEvent::LossPossible { window_ms, cut_bytes } => {
-            out.insert("window_ms".into(), window_ms.into());
-            out.insert("cut_bytes".into(), cut_bytes.into());
+            json.number("window_ms", window_ms.into());
+            json.number("cut_bytes", cut_bytes);
             "loss-possible"
         }
     };
-    out.insert("mark".into(), name.into());
-}
-
-fn put(out: &mut Map<String, Value>, name: &str, value: Option<Value>) {
-    if let Some(value) = value {
-        out.insert(name.into(), value);
-    }
+    json.text("mark", name);
 }
 
 /// Returns a time as RFC 3339 writes it. One outside its years, which no clock shows, is written as the
 /// number it is rather than not at all.
-pub(crate) fn rfc3339(unix_ns: u64) -> String {
+#[must_use]
+pub fn rfc3339(unix_ns: u64) -> String {
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ns))
         .ok()
         .and_then(|time| time.format(&Rfc3339).ok())
         .unwrap_or_else(|| unix_ns.to_string())
 }
 
-fn principal(principal: &Principal) -> Value {
-    let mut out = Map::new();
-    let kind = match principal.kind {
+const fn principal_kind(kind: PrincipalKind) -> &'static str {
+    match kind {
         PrincipalKind::Nobody => "nobody",
         PrincipalKind::Caller => "caller",
         PrincipalKind::Node => "node",
         PrincipalKind::Local => "local",
         PrincipalKind::Cluster => "cluster",
-    };
-    out.insert("kind".into(), kind.into());
-    out.insert("name".into(), principal.name.as_str().into());
-    put(&mut out, "credential", principal.credential.map(|digest| sha256(&digest)));
-    Value::Object(out)
+    }
 }
 
 const fn surface(surface: Surface) -> &'static str {
@@ -112,47 +197,69 @@ const fn surface(surface: Surface) -> &'static str {
     }
 }
 
-const fn decision(decision: Decision) -> &'static str {
-    match decision {
-        Decision::Allow => "allow",
-        Decision::Deny => "deny",
-    }
-}
-
-fn put_resources(out: &mut Map<String, Value>, resources: &Resources) {
-    let listed = resources.listed().iter().map(|resource| match resource {
-        Resource::Key { id, version: None } => json!({ "key": id.to_string() }),
-        Resource::Key { id, version: Some(version) } => {
-            json!({ "key": id.to_string(), "version": version.get() })
+fn put_resources(out: &mut Vec<u8>, resources: &[Resource]) {
+    out.push(b'[');
+    for (index, resource) in resources.iter().enumerate() {
+        if index > 0 {
+            out.push(b',');
         }
-        Resource::Instance { id } => json!({ "instance": id.to_string() }),
-        Resource::Node { id } => json!({ "node": id.get() }),
-        Resource::Named { kind, name } => json!({ "kind": kind.as_str(), "name": name.as_str() }),
-    });
-    out.insert("resources".into(), listed.collect());
-    if resources.omitted() > 0 {
-        out.insert("resources_omitted".into(), resources.omitted().into());
-    }
-}
-
-fn put_context(out: &mut Map<String, Value>, context: &Context) {
-    match context {
-        Context::Pairs { pairs, omitted } => {
-            let pairs: Map<_, _> =
-                pairs.iter().map(|pair| (pair.key.clone(), pair.value.as_str().into())).collect();
-            out.insert("encryption_context".into(), Value::Object(pairs));
-            if *omitted > 0 {
-                out.insert("encryption_context_omitted".into(), (*omitted).into());
+        let mut json = Object::open(out);
+        match resource {
+            Resource::Key { id, version } => {
+                json.safe("key", id);
+                version.iter().for_each(|version| json.number("version", version.get().into()));
+            }
+            Resource::Instance { id } => json.safe("instance", id),
+            Resource::Node { id } => json.number("node", id.get()),
+            Resource::Named { kind, name } => {
+                json.text("kind", kind.as_str());
+                json.text("name", name.as_str());
             }
         }
-        Context::Bytes { len, sha256: digest } => {
-            let value = json!({ "len": len, "digest": sha256(digest) });
-            out.insert("associated_data".into(), value);
+    }
+    out.push(b']');
+}
+
+fn put_context(json: &mut Object<'_>, context: &Context) {
+    match context {
+        Context::Pairs { pairs, omitted } => {
+            let mut object = Object::open(json.field("encryption_context"));
+            for pair in pairs {
+                object.next_field();
+                quote(object.out, &pair.key);
+                object.out.push(b':');
+                quote(object.out, &pair.value);
+            }
+            drop(object);
+            if *omitted > 0 {
+                json.number("encryption_context_omitted", *omitted);
+            }
+        }
+        Context::Bytes { len, sha256 } => {
+            let mut object = Object::open(json.field("associated_data"));
+            object.number("len", *len);
+            object.hex("digest", "sha256:", sha256);
         }
     }
 }
 
-fn sha256(digest: &[u8; 32]) -> Value {
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hex}").into()
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn any_text_reads_back_and_stays_on_one_line(text in "(\\PC|[\\x00-\\x1f\\x7f-\\x9f\u{2028}\u{2029}\"\\\\]){0,40}") {
+            let mut out = Vec::new();
+            quote(&mut out, &text);
+            prop_assert_eq!(serde_json::from_slice::<String>(&out).unwrap(), text);
+            let written = String::from_utf8(out).unwrap();
+            let breaks = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
+            prop_assert!(!written.contains(breaks));
+        }
+    }
 }

@@ -32,6 +32,7 @@ use crate::queue::{Place, Queue};
 use crate::record::{self, MarkEvent};
 use crate::recover;
 use crate::reserve::Reserve;
+use crate::retention::Retainer;
 use crate::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use crate::tail::Tail;
 use crate::ticket::Ticket;
@@ -112,8 +113,8 @@ pub struct Status {
 pub(crate) struct Shared {
     pub(crate) queue: Queue,
     pub(crate) directory: Arc<Directory>,
-    clock: Arc<dyn Clock>,
-    counters: Arc<Counters>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) counters: Arc<Counters>,
 }
 
 /// The log of a node.
@@ -121,6 +122,7 @@ pub(crate) struct Shared {
 /// Dropped without [`Log::close`] it writes what is queued, and the next run takes that for a crash.
 pub struct Log {
     shared: Arc<Shared>,
+    identity: Identity,
     /// Held here and by the writer: a tail or a ticket that outlives the log does not keep it locked,
     /// and a writer that a dead disk holds does.
     _lock: Arc<Directory>,
@@ -225,7 +227,7 @@ impl Log {
         let open = end.map(Open::from);
         let mut writer = Writer::new(Parts {
             lock: Arc::clone(&lock),
-            identity,
+            identity: identity.clone(),
             device,
             reserve,
             clock: Arc::clone(&clock),
@@ -239,7 +241,7 @@ impl Log {
         let queue = Queue::new(writer.head(), options.queue_records_max, options.stall_limit);
         let counters = writer.counters();
         let shared = Arc::new(Shared { queue, directory, clock, counters });
-        Ok(Self { shared, _lock: lock, writer: Mutex::new(Some(writer)) })
+        Ok(Self { shared, identity, _lock: lock, writer: Mutex::new(Some(writer)) })
     }
 
     /// Promises to take one record.
@@ -263,6 +265,24 @@ impl Log {
     #[must_use]
     pub fn tail(&self, from_sequence: u64) -> Tail {
         Tail::new(Arc::clone(&self.shared), from_sequence)
+    }
+
+    /// Returns whose log it is.
+    #[must_use]
+    pub const fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Returns the sequence of the newest record, whether or not it is on the disk yet.
+    #[must_use]
+    pub fn queued_sequence(&self) -> u64 {
+        self.shared.queue.next_sequence() - 1
+    }
+
+    /// Returns what compresses and prunes the log; use one at a time. Releases before cluster version 11 cannot read what it writes.
+    #[must_use]
+    pub fn retainer(&self) -> Retainer {
+        Retainer::new(Arc::clone(&self.shared), self.identity.clone())
     }
 
     /// Returns the log's counts and state.
@@ -314,6 +334,16 @@ impl Drop for Log {
 }
 
 impl Permit {
+    /// Queues a further record of the same call, before the one that the permit is for. Waiting for that one covers both.
+    ///
+    /// # Errors
+    /// [`AppendError`] if the log takes none now. The call must not be answered.
+    pub fn append_also(&self, call: &Call) -> Result<(), AppendError> {
+        let shared = self.shared.as_ref().expect("a permit is used once");
+        shared.queue.promise(shared.clock.elapsed())?;
+        Self { shared: Some(Arc::clone(shared)) }.append(call).map(drop)
+    }
+
     /// Queues the record of the call that the permit was for.
     ///
     /// # Errors

@@ -24,9 +24,18 @@ pub const IS_OUT: &str = "twinkeep_audit_is_out";
 pub const SPARE_SEGMENTS: &str = "twinkeep_audit_spare_segments";
 /// Segments that the reserve lacks.
 pub const MISSING_SEGMENTS: &str = "twinkeep_audit_missing_segments";
+/// Size of all segments.
+pub const STORED_BYTES: &str = "twinkeep_audit_stored_bytes";
+/// Segments that retention deleted.
+pub const PRUNED_SEGMENTS_TOTAL: &str = "twinkeep_audit_pruned_segments_total";
 
 /// Tells the process's recorder what the metrics of this crate mean.
 pub fn describe() {
+    describe_gauge!(
+        STORED_BYTES,
+        "Size of the node's audit segments, without the reserve; 0 before cluster version 11"
+    );
+    describe_counter!(PRUNED_SEGMENTS_TOTAL, "Audit segments that retention deleted");
     describe_counter!(RECORDS_TOTAL, "Audit records on the disk since the log was opened");
     describe_counter!(BYTES_TOTAL, "Bytes of audit log on the disk since it was opened");
     describe_counter!(COMMITS_TOTAL, "Commits of the audit log, each one sync");
@@ -45,6 +54,8 @@ pub fn describe() {
 #[expect(clippy::cast_precision_loss, reason = "a queue and a reserve are no larger than 2^52")]
 pub fn sample(log: &Log) {
     let status = log.status();
+    gauge!(STORED_BYTES).increment(0.0);
+    counter!(PRUNED_SEGMENTS_TOTAL).increment(0);
     counter!(RECORDS_TOTAL).absolute(status.records);
     counter!(BYTES_TOTAL).absolute(status.bytes);
     counter!(COMMITS_TOTAL).absolute(status.commits);

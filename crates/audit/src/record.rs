@@ -168,6 +168,15 @@ impl Record {
 }
 
 impl Entry {
+    /// Returns when it happened, in nanoseconds since the Unix epoch.
+    #[must_use]
+    pub const fn time_unix_ns(&self) -> u64 {
+        match self {
+            Self::Call(call) => call.time_unix_ns,
+            Self::Mark(mark) => mark.time_unix_ns,
+        }
+    }
+
     /// Returns the entry's part of a record's canonical bytes. The caller of the log does this, so
     /// that the one thread behind the log only hashes and writes.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {

@@ -7,7 +7,7 @@
 //! wrong is a log that was damaged or altered, and it is refused rather than mended.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 
 use crate::device::Device;
 use crate::directory::Directory;
@@ -15,7 +15,7 @@ use crate::error::OpenError;
 use crate::frame::{self, Chain, Frame, Head, Parsed};
 use crate::log::Identity;
 use crate::record::{Entry, MarkEvent, Record};
-use crate::segment::{self, Header, SEGMENT_BYTES_MAX};
+use crate::segment::{self, Header};
 use crate::writer::Open;
 
 /// Where an earlier run stopped.
@@ -93,6 +93,12 @@ pub(crate) fn find_end(
         ),
     }
     let name = segment::file_name(number);
+    // Only if later segments were deleted.
+    if directory.segment(number).map_err(io_error("open", number))?.is_compressed {
+        directory
+            .replace(&name, |mut file| file.write_all(&bytes))
+            .map_err(io_error("decompress", number))?;
+    }
     let file = directory.write(&name).map_err(io_error("open", number))?;
     let cut_bytes = cut(device, &file, &bytes, &newest)?;
     Ok(Some(End {
@@ -107,9 +113,7 @@ pub(crate) fn find_end(
 }
 
 fn read(directory: &Directory, number: u64) -> Result<Vec<u8>, OpenError> {
-    directory
-        .contents(&segment::file_name(number), SEGMENT_BYTES_MAX)
-        .map_err(io_error("read", number))
+    directory.segment_contents(number).map_err(io_error("read", number))
 }
 
 fn io_error(verb: &'static str, number: u64) -> impl FnOnce(io::Error) -> OpenError {

@@ -33,6 +33,7 @@ const NUMBER_MAX: u64 = u64::MAX / 2;
 const MAGIC: &[u8; 8] = b"TWKAUDIT";
 const FORMAT: u16 = 1;
 const NAME_PREFIX: &str = "segment-";
+const COMPRESSED_SUFFIX: &str = ".tkz";
 
 /// The opening bytes of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,8 +107,14 @@ pub(crate) fn file_name(number: u64) -> String {
     format!("{NAME_PREFIX}{number:020}")
 }
 
+/// Returns the file name of a segment after compression.
+pub(crate) fn compressed_name(number: u64) -> String {
+    file_name(number) + COMPRESSED_SUFFIX
+}
+
 /// Returns the number in a file name, if it is the name of a segment.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
+    let name = name.strip_suffix(COMPRESSED_SUFFIX).unwrap_or(name);
     let number = name.strip_prefix(NAME_PREFIX)?.parse().ok()?;
     ((1..=NUMBER_MAX).contains(&number) && file_name(number) == name).then_some(number)
 }

@@ -5,15 +5,19 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::compressed::{self, Block};
+use crate::directory::Stored;
+use crate::filter::Filter;
 use crate::frame::{self, Parsed};
 use crate::log::Shared;
 use crate::queue::Progress;
-use crate::record::{InvalidRecord, RECORD_BYTES_MAX, Record};
+use crate::record::{Entry, InvalidRecord, RECORD_BYTES_MAX, Record};
 use crate::segment::{self, Header};
 
 /// Most records that one [`Tail::read`] returns.
@@ -60,8 +64,11 @@ pub struct Tail {
     window: Vec<u8>,
 }
 
+/// Takes a record's sequence and bytes, and says whether it wants another.
+type Visitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<bool, TailError>;
+
 struct Place {
-    file: File,
+    stored: Stored,
     segment: u64,
     offset: u64,
 }
@@ -104,56 +111,143 @@ impl Tail {
         let head = self.shared.queue.progress().head.sequence;
         let wanted = records_max.min(TAIL_RECORDS_MAX);
         let mut records = Vec::new();
-        while records.len() < wanted && self.next_sequence <= head {
-            let mut place = match self.place.take() {
-                Some(place) => place,
-                None => self.find_segment()?,
-            };
-            let found = self.read_window(&mut place, wanted, head, &mut records)?;
-            self.place = Some(if found { place } else { self.next_segment(&place)? });
-            if !records.is_empty() && found {
-                break;
-            }
+        while wanted > 0 && records.is_empty() && self.next_sequence <= head {
+            self.step(head, &(0..u64::MAX), &mut |sequence, bytes| {
+                records.push(decode(sequence, bytes)?);
+                Ok(records.len() < wanted)
+            })?;
         }
         Ok(records)
+    }
+
+    /// Reads a few hundred KiB, up to the record `until`, and returns the calls that match. Blocks like [`Self::read`].
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub fn search(&mut self, filter: &Filter, until: u64) -> Result<Vec<Record>, TailError> {
+        let head = self.shared.queue.progress().head.sequence.min(until);
+        let (needle, mut records) = (filter.needle(), Vec::new());
+        if self.next_sequence <= head {
+            self.step(head, &filter.time, &mut |sequence, bytes| {
+                if needle.find(bytes).is_some() {
+                    let record = decode(sequence, bytes)?;
+                    if matches!(&record.entry, Entry::Call(call) if filter.matches(call)) {
+                        records.push(record);
+                    }
+                }
+                Ok(true)
+            })?;
+        }
+        Ok(records)
+    }
+
+    /// Moves past a damaged record, to the next segment. `false` if there is none yet.
+    ///
+    /// # Errors
+    /// When the directory cannot be listed.
+    pub fn skip_segment(&mut self) -> Result<bool, TailError> {
+        let headers = self
+            .segments()?
+            .into_iter()
+            .filter_map(|segment| Some((segment, self.open(segment).ok()?)));
+        let later = { headers }.find(|(_, (_, header))| header.first_sequence > self.next_sequence);
+        let Some((segment, (stored, header))) = later else { return Ok(false) };
+        self.next_sequence = header.first_sequence;
+        self.place = Some(Place { stored, segment, offset: segment::HEADER_BYTES as u64 });
+        Ok(true)
+    }
+
+    /// Visits the next window or block, or moves to the next segment. Blocks outside `time` are skipped. After an error, the same
+    /// records come again.
+    fn step(&mut self, head: u64, time: &Range<u64>, visit: Visitor<'_>) -> Result<(), TailError> {
+        let before = self.next_sequence;
+        let stepped = match self.place.take() {
+            None => self.find_segment(),
+            Some(mut place) => {
+                let found = match place.stored.is_compressed {
+                    true => self.read_block(&mut place, head, time, visit),
+                    false => self.read_window(&mut place, head, visit),
+                };
+                found.and_then(|found| if found { Ok(place) } else { self.next_segment(&place) })
+            }
+        };
+        match stepped {
+            Ok(place) => self.place = Some(place),
+            // Pruned since it was listed: the next step looks again.
+            Err(TailError::Io { segment, source })
+                if source.kind() == io::ErrorKind::NotFound
+                    && self.segments()?.first().is_some_and(|first| *first > segment) => {}
+            Err(error) => {
+                self.next_sequence = before;
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Reads one window of frames; `false` if the segment ends here.
     fn read_window(
         &mut self,
         place: &mut Place,
-        wanted: usize,
         head: u64,
-        records: &mut Vec<Record>,
+        visit: Visitor<'_>,
     ) -> Result<bool, TailError> {
         self.window.resize(WINDOW_BYTES, 0);
-        let len = read_at(&place.file, &mut self.window, place.offset)
+        let len = read_at(&place.stored.file, &mut self.window, place.offset)
             .map_err(|source| TailError::Io { segment: place.segment, source })?;
-        let mut at = 0;
-        loop {
-            if records.len() >= wanted || self.next_sequence > head {
-                break;
-            }
+        let (mut at, mut wants_more) = (0, true);
+        while wants_more && self.next_sequence <= head {
             match frame::parse(&self.window[at..len]) {
-                Parsed::Frame(frame) => {
-                    let sequence = frame.sequence;
-                    if sequence > self.next_sequence {
-                        return Err(self.damaged());
-                    }
-                    if sequence == self.next_sequence {
-                        let record = Record::from_bytes(frame.record);
-                        records
-                            .push(record.map_err(|source| TailError::Record { sequence, source })?);
+                Parsed::Frame(frame) if frame.sequence <= self.next_sequence => {
+                    if frame.sequence == self.next_sequence {
+                        wants_more = visit(frame.sequence, frame.record)?;
                         self.next_sequence += 1;
                     }
                     at += frame.bytes();
                 }
-                Parsed::End if at == 0 => return Ok(false),
-                Parsed::Partial | Parsed::End if at > 0 => break,
-                Parsed::End | Parsed::Partial | Parsed::Damaged => return Err(self.damaged()),
+                // Damage is reported by the next call, after the records before it.
+                _ if at > 0 => break,
+                Parsed::End => return Ok(false),
+                _ => return Err(self.damaged()),
             }
         }
         place.offset += at as u64;
+        Ok(true)
+    }
+
+    /// Reads one compressed block; `false` if the segment ends here.
+    fn read_block(
+        &mut self,
+        place: &mut Place,
+        head: u64,
+        time: &Range<u64>,
+        visit: Visitor<'_>,
+    ) -> Result<bool, TailError> {
+        let (file, segment, sequence) = (&place.stored.file, place.segment, self.next_sequence);
+        let failed = |source: io::Error| match source.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                TailError::Damaged { sequence }
+            }
+            _ => TailError::Io { segment, source },
+        };
+        let Some(block) = Block::at(file, place.offset).map_err(failed)? else { return Ok(false) };
+        if block.end > sequence && block.times.1 >= time.start && block.times.0 < time.end {
+            let bytes = block.decompress(file).map_err(failed)?;
+            let records = compressed::records(&bytes).map_err(failed)?;
+            let skipped = (records.len() as u64)
+                .checked_sub(block.end - sequence)
+                .ok_or_else(|| self.damaged())?;
+            let mut wants_more = true;
+            for (_, record) in &records[skipped as usize..] {
+                if !wants_more || self.next_sequence > head {
+                    return Ok(true);
+                }
+                wants_more = visit(self.next_sequence, record)?;
+                self.next_sequence += 1;
+            }
+        }
+        self.next_sequence = self.next_sequence.max(block.end);
+        place.offset = block.next();
         Ok(true)
     }
 
@@ -183,14 +277,14 @@ impl Tail {
 
     /// Opens a segment. After deleted segments, reading continues here, and the reader sees the sequence numbers jump.
     fn at_beginning(&mut self, segment: u64, follows_gap: bool) -> Result<Place, TailError> {
-        let (file, header) = self.open(segment)?;
+        let (stored, header) = self.open(segment)?;
         if header.first_sequence > self.next_sequence {
             if !follows_gap {
                 return Err(self.damaged());
             }
             self.next_sequence = header.first_sequence;
         }
-        Ok(Place { file, segment, offset: segment::HEADER_BYTES as u64 })
+        Ok(Place { stored, segment, offset: segment::HEADER_BYTES as u64 })
     }
 
     fn segments(&self) -> Result<Vec<u64>, TailError> {
@@ -198,14 +292,29 @@ impl Tail {
         Ok(list.map_err(|source| TailError::Io { segment: 0, source })?.segments)
     }
 
-    fn open(&self, segment: u64) -> Result<(File, Header), TailError> {
-        let error = |source| TailError::Io { segment, source };
-        let file = self.shared.directory.read(&segment::file_name(segment)).map_err(error)?;
-        let mut header = [0; segment::HEADER_BYTES];
-        file.read_exact_at(&mut header, 0).map_err(error)?;
-        let header = Header::from_bytes(&header).map_err(|_| self.damaged())?;
-        Ok((file, header))
+    fn open(&self, segment: u64) -> Result<(Stored, Header), TailError> {
+        let stored = self
+            .shared
+            .directory
+            .segment(segment)
+            .map_err(|source| TailError::Io { segment, source })?;
+        match stored.header() {
+            Ok(header) => Ok((stored, header)),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
+                Err(self.damaged())
+            }
+            Err(source) => Err(TailError::Io { segment, source }),
+        }
     }
+}
+
+fn decode(sequence: u64, bytes: &[u8]) -> Result<Record, TailError> {
+    Record::from_bytes(bytes).map_err(|source| TailError::Record { sequence, source })
 }
 
 /// Reads as much as there is.

@@ -23,6 +23,7 @@ use crate::frame::Head;
 use crate::log::{Identity, Log, Options};
 use crate::record::{Entry, MarkEvent, Record};
 use crate::segment::SEGMENT_BYTES_MIN;
+use crate::signed::{PublicKey, Signer};
 use crate::text::Text;
 
 /// A call whose request id holds `n`.
@@ -56,6 +57,7 @@ pub(crate) fn call(n: u64) -> Call {
         latency_us: 31,
         retries: 0,
         state_age_ms: None,
+        count: None,
     }
 }
 
@@ -137,6 +139,24 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 /// Appends and waits for the disk.
 pub(crate) fn append_durably(log: &Log, call: Call) {
     block_on(log.append(call).unwrap().durable()).unwrap();
+}
+
+/// Signs with the key of a one-byte seed.
+pub(crate) struct TestSigner(pub(crate) u8);
+
+impl TestSigner {
+    pub(crate) fn key(&self) -> PublicKey {
+        self.sign(b"").unwrap().0
+    }
+}
+
+impl Signer for TestSigner {
+    fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
+        use ring::signature::{Ed25519KeyPair, KeyPair as _};
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[self.0; 32]).unwrap();
+        let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
+        Some((key, pair.sign(message).as_ref().try_into().unwrap()))
+    }
 }
 
 /// A clock that stands until it is turned.

@@ -12,10 +12,12 @@ use std::path::{Path, PathBuf};
 
 use crate::directory::Directory;
 use crate::frame::{self, Chain, Frame, Head, Parsed};
+use crate::pruned::Marker;
 use crate::record::{Entry, MarkEvent, Record};
-use crate::segment::{self, Header, SEGMENT_BYTES_MAX};
+use crate::segment::{self, Header};
+use crate::signed::PublicKey;
 
-pub use self::report::{FINDINGS_MAX, Finding, Loss, Report};
+pub use self::report::{FINDINGS_MAX, Finding, Loss, PrunedPart, Report};
 
 mod report;
 
@@ -35,6 +37,18 @@ pub struct Unreadable {
 /// # Errors
 /// [`Unreadable`] if the directory cannot be read; everything else is a finding.
 pub fn verify(path: &Path, anchor: Option<Head>) -> Result<Report, Unreadable> {
+    verify_signed(path, anchor, None)
+}
+
+/// As [`verify`], and checks that a pruning marker was signed by `key`.
+///
+/// # Errors
+/// As [`verify`].
+pub fn verify_signed(
+    path: &Path,
+    anchor: Option<Head>,
+    key: Option<PublicKey>,
+) -> Result<Report, Unreadable> {
     let unreadable = |source| Unreadable { path: path.to_owned(), source };
     let directory = Directory::open(path).map_err(unreadable)?;
     let in_use = directory.is_locked().map_err(unreadable)?;
@@ -42,6 +56,9 @@ pub fn verify(path: &Path, anchor: Option<Head>) -> Result<Report, Unreadable> {
     let mut reader = Reader {
         report: Report { in_use, ..Report::default() },
         anchor,
+        key,
+        marker: None,
+        next: 1,
         owner: None,
         end: Some(Head::START),
         run: Run::Closed,
@@ -50,13 +67,14 @@ pub fn verify(path: &Path, anchor: Option<Head>) -> Result<Report, Unreadable> {
         reader.find(Finding::Stranger { name });
     }
     let newest = listing.segments.last().copied();
-    let mut expected = 1;
+    if let Err(problem) = reader.follow_marker(&directory) {
+        reader.find(Finding::Marker { problem });
+    }
     for number in listing.segments {
         if reader.is_full() {
             break;
         }
-        reader.next_segment(&directory, expected, number, newest == Some(number));
-        expected = number + 1;
+        reader.next_segment(&directory, number, newest == Some(number));
     }
     Ok(reader.finish())
 }
@@ -99,6 +117,10 @@ impl Run {
 struct Reader {
     report: Report,
     anchor: Option<Head>,
+    key: Option<PublicKey>,
+    marker: Option<Marker>,
+    /// The segment that should come next.
+    next: u64,
     /// The first segment's header, which names the log's owner.
     owner: Option<Header>,
     /// The end of what was read; `None` behind a gap.
@@ -123,12 +145,45 @@ impl Reader {
         self.run = Run::Unknown;
     }
 
-    fn next_segment(&mut self, directory: &Directory, expected: u64, number: u64, newest: bool) {
-        self.report.segments += 1;
-        if number > expected {
-            self.gap(Finding::MissingSegments { from: expected, to: number - 1 });
+    /// Continues after the segments that the pruning marker covers, if it covers the next one.
+    fn follow_marker(&mut self, directory: &Directory) -> Result<(), String> {
+        let Some((marker, key)) = Marker::read(directory).map_err(|error| error.to_string())?
+        else {
+            return Ok(());
+        };
+        if self.key.is_some_and(|trusted| trusted != key) {
+            return Err(format!("it is signed by another key, {key}"));
         }
-        let bytes = match directory.contents(&segment::file_name(number), SEGMENT_BYTES_MAX) {
+        let head: Head = marker.head.parse().map_err(|_| "its head is malformed")?;
+        if marker.last_segment >= self.next {
+            let (last_segment, time) = (marker.last_segment, marker.time.clone());
+            self.report.pruned =
+                Some(PrunedPart { last_segment, head, time, is_key_checked: self.key.is_some() });
+            self.anchor.take_if(|anchor| {
+                *anchor == head || (self.key.is_some() && anchor.sequence < head.sequence)
+            });
+            (self.next, self.end, self.run) =
+                (last_segment.saturating_add(1), Some(head), Run::Unknown);
+            self.marker = Some(marker);
+        }
+        Ok(())
+    }
+
+    fn next_segment(&mut self, directory: &Directory, number: u64, newest: bool) {
+        let contents = directory.segment_contents(number);
+        if self.report.in_use && (contents.is_err() || number > self.next) {
+            // The node may have pruned meanwhile. If the marker is invalid, the gap below is reported.
+            drop(self.follow_marker(directory));
+        }
+        if number < self.next {
+            return;
+        }
+        self.report.segments += 1;
+        if number > self.next {
+            self.gap(Finding::MissingSegments { from: self.next, to: number - 1 });
+        }
+        self.next = number + 1;
+        let bytes = match contents {
             Ok(bytes) => bytes,
             Err(source) => return self.gap(Finding::Unreadable { segment: number, source }),
         };
@@ -242,6 +297,18 @@ impl Reader {
     }
 
     fn finish(mut self) -> Report {
+        if let Some(marker) = self.marker.take() {
+            for (from, to) in marker.missing {
+                self.find(Finding::MissingSegments { from, to });
+            }
+            let owner =
+                self.owner.as_ref().map(|owner| (owner.cluster.to_string(), owner.node.get()));
+            if owner != Some((marker.cluster, marker.node)) {
+                self.find(Finding::Marker {
+                    problem: "no segment of its log follows it".to_owned(),
+                });
+            }
+        }
         if let Some(anchor) = self.anchor {
             self.find(Finding::Anchor { sequence: anchor.sequence });
         }

@@ -39,6 +39,8 @@ pub(crate) struct Counters {
     pub(crate) spares: AtomicUsize,
     pub(crate) spares_missing: AtomicUsize,
     pub(crate) segments_lost: AtomicU64,
+    /// Set by retention, which needs segments that are small beside its limit. Zero until then.
+    pub(crate) segment_bytes_max: AtomicU64,
 }
 
 /// The open segment.
@@ -172,6 +174,7 @@ impl Writer {
     /// an error nothing is taken out, and the next try writes the same bytes at the same place.
     pub(crate) fn commit(&mut self, batch: &mut VecDeque<Pending>) -> Result<usize, Outage> {
         self.replace_lost_segment()?;
+        self.shrink_segment();
         let (mut records, mut head) = self.gather(batch);
         if records == 0 {
             self.rotate()?;
@@ -281,8 +284,23 @@ impl Writer {
                 warn!(segment = full.number, %error, "full audit segment keeps its unused room");
             }
         }
+        self.shrink_segment();
         self.count_spares();
         Ok(())
+    }
+
+    /// Cuts the open segment to the size that retention asks for.
+    fn shrink_segment(&mut self) {
+        let max = self.counters.segment_bytes_max.load(Ordering::Relaxed);
+        if let Some(open) = &mut self.open
+            && max != 0
+            && open.capacity > max.max(open.offset)
+        {
+            open.capacity = max.max(open.offset);
+            if let Err(error) = open.file.set_len(open.capacity) {
+                warn!(segment = open.number, %error, "the open audit segment keeps its unused room");
+            }
+        }
     }
 
     /// Fills the reserve if it is short, not more often than every [`RETRY_PAUSE`] while it fails.

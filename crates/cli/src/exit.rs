@@ -108,6 +108,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::HsmUnavailable) => {
             "`twinkeep doctor` shows which nodes can reach their HSM, and why the others cannot"
         }
+        (Some(error), _) if error.reason() == Some(ErrorReason::AuditBacklogFull) => {
+            "an admin can fix the bucket, or run `twinkeep instance audit enable` with a larger --max-backlog or --when-full DROP"
+        }
         (Some(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }), _) => {
             "check that the cluster is running, unsealed and has a quorum with `twinkeep cluster \
              status`, and check the endpoints with `twinkeep context show`. Restart a development \

@@ -110,7 +110,7 @@ enum Command {
     Unseal(seal::Unseal),
     /// Seal nodes: clear keys from memory until unsealed.
     Seal(seal::Seal),
-    /// Read and verify audit logs.
+    /// Search, deliver and verify audit records.
     #[command(subcommand)]
     Audit(audit::Audit),
     /// Manage and switch between cluster contexts.

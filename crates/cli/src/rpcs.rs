@@ -106,6 +106,12 @@ const WAYS: &[(&str, Way)] = &[
     ("RevokeRoles", Command("access revoke")),
     ("ListRoleBindings", Command("access list")),
     ("TailAudit", Command("audit tail")),
+    ("SearchAudit", Command("audit search")),
+    ("DescribeAudit", Command("audit status")),
+    ("EnableAuditDelivery", Command("instance audit enable")),
+    ("DisableAuditDelivery", Command("instance audit disable")),
+    ("FlushAudit", Command("audit flush")),
+    ("SetAuditRetention", Command("audit retention")),
 ];
 
 #[test]

@@ -53,6 +53,7 @@
 //! What the client does not do: it wipes no buffer inside tonic and h2. What comes back in clear can be
 //! wiped with [`wipe`] once it is used.
 
+pub mod audit;
 mod budget;
 mod builder;
 mod call;

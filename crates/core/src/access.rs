@@ -146,6 +146,18 @@ closed_set! {
         ListRoleBindings = 67, "LIST_ROLE_BINDINGS";
         /// `AuditService.TailAudit`.
         TailAudit = 80, "TAIL_AUDIT";
+        /// `AuditService.SearchAudit`.
+        SearchAudit = 81, "SEARCH_AUDIT";
+        /// `AuditService.DescribeAudit`.
+        DescribeAudit = 82, "DESCRIBE_AUDIT";
+        /// `AuditService.EnableAuditDelivery`.
+        EnableAuditDelivery = 83, "ENABLE_AUDIT_DELIVERY";
+        /// `AuditService.DisableAuditDelivery`.
+        DisableAuditDelivery = 84, "DISABLE_AUDIT_DELIVERY";
+        /// `AuditService.FlushAudit`.
+        FlushAudit = 85, "FLUSH_AUDIT";
+        /// `AuditService.SetAuditRetention`.
+        SetAuditRetention = 86, "SET_AUDIT_RETENTION";
         /// `HsmService.ConnectHsm`.
         ConnectHsm = 96, "CONNECT_HSM";
         /// `HsmService.DisconnectHsm`.
@@ -198,6 +210,11 @@ impl Role {
             Self::Admin => matches!(
                 permission,
                 P::CreateInstance
+                    | P::DescribeAudit
+                    | P::EnableAuditDelivery
+                    | P::DisableAuditDelivery
+                    | P::FlushAudit
+                    | P::SetAuditRetention
                     | P::EnableInstance
                     | P::UpgradeInstance
                     | P::RenewInstance
@@ -253,6 +270,8 @@ impl Role {
                     | P::ListHsmOrphans
                     | P::DestroyHsmOrphan
                     | P::SetHsmSeal
+                    | P::DescribeAudit
+                    | P::FlushAudit
             ),
             Self::KeyAdmin => matches!(
                 permission,
@@ -307,6 +326,9 @@ impl Role {
             Self::Auditor => matches!(
                 permission,
                 P::TailAudit
+                    | P::SearchAudit
+                    | P::DescribeAudit
+                    | P::FlushAudit
                     | P::DescribeNetwork
                     | P::DescribeHsm
                     | P::ListHsmOrphans

@@ -398,6 +398,9 @@ pub enum Command {
         #[n(1)]
         expected: Revision,
     },
+    /// A change to audit delivery or retention.
+    #[n(21)]
+    Audit(#[n(0)] Box<crate::audit::Change>),
 }
 
 impl Command {
@@ -434,6 +437,7 @@ impl Command {
             Self::RotateKey { .. } => ClusterVersion::ROTATION,
             Self::Lifecycle(_) => ClusterVersion::LIFECYCLE,
             Self::Instance(_) | Self::Network { .. } => ClusterVersion::INSTANCES,
+            Self::Audit(_) => ClusterVersion::AUDIT,
         }
     }
 
@@ -464,6 +468,7 @@ impl Command {
             Self::Lifecycle(change) => change.summary(),
             Self::Instance(change) => change.summary(),
             Self::Network { .. } => ("change the network", None),
+            Self::Audit(change) => change.summary(),
         }
     }
 }

@@ -146,6 +146,11 @@ random_id! {
     RequestId, "req-", "a request id"
 }
 
+random_id! {
+    /// Identifies audit delivery to one bucket, from enabling to disabling. Written `dst-` and 32 hex digits.
+    DestinationId, "dst-", "an audit destination id"
+}
+
 impl InstanceId {
     /// Stands for "the cluster itself" where a record belongs to no instance.
     pub const CLUSTER: Self = Self([0; 16]);

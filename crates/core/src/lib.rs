@@ -13,6 +13,7 @@ pub mod access;
 pub mod admin_recovery;
 pub mod admission;
 pub mod apply;
+pub mod audit;
 pub mod clock;
 pub mod command;
 pub mod control;

@@ -652,3 +652,41 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
     let releases = [Release::Running(Some(KeyId::from_bytes([0xa0; 16]))), Release::Done(9)];
     check("instance-records", &(record, releases, KeyCount { instance, keys: 7 }, network));
 }
+
+#[test]
+fn audit_commands_and_records_keep_their_encoding() {
+    use twinkeep_core::audit::{
+        Bucket, Change, Destination, Disabled, Edit, Policy, Retention, Settings,
+    };
+    use twinkeep_core::id::DestinationId;
+    let (scope, id, expected) = (
+        InstanceId::from_bytes([0x20; 16]),
+        DestinationId::from_bytes([0xd0; 16]),
+        Revision::FIRST,
+    );
+    let retention = Retention { max_bytes: Some(1), max_age_s: Some(2) };
+    let destination = Destination {
+        id,
+        scope,
+        bucket: Bucket {
+            url: "s3://logs?region=r".into(),
+            access_key_id: "id".into(),
+            ca_pem: "ca".into(),
+        },
+        policy: Policy { interval_s: 3, backlog_bytes: 4, drops: true, alibaba_format: false },
+        enabled_ms: 5,
+        disabled: Some(Disabled { at_ms: 6, by: Some(caller()), drained: [NodeId::FIRST].into() }),
+    };
+    let edits = [
+        Edit::SetRetention(retention),
+        Edit::Enable(Box::new(destination.clone()), Some(Box::new(sealed()))),
+        Edit::Disable(scope),
+        Edit::Discard(scope),
+    ];
+    let changes = edits
+        .map(|edit| Change::Edit { edit, expected })
+        .into_iter()
+        .chain([Change::Drained(id, NodeId::FIRST)]);
+    check("audit-commands", &changes.map(Command::from).collect::<Vec<_>>());
+    check("audit-records", &(destination, Settings { retention, revision: expected }));
+}

@@ -65,7 +65,10 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
         router = router.route(&format!("{PATH_PREFIX}{}", rpc.method.name), post(handler));
     }
     let refuse = |status, message: &'static str| {
-        move || async move { Error::Request(status, ErrorReason::Unimplemented, message.to_owned()) }
+        move |body: Body| async move {
+            discard(body).await;
+            Error::Request(status, ErrorReason::Unimplemented, message.to_owned())
+        }
     };
     router
         .fallback(refuse(
@@ -88,6 +91,7 @@ struct Route {
 impl Route {
     async fn call(&self, request: Request) -> Result<Response, Error> {
         if !self.operations.records_https() {
+            discard(request.into_body()).await;
             return Err(Error::Request(
                 StatusCode::BAD_REQUEST,
                 ErrorReason::ClusterVersionTooLow,
@@ -98,10 +102,14 @@ impl Route {
         let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
         let message = match peer.principal {
             // The call will be refused and audited. A stranger's body gets no memory.
-            Principal::Anonymous => Vec::new(),
+            Principal::Anonymous => {
+                discard(body).await;
+                Vec::new()
+            }
             Principal::Certificate(_) => {
+                let body = read(body).await?;
                 check_content_type(&head.headers)?;
-                json::to_protobuf(&self.input, &read(body).await?).map_err(invalid)?
+                json::to_protobuf(&self.input, &body).map_err(invalid)?
             }
         };
         let trace = head
@@ -174,6 +182,12 @@ fn call_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Error> {
         invalid(format!("{TIMEOUT_HEADER} must be a positive number of milliseconds"))
     })?;
     Ok(Some(Duration::from_millis(ms)))
+}
+
+/// Reads a body without keeping it. A response before its end resets the HTTP/2 stream, and curl then shows that instead.
+pub(crate) async fn discard(body: Body) {
+    let mut body = Limited::new(body, BODY_BYTES_MAX);
+    drop(timeout(BODY_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await);
 }
 
 async fn read(body: Body) -> Result<Bytes, Error> {

@@ -7,8 +7,10 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use ring::rand::SystemRandom;
+use twinkeep_core::audit::Destination;
 use twinkeep_core::id::{
-    ClusterId, Epoch, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision,
+    ClusterId, DestinationId, Epoch, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber,
+    Revision,
 };
 use twinkeep_core::record::{
     InstanceRecord, KeyVersionRecord, Record as _, RecordKind, SealedRecord,
@@ -140,6 +142,26 @@ impl Keyring {
         let record = SealedRecord::load(state, &credential_place(instance))?;
         let open = |record| self.open_for_instance(state, RecordKind::BackendCredential, &record);
         record.map(open).transpose()
+    }
+
+    /// Seals the secret of an audit destination's bucket under the current epoch key.
+    pub fn seal_bucket_secret(
+        &self,
+        id: DestinationId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, RecordError> {
+        let (kind, _, record_key) = Destination::secret_id(id);
+        self.seal_for_cluster(kind, record_key, Revision::FIRST, secret.danger_expose())
+    }
+
+    /// Reads and opens that secret; `None` where none is stored.
+    pub fn open_bucket_secret(
+        &self,
+        state: &(impl Read + ?Sized),
+        id: DestinationId,
+    ) -> Result<Option<SecretBytes>, RecordError> {
+        let record = SealedRecord::load(state, &Destination::secret_id(id))?;
+        record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 
     fn open_for_instance(

@@ -40,6 +40,17 @@ impl Keyring {
         SignedBatch { incarnation, epoch, signer: node, batch, signature }
     }
 
+    /// Signs an audit manifest or pruning marker, and returns the public key with the signature. The key signs nothing else.
+    #[must_use]
+    pub fn sign_audit(&self, document: &[u8]) -> ([u8; 32], [u8; SIGNATURE_LEN]) {
+        let context =
+            [self.cluster.as_bytes().as_slice(), &self.current.get().to_be_bytes()].concat();
+        let pair = pair_of(&derive(self.current_key(), label::AUDIT, &context));
+        let public =
+            pair.public_key().as_ref().try_into().expect("Ed25519 public keys have 32 bytes");
+        (public, pair.sign(document).as_ref().try_into().expect("Ed25519 signatures have 64 bytes"))
+    }
+
     /// Digests a request, to tell a repeated call from another one with the same token. Keyed, since
     /// a request may hold guessable secrets and the digest is stored in the clear.
     #[must_use]

@@ -53,6 +53,11 @@ pub trait Host: Send + Sync {
         options: &twinkeep_audit::Options,
     ) -> Result<Arc<twinkeep_audit::Log>, twinkeep_audit::OpenError>;
 
+    /// Tells whether the node may start threads of its own. Without them it neither delivers nor prunes its audit log.
+    fn has_threads(&self) -> bool {
+        true
+    }
+
     /// Serves lanes of callers side by side, until all have ended or one fails.
     async fn serve_callers(&self, lanes: Vec<Serving>) -> anyhow::Result<()>;
 

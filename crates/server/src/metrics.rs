@@ -41,6 +41,7 @@ pub(crate) const SCRAPES_TOTAL: &str = "twinkeep_server_scrapes_total";
 pub(crate) fn describe_all() {
     twinkeep_api::metrics::describe();
     twinkeep_audit::metrics::describe();
+    twinkeep_delivery::metrics::describe();
     twinkeep_dns::describe_metrics();
     twinkeep_pkcs11::metrics::describe();
     twinkeep_raft::metrics::describe();
@@ -126,6 +127,14 @@ pub(crate) fn of_callers(
         if let (Some(assembly), Some(endpoint)) = (assembly.upgrade(), endpoint.upgrade()) {
             certificate("endpoint", &assembly, &endpoint);
         }
+    });
+}
+
+/// Shows how far audit delivery is.
+pub(crate) fn of_delivery(scrape: &Scrape, delivery: &Arc<twinkeep_delivery::Delivery>) {
+    let delivery = Arc::downgrade(delivery);
+    scrape.sample_with(move || {
+        delivery.upgrade().iter().for_each(|delivery| twinkeep_delivery::metrics::sample(delivery))
     });
 }
 
@@ -215,7 +224,8 @@ mod tests {
     #[test]
     fn no_two_crates_share_a_name() {
         let mut names = BTreeSet::new();
-        let describes: [fn(); 7] = [
+        let describes: [fn(); 8] = [
+            twinkeep_delivery::metrics::describe,
             twinkeep_dns::describe_metrics,
             twinkeep_api::metrics::describe,
             twinkeep_audit::metrics::describe,

@@ -196,6 +196,10 @@ impl Host for Life {
         Ok(log)
     }
 
+    fn has_threads(&self) -> bool {
+        false
+    }
+
     async fn serve_callers(&self, lanes: Vec<Serving>) -> anyhow::Result<()> {
         try_join_all(lanes.into_iter().map(|lane| lane())).await.map(drop)
     }

@@ -2,6 +2,7 @@
 
 mod admin_recovery;
 mod admission;
+mod audit;
 mod ceremony;
 mod certificates;
 mod clocks;

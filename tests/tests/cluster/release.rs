@@ -121,6 +121,32 @@ impl Fixture {
         Ok(())
     }
 
+    /// Checks that raising the version keeps every record that the release wrote, and that a search finds them.
+    fn check_audit_search(&self) -> anyhow::Result<()> {
+        let written = format!("audit search --output json --until {}", self.written_until()?);
+        let before = self.twinkeep(&written)?;
+        ensure!(before.contains("\"CreateKey\"") && before.lines().count() > 100, "{before}");
+        ensure!(!self.path("a1/data/audit-delivery").exists());
+        self.twinkeep("cluster raise-version --yes")?;
+        eventually(|| {
+            ensure!(self.path("a1/data/audit-delivery/cursor").exists());
+            Ok(())
+        })?;
+        ensure!(self.twinkeep(&written)? == before);
+        let doctor = String::from_utf8(self.try_twinkeep("doctor --output json")?.stdout)?;
+        ensure!(doctor.contains("audit-unlimited"), "{doctor}");
+        Ok(())
+    }
+
+    fn written_until(&self) -> anyhow::Result<String> {
+        let resume_at = format!("--date=@{}", fs::read_to_string(self.path("resume-at"))?.trim());
+        Ok(String::from_utf8(
+            Command::new("date").args(["-u", &resume_at, "+%FT%TZ"]).output()?.stdout,
+        )?
+        .trim()
+        .to_owned())
+    }
+
     /// Waits until a restored node decrypts.
     fn check_restored(&self) -> anyhow::Result<()> {
         let plaintext = eventually(|| self.twinkeep("crypto decrypt samples/restored"))?;
@@ -193,6 +219,7 @@ fn check_release(version: &str) -> anyhow::Result<()> {
     fixture.twinkeep("key create --instance main")?;
     // A new node receives the Raft snapshot that the release wrote.
     fixture.twinkeep("dev add-node a2 --zone a")?;
+    fixture.check_audit_search()?;
     fixture.twinkeep("dev down")?;
     fixture.check_audit_logs()?;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join3};
+use futures::future::{BoxFuture, join4};
 use prost::{DecodeError, Message};
 use twinkeep_core::id::{ClusterId, NodeId, RequestId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
@@ -24,7 +24,7 @@ use super::keys::Keys;
 use super::network::Networks;
 use super::objects::EncryptionCounter;
 use super::scheduler;
-use crate::pipeline::{Gate, RequestContext, Responses, operation as op};
+use crate::pipeline::{Gate, REFUSAL_WINDOW, RequestContext, Responses, operation as op};
 use crate::ports::Ports;
 use crate::ports::failure::Failure;
 use crate::state::Caches;
@@ -96,8 +96,32 @@ impl Operations {
     pub fn background(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
         let hardware = hsm::upkeep(self.ports.clone(), Arc::clone(&self.counter), me);
         let reports = exchange_reports(self.ports.clone(), Arc::clone(&self.caches));
-        join3(hardware, reports, scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me))
-            .map(drop)
+        let (gate, stop) = (Arc::clone(&self.gate), self.ports.stop.clone());
+        let refusals = async move {
+            while stop.run_until_cancelled(tokio::time::sleep(REFUSAL_WINDOW)).await.is_some() {
+                gate.flush_refusals();
+            }
+        };
+        join4(
+            refusals,
+            hardware,
+            reports,
+            scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me),
+        )
+        .map(drop)
+    }
+
+    /// Starts audit delivery and retention on the node `me`.
+    ///
+    /// # Errors
+    /// When a thread cannot be started.
+    pub fn start_delivery(&self, me: NodeId) -> std::io::Result<()> {
+        self.ports.delivery.start(Arc::new(super::audit::Source::new(&self.ports, me)))
+    }
+
+    /// Writes the audit records of refusals that were only counted so far. Call it before the log is closed.
+    pub fn flush_refusals(&self) {
+        self.gate.flush_refusals();
     }
 
     /// Says whether this node serves keys. Only then do instances' names resolve to it.

@@ -31,6 +31,9 @@ impl<O: Operation> Entered<O> {
         self.check_serving(instance)?;
         check_connected(instance)?;
         self.check_zone(instance)?;
+        if self.caches.delivery.refuses(instance.id) {
+            return Err(CallError::AuditBacklogFull(instance.id));
+        }
         let Some(qps) = instance.settings.terms.qps else { return Ok(()) };
         // Once for each call, which may use two keys or start again.
         if self.counted_in.lock().replace(instance.id) == Some(instance.id) {

@@ -143,6 +143,7 @@ impl Actor {
             latency_us: 0,
             retries: 0,
             state_age_ms: None,
+            count: None,
         }
     }
 }

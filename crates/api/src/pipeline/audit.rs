@@ -19,6 +19,7 @@ use twinkeep_proto::v1::method::Method;
 use super::attempt::Actor;
 use super::context::RequestContext;
 use super::principal::Peer;
+use super::refusals::{Refusals, is_countable};
 use crate::pipeline::message::About;
 use crate::pipeline::meter::{InstanceType, Meter};
 use crate::pipeline::operation::AuditClass;
@@ -208,6 +209,7 @@ impl PendingRecord {
     /// be answered with its result.
     pub(crate) async fn answered(
         &self,
+        refusals: &Refusals,
         error: Option<&CallError>,
         output_bytes: usize,
     ) -> Result<(), CallError> {
@@ -235,10 +237,12 @@ impl PendingRecord {
         );
         let decision = if denied || !admitted { Decision::Deny } else { Decision::Allow };
         // Queued before the first await, so that the call does not carry its record along.
-        let record = self.record(failure::name(code), decision, output_bytes, now);
-        let queued = permit.append_at(&record, now);
-        // Before the wait, so that the call does not carry it along.
-        drop(record);
+        let (record, others) = self.record(failure::name(code), decision, output_bytes, now);
+        if error.is_some_and(|error| is_countable(error.reason())) && refusals.count(&record) {
+            return Ok(());
+        }
+        // Consumed before the wait, so that the call does not carry it along.
+        let queued = append(permit, (record, others), now);
         let waits = queued.as_ref().is_ok_and(|ticket| ticket.waits(wait));
         let written = written(queued, wait).await;
         if waits {
@@ -271,11 +275,11 @@ impl PendingRecord {
         decision: Decision,
         output_bytes: usize,
         now: Duration,
-    ) -> Call {
+    ) -> (Call, Vec<InstanceId>) {
         let mut inner = self.inner.lock();
         let about = std::mem::take(&mut inner.about);
         let latency = now.saturating_sub(self.began);
-        Call {
+        let call = Call {
             time_unix_ns: self.clock.unix_ms().saturating_mul(1_000_000),
             request: self.request,
             client_trace: self.client_trace.clone(),
@@ -295,8 +299,22 @@ impl PendingRecord {
             latency_us: u64::try_from(latency.as_micros()).unwrap_or(u64::MAX),
             retries: inner.retries,
             state_age_ms: inner.state_age.map(millis),
-        }
+            count: None,
+        };
+        (call, about.reached)
     }
+}
+
+/// Queues a call's record, and a copy under each other instance that it reached: each instance's trail must show the call.
+fn append(
+    permit: Permit,
+    (call, reached): (Call, Vec<InstanceId>),
+    now: Duration,
+) -> Result<Ticket, AppendError> {
+    for instance in reached.into_iter().filter(|instance| *instance != call.instance) {
+        permit.append_also(&Call { instance, ..call.clone() })?;
+    }
+    permit.append_at(&call, now)
 }
 
 fn millis(time: Duration) -> u64 {
@@ -340,7 +358,7 @@ impl Drop for PendingRecord {
         let decision = if self.inner.get_mut().admitted { Decision::Allow } else { Decision::Deny };
         let now = self.clock.elapsed();
         let record = self.record(UNANSWERED, decision, 0, now);
-        if let Err(error) = permit.append_at(&record, now) {
+        if let Err(error) = append(permit, record, now) {
             self.lost(&error);
         }
     }

@@ -124,7 +124,7 @@ impl<O: Operation> Entered<O> {
         let Some(instance) = self.records().instance(id)? else {
             return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
         };
-        self.draft.tell(|about| about.instance = Some(id));
+        self.draft.tell(|about| about.reach(id));
         self.require(Resource::Instance(id))?;
         self.draft.works_on(instance.kind);
         Ok(Authorized { entered: self, resource: instance })
@@ -143,7 +143,7 @@ impl<O: Operation> Entered<O> {
         let Some(key) = self.records().key(id)? else {
             return Err(self.missing("key", id.to_string(), Permission::ListKeys));
         };
-        self.draft.tell(|about| about.instance = Some(key.instance));
+        self.draft.tell(|about| about.reach(key.instance));
         self.require(Resource::Key(key.instance, id))?;
         Ok(Authorized { entered: self, resource: key })
     }

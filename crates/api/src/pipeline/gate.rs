@@ -24,6 +24,7 @@ use super::message::{AnswerMessage as _, RequestMessage, Wiped};
 use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Guarded, Operation};
 use super::permits::{CallerPermits, Permit};
+use super::refusals::Refusals;
 use super::session::Session;
 use super::trace;
 use crate::ports::error::{CallError, Invalid};
@@ -76,6 +77,7 @@ pub(crate) struct Gate {
     /// Of streams of calls.
     streams: CallerPermits,
     requests: RequestIds,
+    refusals: Refusals,
     meter: Meter,
 }
 
@@ -90,6 +92,7 @@ impl Gate {
             places: CallerPermits::new(CALLER_CALLS_MAX, || CallError::Busy),
             streams: CallerPermits::new(CALLER_STREAMS_MAX, || CallError::TooManyStreams),
             requests: RequestIds::default(),
+            refusals: Refusals::default(),
             meter: Meter::default(),
         }
     }
@@ -114,7 +117,7 @@ impl Gate {
                 let result = self.work(handler, &entered, &message).await;
                 self.finish(&entered, result).await
             }
-            Err((draft, error)) => Err(recorded(&draft, error).await),
+            Err((draft, error)) => Err(self.recorded(&draft, error).await),
         };
         trace::end(result.as_ref().err());
         (id, result)
@@ -133,7 +136,7 @@ impl Gate {
             Ok(entered) => {
                 let permit = self.streams.take(&entered.caller.name);
                 let error = permit.as_ref().err();
-                if let Err(unrecorded) = entered.draft.answered(error, 0).await {
+                if let Err(unrecorded) = entered.draft.answered(&self.refusals, error, 0).await {
                     return Err(self.status(&entered.draft, &unrecorded));
                 }
                 match permit {
@@ -223,7 +226,7 @@ impl Gate {
         let id = entered.draft.request;
         let opened = handler.open(&entered, &message).await;
         let error = opened.as_ref().err();
-        if let Err(unrecorded) = entered.draft.answered(error, 0).await {
+        if let Err(unrecorded) = entered.draft.answered(&self.refusals, error, 0).await {
             return Err(self.status(&entered.draft, &unrecorded));
         }
         trace::end(error);
@@ -387,7 +390,7 @@ impl Gate {
         if let Ok(answer) = &result {
             entered.draft.tell(|about| answer.tell(about));
         }
-        entered.draft.answered(result.as_ref().err(), output_bytes).await?;
+        entered.draft.answered(&self.refusals, result.as_ref().err(), output_bytes).await?;
         let mut answer = result?;
         let state_index = answer.state_index();
         *state_index = entered.rested_on().max(*state_index);
@@ -398,9 +401,19 @@ impl Gate {
     }
 
     async fn refuse(&self, draft: &PendingRecord, error: CallError) -> Failure {
-        let error = recorded(draft, error).await;
+        let error = self.recorded(draft, error).await;
         trace::end(Some(&error));
         self.status(draft, &error)
+    }
+
+    /// Writes the audit record of a refusal, and returns why the call fails.
+    async fn recorded(&self, draft: &PendingRecord, error: CallError) -> CallError {
+        draft.answered(&self.refusals, Some(&error), 0).await.err().unwrap_or(error)
+    }
+
+    /// Writes the records of refusals that were only counted.
+    pub(crate) fn flush_refusals(&self) {
+        self.refusals.flush(&self.audit, self.clock.unix_ms());
     }
 
     fn status(&self, draft: &PendingRecord, error: &CallError) -> Failure {
@@ -430,15 +443,7 @@ struct Admitted {
 /// Tells whether a call is refused while the node's disk may be an old copy. Operators may still look at the node and unseal it,
 /// and the calls of a stream are refused one by one.
 fn needs_confirmed_disk(method: Method) -> bool {
-    !matches!(method.service, "ClusterService" | "AuditService") && !method.client_streaming
-}
-
-/// Writes the audit record of a refusal, and returns why the call fails.
-async fn recorded(draft: &PendingRecord, error: CallError) -> CallError {
-    match draft.answered(Some(&error), 0).await {
-        Ok(()) => error,
-        Err(unrecorded) => unrecorded,
-    }
+    method.service != "ClusterService" && method.name != "TailAudit" && !method.client_streaming
 }
 
 /// Tells whether a call that uses keys has waited too long to begin. Opening a stream costs little, and flow control bounds what

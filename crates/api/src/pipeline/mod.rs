@@ -19,6 +19,7 @@ pub(crate) mod operation;
 mod permits;
 mod principal;
 pub(crate) mod recheck;
+mod refusals;
 mod session;
 pub(crate) mod trace;
 
@@ -28,4 +29,6 @@ pub use principal::{Peer, Principal};
 pub(crate) use attempt::{Actor, Attempt};
 pub(crate) use entered::{Authorized, Entered};
 pub(crate) use gate::{Answers, Gate, Handle, HandleStream, Responses};
+pub(crate) use permits::CallerPermits;
+pub(crate) use refusals::WINDOW as REFUSAL_WINDOW;
 pub(crate) use session::{Session, Terms};

@@ -13,7 +13,7 @@ use crate::ports::error::CallError;
 const CALLERS_KEPT: usize = 4096;
 
 /// Counts what callers have open of one kind.
-pub(super) struct CallerPermits {
+pub(crate) struct CallerPermits {
     /// Most of one caller.
     max: u32,
     /// What a caller is told who has as many.
@@ -22,10 +22,10 @@ pub(super) struct CallerPermits {
 }
 
 /// The place of one open call or stream; given back on drop.
-pub(super) struct Permit(Arc<AtomicU32>);
+pub(crate) struct Permit(Arc<AtomicU32>);
 
 impl CallerPermits {
-    pub(super) fn new(max: u32, refusal: fn() -> CallError) -> Self {
+    pub(crate) fn new(max: u32, refusal: fn() -> CallError) -> Self {
         Self { max, refusal, callers: RwLock::default() }
     }
 
@@ -33,7 +33,7 @@ impl CallerPermits {
     ///
     /// # Errors
     /// The refusal, when the caller has as many as it may.
-    pub(super) fn take(&self, caller: &CallerName) -> Result<Permit, CallError> {
+    pub(crate) fn take(&self, caller: &CallerName) -> Result<Permit, CallError> {
         let place = Permit(self.of(caller));
         // The place is counted before it is looked at, so two calls cannot both take the last one.
         if place.0.fetch_add(1, Ordering::Relaxed) < self.max {

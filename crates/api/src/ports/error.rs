@@ -10,7 +10,9 @@ use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::state::Fault;
 
-use crate::ports::limits::{BEGUN_WITHIN_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX};
+use crate::ports::limits::{
+    BEGUN_WITHIN_MAX, CALLER_CALLS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX,
+};
 use crate::ports::{ClusterError, ControlError, IssueError, VaultError};
 
 /// Names the roles that have a permission, as requests name them.
@@ -58,6 +60,11 @@ pub enum CallError {
          those streams, or call another node"
     )]
     TooManyStreams,
+    /// The caller has as many audit searches open as it may.
+    #[error(
+        "the caller already has {CALLER_SEARCHES_MAX} audit searches open on this node; retry when one completes"
+    )]
+    TooManySearches,
     /// A field was damaged on its way.
     #[error(
         "{field} does not match {field}_crc32c: the data was corrupted in transit; retry the call"
@@ -116,6 +123,15 @@ pub enum CallError {
         /// When the quota has room again.
         retry_after: Duration,
     },
+    /// A full backlog stops the use of keys.
+    #[error(
+        "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep audit status` shows why \
+         delivery is failing"
+    )]
+    AuditBacklogFull(InstanceId),
+    /// The test write to a bucket failed.
+    #[error("bucket: {0}")]
+    Bucket(#[from] twinkeep_delivery::BucketError),
     /// A re-import brings other material.
     #[error(
         "the material differs from what was first imported into key {0}; import it as a new key instead"

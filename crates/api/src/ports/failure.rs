@@ -148,6 +148,8 @@ fn retry_after(error: &CallError) -> Option<Duration> {
     let is_busy = matches!(
         error,
         CallError::Busy
+            | CallError::AuditBacklogFull(_)
+            | CallError::TooManySearches
             | CallError::HsmNotReached(_)
             | CallError::Backend(BackendError::Unavailable(
                 Unavailable::Busy { .. }

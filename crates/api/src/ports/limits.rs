@@ -85,6 +85,8 @@ pub const CERTIFICATE_LIFE_MAX: Duration = Duration::from_hours(397 * 24);
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 /// Longest time for a call, whatever its caller says.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(60);
+/// Most audit searches that one caller has open on a node.
+pub const CALLER_SEARCHES_MAX: u32 = 8;
 
 /// How often a call is worked on again because what it rested on changed meanwhile.
 pub const RECHECK_ATTEMPTS_MAX: usize = 3;

@@ -65,6 +65,8 @@ pub struct Ports {
     pub cluster: Arc<dyn ClusterControl>,
     /// The audit log.
     pub audit: Arc<Log>,
+    /// Delivery of that log to buckets.
+    pub delivery: Arc<twinkeep_delivery::Delivery>,
     /// Certificates for callers.
     pub issuer: Arc<dyn CallerIssuer>,
     /// The node's clocks.

@@ -59,6 +59,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::NetworkConflict
         | R::AddressesExhausted
         | R::BelowUsage
+        | R::BucketRejected
         | R::HsmRejected
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
@@ -70,6 +71,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::KeyVersionNotReady
         | R::HsmUnavailable
         | R::AuditUnavailable
+        | R::AuditBacklogFull
         | R::NodeUnavailable => Code::Unavailable,
         R::DeadlineExceeded => Code::DeadlineExceeded,
         R::ChecksumMismatch => Code::DataLoss,
@@ -88,9 +90,13 @@ impl Coded for CallError {
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
             Self::OverLimit(_) => R::RequestTooLarge,
-            Self::Busy | Self::Overloaded | Self::TooManyStreams | Self::Throttled { .. } => {
-                R::Throttled
-            }
+            Self::Busy
+            | Self::Overloaded
+            | Self::TooManyStreams
+            | Self::TooManySearches
+            | Self::Throttled { .. } => R::Throttled,
+            Self::AuditBacklogFull(_) => R::AuditBacklogFull,
+            Self::Bucket(_) => R::BucketRejected,
             Self::InstanceExpired(_) => R::InstanceExpired,
             Self::OutsideVpc { .. } => R::NetworkDenied,
             Self::OtherZone(_) => R::NodeUnavailable,

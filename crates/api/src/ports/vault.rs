@@ -1,6 +1,7 @@
 //! Sealing and opening records under the keys of the instances.
 
-use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber};
+use twinkeep_audit::signed::Signer;
+use twinkeep_core::id::{DestinationId, InstanceId, KeyId, KeyVersionNumber};
 use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_envelope::SecretBytes;
@@ -13,7 +14,7 @@ use twinkeep_envelope::SecretBytes;
 ///
 /// # What it may do
 /// - Open the instance's key from `state` when it is first needed, and keep it.
-pub trait Vault: Send + Sync {
+pub trait Vault: Signer + Send + Sync {
     /// Returns a number that moves with each unsealing; `None` while the node is sealed. A key that was
     /// opened under another number is not used any more.
     fn generation(&self) -> Option<u64>;
@@ -49,6 +50,26 @@ pub trait Vault: Send + Sync {
         state: &dyn Read,
         instance: InstanceId,
     ) -> Result<SealedRecord, VaultError>;
+
+    /// Seals the secret of an audit destination's bucket.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn seal_bucket_secret(
+        &self,
+        id: DestinationId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError>;
+
+    /// Opens that secret; `None` where none is stored.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn open_bucket_secret(
+        &self,
+        state: &dyn Read,
+        id: DestinationId,
+    ) -> Result<Option<SecretBytes>, VaultError>;
 
     /// Returns the keyed digest of a request (`twinkeep-request-v1`), the same on every node.
     ///

@@ -23,6 +23,7 @@ pub(crate) struct Caches {
     pub(crate) usage: UsedKeys,
     pub(crate) quotas: quota::Quotas,
     pub(crate) peers: peers::Peers,
+    pub(crate) delivery: Arc<twinkeep_delivery::Delivery>,
 }
 
 impl Caches {
@@ -30,6 +31,7 @@ impl Caches {
         Self {
             records: Records::new(Arc::clone(&ports.control)),
             open_keys: OpenKeys::new(ports),
+            delivery: Arc::clone(&ports.delivery),
             usage: UsedKeys::default(),
             quotas: quota::Quotas::default(),
             peers: peers::Peers::new(ports.cluster.status().node),

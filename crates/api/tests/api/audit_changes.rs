@@ -12,7 +12,9 @@ use twinkeep_proto::v1::{self, KeySpec, method};
 use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table below.
-const READS: [&str; 15] = [
+const READS: [&str; 17] = [
+    "SearchAudit",
+    "DescribeAudit",
     "DescribeNetwork",
     "ListAliases",
     "DescribeKey",
@@ -125,6 +127,11 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             => format!("{main} name/new dissociate-vpc/v");
         "ReleaseInstance" ReleaseInstanceRequest { instance_id: main.clone(), pending_window_days: 7_u32 } => format!("{main} window-days/7");
         "CancelInstanceRelease" CancelInstanceReleaseRequest { instance_id: main.clone() } => main;
+        "EnableAuditDelivery" EnableAuditDeliveryRequest { instance_id: main.clone(), bucket: "file:///audit", secret_access_key: "canary" }
+            => format!("{main} bucket/file:///audit");
+        "FlushAudit" FlushAuditRequest { instance_id: main.clone() } => main;
+        "DisableAuditDelivery" DisableAuditDeliveryRequest { instance_id: main.clone(), discard_backlog: true } => format!("{main} action/discard-backlog");
+        "SetAuditRetention" SetAuditRetentionRequest { max_age_s: 86_400_u64 } => "max-age-s/86400";
         "SetRegion" SetRegionRequest { region: "eu" } => "region/eu";
         "CreateVpc" CreateVpcRequest { vpc: "v", cidrs: vec!["10.0.0.0/8".to_owned()] } => "vpc/v cidr/10.0.0.0/8";
         "UpdateVpc" UpdateVpcRequest { vpc: "v", add_cidrs: vec!["fd00::/8".to_owned()] } => "vpc/v add-cidr/fd00::/8";

@@ -134,6 +134,12 @@ pub enum Finding {
         /// The record of that head.
         sequence: u64,
     },
+    /// The pruning marker cannot be trusted.
+    #[error("the pruning marker is invalid: {problem}")]
+    Marker {
+        /// Why.
+        problem: String,
+    },
     /// A file that no log makes.
     #[error("file {name:?} does not belong to the log")]
     Stranger {
@@ -153,6 +159,19 @@ pub struct Loss {
     pub window_ms: u32,
 }
 
+/// The beginning of a log that retention deleted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PrunedPart {
+    /// The last deleted segment.
+    pub last_segment: u64,
+    /// The last deleted record.
+    pub head: Head,
+    /// When, in RFC 3339.
+    pub time: String,
+    /// Whether the marker's key was compared with a trusted one.
+    pub is_key_checked: bool,
+}
+
 /// What a log holds and what is wrong with it.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -162,6 +181,8 @@ pub struct Report {
     pub records: u64,
     /// The newest record. Keep it elsewhere to compare the next report with it.
     pub head: Option<Head>,
+    /// What retention deleted. That is no finding.
+    pub pruned: Option<PrunedPart>,
     /// Whether a process had the log open; then its end may be in the making.
     pub in_use: bool,
     /// Crashes that the log tells of. They are no findings.
@@ -183,6 +204,18 @@ impl fmt::Display for Report {
         writeln!(f, "{} segments, {} records", self.segments, self.records)?;
         if let Some(head) = self.head {
             writeln!(f, "head {head}")?;
+        }
+        if let Some(PrunedPart { head, time, is_key_checked, .. }) = &self.pruned {
+            let signed = match is_key_checked {
+                true => "the marker is signed by the given key",
+                false => "give --public-key to check who signed the marker",
+            };
+            writeln!(
+                f,
+                "records up to {} were pruned at {}; {signed}",
+                head.sequence,
+                time.escape_debug()
+            )?;
         }
         if self.in_use {
             writeln!(f, "a node has the log open; its newest records may be incomplete")?;

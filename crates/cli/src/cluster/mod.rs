@@ -74,6 +74,9 @@ pub(crate) enum Online {
         /// Confirm the removal. The node id is never reused.
         #[arg(long)]
         yes: bool,
+        /// Remove the node even if it cannot deliver its audit records.
+        #[arg(long)]
+        skip_audit_flush: bool,
     },
 }
 
@@ -90,7 +93,7 @@ impl Cluster {
 impl Online {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         let format = context.format();
-        if let Self::Remove { node, yes: false } = self {
+        if let Self::Remove { node, yes: false, .. } = self {
             let why = "removal is permanent and the node id is never reused";
             return Err(Usage(format!("{why}: `twinkeep cluster remove {node} --yes`")).into());
         }
@@ -112,9 +115,14 @@ impl Online {
             Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetClock(set) => set.run(&client, format).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
-            Self::Remove { node: node_id, .. } => {
+            Self::Remove { node: node_id, skip_audit_flush, .. } => {
                 // Afterwards nobody lists it any more.
                 let before = client.list_members(v1::ListMembersRequest::default()).await?.members;
+                if let Some(member) =
+                    before.iter().find(|member| member.node_id == node_id && !skip_audit_flush)
+                {
+                    crate::audit::flush_before_removal(context, &client, member).await?;
+                }
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
                 let members = client.remove_node(request).await?.members;
                 eprintln!("{}", farewell(node_id, &before));

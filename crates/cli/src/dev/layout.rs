@@ -340,6 +340,7 @@ impl Layout {
     pub(crate) fn write_config(&self, node: &DevNode) -> anyhow::Result<()> {
         let folder = self.folder(node);
         std::fs::create_dir_all(&folder)?;
+        std::fs::create_dir_all(self.path("buckets"))?;
         let text = self.config(node);
         std::fs::write(folder.join("twinkeepd.toml"), text).context("cannot write a configuration")
     }
@@ -422,6 +423,8 @@ impl Layout {
                     &format!("seal-endpoint = \"hsm-{zone}\"\nseal-password-file = {password}\n");
             }
             let file = std::path::absolute(self.path("passphrase")).unwrap_or_default();
+            let buckets = quoted(std::path::absolute(self.path("buckets")).unwrap_or_default());
+            text += &format!("\n[outbound]\ndirectories = [{buckets}]\n");
             text += &format!("\n[unseal]\npassphrase-file = {}\n", quoted(file));
         }
         text

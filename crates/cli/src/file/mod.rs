@@ -15,7 +15,7 @@ mod encrypt;
 pub(crate) mod interrupt;
 mod names;
 mod places;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod raw;
 mod rewrap;
 mod stream;

@@ -118,7 +118,7 @@ fn left(bytes: u64, rate: f64) -> String {
     }
 }
 
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     scaled(bytes as f64)
 }
 

@@ -54,6 +54,8 @@ pub(crate) enum Instance {
     /// Manage a hardware instance's connection to its HSM cluster.
     #[command(subcommand)]
     Hsm(crate::hsm::Hsm),
+    #[command(subcommand)]
+    Audit(crate::audit::InstanceAudit),
 }
 
 impl Instance {
@@ -88,6 +90,7 @@ impl Instance {
             }
             Self::List => show(format, &Instances::of(&all(&client).await?, None)),
             Self::Manage(command) => show(format, &command.run(&client).await?),
+            Self::Audit(audit) => audit.run(context).await,
             Self::Hsm(hsm) => hsm.run(context, &client).await,
         }
     }

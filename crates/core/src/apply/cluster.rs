@@ -1,6 +1,7 @@
 //! The cluster itself: its beginning, its clock, its version.
 
 use super::{Apply, CLOCK_ROW, Done, now_ms, refuse};
+use crate::audit;
 use crate::clock::UnixMs;
 use crate::command::Genesis;
 use crate::id::Revision;
@@ -37,6 +38,10 @@ impl<S: Write> Apply<'_, S> {
         genesis.seals.iter().for_each(|seal| seal.store(self.state));
         genesis.sealed.iter().for_each(|record| record.store(self.state));
         genesis.admin.store(self.state);
+        if genesis.cluster.version >= ClusterVersion::AUDIT {
+            audit::Settings { retention: audit::Retention::INITIAL, revision: Revision::FIRST }
+                .store(self.state);
+        }
         Ok(Ok(Applied::Cluster))
     }
 

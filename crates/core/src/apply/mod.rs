@@ -6,6 +6,7 @@
 
 mod access;
 mod aliases;
+mod audit;
 mod cluster;
 mod hsm;
 mod instance_settings;
@@ -226,6 +227,9 @@ impl<S: Write> Apply<'_, S> {
             }
             (Command::Network { edit, expected }, Some(cluster)) => {
                 Stop::done(self.edit_network(*edit, expected, &cluster))
+            }
+            (Command::Audit(change), Some(cluster)) => {
+                Stop::done(self.audit(*change, actor, &cluster))
             }
         }
     }

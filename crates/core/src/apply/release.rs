@@ -54,6 +54,7 @@ impl<S: Write> Apply<'_, S> {
         }
         self.state
             .delete(crate::record::SealedRecord::TABLE, &super::hsm::credential_row(instance.id));
+        self.disable_delivery(instance.id, None)?;
         KeyCount { instance: instance.id, keys: 0 }.store(self.state);
         instance.name = instance
             .id

@@ -34,6 +34,8 @@ fn shown() -> Config {
         https: HttpsConfig::default(),
         certificates: CertificatesConfig::default(),
         audit: AuditConfig::default(),
+        outbound: Default::default(),
+        path: None,
         snapshot: SnapshotConfig::default(),
         leadership: LeadershipConfig::default(),
         log: LogConfig::default(),

@@ -6,6 +6,7 @@
 mod dns;
 mod example;
 mod https;
+mod outbound;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -54,6 +55,9 @@ pub(crate) struct Config {
     /// The audit log.
     #[serde(default)]
     pub(crate) audit: AuditConfig,
+    /// The allow-list for audit buckets; see docs/audit.md. SIGHUP reloads this section.
+    #[serde(default)]
+    pub(crate) outbound: outbound::OutboundConfig,
     /// Snapshots of the replicated state.
     #[serde(default)]
     pub(crate) snapshot: SnapshotConfig,
@@ -69,6 +73,9 @@ pub(crate) struct Config {
     /// Request tracing, exported to an OpenTelemetry collector.
     #[serde(default)]
     pub(crate) tracing: TracingConfig,
+    /// The file that this was read from.
+    #[serde(skip)]
+    pub(crate) path: Option<PathBuf>,
 }
 
 /// The node's role, storage and network location. Joining fails if any value is wrong.
@@ -379,7 +386,7 @@ impl Config {
         config
             .check()
             .with_context(|| format!("the configuration {} failed validation", path.display()))?;
-        Ok(config)
+        Ok(Self { path: Some(path.to_owned()), ..config })
     }
 
     /// Checks what no single field shows, and reports all problems together.
@@ -420,6 +427,7 @@ impl Config {
         problems.extend(self.hsm.problem(self.node.role));
         problems.extend(self.https.problem(self));
         problems.extend(self.dns.problem(self));
+        problems.extend(self.outbound.list().err().map(|error| format!("{error:#}")));
         problems.extend(self.tracing.problems());
         if problems.is_empty() { Ok(()) } else { bail!(problems.join("; ")) }
     }

@@ -100,6 +100,7 @@ pub(super) async fn recover(
         latency_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
         retries: 0,
         state_age_ms: None,
+        count: None,
     };
     tracing::warn!(caller = %order.caller, outcome, "recovery of admin access was requested");
     permit.append(&record).map_err(unaudited)?.wait(Wait::Durable).await.map_err(unaudited)?;

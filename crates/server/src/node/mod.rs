@@ -20,6 +20,7 @@ mod join;
 mod join_desk;
 mod local_desk;
 mod names;
+mod outbound;
 pub(crate) mod possession;
 mod renewal;
 mod serve;

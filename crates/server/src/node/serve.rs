@@ -18,6 +18,7 @@ use twinkeep_api::{Operations, reflection, routes, trace_streams};
 use twinkeep_audit::Log;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_crypto::SoftwareBackend;
+use twinkeep_delivery::Delivery;
 use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
 use twinkeep_pki::net::network;
@@ -26,7 +27,7 @@ use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{damage, endpoint, fence, https, local_desk, names};
+use super::{damage, endpoint, fence, https, local_desk, names, outbound};
 use crate::config::{Config, Role};
 use crate::host::Serving;
 use crate::identity::DataDir;
@@ -211,7 +212,15 @@ async fn serve_callers(
     let credential = endpoint::credential(config, data, assembly)?;
     let audit = open_audit(config, data, assembly)?;
     assembly.audit.get_or_init(|| Arc::clone(&audit));
+    let guard = outbound::guard(config)?;
+    let delivery = Delivery::new(
+        Arc::clone(&audit),
+        data.path("audit-delivery"),
+        guard,
+        Arc::clone(&assembly.clock),
+    );
     metrics::of_callers(scrape, assembly, &audit, &credential);
+    metrics::of_delivery(scrape, &delivery);
     let saving = Saving::new(
         assembly.node().clone(),
         Arc::clone(&assembly.vault),
@@ -256,11 +265,15 @@ async fn serve_callers(
             backends: Backends { software, hardware: Arc::clone(&hsms) as _ },
             cluster: cluster_port,
             audit: Arc::clone(&audit),
+            delivery: Arc::clone(&delivery),
             issuer: Arc::clone(&assembly.issuer) as _,
             clock: Arc::clone(&assembly.clock),
             stop: stop.clone(),
         },
     );
+    if assembly.host.has_threads() {
+        operations.start_delivery(assembly.me.node).context("cannot start audit delivery")?;
+    }
     let (reporter, health) = tonic_health::server::health_reporter();
     tokio::spawn(hsms.follow(reporter.clone(), leaving.clone()));
     tokio::spawn(operations.background(assembly.me.node));
@@ -335,7 +348,10 @@ async fn serve_callers(
             Ok(())
         }
     };
-    audit.close().context("the audit log was not closed cleanly")?;
+    operations.flush_refusals();
+    let closed = audit.close();
+    delivery.stop(is_removed(assembly)).await;
+    closed.context("the audit log was not closed cleanly")?;
     served
 }
 

@@ -16,14 +16,20 @@ pub(crate) struct AuditVerify {
     /// truncation.
     #[arg(long)]
     head: Option<Head>,
+    /// The cluster's audit key, from `twinkeep audit public-key`. A pruning marker must be signed by it.
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
 }
 
 impl AuditVerify {
     /// Checks the log and prints what is wrong with it.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let report = twinkeep_audit::verify(&self.folder, self.head).with_context(|| {
-            format!("{} cannot be checked", plain(&self.folder.to_string_lossy()))
-        })?;
+        let read = |path: &PathBuf| anyhow::Ok(twinkeep_pki::input::text(path)?.parse()?);
+        let key = self.public_key.as_ref().map(read).transpose().context("--public-key")?;
+        let report =
+            twinkeep_audit::verify_signed(&self.folder, self.head, key).with_context(|| {
+                format!("{} cannot be checked", plain(&self.folder.to_string_lossy()))
+            })?;
         crate::program::unless_closed(writeln!(io::stdout(), "{report}"))?;
         anyhow::ensure!(report.is_intact(), "the audit log is not intact");
         Ok(())

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use twinkeep_api::ports::{Vault, VaultError};
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::command::Purpose;
 use twinkeep_core::id::{
-    Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
+    DestinationId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
 };
 use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
 use twinkeep_core::state::Read;
@@ -51,6 +52,13 @@ impl NodeVault {
     }
 }
 
+impl twinkeep_audit::signed::Signer for NodeVault {
+    fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
+        let (key, signature) = self.keyring().ok()?.sign_audit(message);
+        Some((PublicKey(key), signature))
+    }
+}
+
 impl Vault for NodeVault {
     fn generation(&self) -> Option<u64> {
         (!self.is_sealed()).then(|| self.generation.load(Ordering::SeqCst))
@@ -81,6 +89,22 @@ impl Vault for NodeVault {
         instance: InstanceId,
     ) -> Result<SealedRecord, VaultError> {
         self.keyring()?.new_instance_key(&instance).map_err(vault_error)
+    }
+
+    fn seal_bucket_secret(
+        &self,
+        id: DestinationId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        self.keyring()?.seal_bucket_secret(id, secret).map_err(vault_error)
+    }
+
+    fn open_bucket_secret(
+        &self,
+        state: &dyn Read,
+        id: DestinationId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        self.keyring()?.open_bucket_secret(state, id).map_err(vault_error)
     }
 
     fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {

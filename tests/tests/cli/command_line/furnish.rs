@@ -101,6 +101,7 @@ impl Furnished {
             ("folder", self.folder.path().to_owned()),
             ("operator-key", self.cluster.path("operator-1.age")),
             ("other-operator-key", self.cluster.path("operator-2.age")),
+            ("buckets", self.cluster.path("buckets")),
             ("passphrase", self.cluster.path("passphrase")),
             ("bundle", self.cluster.path("callers").join("recovery-bundle")),
             ("audit", self.cluster.data(self.cluster.node("b1")?).join("audit")),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twinkeep_core::audit::{Destination, Settings};
 use twinkeep_core::machine::Machine;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
 use twinkeep_core::recovery::LastEntry;
@@ -9,6 +10,7 @@ use twinkeep_pki::certificate::end_unix;
 use twinkeep_proto::v1;
 
 use super::Cluster;
+use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
 use crate::pipeline::operation as op;
 use crate::pipeline::{Entered, Handle};
@@ -65,6 +67,13 @@ impl Handle<op::Diagnose> for Cluster {
             cluster_time_unix_ms: twinkeep_core::apply::now_ms(&*control.view())?,
             audit_problem: audit.outage.map(|outage| outage.to_string()).unwrap_or_default(),
             audit_segments_lost: audit.segments_lost,
+            audit_destinations: Destination::stored(&*control.view())?
+                .iter()
+                .map(|destination| {
+                    described(destination, self.caches.delivery.progress(destination.id))
+                })
+                .collect(),
+            audit_unlimited: Settings::current(&*control.view())?.retention.max_bytes.is_none(),
             deletion_hold: super::deletions::hold(&*control.view())?,
             state_index: 0,
         })

@@ -213,6 +213,41 @@ answer!(SaveSnapshotResponse);
 
 request!(TailAuditRequest, |_m, _a| ());
 answer!(TailAuditResponse);
+request!(SearchAuditRequest, |m, a| {
+    a.instance(&m.instance_id);
+    // As a detail: this call must not match a search for uses of the key.
+    a.word("search-key", &m.key_id);
+    a.word("search-caller", &m.caller);
+    a.word("search-operation", &m.operation);
+    a.word("search-outcome", &m.outcome);
+});
+answer!(SearchAuditResponse);
+request!(DescribeAuditRequest, |m, a| a.instance(&m.instance_id));
+answer!(DescribeAuditResponse);
+request!(EnableAuditDeliveryRequest, |m, a| {
+    a.instance(&m.instance_id);
+    m.bucket.parse::<twinkeep_delivery::BucketUrl>().iter().for_each(|url| a.detail("bucket", url));
+}, wiping secret_access_key);
+answer!(EnableAuditDeliveryResponse, |m, a| m.destination.iter().for_each(|destination| {
+    a.detail("destination", &destination.destination_id);
+    a.detail("interval-s", destination.interval_s);
+    a.detail("backlog-max-bytes", destination.backlog_max_bytes);
+    a.choice("overflow", destination.overflow().as_str_name(), "AUDIT_OVERFLOW_");
+}));
+request!(DisableAuditDeliveryRequest, |m, a| {
+    a.instance(&m.instance_id);
+    if m.discard_backlog {
+        a.detail("action", "discard-backlog");
+    }
+});
+answer!(DisableAuditDeliveryResponse);
+request!(FlushAuditRequest, |m, a| a.instance(&m.instance_id));
+answer!(FlushAuditResponse);
+request!(SetAuditRetentionRequest, |m, a| {
+    m.max_bytes.iter().for_each(|bytes| a.detail("max-bytes", bytes));
+    m.max_age_s.iter().for_each(|age_s| a.detail("max-age-s", age_s));
+});
+answer!(SetAuditRetentionResponse);
 
 request!(ConnectHsmRequest, |m, a| {
     a.instance(&m.instance_id);

@@ -82,6 +82,10 @@ pub(crate) struct About {
     pub(crate) resources: Vec<Resource>,
     /// The instance that it touches.
     pub(crate) instance: Option<InstanceId>,
+    /// Whether `instance` was looked up rather than only named.
+    is_resolved: bool,
+    /// Instances that it touched before that one.
+    pub(crate) reached: Vec<InstanceId>,
     /// The algorithm asked for or used.
     pub(crate) algorithm: Option<Algorithm>,
     /// The encryption context.
@@ -100,6 +104,18 @@ impl About {
                 .resources
                 .push(Resource::Named { kind: Text::new(ALIAS), name: Text::new(text.to_owned()) }),
             Err(_) => {}
+        }
+    }
+
+    /// Notes the instance of a key or instance that the handler looked up.
+    pub(super) fn reach(&mut self, instance: InstanceId) {
+        let was_resolved = std::mem::replace(&mut self.is_resolved, true);
+        if let Some(before) = self.instance.replace(instance)
+            && was_resolved
+            && before != instance
+            && !self.reached.contains(&before)
+        {
+            self.reached.push(before);
         }
     }
 

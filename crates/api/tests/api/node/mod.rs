@@ -116,6 +116,12 @@ impl TestNode {
             },
             cluster: cluster.clone(),
             audit: audit.clone(),
+            delivery: twinkeep_delivery::Delivery::new(
+                audit.clone(),
+                directory.path().join("delivery"),
+                Arc::default(),
+                clock.clone(),
+            ),
             issuer: Arc::new(FakeIssuer),
             clock: clock.clone(),
             stop: stop.clone(),

@@ -4,9 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use twinkeep_api::ports::{Vault, VaultError};
-use twinkeep_core::id::{InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision};
+use twinkeep_audit::signed::{PublicKey, Signer};
+use twinkeep_core::audit::Destination;
+use twinkeep_core::id::{
+    DestinationId, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision,
+};
 use twinkeep_core::record::{
-    Digest, InstanceRecord, KeyVersionRecord, RecordKind, SealedBlob, SealedRecord,
+    Digest, InstanceRecord, KeyVersionRecord, Record as _, RecordKind, SealedBlob, SealedRecord,
 };
 use twinkeep_core::state::Read;
 use twinkeep_envelope::record::{RecordBinding, Wrap, WrapLevel};
@@ -96,7 +100,32 @@ fn binding(record: &SealedRecord) -> RecordBinding<'_> {
     }
 }
 
+impl Signer for TestVault {
+    fn sign(&self, _: &[u8]) -> Option<(PublicKey, [u8; 64])> {
+        self.generation().map(|_| (PublicKey([7; 32]), [0; 64]))
+    }
+}
+
 impl Vault for TestVault {
+    fn seal_bucket_secret(
+        &self,
+        id: DestinationId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        let (kind, instance, record_key) = Destination::secret_id(id);
+        self.seal_record(kind, instance, record_key, secret)
+    }
+
+    fn open_bucket_secret(
+        &self,
+        state: &dyn Read,
+        id: DestinationId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        SealedRecord::load(state, &Destination::secret_id(id))?
+            .map(|record| self.open_material(state, &record))
+            .transpose()
+    }
+
     fn generation(&self) -> Option<u64> {
         let seals = self.seals.load(Ordering::Acquire);
         seals.is_multiple_of(2).then_some(seals)

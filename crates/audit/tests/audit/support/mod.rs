@@ -66,6 +66,7 @@ pub(crate) fn call(n: u64) -> Call {
         latency_us: 100,
         retries: 0,
         state_age_ms: None,
+        count: None,
     }
 }
 

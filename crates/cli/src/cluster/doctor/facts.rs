@@ -87,6 +87,9 @@ pub(super) struct Own {
     pub(super) deletions_held: Option<String>,
     pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
     pub(super) audit_segments_lost: u64,
+    pub(super) audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
+    /// Whether nothing limits the size of its audit log.
+    pub(super) audit_unlimited: bool,
     pub(super) heartbeat_ms: u64,
     pub(super) election_min_ms: u64,
     pub(super) machine: Machine,

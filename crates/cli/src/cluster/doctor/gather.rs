@@ -112,6 +112,8 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         instance_warnings: answer.instance_warnings.clone(),
         audit_problem: answer.audit_problem.clone(),
         audit_segments_lost: answer.audit_segments_lost,
+        audit_destinations: answer.audit_destinations.clone(),
+        audit_unlimited: answer.audit_unlimited,
         heartbeat_ms: answer.heartbeat_ms.into(),
         election_min_ms: answer.election_min_ms.into(),
         machine: Machine {

@@ -1,5 +1,6 @@
 //! What is wrong or may go wrong: facts in, findings out. Nothing here asks anybody.
 
+mod audit;
 mod hsms;
 
 use serde::Serialize;
@@ -65,6 +66,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(leader(facts));
     all.extend(facts.nodes.iter().flat_map(|node| of_node(facts, node)));
     all.extend(hsms::findings(facts));
+    all.extend(audit::findings(facts));
     all.extend(slack(facts));
     all.extend(replication(facts));
     all.extend(leadership(facts));

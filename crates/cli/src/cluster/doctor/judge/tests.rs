@@ -40,6 +40,8 @@ fn own() -> Own {
         deletions_held: None,
         instance_warnings: Vec::new(),
         audit_segments_lost: 0,
+        audit_destinations: Vec::new(),
+        audit_unlimited: false,
         heartbeat_ms: 50,
         election_min_ms: 150,
         machine: well(),

@@ -1,30 +1,16 @@
-//! The audit log: `twinkeep.v1.AuditService`.
+//! TailAudit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::stream;
-use twinkeep_audit::call::{Call, Resource};
-use twinkeep_audit::record::Entry;
-use twinkeep_audit::{Log, Record, TAIL_RECORDS_MAX, Tail};
+use twinkeep_audit::{Record, TAIL_RECORDS_MAX, Tail};
 use twinkeep_proto::v1;
 
+use super::{AuditLog, shown};
 use crate::pipeline::operation as op;
 use crate::pipeline::{Answers, Entered, HandleStream};
-use crate::ports::Ports;
 use crate::ports::error::CallError;
-use crate::ports::failure;
-
-/// `twinkeep.v1.AuditService`.
-pub(crate) struct AuditLog {
-    log: Arc<Log>,
-}
-
-impl AuditLog {
-    pub(crate) fn new(ports: &Ports) -> Self {
-        Self { log: Arc::clone(&ports.audit) }
-    }
-}
 
 /// A reader on its way through the log.
 struct Reader {
@@ -45,10 +31,10 @@ impl HandleStream<op::TailAudit> for AuditLog {
         call.on_cluster()?;
         let control = Arc::clone(call.records().control());
         let reader = Reader {
-            tail: self.log.tail(request.after_sequence.saturating_add(1)),
+            tail: self.ports.audit.tail(request.after_sequence.saturating_add(1)),
             read: VecDeque::new(),
             follow: request.follow,
-            until: self.log.status().head.sequence,
+            until: self.ports.audit.status().head.sequence,
             left: if request.record_count_max == 0 { u64::MAX } else { request.record_count_max },
         };
         Ok(Box::pin(stream::unfold(Some(reader), move |reader| {
@@ -100,37 +86,5 @@ async fn fill(reader: Reader) -> Result<Reader, (CallError, Reader)> {
     match read {
         Ok(()) => Ok(reader),
         Err(error) => Err((error.into(), reader)),
-    }
-}
-
-fn shown(record: &Record) -> v1::AuditRecord {
-    let mut out = v1::AuditRecord {
-        sequence: record.stamp.sequence,
-        json: record.to_json(),
-        ..Default::default()
-    };
-    match &record.entry {
-        Entry::Call(call) => tell(call, &mut out),
-        Entry::Mark(mark) => out.time_unix_ns = mark.time_unix_ns,
-    }
-    out
-}
-
-fn tell(call: &Call, out: &mut v1::AuditRecord) {
-    out.time_unix_ns = call.time_unix_ns;
-    out.caller = call.principal.name.to_string();
-    out.operation = call.operation.to_string();
-    out.code = failure::number(call.outcome.as_str());
-    out.request_id = call.request.to_string();
-    out.resources = call.resources.listed().iter().map(resource).collect();
-}
-
-fn resource(resource: &Resource) -> String {
-    match resource {
-        Resource::Key { id, version: None } => id.to_string(),
-        Resource::Key { id, version: Some(version) } => format!("{id}/{version}"),
-        Resource::Instance { id } => id.to_string(),
-        Resource::Node { id } => format!("node-{id}"),
-        Resource::Named { kind, name } => format!("{kind}/{name}"),
     }
 }

@@ -1,27 +1,11 @@
-//! `twinkeep audit …`.
-
-use std::path::PathBuf;
-use std::process::ExitCode;
+//! `twinkeep audit tail`.
 
 use anyhow::Context as _;
 use twinkeep_client::v1;
 
 use crate::context::Context;
-use crate::offline;
 use crate::output::{Format, line, plain, safe_json, time};
 use crate::yaml;
-
-/// Reads and checks audit logs.
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum Audit {
-    /// Print the audit records of one node, oldest first. Each node has its own log.
-    Tail(Tail),
-    /// Verify the hash chain of an audit log directory, offline.
-    Verify {
-        /// The `audit` directory in a node's data directory, or a copy of it.
-        folder: PathBuf,
-    },
-}
 
 /// Which records.
 #[derive(Debug, clap::Args)]
@@ -40,21 +24,8 @@ pub(crate) struct Tail {
     follow: bool,
 }
 
-impl Audit {
-    /// Does what was asked.
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
-        match self {
-            Self::Tail(tail) => tail.run(context).await.map(|()| ExitCode::SUCCESS),
-            Self::Verify { folder } => {
-                let arguments = ["audit-verify".into(), folder.into_os_string()];
-                offline::twinkeepd(context.format(), "report", arguments)
-            }
-        }
-    }
-}
-
 impl Tail {
-    async fn run(self, context: &Context) -> anyhow::Result<()> {
+    pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, configured) = context.connect()?;
         let address = self.node.or_else(|| configured.into_iter().next());
         let address = address.context("no node is configured")?;

@@ -1,0 +1,422 @@
+//! DescribeAudit, EnableAuditDelivery, DisableAuditDelivery, FlushAudit and SetAuditRetention.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use twinkeep_core::access::Resource;
+use twinkeep_core::audit::{Bucket, Change, Destination, Edit, Policy, Retention, Settings};
+use twinkeep_core::id::{DestinationId, InstanceId};
+use twinkeep_core::record::{ClusterVersion, Token};
+use twinkeep_crypto::random;
+use twinkeep_delivery::{Access, BucketUrl, Progress};
+use twinkeep_envelope::SecretBytes;
+use twinkeep_proto::v1;
+use zeroize::Zeroizing;
+
+use super::{AuditLog, instance_id, source};
+use crate::handlers::convert::durability;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::limits::check;
+use crate::ports::reference::InstanceRef;
+use crate::ports::{Reached, field};
+
+const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
+const SECRET_BYTES_MAX: usize = 256;
+const CA_BYTES_MAX: usize = 16 << 10;
+/// Longest wait for the test write.
+const TEST_MAX: Duration = Duration::from_secs(8);
+
+fn resource(scope: InstanceId) -> Resource {
+    match scope {
+        InstanceId::CLUSTER => Resource::Cluster,
+        instance => Resource::Instance(instance),
+    }
+}
+
+/// Authorizes a call on the scope that it names, if it names one.
+fn scope<O: Operation>(
+    call: &Entered<O>,
+    instance: &str,
+    whole_cluster: bool,
+) -> Result<Option<InstanceId>, CallError> {
+    match (instance, whole_cluster) {
+        ("", false) => Ok(None),
+        ("", true) => call.on_cluster().map(|_| Some(InstanceId::CLUSTER)),
+        (_, true) => {
+            Err(Invalid::Both { one: "instance_id", other: "whole_cluster", way_out: "give one" }
+                .into())
+        }
+        (_, false) => Ok(Some(
+            call.on_instance(field::parse::<InstanceRef>("instance_id", instance)?)?.resource().id,
+        )),
+    }
+}
+
+fn required_scope<O: Operation>(
+    call: &Entered<O>,
+    instance: &str,
+    whole_cluster: bool,
+) -> Result<InstanceId, CallError> {
+    let missing = Invalid::Missing {
+        field: "instance_id",
+        way_out: "give an instance, or set whole_cluster",
+    };
+    Ok(scope(call, instance, whole_cluster)?.ok_or(missing)?)
+}
+
+/// Returns the destinations of a scope, or all that the caller may see.
+fn selected<O: Operation>(
+    call: &Entered<O>,
+    scope: Option<InstanceId>,
+) -> Result<Vec<Destination>, CallError> {
+    let mut all = Destination::stored(&*call.records().control().view())?;
+    all.retain(|destination| {
+        scope.is_none_or(|scope| scope == destination.scope)
+            && call.sees(resource(destination.scope))
+    });
+    all.sort_by_key(|destination| (destination.scope, destination.enabled_ms));
+    Ok(all)
+}
+
+pub(crate) fn described(destination: &Destination, progress: Progress) -> v1::AuditDestination {
+    let Policy { interval_s, backlog_bytes, drops, alibaba_format } = destination.policy;
+    v1::AuditDestination {
+        destination_id: destination.id.to_string(),
+        instance_id: instance_id(destination.scope),
+        bucket: destination.bucket.url.clone(),
+        access_key_id: destination.bucket.access_key_id.clone(),
+        interval_s,
+        backlog_max_bytes: backlog_bytes,
+        overflow: if drops { v1::AuditOverflow::Drop } else { v1::AuditOverflow::Refuse }.into(),
+        alibaba_format,
+        enabled_unix_ms: destination.enabled_ms,
+        disabled_unix_ms: destination.disabled.as_ref().map_or(0, |disabled| disabled.at_ms),
+        progress: Some(v1::AuditProgress {
+            delivered_until_unix_ms: progress.delivered_until_ms,
+            lag_s: progress.lag_s,
+            backlog_bytes: progress.backlog_bytes,
+            backlog_full: progress.is_full,
+            dropped_records: progress.dropped,
+            error: progress.error,
+        }),
+    }
+}
+
+/// Returns `before` with the settings that the request gives.
+fn policy(
+    call: &Entered<op::EnableAuditDelivery>,
+    request: &v1::EnableAuditDeliveryRequest,
+    before: Policy,
+) -> Result<Policy, CallError> {
+    let interval_s =
+        Some(request.interval_s).filter(|given| *given != 0).unwrap_or(before.interval_s);
+    if !Policy::INTERVAL_S.contains(&interval_s) {
+        return Err(Invalid::OutOfRange {
+            field: "interval_s",
+            number: interval_s.into(),
+            range: "give 1 second to 24 hours",
+        }
+        .into());
+    }
+    let backlog_bytes =
+        Some(request.backlog_max_bytes).filter(|given| *given != 0).unwrap_or(before.backlog_bytes);
+    let out_of_range =
+        |range| Invalid::OutOfRange { field: "backlog_max_bytes", number: backlog_bytes, range };
+    if !Policy::BACKLOG_BYTES.contains(&backlog_bytes) {
+        return Err(out_of_range("give 1 MiB to 1 TiB").into());
+    }
+    if backlog_bytes > before.backlog_bytes.max(Policy::DEFAULT.backlog_bytes)
+        && !call.sees(Resource::Cluster)
+    {
+        return Err(out_of_range(
+            "instances share the nodes' disks, so more than 1 GiB needs a cluster-wide admin",
+        )
+        .into());
+    }
+    let drops = match v1::AuditOverflow::try_from(request.overflow) {
+        Ok(v1::AuditOverflow::Unspecified) => before.drops,
+        Ok(overflow) => overflow == v1::AuditOverflow::Drop,
+        Err(_) => {
+            return Err(
+                Invalid::UnknownValue { field: "overflow", number: request.overflow }.into()
+            );
+        }
+    };
+    Ok(Policy {
+        interval_s,
+        backlog_bytes,
+        drops,
+        alibaba_format: request.alibaba_format.unwrap_or(before.alibaba_format),
+    })
+}
+
+fn retention(retention: Retention) -> Option<v1::AuditRetention> {
+    Some(v1::AuditRetention {
+        max_bytes: retention.max_bytes.unwrap_or(0),
+        max_age_s: retention.max_age_s.unwrap_or(0),
+    })
+}
+
+impl AuditLog {
+    async fn edit<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        token: Option<Token>,
+        edit: impl Fn(Retention) -> Result<Edit, CallError> + Send + Sync,
+    ) -> Result<Reached, CallError> {
+        let command = || {
+            let settings = Settings::current(&*self.changes.control().view())?;
+            Ok(Change::Edit { edit: edit(settings.retention)?, expected: settings.revision }.into())
+        };
+        Ok(self.changes.propose_on_latest(call, token, command).await?.1)
+    }
+
+    /// Returns the bucket with the request's credential, or with that of a destination in use.
+    fn access(
+        &self,
+        call: &Entered<op::EnableAuditDelivery>,
+        request: &v1::EnableAuditDeliveryRequest,
+        scope: InstanceId,
+    ) -> Result<Access, CallError> {
+        let url: BucketUrl = field::parse("bucket", &request.bucket)?;
+        check(
+            "access_key_id",
+            request.access_key_id.len(),
+            ACCESS_KEY_ID_BYTES_MAX,
+            "give the access key's id",
+        )?;
+        check(
+            "secret_access_key",
+            request.secret_access_key.len(),
+            SECRET_BYTES_MAX,
+            "give the access key's secret",
+        )?;
+        check("ca_pem", request.ca_pem.len(), CA_BYTES_MAX, "give only the endpoint's CA")?;
+        let given = Access {
+            url,
+            access_key_id: request.access_key_id.clone(),
+            secret: Zeroizing::new(request.secret_access_key.clone()),
+            session_token: None,
+            ca_pem: request.ca_pem.clone(),
+        };
+        let has_any =
+            !(given.access_key_id.is_empty() && given.secret.is_empty() && given.ca_pem.is_empty());
+        let missing = |field| Invalid::Missing {
+            field,
+            way_out: "give the access key's id and secret; they can be left out only for a URL that is already in use",
+        };
+        match given.url {
+            BucketUrl::Directory(_) if has_any => Err(Invalid::Both {
+                one: "a file:// bucket",
+                other: "a credential or CA",
+                way_out: "leave those out",
+            }
+            .into()),
+            BucketUrl::Directory(_) => Ok(given),
+            _ if !has_any => {
+                // Only for the same URL, so that nobody can send a stored credential to another endpoint.
+                let url = given.url.to_string();
+                let same =
+                    selected(call, None)?.into_iter().filter(|other| other.bucket.url == url);
+                let used = same.max_by_key(|other| {
+                    (other.scope == scope, other.disabled.is_none(), other.enabled_ms)
+                });
+                source::access(
+                    &*self.changes.control().view(),
+                    self.changes.vault(),
+                    &used.ok_or(missing("access_key_id"))?,
+                )
+            }
+            _ if given.access_key_id.is_empty() => Err(missing("access_key_id").into()),
+            _ if given.secret.is_empty() => Err(missing("secret_access_key").into()),
+            _ => Ok(given),
+        }
+    }
+}
+
+impl Handle<op::DescribeAudit> for AuditLog {
+    async fn handle(
+        &self,
+        call: &Entered<op::DescribeAudit>,
+        request: &v1::DescribeAuditRequest,
+    ) -> Result<v1::DescribeAuditResponse, CallError> {
+        let (delivery, all) = (
+            &self.ports.delivery,
+            selected(call, scope(call, &request.instance_id, request.whole_cluster)?)?,
+        );
+        Ok(v1::DescribeAuditResponse {
+            node_id: self.ports.audit.identity().node.get(),
+            destinations: all
+                .iter()
+                .map(|destination| described(destination, delivery.progress(destination.id)))
+                .collect(),
+            retention: retention(Settings::current(&*self.changes.control().view())?.retention),
+            log_bytes: if call.sees(Resource::Cluster) { delivery.log_bytes() } else { 0 },
+            public_key_pem: self
+                .changes
+                .vault()
+                .sign(&[])
+                .map(|(key, _)| key.to_pem())
+                .unwrap_or_default(),
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::EnableAuditDelivery> for AuditLog {
+    async fn handle(
+        &self,
+        call: &Entered<op::EnableAuditDelivery>,
+        request: &v1::EnableAuditDeliveryRequest,
+    ) -> Result<v1::EnableAuditDeliveryResponse, CallError> {
+        let scope = required_scope(call, &request.instance_id, request.whole_cluster)?;
+        self.changes.control().catch_up(call.deadline()).await?;
+        self.changes.cluster_from(ClusterVersion::AUDIT)?;
+        let access = self.access(call, request, scope)?;
+        let bucket = Bucket {
+            url: access.url.to_string(),
+            access_key_id: access.access_key_id.clone(),
+            ca_pem: access.ca_pem.clone(),
+        };
+        let secret =
+            (!access.secret.is_empty()).then(|| SecretBytes::copy_of(access.secret.as_bytes()));
+        let mut drawn = [0; 16];
+        random::fill(&mut drawn)?;
+        let (new_id, now_ms) = (DestinationId::from_bytes(drawn), self.ports.clock.unix_ms());
+        let enabled = || {
+            Ok::<_, CallError>(
+                selected(call, Some(scope))?.into_iter().find(|one| one.disabled.is_none()),
+            )
+        };
+        let wanted = || {
+            let before = enabled()?;
+            let policy = policy(
+                call,
+                request,
+                before.as_ref().map_or(Policy::DEFAULT, |before| before.policy),
+            )?;
+            let same = before.filter(|before| before.bucket.url == bucket.url);
+            let (id, enabled_ms) = same.map_or((new_id, now_ms), |same| (same.id, same.enabled_ms));
+            Ok::<_, CallError>(Destination {
+                id,
+                scope,
+                bucket: bucket.clone(),
+                policy,
+                enabled_ms,
+                disabled: None,
+            })
+        };
+        // The same URL and credential need no test. Limits can then be changed while the bucket is down.
+        let (first, before) = (wanted()?, enabled()?);
+        if first.id == new_id
+            || !request.access_key_id.is_empty()
+            || before.is_some_and(|before| before.policy == first.policy)
+        {
+            self.changes.still_allowed(call).await?;
+            self.ports.delivery.test(access, scope, call.patience(TEST_MAX)).await?;
+        }
+        let reached = self
+            .edit(call, None, |_| {
+                let destination = wanted()?;
+                let sealed = secret
+                    .as_ref()
+                    .map(|secret| self.changes.vault().seal_bucket_secret(destination.id, secret));
+                Ok(Edit::Enable(Box::new(destination), sealed.transpose()?.map(Box::new)))
+            })
+            .await?;
+        // Calls that begin after the response must be delivered, whichever node serves them.
+        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        Ok(v1::EnableAuditDeliveryResponse {
+            destination: enabled()?.map(|destination| {
+                described(&destination, self.ports.delivery.progress(destination.id))
+            }),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DisableAuditDelivery> for AuditLog {
+    async fn handle(
+        &self,
+        call: &Entered<op::DisableAuditDelivery>,
+        request: &v1::DisableAuditDeliveryRequest,
+    ) -> Result<v1::DisableAuditDeliveryResponse, CallError> {
+        let scope = required_scope(call, &request.instance_id, request.whole_cluster)?;
+        let token = self.changes.token::<op::DisableAuditDelivery>(request)?;
+        let _delivers_this_call = self.ports.delivery.hold();
+        let edit =
+            if request.discard_backlog { Edit::Discard(scope) } else { Edit::Disable(scope) };
+        let reached = self.edit(call, token, |_| Ok(edit.clone())).await?;
+        Ok(v1::DisableAuditDeliveryResponse {
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::FlushAudit> for AuditLog {
+    async fn handle(
+        &self,
+        call: &Entered<op::FlushAudit>,
+        request: &v1::FlushAuditRequest,
+    ) -> Result<v1::FlushAuditResponse, CallError> {
+        let all = selected(call, scope(call, &request.instance_id, request.whole_cluster)?)?;
+        let progress = join_all(
+            all.iter()
+                .map(|destination| self.ports.delivery.flush(destination.id, call.deadline())),
+        )
+        .await;
+        let destinations = all
+            .iter()
+            .zip(progress)
+            .map(|(destination, progress)| described(destination, progress))
+            .collect();
+        Ok(v1::FlushAuditResponse {
+            node_id: self.ports.audit.identity().node.get(),
+            destinations,
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::SetAuditRetention> for AuditLog {
+    async fn handle(
+        &self,
+        call: &Entered<op::SetAuditRetention>,
+        request: &v1::SetAuditRetentionRequest,
+    ) -> Result<v1::SetAuditRetentionResponse, CallError> {
+        call.on_cluster()?;
+        let limit = |field, given: Option<u64>, min, range| match given {
+            Some(number) if (1..min).contains(&number) => {
+                Err(Invalid::OutOfRange { field, number, range })
+            }
+            given => Ok(given.map(|number| Some(number).filter(|number| *number != 0))),
+        };
+        let bytes = limit(
+            "max_bytes",
+            request.max_bytes,
+            Retention::BYTES_MIN,
+            "give at least 4 MiB, or no limit",
+        )?;
+        let age_s = limit(
+            "max_age_s",
+            request.max_age_s,
+            Retention::AGE_MIN_S,
+            "give at least an hour, or no limit",
+        )?;
+        let changed = |now: Retention| Retention {
+            max_bytes: bytes.unwrap_or(now.max_bytes),
+            max_age_s: age_s.unwrap_or(now.max_age_s),
+        };
+        let token = self.changes.token::<op::SetAuditRetention>(request)?;
+        let reached = self.edit(call, token, |now| Ok(Edit::SetRetention(changed(now)))).await?;
+        Ok(v1::SetAuditRetentionResponse {
+            retention: retention(Settings::current(&*self.changes.control().view())?.retention),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

@@ -1,0 +1,161 @@
+//! SearchAudit.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::{StreamExt as _, stream};
+use tokio::task::spawn_blocking;
+use twinkeep_audit::{Filter, Log, Tail, TailError};
+use twinkeep_core::access::Resource;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{InstanceRecord, Record as _};
+use twinkeep_proto::v1;
+
+use super::{AuditLog, shown};
+use crate::pipeline::{Answers, Entered, HandleStream, operation as op};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::check;
+use crate::ports::reference::{InstanceRef, KeyRef};
+
+/// How long one search scans before another has its turn.
+const TIME_SLICE: Duration = Duration::from_millis(20);
+/// A response takes no further record once it has this much JSON.
+const RESPONSE_BYTES: usize = 256 << 10;
+const WORD_BYTES_MAX: usize = 64;
+
+/// Returns the request's filter, narrowed to what the caller may see.
+fn filter(
+    call: &Entered<op::SearchAudit>,
+    request: &v1::SearchAuditRequest,
+) -> Result<Filter, CallError> {
+    let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
+    check("operation", request.operation.len(), WORD_BYTES_MAX, "give one operation's name")?;
+    check("outcome", request.outcome.len(), WORD_BYTES_MAX, "give one outcome's name")?;
+    given(&request.caller).map(|name| field::parse::<CallerName>("caller", &name)).transpose()?;
+    let time = Filter::between(request.since_unix_ms, request.until_unix_ms);
+    if time.is_empty() {
+        return Err(Invalid::Text {
+            field: "until_unix_ms",
+            problem: "it must be later than the start".to_owned(),
+        }
+        .into());
+    }
+    let mut instances = match given(&request.instance_id) {
+        Some(named) => Some(vec![
+            call.on_instance(field::parse::<InstanceRef>("instance_id", &named)?)?.resource().id,
+        ]),
+        None if call.sees(Resource::Cluster) => None,
+        None => {
+            let all = InstanceRecord::all(&*call.records().control().view())?;
+            Some(
+                all.iter()
+                    .map(|instance| instance.id)
+                    .filter(|id| call.sees(Resource::Instance(*id)))
+                    .collect(),
+            )
+        }
+    };
+    let sees_nothing = instances.as_ref().is_some_and(Vec::is_empty);
+    let key = match given(&request.key_id).map(|key| field::key("key_id", &key)).transpose()? {
+        None if sees_nothing => {
+            return Err(CallError::Denied(twinkeep_core::access::Permission::SearchAudit));
+        }
+        None => None,
+        // It need not exist: calls that named a wrong key have records too.
+        Some(KeyRef::Id(id)) if !sees_nothing => Some(id),
+        Some(named) => {
+            let key = call.on_key(named)?;
+            if instances.as_ref().is_some_and(|_| request.instance_id.is_empty()) {
+                instances = Some(vec![key.resource().instance]);
+            }
+            Some(key.resource().id)
+        }
+    };
+    Ok(Filter {
+        instances,
+        key,
+        caller: given(&request.caller),
+        operation: given(&request.operation),
+        outcome: given(&request.outcome),
+        time,
+    })
+}
+
+/// Returns the time of the log's first record if earlier ones were deleted, or 0.
+fn retained_since_ms(log: &Log) -> Result<u64, TailError> {
+    let first = log.tail(1).read(1)?.pop().filter(|first| first.stamp.sequence > 1);
+    Ok(first.map_or(0, |first| first.entry.time_unix_ns() / 1_000_000))
+}
+
+struct Scan {
+    tail: Tail,
+    filter: Filter,
+    /// The newest record when the search began.
+    until: u64,
+}
+
+impl Scan {
+    fn is_done(&self) -> bool {
+        self.tail.next_sequence() > self.until
+    }
+
+    fn next(&mut self) -> Result<Vec<v1::AuditRecord>, TailError> {
+        let (began, mut records, mut bytes) = (Instant::now(), Vec::new(), 0);
+        while !self.is_done() && bytes < RESPONSE_BYTES && began.elapsed() < TIME_SLICE {
+            for record in self.tail.search(&self.filter, self.until)?.iter().map(shown) {
+                bytes += record.json.len();
+                records.push(record);
+            }
+        }
+        Ok(records)
+    }
+}
+
+impl HandleStream<op::SearchAudit> for AuditLog {
+    async fn open(
+        &self,
+        call: &Entered<op::SearchAudit>,
+        request: &v1::SearchAuditRequest,
+    ) -> Result<Answers<op::SearchAudit>, CallError> {
+        let filter = filter(call, request)?;
+        let permit = self.searches.take(call.caller())?;
+        let log = Arc::clone(&self.ports.audit);
+        // Calls that have returned may not be synced yet, and a search right after them must find them.
+        let until = log.queued_sequence();
+        drop(
+            tokio::time::timeout_at(
+                call.patience(Duration::from_secs(1)).into(),
+                log.tail(until).ready(),
+            )
+            .await,
+        );
+        let scan = Scan { tail: log.tail(1), filter, until: until.min(log.status().head.sequence) };
+        let retained_since_unix_ms = spawn_blocking(move || retained_since_ms(&log))
+            .await
+            .expect("reading the log does not panic")?;
+        let state_index = self.ports.control.applied_index();
+        let response =
+            move |records| v1::SearchAuditResponse { records, retained_since_unix_ms, state_index };
+        let matches = stream::try_unfold(
+            (scan, Arc::clone(&self.scanning), permit),
+            move |(mut scan, scanning, permit)| async move {
+                while !scan.is_done() {
+                    let turn = Arc::clone(&scanning).acquire_owned().await;
+                    let step = spawn_blocking(move || {
+                        let _turn = turn;
+                        (scan.next(), scan)
+                    });
+                    let records;
+                    (records, scan) = step.await.expect("reading the log does not panic");
+                    let records = records?;
+                    if !records.is_empty() {
+                        return Ok(Some((response(records), (scan, scanning, permit))));
+                    }
+                }
+                Ok(None)
+            },
+        );
+        Ok(Box::pin(stream::iter([Ok(response(Vec::new()))]).chain(matches)))
+    }
+}

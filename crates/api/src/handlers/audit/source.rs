@@ -1,0 +1,145 @@
+//! What delivery needs from the replicated state and the vault.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use twinkeep_audit::signed::{PublicKey, Signer};
+use twinkeep_core::apply;
+use twinkeep_core::audit::{self, Change, Destination};
+use twinkeep_core::command::Proposal;
+use twinkeep_core::id::{DestinationId, NodeId};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::state::{Fault, Read};
+use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_delivery::{Access, Cluster, Settings};
+use zeroize::Zeroizing;
+
+use crate::ports::error::CallError;
+use crate::ports::{ControlPlane, Freshness, Ports, Vault, field};
+
+const PROPOSAL_MAX: Duration = Duration::from_secs(5);
+/// The state is read at most this often on a node that applies changes all the time.
+const REREAD_MIN: Duration = Duration::from_millis(100);
+
+pub(crate) struct Source {
+    control: Arc<dyn ControlPlane>,
+    vault: Arc<dyn Vault>,
+    me: NodeId,
+    /// The settings, with the applied index and the time at which they were read.
+    read: Mutex<Option<(u64, Instant, Option<Settings>)>>,
+}
+
+impl Source {
+    pub(crate) fn new(ports: &Ports, me: NodeId) -> Self {
+        Self {
+            control: Arc::clone(&ports.control),
+            vault: Arc::clone(&ports.vault),
+            me,
+            read: Mutex::default(),
+        }
+    }
+}
+
+fn data_nodes(state: &dyn Read) -> Result<Vec<NodeId>, Fault> {
+    let is_member =
+        |node: &NodeRecord| node.role == NodeRole::Data && node.standing != Standing::Removed;
+    Ok(NodeRecord::all(state)?.into_iter().filter(is_member).map(|node| node.id).collect())
+}
+
+fn read_settings(state: &dyn Read) -> Result<Option<Settings>, Fault> {
+    if ClusterRecord::load(state, &())?
+        .is_none_or(|cluster| cluster.version < ClusterVersion::AUDIT)
+    {
+        return Ok(None);
+    }
+    Ok(Some(Settings {
+        retention: audit::Settings::current(state)?.retention,
+        destinations: Destination::stored(state)?.into(),
+        nodes: data_nodes(state)?.into_iter().map(NodeId::get).collect(),
+        cluster_time_ms: apply::now_ms(state)?,
+        is_fresh: false,
+        is_sealed: true,
+    }))
+}
+
+/// Returns a stored destination's bucket with its credential.
+pub(super) fn access(
+    state: &dyn Read,
+    vault: &dyn Vault,
+    destination: &Destination,
+) -> Result<Access, CallError> {
+    let secret = vault.open_bucket_secret(state, destination.id)?;
+    let secret = secret.map(|secret| String::from_utf8_lossy(secret.danger_expose()).into_owned());
+    Ok(Access {
+        url: field::parse("bucket", &destination.bucket.url)?,
+        access_key_id: destination.bucket.access_key_id.clone(),
+        secret: Zeroizing::new(secret.unwrap_or_default()),
+        session_token: None,
+        ca_pem: destination.bucket.ca_pem.clone(),
+    })
+}
+
+impl Signer for Source {
+    fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
+        self.vault.sign(message)
+    }
+}
+
+#[async_trait::async_trait]
+impl Cluster for Source {
+    fn settings(&self) -> Option<Settings> {
+        // Before the state is read: a lease vouches for what is read after it.
+        let is_fresh =
+            self.control.freshness() == Freshness::Fresh && self.control.is_disk_confirmed();
+        let (index, mut read) = (self.control.applied_index(), self.read.lock());
+        if read
+            .as_ref()
+            .is_none_or(|(before, at, _)| *before != index && at.elapsed() >= REREAD_MIN)
+        {
+            // A store that fails stops the node by other means.
+            *read = Some((index, Instant::now(), read_settings(&*self.control.view()).ok()?));
+        }
+        let (read_index, _, settings) = read.clone()?;
+        // A destination that was applied since is unknown here, so the spooler must not move past its first records.
+        Some(Settings {
+            is_fresh: is_fresh && read_index == index,
+            is_sealed: self.vault.generation().is_none(),
+            ..settings?
+        })
+    }
+
+    fn access(&self, id: DestinationId) -> Result<Access, String> {
+        let view = self.control.view();
+        let all = Destination::stored(&*view).map_err(|error| error.to_string())?;
+        let own = all
+            .iter()
+            .find(|destination| destination.id == id)
+            .ok_or("the destination was discarded")?;
+        // A disabled destination cannot be updated, so it borrows the credential of its successor in the same bucket.
+        let enabled = all
+            .iter()
+            .find(|other| other.is_enabled_for(own.scope) && other.bucket.url == own.bucket.url);
+        access(&*view, &*self.vault, enabled.unwrap_or(own)).map_err(|error| error.to_string())
+    }
+
+    async fn report_drained(&self, id: DestinationId) {
+        let is_news = || {
+            let view = self.control.view();
+            let drained = Destination::load(&*view, &id).ok()??.disabled?.drained;
+            // All have reported once the node that was missing has been removed.
+            Some(
+                !drained.contains(&self.me)
+                    || data_nodes(&*view).ok()?.iter().all(|node| drained.contains(node)),
+            )
+        };
+        if is_news() == Some(true) {
+            let proposal =
+                Proposal { actor: None, token: None, command: Change::Drained(id, self.me).into() };
+            if let Err(error) = self.control.propose(proposal, Instant::now() + PROPOSAL_MAX).await
+            {
+                tracing::debug!(%error, "cannot report that an audit destination is drained");
+            }
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Which records a search returns.
+
+use std::ops::Range;
+
+use memchr::memmem;
+use twinkeep_core::id::{InstanceId, KeyId};
+
+use crate::call::{Call, Resource};
+
+/// Conditions that a call must all meet. `None` matches everything.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Filter {
+    /// The call's instance is one of these.
+    pub instances: Option<Vec<InstanceId>>,
+    /// It names this key.
+    pub key: Option<KeyId>,
+    /// Its caller's name.
+    pub caller: Option<String>,
+    /// Its operation, in any case.
+    pub operation: Option<String>,
+    /// Its outcome, in any case.
+    pub outcome: Option<String>,
+    /// Its time, in nanoseconds since the Unix epoch.
+    pub time: Range<u64>,
+}
+
+impl Default for Filter {
+    fn default() -> Self {
+        Self {
+            instances: None,
+            key: None,
+            caller: None,
+            operation: None,
+            outcome: None,
+            time: 0..u64::MAX,
+        }
+    }
+}
+
+impl Filter {
+    /// Returns [`Self::time`] for bounds in milliseconds. An `until_ms` of zero is no bound.
+    #[must_use]
+    pub const fn between(since_ms: u64, until_ms: u64) -> Range<u64> {
+        let until_ms = if until_ms == 0 { u64::MAX } else { until_ms };
+        since_ms.saturating_mul(1_000_000)..until_ms.saturating_mul(1_000_000)
+    }
+
+    /// Tells whether a call matches.
+    #[must_use]
+    pub fn matches(&self, call: &Call) -> bool {
+        let names = |key| {
+            let mut listed = call.resources.listed().iter();
+            listed.any(|resource| matches!(resource, Resource::Key { id, .. } if *id == key))
+        };
+        self.time.contains(&call.time_unix_ns)
+            && self.instances.as_ref().is_none_or(|all| all.contains(&call.instance))
+            && self.key.is_none_or(names)
+            && self.matches_text(
+                call.principal.name.as_str(),
+                call.operation.as_str(),
+                call.outcome.as_str(),
+            )
+    }
+
+    /// Tells whether the fields that are text match.
+    #[must_use]
+    pub fn matches_text(&self, caller: &str, operation: &str, outcome: &str) -> bool {
+        let same = |wanted: &Option<String>, found: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(found))
+        };
+        self.caller.as_ref().is_none_or(|wanted| wanted == caller)
+            && same(&self.operation, operation)
+            && same(&self.outcome, outcome)
+    }
+
+    /// Returns bytes that every matching record contains, so that most others need not be decoded.
+    pub(crate) fn needle(&self) -> memmem::Finder<'_> {
+        memmem::Finder::new(match (&self.key, &self.caller, self.instances.as_deref()) {
+            (Some(key), ..) => key.as_bytes().as_slice(),
+            (_, Some(caller), _) => caller.as_bytes(),
+            (.., Some([only])) => only.as_bytes(),
+            _ => &[],
+        })
+    }
+}

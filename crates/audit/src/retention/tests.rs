@@ -1,0 +1,170 @@
+use std::path::Path;
+
+use super::*;
+use crate::signed::PublicKey;
+use crate::testing::{
+    TestSigner, append_durably, call, close, directory, large_call, number, open, read_all,
+};
+use crate::{Call, Filter, Finding, Log, verify, verify_signed};
+
+const KEEP_ALL: Retention = Retention { max_bytes: None, max_age_s: None };
+const SMALL: Retention = Retention { max_bytes: Some(600_000), max_age_s: None };
+const SIGNER: TestSigner = TestSigner(1);
+const HOUR_NS: u64 = 3_600_000_000_000;
+
+/// Appends large calls, one for each hour since 1970. Eleven fill a segment.
+fn fill(log: &Log, numbers: std::ops::Range<u64>) {
+    numbers.for_each(|n| append_durably(log, Call { time_unix_ns: n * HOUR_NS, ..large_call(n) }));
+}
+
+fn settle(log: &Log, limits: Retention, now_ms: u64) {
+    let mut retainer = log.retainer();
+    while retainer.step(limits, now_ms, &SIGNER, |wanted| wanted).unwrap().has_more {}
+}
+
+fn numbers(log: &Log) -> Vec<u64> {
+    read_all(log).iter().filter_map(number).collect()
+}
+
+fn findings(path: &Path) -> Vec<Finding> {
+    verify_signed(path, None, Some(SIGNER.key())).unwrap().findings
+}
+
+#[test]
+fn compressed_segments_are_read_searched_and_verified_like_others() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..60);
+    (60..3000).for_each(|n| append_durably(&log, call(n)));
+    let (before, first) = (read_all(&log), directory.path().join(segment::file_name(1)));
+    let (raw, mut early) = (std::fs::read(&first).unwrap(), log.tail(1));
+    assert_eq!(early.read(1).unwrap(), before[..1]);
+    settle(&log, KEEP_ALL, 0);
+
+    assert!(!first.exists());
+    let file = std::fs::File::open(directory.path().join(segment::compressed_name(1))).unwrap();
+    assert_eq!(compressed::inflate(&file).unwrap(), raw);
+    assert_eq!(read_all(&log), before);
+    assert_eq!(early.read(1).unwrap(), before[1..2]);
+    for from in (1..before.len()).step_by(97) {
+        assert_eq!(log.tail(from as u64).read(1).unwrap()[0], before[from - 1]);
+    }
+    let filter = Filter {
+        time: 20 * HOUR_NS..23 * HOUR_NS,
+        caller: Some("billing".into()),
+        ..Filter::default()
+    };
+    let (mut tail, mut found) = (log.tail(1), Vec::new());
+    while tail.next_sequence() <= before.len() as u64 {
+        found.extend(tail.search(&filter, u64::MAX).unwrap().iter().filter_map(number));
+    }
+    assert_eq!(found, [20, 21, 22]);
+    let head = close(log);
+    assert!(verify(directory.path(), Some(head)).unwrap().is_intact());
+    drop(open(directory.path()).unwrap());
+}
+
+#[test]
+fn every_change_to_a_compressed_segment_is_found() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..40);
+    settle(&log, KEEP_ALL, 0);
+    close(log);
+    let path = directory.path().join(segment::compressed_name(1));
+    let bytes = std::fs::read(&path).unwrap();
+    for at in (0..bytes.len()).step_by(7) {
+        let mut changed = bytes.clone();
+        changed[at] ^= 4;
+        for wrong in [&changed[..], &bytes[..at]] {
+            std::fs::write(&path, wrong).unwrap();
+            assert!(!findings(directory.path()).is_empty(), "byte {at}");
+        }
+    }
+    // A block that claims another time would hide its records from searches.
+    let mut hidden = bytes;
+    let block = &mut hidden[segment::HEADER_BYTES..];
+    block[24..32].fill(0);
+    let checksum = crc32c::crc32c(&block[..36]);
+    block[36..40].copy_from_slice(&checksum.to_be_bytes());
+    std::fs::write(&path, hidden).unwrap();
+    assert!(matches!(findings(directory.path())[..], [Finding::Unreadable { segment: 1, .. }]));
+}
+
+#[test]
+fn altered_segment_is_left_as_evidence() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..50);
+    let path = directory.path().join(segment::file_name(1));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[5000] ^= 1;
+    std::fs::write(&path, &bytes).unwrap();
+    settle(&log, KEEP_ALL, 0);
+    assert_eq!(std::fs::read(&path).unwrap(), bytes);
+    assert!(directory.path().join(segment::compressed_name(2)).exists());
+}
+
+#[test]
+fn pruning_verifies_and_deleting_does_not() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    let early = log.status().head;
+    fill(&log, 0..100);
+    settle(&log, SMALL, 0);
+    let kept = numbers(&log);
+    assert!(kept[0] > 0 && kept == (kept[0]..100).collect::<Vec<_>>());
+    let report = verify_signed(directory.path(), Some(early), Some(SIGNER.key())).unwrap();
+    assert!(report.is_intact() && report.pruned.is_some(), "{report}");
+    // Without the key, anybody could have written a marker that covers the saved head.
+    assert!(!verify(directory.path(), Some(early)).unwrap().is_intact());
+    assert!(verify(directory.path(), None).unwrap().to_string().contains("--public-key"));
+    let other = verify_signed(directory.path(), None, Some(PublicKey([9; 32]))).unwrap();
+    assert!(matches!(other.findings[0], Finding::Marker { .. }), "{other}");
+
+    let oldest = report.pruned.unwrap().last_segment + 1;
+    std::fs::remove_file(directory.path().join(segment::compressed_name(oldest))).unwrap();
+    let is_reported = || matches!(findings(directory.path())[..], [Finding::MissingSegments { from, to }] if (from, to) == (oldest, oldest));
+    assert!(is_reported());
+    fill(&log, 100..200);
+    settle(&log, SMALL, 0);
+    assert!(numbers(&log)[0] > 100 && is_reported(), "pruning past the gap hid it");
+}
+
+#[test]
+fn forged_marker_is_not_carried_forward() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..100);
+    log.retainer().step(SMALL, 0, &TestSigner(2), |wanted| wanted).unwrap();
+    fill(&log, 100..200);
+    settle(&log, SMALL, 0);
+    assert!(matches!(findings(directory.path())[..], [Finding::MissingSegments { from: 1, .. }]));
+}
+
+#[test]
+fn unreleased_records_stay_and_old_ones_go() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..100);
+    log.retainer().step(SMALL, 0, &SIGNER, |_| 30).unwrap();
+    assert!((2..=31).contains(&read_all(&log)[0].stamp.sequence));
+
+    settle(&log, KEEP_ALL, 0);
+    settle(&log, Retention { max_age_s: Some(40 * 3600), ..KEEP_ALL }, 100 * 3_600_000);
+    assert!((49..=60).contains(&numbers(&log)[0]));
+    assert!(findings(directory.path()).is_empty());
+}
+
+#[test]
+fn log_opens_after_its_newest_segments_were_deleted() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    fill(&log, 0..60);
+    settle(&log, KEEP_ALL, 0);
+    close(log);
+    (1..10).for_each(|n| drop(std::fs::remove_file(directory.path().join(segment::file_name(n)))));
+    let log = open(directory.path()).unwrap();
+    append_durably(&log, call(1000));
+    assert_eq!(numbers(&log).last(), Some(&1000));
+}

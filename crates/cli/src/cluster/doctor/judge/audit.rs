@@ -1,0 +1,68 @@
+//! Findings about audit delivery and retention.
+
+use std::collections::BTreeMap;
+
+use twinkeep_client::v1;
+
+use super::super::facts::Facts;
+use super::{Finding, note, warning};
+
+/// As the alert `audit-delivery-behind`.
+const LAG_MAX_S: u64 = 900;
+
+/// A destination, and the nodes at which it has trouble.
+type Troubled<'a> = (&'a v1::AuditDestination, Vec<(u64, &'a v1::AuditProgress)>);
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let nodes = || facts.nodes.iter().filter_map(|node| Some((node.id, node.own.as_ref()?)));
+    let mut troubled: BTreeMap<&str, Troubled<'_>> = BTreeMap::new();
+    for (node, own) in nodes() {
+        for destination in &own.audit_destinations {
+            let progress = destination.progress.iter();
+            for progress in progress.filter(|progress| {
+                progress.backlog_full || progress.lag_s > LAG_MAX_S || !progress.error.is_empty()
+            }) {
+                troubled
+                    .entry(&destination.destination_id)
+                    .or_insert((destination, Vec::new()))
+                    .1
+                    .push((node, progress));
+            }
+        }
+    }
+    let unlimited = nodes().any(|(_, own)| own.audit_unlimited).then(|| {
+        let remedy = "an admin can set a limit with `twinkeep audit retention --max-size 4GiB --yes`, from cluster version 11";
+        note("audit-unlimited", "audit logs have no size limit, and grow until the disk is full", remedy)
+    });
+    troubled.into_values().map(delivery).chain(unlimited).collect()
+}
+
+fn delivery((destination, nodes): Troubled<'_>) -> Finding {
+    let whose =
+        if destination.instance_id.is_empty() { "the cluster" } else { &destination.instance_id };
+    let ids = nodes.iter().map(|(id, _)| id.to_string()).collect::<Vec<_>>().join(", ");
+    let lag_s = nodes.iter().map(|(_, progress)| progress.lag_s).max().unwrap_or(0);
+    let why = nodes
+        .iter()
+        .map(|(_, progress)| progress.error.as_str())
+        .find(|error| !error.is_empty())
+        .unwrap_or("the nodes are sealed or cannot keep up");
+    let text = format!(
+        "audit records of {whose} are {lag_s} s overdue at {} on nodes {ids}: {why}",
+        destination.bucket
+    );
+    if nodes.iter().any(|(_, progress)| progress.backlog_full) && destination.disabled_unix_ms == 0
+    {
+        let effect = if destination.overflow() == v1::AuditOverflow::Drop {
+            "records are dropped"
+        } else {
+            "key use is refused"
+        };
+        return warning(
+            "audit-backlog-full",
+            format!("{text}; the backlog is full, and {effect}"),
+            "see runbook.md, audit-backlog-high",
+        );
+    }
+    warning("audit-delivery-behind", text, "see runbook.md, audit-delivery-behind")
+}

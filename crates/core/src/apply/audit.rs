@@ -1,0 +1,123 @@
+//! Commands about audit delivery and retention. Each makes all its checks before it writes.
+
+use super::{Apply, Stop, check_revision, following, is_fresh, needs_version};
+use crate::audit::{Change, DRAINING_MAX, Destination, Disabled, Edit, Policy, Settings};
+use crate::id::{DestinationId, InstanceId, NodeId};
+use crate::name::CallerName;
+use crate::outcome::{Applied, Refusal};
+use crate::record::{
+    ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, SealedRecord,
+};
+use crate::state::{Fault, Write};
+use crate::topology::{NodeRole, Standing};
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn audit(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::AUDIT)?;
+        let (edit, expected) = match change {
+            Change::Edit { edit, expected } => (edit, expected),
+            Change::Drained(id, node) => {
+                self.note_drained(id, node)?;
+                return Ok(Applied::Cluster);
+            }
+        };
+        let mut settings = Settings::current(self.state)?;
+        check_revision(settings.revision, expected)?;
+        match edit {
+            Edit::SetRetention(retention) => settings.retention = retention,
+            Edit::Enable(new, secret) => self.enable_delivery(&new, secret.as_deref(), actor)?,
+            Edit::Disable(scope) => self.disable_delivery(scope, actor)?,
+            Edit::Discard(scope) => {
+                for old in Destination::stored(self.state)? {
+                    if old.scope == scope && old.disabled.is_some() {
+                        self.delete_destination(old.id);
+                    }
+                }
+            }
+        }
+        Settings { revision: following(expected)?, ..settings }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    fn enable_delivery(
+        &mut self,
+        new: &Destination,
+        secret: Option<&SealedRecord>,
+        actor: Option<CallerName>,
+    ) -> Result<(), Stop> {
+        if new.scope != InstanceId::CLUSTER {
+            let instance = InstanceRecord::load(self.state, &new.scope)?;
+            if instance.ok_or(Refusal::NoInstance(new.scope))?.is_released() {
+                return Err(crate::instance::Refusal::Released(new.scope).into());
+            }
+        }
+        let (kind, owner, key) = Destination::secret_id(new.id);
+        if secret.is_some_and(|secret| !is_fresh(secret, kind, &owner, &key)) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        let old = Destination::load(self.state, &new.id)?;
+        let is_same =
+            |old: &Destination| old.is_enabled_for(new.scope) && old.bucket.url == new.bucket.url;
+        if new.disabled.is_some()
+            || !Policy::INTERVAL_S.contains(&new.policy.interval_s)
+            || !old.as_ref().is_none_or(is_same)
+        {
+            return Err(Refusal::Malformed.into());
+        }
+        if old.is_none() {
+            let all = Destination::stored(self.state)?;
+            if all.iter().filter(|other| other.scope == new.scope).count() > DRAINING_MAX {
+                let what = "earlier audit destinations may have undelivered records; wait for them, or discard their backlog";
+                return Err(Refusal::LimitReached {
+                    what: what.to_owned(),
+                    max: DRAINING_MAX as u64,
+                }
+                .into());
+            }
+            self.disable_delivery(new.scope, actor)?;
+        }
+        new.store(self.state);
+        secret.iter().for_each(|secret| secret.store(self.state));
+        Ok(())
+    }
+
+    pub(super) fn disable_delivery(
+        &mut self,
+        scope: InstanceId,
+        by: Option<CallerName>,
+    ) -> Result<(), Fault> {
+        let all = Destination::stored(self.state)?;
+        if let Some(enabled) = all.into_iter().find(|one| one.is_enabled_for(scope)) {
+            let disabled = Disabled { at_ms: self.signed_ms, by, drained: Default::default() };
+            Destination { disabled: Some(disabled), ..enabled }.store(self.state);
+        }
+        Ok(())
+    }
+
+    fn note_drained(&mut self, id: DestinationId, node: NodeId) -> Result<(), Fault> {
+        let Some(mut destination) = Destination::load(self.state, &id)? else { return Ok(()) };
+        let Some(Disabled { drained, .. }) = &mut destination.disabled else { return Ok(()) };
+        drained.insert(node);
+        let is_done = |node: &NodeRecord| {
+            node.role != NodeRole::Data
+                || node.standing == Standing::Removed
+                || drained.contains(&node.id)
+        };
+        if NodeRecord::all(self.state)?.iter().all(is_done) {
+            self.delete_destination(id);
+        } else {
+            destination.store(self.state);
+        }
+        Ok(())
+    }
+
+    fn delete_destination(&mut self, id: DestinationId) {
+        self.state.delete(Destination::TABLE, &Destination::row(&id));
+        self.state.delete(SealedRecord::TABLE, &SealedRecord::row(&Destination::secret_id(id)));
+    }
+}

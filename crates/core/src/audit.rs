@@ -1,0 +1,241 @@
+//! Where audit records are delivered, and how long nodes keep them. Needs cluster version 11.
+//!
+//! Numbers are stored and signed; they are not reused.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use crate::clock::UnixMs;
+use crate::command::Command;
+use crate::id::{DestinationId, InstanceId, NodeId, Revision};
+use crate::name::CallerName;
+use crate::record::{Record, RecordKind, SealedRecord};
+use crate::state::{Fault, Read, Table};
+
+/// Most disabled destinations of one scope that nodes still have records for.
+pub const DRAINING_MAX: usize = 4;
+
+/// Limits on each node's own log. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Retention {
+    /// Size of all segments.
+    #[n(0)]
+    pub max_bytes: Option<u64>,
+    /// Age of a segment's newest record.
+    #[n(1)]
+    pub max_age_s: Option<u64>,
+}
+
+impl Retention {
+    /// What a new cluster starts with.
+    pub const INITIAL: Self = Self { max_bytes: Some(4 << 30), max_age_s: None };
+    /// Smallest size limit.
+    pub const BYTES_MIN: u64 = 4 << 20;
+    /// Smallest age limit.
+    pub const AGE_MIN_S: u64 = 3600;
+}
+
+/// The cluster's audit settings. An upgraded cluster has no record until the first change.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Settings {
+    /// Limits on each node's log.
+    #[n(0)]
+    pub retention: Retention,
+    /// Counts changes of retention and of destinations.
+    #[n(1)]
+    pub revision: Revision,
+}
+
+impl Settings {
+    /// Returns the stored settings, or those without limits.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn current(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
+        let unlimited = Self { retention: Retention::default(), revision: Revision::FIRST };
+        Ok(Self::load(state, &())?.unwrap_or(unlimited))
+    }
+}
+
+impl Record for Settings {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"audit-settings".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// A bucket and how to reach it. Its secret is a sealed record.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Bucket {
+    /// The URL in canonical form, with endpoint and region.
+    #[n(0)]
+    pub url: String,
+    /// Empty for a directory.
+    #[n(1)]
+    pub access_key_id: String,
+    /// CA certificates in PEM; empty for those of the system.
+    #[n(2)]
+    pub ca_pem: String,
+}
+
+/// How records are delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Policy {
+    /// Length of a period.
+    #[n(0)]
+    pub interval_s: u32,
+    /// Most undelivered bytes on one node.
+    #[n(1)]
+    pub backlog_bytes: u64,
+    /// Whether a full backlog drops records. Otherwise it stops key use.
+    #[n(2)]
+    pub drops: bool,
+    /// Whether Alibaba's line format is written too.
+    #[n(3)]
+    pub alibaba_format: bool,
+}
+
+impl Policy {
+    /// What is used unless the caller says otherwise.
+    pub const DEFAULT: Self =
+        Self { interval_s: 3600, backlog_bytes: 1 << 30, drops: false, alibaba_format: false };
+    /// Allowed periods.
+    pub const INTERVAL_S: RangeInclusive<u32> = 1..=86_400;
+    /// Allowed backlogs.
+    pub const BACKLOG_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
+}
+
+/// Delivery of one scope's records to one bucket.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Destination {
+    /// Its id.
+    #[n(0)]
+    pub id: DestinationId,
+    /// The instance, or [`InstanceId::CLUSTER`] for all records.
+    #[n(1)]
+    pub scope: InstanceId,
+    /// Where to.
+    #[n(2)]
+    pub bucket: Bucket,
+    /// How.
+    #[n(3)]
+    pub policy: Policy,
+    /// When it was enabled, by the proposer's clock.
+    #[n(4)]
+    pub enabled_ms: UnixMs,
+    /// Set once it is disabled. It stays until every node has delivered its backlog.
+    #[n(5)]
+    pub disabled: Option<Disabled>,
+}
+
+/// The end of a destination.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Disabled {
+    /// When.
+    #[n(0)]
+    pub at_ms: UnixMs,
+    /// Who; `None` when the instance was released.
+    #[n(1)]
+    pub by: Option<CallerName>,
+    /// Nodes that have delivered their last manifest.
+    #[n(2)]
+    pub drained: BTreeSet<NodeId>,
+}
+
+impl Destination {
+    const PREFIX: &[u8] = b"audit-destination/";
+
+    /// Returns all destinations, disabled ones included.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn stored(state: &(impl Read + ?Sized)) -> Result<Vec<Self>, Fault> {
+        Self::list(state, Self::PREFIX, &[], usize::MAX)
+    }
+
+    /// Tells whether this is the enabled destination of a scope. A scope has at most one.
+    #[must_use]
+    pub fn is_enabled_for(&self, scope: InstanceId) -> bool {
+        self.scope == scope && self.disabled.is_none()
+    }
+
+    /// Returns the id of a destination's sealed secret.
+    #[must_use]
+    pub fn secret_id(id: DestinationId) -> <SealedRecord as Record>::Id {
+        (RecordKind::BackendCredential, InstanceId::CLUSTER, Self::row(&id))
+    }
+}
+
+impl Record for Destination {
+    const TABLE: Table = Table::Cluster;
+    type Id = DestinationId;
+
+    fn row(id: &DestinationId) -> Vec<u8> {
+        [Self::PREFIX, id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.id)
+    }
+}
+
+/// A command about audit.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Change {
+    /// Changes the settings or a destination.
+    #[n(1)]
+    Edit {
+        /// The change.
+        #[n(0)]
+        edit: Edit,
+        /// The revision of [`Settings`] that the proposer saw.
+        #[n(1)]
+        expected: Revision,
+    },
+    /// A node has delivered all that it had for a disabled destination.
+    #[n(2)]
+    Drained(#[n(0)] DestinationId, #[n(1)] NodeId),
+}
+
+/// A change that a caller asked for.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Edit {
+    /// Replaces the limits on each node's log.
+    #[n(1)]
+    SetRetention(#[n(0)] Retention),
+    /// Stores a destination with its sealed secret, and disables the scope's other one.
+    #[n(2)]
+    Enable(#[n(0)] Box<Destination>, #[n(1)] Option<Box<SealedRecord>>),
+    /// Disables a scope's destination.
+    #[n(3)]
+    Disable(#[n(0)] InstanceId),
+    /// Deletes a scope's disabled destinations. Nodes then delete what they have not delivered.
+    #[n(4)]
+    Discard(#[n(0)] InstanceId),
+}
+
+impl From<Change> for Command {
+    fn from(change: Change) -> Self {
+        Self::Audit(Box::new(change))
+    }
+}
+
+impl Change {
+    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+        match self {
+            Self::Drained(id, _) => ("finish audit delivery", Some(id.to_string())),
+            Self::Edit { edit, .. } => match edit {
+                Edit::SetRetention(_) => ("set audit retention", None),
+                Edit::Enable(new, _) => ("enable audit delivery", Some(new.scope.to_string())),
+                Edit::Disable(scope) => ("disable audit delivery", Some(scope.to_string())),
+                Edit::Discard(scope) => ("discard an audit backlog", Some(scope.to_string())),
+            },
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Delivery of audit records to buckets, and their search and verification.
+//!
+//! ```text
+//! audit log ── spooler ── one spool per destination ── one uploader each ── bucket
+//! ```
+//!
+//! The spooler reads the node's log once and never waits for a bucket. A dead bucket therefore fills only its own spool, and
+//! retention of the log goes on. A period is uploaded only after its files and its signed manifest are on disk, so every retry
+//! writes the same bytes under the same name.
+//!
+//! [`verify()`] and [`Search`] read a bucket without a cluster.
+
+mod alibaba;
+mod bucket;
+mod manifest;
+pub mod metrics;
+mod name;
+mod search;
+mod service;
+mod slot;
+mod spool;
+mod spooler;
+mod uploader;
+mod url;
+mod verify;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::bucket::{Access, Bucket, BucketError};
+pub use self::search::{Found, Search};
+pub use self::service::{Cluster, Delivery, Settings};
+pub use self::slot::Progress;
+pub use self::url::{BucketUrl, InvalidUrl};
+pub use self::verify::{Range, Report, Trail, verify};

@@ -1,0 +1,369 @@
+//! Checks a bucket with nothing but the cluster's public key.
+//!
+//! Every manifest's signature and name, every object's hash, each node's chain of manifests, and that every node named in a manifest
+//! has a chain that is as recent as the others. Removing the newest manifests of *all* nodes looks like a trail that is not
+//! delivered yet; [`Range::until_ms`] detects that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Serialize;
+use twinkeep_audit::rfc3339;
+use twinkeep_audit::signed::{self, DOCUMENT_BYTES_MAX, PublicKey};
+use twinkeep_core::id::InstanceId;
+
+use crate::bucket::{Bucket, BucketError};
+use crate::manifest::{Gap, GapReason, Last, Manifest};
+use crate::name::{self, Kind, sha256};
+
+/// Most findings in a report.
+const FINDINGS_MAX: usize = 1000;
+/// Clock differences and upload times between nodes.
+const SLACK_MS: u64 = 60_000;
+/// How long objects without a manifest are given to get one.
+const UPLOAD_WAIT: Duration = Duration::from_secs(2);
+
+/// What to check.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Range {
+    /// Only this instance's own trail.
+    pub instance: Option<InstanceId>,
+    /// Periods that end earlier are ignored, and may have been deleted.
+    pub since_ms: Option<u64>,
+    /// The trail must be complete up to this time, and from `since_ms` if that is given.
+    pub until_ms: Option<u64>,
+}
+
+/// The result.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// Whether there are no findings.
+    pub intact: bool,
+    /// One for each time that delivery was enabled.
+    pub trails: Vec<Trail>,
+    /// What is changed, missing or unexpected.
+    pub findings: Vec<String>,
+}
+
+/// What all nodes delivered to one destination.
+#[derive(Debug, Default, Serialize)]
+pub struct Trail {
+    /// The instance's id, or the cluster's.
+    pub scope: String,
+    /// The destination's id.
+    pub destination: String,
+    /// The nodes that had to deliver.
+    pub nodes: Vec<u64>,
+    /// Valid manifests.
+    pub manifests: u64,
+    /// Records in intact objects.
+    pub records: u64,
+    /// Start of the first period.
+    pub from_unix_ms: u64,
+    /// Every synced record of every node from the start to this time is present and unchanged.
+    pub complete_until_unix_ms: u64,
+    /// Who disabled delivery, and when.
+    pub disabled: Option<String>,
+    /// Gaps that nodes declared and signed. They are not tampering.
+    pub gaps: Vec<String>,
+}
+
+struct Link {
+    manifest: Manifest,
+    sha256: String,
+    /// Records in its objects; `None` if one of those is missing or changed.
+    records: Option<u64>,
+}
+
+type Chains = BTreeMap<u64, Vec<Link>>;
+
+fn time(unix_ms: u64) -> String {
+    rfc3339(unix_ms.saturating_mul(1_000_000))
+}
+
+/// Verifies the trails in a bucket.
+///
+/// # Errors
+/// When the bucket cannot be read. Everything else is a finding.
+pub async fn verify(bucket: &Bucket, key: PublicKey, range: Range) -> Result<Report, BucketError> {
+    let mut check = Check { bucket, key, range, report: Report::default() };
+    for scope in bucket.scopes().await? {
+        if range.instance.is_none_or(|instance| instance.to_string() == scope) {
+            check.scope(&scope).await?;
+        }
+    }
+    if check.report.trails.is_empty() {
+        check.find("no valid manifest was found; check the URL, and run `twinkeep audit flush` if delivery was just enabled".to_owned());
+    }
+    check.report.intact = check.report.findings.is_empty();
+    Ok(check.report)
+}
+
+struct Check<'a> {
+    bucket: &'a Bucket,
+    key: PublicKey,
+    range: Range,
+    report: Report,
+}
+
+impl Check<'_> {
+    fn find(&mut self, finding: String) {
+        if self.report.findings.len() < FINDINGS_MAX {
+            self.report.findings.push(finding);
+        }
+    }
+
+    fn is_in_range(&self, name: &str, slack_ms: u64) -> bool {
+        name::unix_ms(name)
+            .zip(self.range.since_ms)
+            .is_none_or(|(ms, since_ms)| ms + slack_ms >= since_ms)
+    }
+
+    async fn scope(&mut self, scope: &str) -> Result<(), BucketError> {
+        // Manifests before objects: nodes write them in the other order, so every listed manifest has its objects.
+        let manifests = self.bucket.list(&Kind::Manifests.folder(scope)).await?;
+        let mut objects = BTreeMap::new();
+        for kind in [Kind::Records, Kind::Alibaba] {
+            objects.extend(self.bucket.list(&kind.folder(scope)).await?);
+        }
+        let mut trails: BTreeMap<String, Chains> = BTreeMap::new();
+        for (name, size) in &manifests {
+            let Some((manifest, sha256)) = self.manifest(name, *size).await? else { continue };
+            if self.range.since_ms.is_some_and(|since_ms| manifest.end_unix_ms < since_ms) {
+                for object in &manifest.objects {
+                    objects.remove(&object.name);
+                }
+                continue;
+            }
+            let records = self.objects(&manifest, &mut objects).await?;
+            let chain = trails
+                .entry(manifest.destination.clone())
+                .or_default()
+                .entry(manifest.node)
+                .or_default();
+            chain.push(Link {
+                manifest: Manifest { objects: Vec::new(), ..manifest },
+                sha256,
+                records,
+            });
+        }
+        objects.retain(|name, _| self.is_in_range(name, 0));
+        if !objects.is_empty() {
+            tokio::time::sleep(UPLOAD_WAIT).await;
+            for later in self.bucket.list(&Kind::Manifests.folder(scope)).await? {
+                if manifests.binary_search(&later).is_err()
+                    && let Some((manifest, _)) = self.manifest(&later.0, later.1).await?
+                {
+                    for object in &manifest.objects {
+                        objects.remove(&object.name);
+                    }
+                }
+            }
+        }
+        for name in objects.keys() {
+            self.find(format!("{name} is in no manifest: it was added or moved, its manifest is missing, or its upload is unfinished"));
+        }
+        let mut trails: Vec<_> = trails
+            .into_iter()
+            .map(|(destination, chains)| self.trail(scope, destination, chains))
+            .collect();
+        trails.sort_by_key(|trail| trail.from_unix_ms);
+        self.coverage(scope, &trails);
+        self.report.trails.extend(trails);
+        Ok(())
+    }
+
+    /// Returns a manifest with its hash, if it is in range and valid.
+    async fn manifest(
+        &mut self,
+        name: &str,
+        size: u64,
+    ) -> Result<Option<(Manifest, String)>, BucketError> {
+        if !self.is_in_range(name, SLACK_MS) {
+            return Ok(None);
+        }
+        let bytes = if size <= DOCUMENT_BYTES_MAX as u64 {
+            self.bucket.get(name, size).await?.unwrap_or_default()
+        } else {
+            bytes::Bytes::new()
+        };
+        let sha256 = sha256(&bytes);
+        let problem = match signed::open::<Manifest>(&bytes) {
+            Err(error) => error.to_string(),
+            Ok((_, key)) if key != self.key => format!("it is signed by another key, {key}"),
+            Ok((manifest, _)) if manifest.name(&sha256) != name => {
+                format!("it was moved from {}", manifest.name(&sha256))
+            }
+            Ok((manifest, _)) => return Ok(Some((manifest, sha256))),
+        };
+        self.find(format!("{name} is invalid: {problem}"));
+        Ok(None)
+    }
+
+    /// Checks a manifest's objects and takes them out of `unclaimed`. Returns their records if all are intact.
+    async fn objects(
+        &mut self,
+        manifest: &Manifest,
+        unclaimed: &mut BTreeMap<String, u64>,
+    ) -> Result<Option<u64>, BucketError> {
+        let mut records = Some(0);
+        for object in &manifest.objects {
+            let problem = match unclaimed.remove(&object.name) {
+                None => "is missing",
+                Some(size)
+                    if self
+                        .bucket
+                        .get(&object.name, size)
+                        .await?
+                        .is_none_or(|bytes| sha256(&bytes) != object.sha256) =>
+                {
+                    "was changed"
+                }
+                Some(_) => {
+                    records = records.map(|sum| {
+                        sum + if object.kind == Kind::Records { object.records } else { 0 }
+                    });
+                    continue;
+                }
+            };
+            records = None;
+            self.find(format!("{} {problem}", object.name));
+        }
+        Ok(records)
+    }
+
+    fn trail(&mut self, scope: &str, destination: String, mut chains: Chains) -> Trail {
+        chains.values_mut().for_each(|chain| chain.sort_by_key(|link| link.manifest.number));
+        let all = || chains.values().flatten().map(|link| &link.manifest);
+        let latest = chains.values().filter_map(|chain| chain.last()).map(|link| &link.manifest);
+        let newest =
+            latest.max_by_key(|manifest| manifest.end_unix_ms).expect("a trail has a manifest");
+        let nodes: BTreeSet<_> =
+            all().flat_map(|manifest| &manifest.nodes).chain(chains.keys()).copied().collect();
+        let disabled = all().find_map(|manifest| match &manifest.last {
+            Some(Last::Disabled { by, at_unix_ms }) => Some(format!(
+                "by {} at {}",
+                by.as_deref().unwrap_or("the instance's release"),
+                time(*at_unix_ms)
+            )),
+            _ => None,
+        });
+        let mut trail = Trail {
+            scope: scope.to_owned(),
+            destination,
+            manifests: all().count() as u64,
+            records: chains.values().flatten().filter_map(|link| link.records).sum(),
+            from_unix_ms: all().map(|manifest| manifest.start_unix_ms).min().unwrap_or(0),
+            complete_until_unix_ms: newest.end_unix_ms,
+            disabled,
+            ..Trail::default()
+        };
+        for node in &nodes {
+            let whose = format!("{scope}, {}, node {node}", trail.destination);
+            let chain = chains.get(node).map_or(&[][..], Vec::as_slice);
+            let complete_ms = self.chain(&whose, chain, &mut trail);
+            let problem = match chain.last().map(|link| &link.manifest) {
+                None => Some("it has no manifests".to_owned()),
+                Some(last) if last.last.is_some() => None,
+                Some(last) => {
+                    let interval_ms = u64::from(last.interval_s.max(newest.interval_s)) * 1000;
+                    let until = time(last.end_unix_ms);
+                    if trail.disabled.is_some() || !newest.nodes.contains(node) {
+                        Some(format!(
+                            "its last manifest is missing, and its records after {until} may be too"
+                        ))
+                    } else {
+                        let is_behind = newest.end_unix_ms - last.end_unix_ms
+                            > interval_ms + SLACK_MS.min(interval_ms + 5000);
+                        is_behind.then(|| format!("its manifests stop at {until}, while other nodes' go on; it is down, or they were deleted"))
+                    }
+                }
+            };
+            problem.into_iter().for_each(|problem| self.find(format!("{whose}: {problem}")));
+            trail.complete_until_unix_ms = trail.complete_until_unix_ms.min(complete_ms);
+        }
+        Trail { nodes: nodes.into_iter().collect(), ..trail }
+    }
+
+    /// Checks one node's chain, and returns until when it is complete.
+    fn chain(&mut self, whose: &str, chain: &[Link], trail: &mut Trail) -> u64 {
+        let (mut complete_ms, mut is_unbroken, mut before) =
+            (trail.from_unix_ms, true, None::<&Link>);
+        for link in chain {
+            let Manifest { number, start_unix_ms, end_unix_ms, .. } = link.manifest;
+            let expected = before.map_or(1, |before| before.manifest.number + 1);
+            let problem = match before {
+                None if self.range.since_ms.is_some_and(|since_ms| start_unix_ms <= since_ms) => {
+                    None
+                }
+                _ if number > expected => {
+                    Some(format!("manifests {expected} to {} are missing", number - 1))
+                }
+                _ if number < expected => Some(format!(
+                    "manifest {number} exists twice; the node's disk was rolled back or its spool deleted"
+                )),
+                _ if link.manifest.previous.as_ref() != before.map(|before| &before.sha256) => {
+                    Some(format!("manifest {number} does not continue the previous one"))
+                }
+                _ => None,
+            };
+            let loses = link.manifest.gaps.iter().any(|gap| gap.reason != GapReason::Crash);
+            is_unbroken &= problem.is_none() && link.records.is_some() && !loses;
+            if is_unbroken {
+                complete_ms = if link.manifest.last.is_some() { u64::MAX } else { end_unix_ms };
+            }
+            problem.into_iter().for_each(|problem| self.find(format!("{whose}: {problem}")));
+            let period = format!(
+                "node {}, {} to {}",
+                link.manifest.node,
+                time(start_unix_ms),
+                time(end_unix_ms)
+            );
+            trail.gaps.extend(
+                link.manifest.gaps.iter().map(|gap| format!("{period}: {}", describe(gap))),
+            );
+            before = Some(link);
+        }
+        complete_ms
+    }
+
+    fn coverage(&mut self, scope: &str, trails: &[Trail]) {
+        let Some(until_ms) = self.range.until_ms else { return };
+        let Some(mut covered_ms) =
+            self.range.since_ms.or(trails.first().map(|first| first.from_unix_ms))
+        else {
+            return self.find(format!("{scope} has no valid manifest"));
+        };
+        for trail in trails {
+            if trail.from_unix_ms <= covered_ms {
+                covered_ms = covered_ms.max(trail.complete_until_unix_ms);
+            }
+        }
+        if covered_ms < until_ms {
+            self.find(format!(
+                "{scope} is complete only until {}, not until {}",
+                time(covered_ms),
+                time(until_ms)
+            ));
+        }
+    }
+}
+
+fn describe(gap: &Gap) -> String {
+    match gap.reason {
+        GapReason::BacklogFull => {
+            format!("{} records were dropped because the backlog was full", gap.records)
+        }
+        GapReason::LogMissing => format!(
+            "records {} to {} were missing from the node's log",
+            gap.first_sequence, gap.last_sequence
+        ),
+        GapReason::LogReplaced => {
+            "the node's log was replaced, and its undelivered records are missing".to_owned()
+        }
+        GapReason::Crash => {
+            "the node crashed; records of up to 50 ms that were not synced may be missing"
+                .to_owned()
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! Which hosts and directories a node may reach.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ipnet::IpNet;
+
+/// Cloud metadata services that are not link-local: Alibaba Cloud's, and AWS's over IPv6.
+const METADATA: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// One entry of the list: `HOST:PORT`, where the host is a name, `*.name`, an address or a CIDR.
+///
+/// A name allows only public addresses, since whoever controls its DNS could point it at the node's own network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    host: Host,
+    port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Host {
+    Name(String),
+    /// With its leading dot.
+    Suffix(String),
+    Range(IpNet),
+}
+
+/// A text that is not a [`Rule`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected HOST:PORT, such as `s3.example.com:443`, `*.example.com:443`, `10.0.5.0/24:9000` or `[fd00::5]:9000`"
+)]
+pub struct InvalidRule;
+
+impl FromStr for Rule {
+    type Err = InvalidRule;
+
+    fn from_str(text: &str) -> Result<Self, InvalidRule> {
+        let (host, port) = text.trim().rsplit_once(':').ok_or(InvalidRule)?;
+        let port = port.parse().ok().filter(|port| *port != 0).ok_or(InvalidRule)?;
+        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let address = bracketed.unwrap_or(host);
+        let range =
+            address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from));
+        let is_name = |name: &str| {
+            let is_label = |label: &str| {
+                !label.is_empty()
+                    && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            };
+            name.len() <= 253 && name.split('.').all(is_label)
+        };
+        let host = match (range, host.strip_prefix("*.")) {
+            (Some(range), _) if bracketed.is_some() == host.contains(':') => Host::Range(range),
+            (None, Some(name)) if is_name(name) => {
+                Host::Suffix(format!(".{}", name.to_ascii_lowercase()))
+            }
+            (None, None) if is_name(host) => Host::Name(host.to_ascii_lowercase()),
+            _ => return Err(InvalidRule),
+        };
+        Ok(Self { host, port })
+    }
+}
+
+/// Why a node does not go somewhere.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// No rule matches.
+    #[error(
+        "{0} is not on the node's allow-list; add `allow = [\"{0}\"]` under [outbound] in every data node's configuration, \
+         and send the nodes SIGHUP"
+    )]
+    NotListed(String),
+    /// No rule can allow it.
+    #[error(
+        "{0} is a link-local, multicast or cloud metadata address, which nodes never connect to"
+    )]
+    Forbidden(IpAddr),
+    /// The traffic would cross the internet in the clear.
+    #[error("{0} is a public address; use https://")]
+    Unencrypted(IpAddr),
+    /// The directory is under no allowed one.
+    #[error(
+        "the directory is not on the node's allow-list; add `directories = [{0:?}]` under [outbound] in every data node's \
+         configuration, and send the nodes SIGHUP"
+    )]
+    Directory(PathBuf),
+}
+
+/// What a node may reach. The default allows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AllowList {
+    /// Hosts.
+    pub rules: Vec<Rule>,
+    /// Directories, with everything under them.
+    pub directories: Vec<PathBuf>,
+}
+
+impl AllowList {
+    fn hosts(&self, port: u16) -> impl Iterator<Item = &Host> {
+        self.rules.iter().filter(move |rule| rule.port == port).map(|rule| &rule.host)
+    }
+
+    fn lists_name(&self, name: &str, port: u16) -> bool {
+        let name = name.to_ascii_lowercase();
+        self.hosts(port).any(|host| match host {
+            Host::Name(listed) => name == *listed,
+            Host::Suffix(suffix) => name.ends_with(suffix),
+            Host::Range(_) => false,
+        })
+    }
+
+    /// Refuses a name that no address could make acceptable, so that it is not even resolved.
+    ///
+    /// # Errors
+    /// [`Denied::NotListed`].
+    pub fn check_name(&self, name: &str, port: u16) -> Result<(), Denied> {
+        if self.lists_name(name, port)
+            || self.hosts(port).any(|host| matches!(host, Host::Range(_)))
+        {
+            return Ok(());
+        }
+        Err(Denied::NotListed(format!("{name}:{port}")))
+    }
+
+    /// Checks an address that a host name resolved to.
+    ///
+    /// # Errors
+    /// [`Denied`], with the rule to add where one would help.
+    pub fn check_address(
+        &self,
+        name: &str,
+        address: SocketAddr,
+        is_tls: bool,
+    ) -> Result<(), Denied> {
+        let (ip, port) = (embedded(address.ip()), address.port());
+        if is_forbidden(ip) {
+            return Err(Denied::Forbidden(ip));
+        }
+        if is_public(ip) && !is_tls {
+            return Err(Denied::Unencrypted(ip));
+        }
+        let in_range =
+            self.hosts(port).any(|host| matches!(host, Host::Range(range) if range.contains(&ip)));
+        match in_range || (is_public(ip) && self.lists_name(name, port)) {
+            true => Ok(()),
+            false if is_public(ip) => Err(Denied::NotListed(format!("{name}:{port}"))),
+            false => Err(Denied::NotListed(SocketAddr::new(ip, port).to_string())),
+        }
+    }
+
+    /// Checks that a path stays under an allowed directory, also through symbolic links. The path need not exist. Blocks.
+    ///
+    /// # Errors
+    /// [`Denied::Directory`].
+    pub fn check_path(&self, path: &Path) -> Result<(), Denied> {
+        let is_plain = path.is_absolute()
+            && !path.components().any(|part| part == std::path::Component::ParentDir);
+        let existing = path.ancestors().find(|part| part.symlink_metadata().is_ok());
+        let real = existing.and_then(|part| part.canonicalize().ok()).filter(|_| is_plain);
+        let mut roots = self.directories.iter().filter_map(|root| root.canonicalize().ok());
+        match real {
+            Some(real) if roots.any(|root| real.starts_with(root)) => Ok(()),
+            _ => Err(Denied::Directory(path.to_owned())),
+        }
+    }
+}
+
+/// Returns the IPv4 address that a mapped or NAT64 address leads to.
+fn embedded(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V6(v6) if v6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            Ipv4Addr::from_bits(v6.to_bits() as u32).into()
+        }
+        _ => ip.to_canonical(),
+    }
+}
+
+fn is_forbidden(ip: IpAddr) -> bool {
+    let is_special = match ip {
+        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
+        IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_unspecified(),
+    };
+    is_special || ip.is_multicast() || METADATA.contains(&ip)
+}
+
+fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        // 100.64.0.0/10 is shared address space, and 198.18.0.0/15 is for test networks.
+        IpAddr::V4(v4) => {
+            !(v4.is_private()
+                || v4.is_loopback()
+                || matches!(
+                    v4.octets(),
+                    [100, 64..=127, ..] | [198, 18..=19, ..] | [240..=255, ..]
+                ))
+        }
+        IpAddr::V6(v6) => v6.segments()[0] >> 13 == 1,
+    }
+}
+
+/// A node's current [`AllowList`].
+#[derive(Debug, Default)]
+pub struct Guard(ArcSwap<AllowList>);
+
+impl Guard {
+    /// Starts with a list.
+    #[must_use]
+    pub fn new(list: AllowList) -> Self {
+        Self(ArcSwap::from_pointee(list))
+    }
+
+    /// Replaces the list.
+    pub fn set(&self, list: AllowList) {
+        self.0.store(Arc::new(list));
+    }
+
+    /// Returns the list.
+    #[must_use]
+    pub fn list(&self) -> Arc<AllowList> {
+        self.0.load_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn check(rules: &[&str], name: &str, address: &str) -> Result<(), Denied> {
+        let list = AllowList {
+            rules: rules.iter().map(|rule| rule.parse().unwrap()).collect(),
+            ..AllowList::default()
+        };
+        list.check_address(name, address.parse().unwrap(), true)
+    }
+
+    #[test]
+    fn name_allows_public_addresses_and_range_allows_its_own() {
+        let listed = |rule: &str| Err(Denied::NotListed(rule.to_owned()));
+        let rules =
+            ["S3.example.com:443", "*.oss.example:443", "10.0.5.0/24:9000", "[fd00::5]:443"];
+        assert_eq!(check(&rules, "s3.example.com", "203.0.113.7:443"), Ok(()));
+        assert_eq!(check(&rules, "b.oss.example", "203.0.113.7:443"), Ok(()));
+        assert_eq!(check(&rules, "anything", "[::ffff:10.0.5.9]:9000"), Ok(()));
+        assert_eq!(check(&rules, "anything", "[fd00::5]:443"), Ok(()));
+        assert_eq!(check(&rules, "xoss.example", "203.0.113.7:443"), listed("xoss.example:443"));
+        assert_eq!(
+            check(&rules, "s3.example.com", "203.0.113.7:444"),
+            listed("s3.example.com:444")
+        );
+        for private in
+            ["127.0.0.1:443", "10.0.5.9:443", "100.64.0.1:443", "[::1]:443", "[fd00::6]:443"]
+        {
+            assert_eq!(check(&rules, "s3.example.com", private), listed(private));
+        }
+        assert_eq!(check(&rules, "s3.example.com", "[64:ff9b::a00:1]:443"), listed("10.0.0.1:443"));
+        assert!(AllowList::default().check_name("s3.example.com", 443).is_err());
+    }
+
+    #[test]
+    fn no_rule_allows_metadata_addresses_or_cleartext_on_the_internet() {
+        let all = ["0.0.0.0/0:80", "[::/0]:80"];
+        for address in [
+            "169.254.169.254",
+            "100.100.100.200",
+            "0.0.0.0",
+            "224.0.0.1",
+            "[fe80::1]",
+            "[fd00:ec2::254]",
+            "[::ffff:169.254.0.1]",
+            "[::]",
+        ] {
+            assert!(
+                matches!(check(&all, "x", &format!("{address}:80")), Err(Denied::Forbidden(_))),
+                "{address}"
+            );
+        }
+        let list = AllowList { rules: vec![all[0].parse().unwrap()], ..AllowList::default() };
+        assert!(matches!(
+            list.check_address("x", "203.0.113.7:80".parse().unwrap(), false),
+            Err(Denied::Unencrypted(_))
+        ));
+        assert_eq!(list.check_address("x", "10.0.0.1:80".parse().unwrap(), false), Ok(()));
+    }
+
+    #[test]
+    fn path_stays_under_its_root() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().join("root");
+        std::fs::create_dir(&root).unwrap();
+        std::os::unix::fs::symlink(folder.path(), root.join("out")).unwrap();
+        std::os::unix::fs::symlink(folder.path().join("none"), root.join("dangling")).unwrap();
+        let list = AllowList { directories: vec![root.clone()], ..AllowList::default() };
+        assert_eq!(list.check_path(&root.join("new/deeper")), Ok(()));
+        for outside in ["out/x", "dangling/x", "new/../../x", "../root2"] {
+            assert!(list.check_path(&root.join(outside)).is_err(), "{outside}");
+        }
+    }
+
+    #[test]
+    fn rules_need_a_port_and_a_plain_host() {
+        for wrong in [
+            "",
+            "host",
+            "host:0",
+            "https://host:443",
+            "*:443",
+            "a.*.b:443",
+            "::1:443",
+            "[10.0.0.1]:443",
+            "host/path:443",
+        ] {
+            assert_eq!(wrong.parse::<Rule>(), Err(InvalidRule), "{wrong}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn rule_that_a_refusal_suggests_allows_the_address(ip: IpAddr, port in 1..=u16::MAX) {
+            let address = SocketAddr::new(ip, port).to_string();
+            if let Err(Denied::NotListed(rule)) = check(&[], "host.example", &address) {
+                prop_assert_eq!(check(&[&rule], "host.example", &address), Ok(()));
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! An HTTP/1.1 client whose connections pass the allow-list.
+
+use std::error::Error as _;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, Uri};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use crate::allow::{Denied, Guard};
+
+/// Longest wait for one address to accept.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// Most addresses of one name that are tried.
+const ADDRESSES_MAX: usize = 8;
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// Why a request has no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The allow-list refuses.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// No connection was made, or it broke.
+    #[error("{0}")]
+    Connection(String),
+    /// The deadline passed.
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    /// The response is over its limit.
+    #[error("the response is larger than {0} bytes")]
+    TooLarge(usize),
+    /// The CA certificates cannot be used.
+    #[error("expected one or more CA certificates in PEM")]
+    Ca,
+}
+
+/// Limits of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// From connecting to the response's last byte.
+    pub time: Duration,
+    /// Of the response's body.
+    pub response_bytes: usize,
+}
+
+/// Returns a TLS configuration that trusts the certificates in `ca_pem`, or the system's if that is empty.
+///
+/// # Errors
+/// [`Error::Ca`].
+pub fn trusting(ca_pem: &str) -> Result<ClientConfig, Error> {
+    static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        Arc::new(roots)
+    });
+    let roots = if ca_pem.is_empty() {
+        Arc::clone(&SYSTEM)
+    } else {
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
+            roots.add(certificate.map_err(|_| Error::Ca)?).map_err(|_| Error::Ca)?;
+        }
+        Some(Arc::new(roots)).filter(|roots| !roots.is_empty()).ok_or(Error::Ca)?
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::new(
+        rustls::crypto::aws_lc_rs::default_provider(),
+    ));
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("the provider has the default versions");
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Sends requests over pooled connections. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Client(legacy::Client<HttpsConnector<Dialer>, Full<Bytes>>);
+
+impl Client {
+    /// Creates a client. Without a guard it connects anywhere, which is for a user's own command line.
+    #[must_use]
+    pub fn new(guard: Option<Arc<Guard>>, tls: ClientConfig) -> Self {
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        Self(builder.build(connector.wrap_connector(Dialer(guard))))
+    }
+
+    /// Sends a request and reads the whole response.
+    ///
+    /// # Errors
+    /// [`Error`] if there is none. A response with any status is no error.
+    pub async fn send(
+        &self,
+        request: Request<Bytes>,
+        limits: Limits,
+    ) -> Result<Response<Bytes>, Error> {
+        let exchange = async {
+            let response =
+                self.0.request(request.map(Full::new)).await.map_err(|error| explain(&error))?;
+            let (head, body) = response.into_parts();
+            match Limited::new(body, limits.response_bytes).collect().await {
+                Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+                Err(error) if error.is::<LengthLimitError>() => {
+                    Err(Error::TooLarge(limits.response_bytes))
+                }
+                Err(error) => Err(Error::Connection(format!("the response broke off: {error}"))),
+            }
+        };
+        timeout(limits.time, exchange).await.unwrap_or(Err(Error::Timeout(limits.time)))
+    }
+}
+
+/// Returns the dialer's own error, or else the innermost cause.
+fn explain(error: &legacy::Error) -> Error {
+    let causes = || std::iter::successors(error.source(), |cause| (*cause).source());
+    let own = causes().find_map(|cause| cause.downcast_ref::<Error>()).cloned();
+    let step = if error.is_connect() { "the TLS handshake failed" } else { "the connection broke" };
+    own.unwrap_or_else(|| {
+        Error::Connection(format!("{step}: {}", causes().last().unwrap_or(error)))
+    })
+}
+
+#[derive(Clone, Debug)]
+struct Dialer(Option<Arc<Guard>>);
+
+impl Dialer {
+    async fn dial(self, uri: Uri) -> Result<TokioIo<TcpStream>, Error> {
+        let is_tls = uri.scheme_str() == Some("https");
+        let (name, port) = (
+            uri.host().unwrap_or_default(),
+            uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }),
+        );
+        let (list, bare) = (self.0.map(|guard| guard.list()), name.trim_matches(['[', ']']));
+        if let Some(list) = &list
+            && bare.parse::<std::net::IpAddr>().is_err()
+        {
+            list.check_name(name, port)?;
+        }
+        let unresolved = |error| Error::Connection(format!("cannot resolve {name}: {error}"));
+        let addresses = lookup_host((bare, port)).await.map_err(unresolved)?;
+        let mut failure = None;
+        for address in addresses.take(ADDRESSES_MAX) {
+            if let Some(Err(denied)) =
+                list.as_ref().map(|list| list.check_address(name, address, is_tls))
+            {
+                failure.get_or_insert(denied.into());
+                continue;
+            }
+            let stream = timeout(CONNECT_MAX, TcpStream::connect(address))
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            match stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
+                Ok(stream) => return Ok(TokioIo::new(stream)),
+                Err(error) => {
+                    failure =
+                        Some(Error::Connection(format!("cannot connect to {name}:{port}: {error}")))
+                }
+            }
+        }
+        Err(failure.unwrap_or_else(|| unresolved(io::ErrorKind::NotFound.into())))
+    }
+}
+
+impl tower::Service<Uri> for Dialer {
+    type Response = TokioIo<TcpStream>;
+    type Error = Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(self.clone().dial(uri))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::AllowList;
+
+    /// Sends one request to a loopback server that responds with `response`, or never.
+    async fn fetch(
+        is_allowed: bool,
+        response: Option<&'static str>,
+    ) -> Result<Response<Bytes>, Error> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            stream.write_all(response.unwrap_or_default().as_bytes()).await.unwrap();
+            std::future::pending::<()>().await;
+        });
+        let rules = Vec::from_iter(is_allowed.then(|| address.parse().unwrap()));
+        let guard = Guard::new(AllowList { rules, ..AllowList::default() });
+        let time = Duration::from_millis(if response.is_some() { 30_000 } else { 50 });
+        let request = Request::get(format!("http://{address}/")).body(Bytes::new()).unwrap();
+        Client::new(Some(Arc::new(guard)), trusting("").unwrap())
+            .send(request, Limits { time, response_bytes: 4 })
+            .await
+    }
+
+    #[tokio::test]
+    async fn requests_are_guarded_bounded_and_not_redirected() {
+        let fine = Some("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nfour");
+        assert_eq!(fetch(true, fine).await.unwrap().body().as_ref(), b"four");
+        assert!(matches!(fetch(false, fine).await, Err(Error::Denied(Denied::NotListed(_)))));
+        let large = Some("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nfive!");
+        assert_eq!(fetch(true, large).await.unwrap_err(), Error::TooLarge(4));
+        let moved = Some("HTTP/1.1 307 Moved\r\nlocation: /elsewhere\r\ncontent-length: 0\r\n\r\n");
+        assert_eq!(fetch(true, moved).await.unwrap().status(), 307);
+        assert!(matches!(fetch(true, None).await, Err(Error::Timeout(_))));
+        assert_eq!(trusting("no certificate").unwrap_err(), Error::Ca);
+    }
+}

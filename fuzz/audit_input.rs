@@ -1,0 +1,18 @@
+//! Bucket URLs, allow-list rules, public keys, pruning markers and compressed segments.
+
+#![no_main]
+
+use twinkeep_delivery::BucketUrl;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["pruned", "segment-00000000000000000001.tkz"] {
+        std::fs::write(folder.path().join(name), bytes).unwrap();
+    }
+    let _ = twinkeep_audit::verify(folder.path(), None);
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let _ = (text.parse::<twinkeep_outbound::Rule>(), text.parse::<twinkeep_audit::signed::PublicKey>());
+    if let Ok(url) = text.parse::<BucketUrl>() {
+        assert_eq!(url.to_string().parse(), Ok(url));
+    }
+});

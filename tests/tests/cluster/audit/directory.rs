@@ -1,0 +1,144 @@
+//! Delivery to a shared directory, and search.
+
+use anyhow::{Context as _, ensure};
+use twinkeep_client::v1;
+use twinkeep_tests::{Cluster, eventually};
+
+use super::{ADMIN, encrypt, search, second_instance};
+
+const PAGE: &str = include_str!("../../../../docs/audit.md");
+
+/// Runs the shell block that follows a heading of the manual.
+fn documented(cluster: &Cluster, heading: &str) -> anyhow::Result<String> {
+    let block = PAGE
+        .split(heading)
+        .nth(1)
+        .and_then(|section| section.split("```sh\n").nth(1)?.split("```").next());
+    cluster.succeeds(&block.context("no such block")?.replace(".dev/", ""))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    let (main, (other, other_key)) = (cluster.first_instance()?, second_instance(&cluster).await?);
+    cluster.fails(
+        &format!("{ADMIN} instance audit enable main --bucket file://$PWD/elsewhere"),
+        4,
+        "`directories = [",
+    )?;
+    cluster.fails(
+        "twinkeep instance audit enable main --bucket file://$PWD/buckets/x",
+        3,
+        "ENABLE_AUDIT_DELIVERY",
+    )?;
+    ensure!(!cluster.path("elsewhere").exists());
+    ensure!(documented(&cluster, "## Try it")?.ends_with("intact\n"));
+    ensure!(documented(&cluster, "## Query a bucket")?.split_whitespace().eq(["1", "app"]));
+
+    cluster.succeeds(&format!(
+        "{ADMIN} instance audit enable other --bucket file://$PWD/buckets/other
+         {ADMIN} access issue-certificate eve --out callers-eve; {ADMIN} access grant eve --role AUDITOR --instance other
+         echo moved | twinkeep crypto encrypt --key $KEY -o one; twinkeep crypto re-encrypt --to {other_key} one -o two"
+    ))?;
+    cluster.until_caught_up().await?;
+    let eve = "--certificate callers-eve/eve.pem --private-key callers-eve/eve.key";
+    let seen = search(&cluster, eve)?;
+    ensure!(
+        seen.iter().all(|record| record["instance"] == *other)
+            && seen.iter().any(|record| record["operation"] == "ReEncrypt")
+    );
+    ensure!(search(&cluster, &format!("{eve} --key $KEY --operation decrypt"))?.is_empty());
+    for refused in ["search --instance main", "tail"] {
+        cluster.fails(&format!("twinkeep {eve} audit {refused}"), 3, "permission")?;
+    }
+    let listed = cluster.succeeds(&format!("twinkeep {eve} audit destinations"))?;
+    ensure!(listed.contains(&other) && !listed.contains(&main), "{listed}");
+    ensure!(
+        !search(
+            &cluster,
+            "--instance main --operation re-encrypt --caller app --outcome ok --since 1h"
+        )?
+        .is_empty()
+    );
+    ensure!(search(&cluster, "--until 1h")?.is_empty());
+    let times = cluster.succeeds("twinkeep audit search --output json | jq -r '[.event, .duplicates[]?.event] | min | .[:16]'")?;
+    ensure!(times.lines().is_sorted() && times.lines().count() > 20);
+
+    cluster.succeeds(&format!("{ADMIN} instance audit disable other"))?;
+    let disabling = search(
+        &cluster,
+        "--bucket file://$PWD/buckets/other --operation DisableAuditDelivery --outcome OK",
+    )?;
+    ensure!(disabling.iter().any(|record| record["principal"]["name"] == "admin"));
+    ensure!(
+        cluster
+            .succeeds(
+                "twinkeep audit verify --bucket file://$PWD/buckets/other --public-key audit.pem"
+            )?
+            .contains("disabled by admin")
+    );
+    eventually(|| {
+        ensure!(!cluster.succeeds("twinkeep audit destinations")?.contains(&other));
+        Ok(())
+    })?;
+
+    let dead = cluster.node("b2")?;
+    cluster.kill([dead])?;
+    let partial = cluster.fails(
+        "twinkeep audit search --key $KEY",
+        5,
+        &format!("at {} was not searched", dead.client_address),
+    )?;
+    ensure!(partial.out.contains("CALLER"), "{partial:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_backlog_stops_one_instance_and_a_node_delivers_before_it_leaves() -> anyhow::Result<()>
+{
+    let mut cluster = Cluster::start_with(&["--topology", "1+1+1"]).await?;
+    let id = cluster.add_node("a2", "a")?;
+    let (key, (_, other_key)) = (cluster.first_key()?, second_instance(&cluster).await?);
+    cluster.succeeds(&format!(
+        "{ADMIN} instance audit enable main --bucket file://$PWD/buckets/main --max-backlog 1MiB
+         {ADMIN} instance audit enable other --bucket file://$PWD/buckets/other
+         twinkeep audit public-key >audit.pem; mv buckets/main away"
+    ))?;
+    let node = cluster.node("a2")?;
+    let client =
+        cluster.client("app")?.at(&node.client_address.to_string()).context("no address")?;
+    let mut served = 0;
+    let refusal = loop {
+        match client.encrypt(encrypt(&key, 3000)).await {
+            Ok(_) => served += 1,
+            Err(error) => break error,
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        ensure!(served < 5000, "the backlog has no bound");
+    };
+    ensure!(refusal.reason() == Some(v1::ErrorReason::AuditBacklogFull), "{refusal}");
+    client.encrypt(encrypt(&other_key, 0)).await?;
+    cluster.succeeds("twinkeep instance audit flush other; twinkeep key describe $KEY")?;
+    ensure!(cluster.shell("twinkeep doctor")?.out.contains("key use is refused"));
+    let metrics = twinkeep_tests::prometheus::get(node.metrics_address, "/metrics")?;
+    ensure!(
+        metrics.lines().any(|line| line.starts_with("twinkeep_audit_backlog_max_ratio 1")),
+        "{metrics}"
+    );
+    cluster.fails(&format!("twinkeep cluster remove {id} --yes"), 4, "--skip-audit-flush")?;
+
+    cluster.succeeds("mv away buckets/main")?;
+    eventually(|| cluster.succeeds("twinkeep instance audit flush main"))?;
+    client.encrypt(encrypt(&key, 0)).await?;
+    // Without the command line's flush, the node delivers by itself.
+    cluster.succeeds(&format!("twinkeep cluster remove {id} --yes --skip-audit-flush"))?;
+    eventually(|| {
+        ensure!(cluster.pid(node).is_none());
+        Ok(())
+    })?;
+    cluster.succeeds("twinkeep audit flush; twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem")?;
+    let delivered =
+        search(&cluster, "--bucket file://$PWD/buckets/main --operation Encrypt --outcome OK")?;
+    ensure!(delivered.len() == served + 1, "{} of {}", delivered.len(), served + 1);
+    Ok(())
+}
