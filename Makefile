@@ -18,7 +18,7 @@ SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: programs ## Builds and starts a local five-node cluster with a first key; BACKEND=hsm puts the key in SoftHSM
+run: programs ## Builds and starts a local five-node cluster with a first key; BACKEND=hsm puts the key in SoftHSM, BACKEND=external behind an XKS proxy
 	@$(if $(filter hsm,$(BACKEND)),scripts/setup hsm)
 	@$(DEV)/twinkeep dev up $(if $(BACKEND),--backend $(BACKEND))
 

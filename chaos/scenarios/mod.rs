@@ -17,6 +17,7 @@ mod flipped_bit_is_never_served;
 mod full_disk_loses_nothing;
 mod killed_node_loses_nothing;
 mod lost_hsm_fails_no_call;
+mod lost_proxy_fails_no_call;
 mod member_is_replaced_across_a_partition;
 mod old_disk_is_refused;
 mod one_way_cut_splits_no_history;
@@ -89,6 +90,7 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     rolling_upgrade_loses_nothing, Leading, "rolling upgrade";
     busy_node_checks_again, Solo, "zone back while busy";
     lost_hsm_fails_no_call, Solo, "HSM lost, then its zone";
+    lost_proxy_fails_no_call, Solo, "key proxy lost, then its zone";
 };
 
 pub(crate) fn named(name: &str) -> anyhow::Result<&'static Scenario> {

@@ -195,6 +195,10 @@ endpoints-dir = "/testbed/hsm"
         (self.address(node), 7100).into()
     }
 
+    pub(crate) fn https_address(self, node: Node) -> SocketAddr {
+        (self.address(node), 7103).into()
+    }
+
     pub(crate) fn peer_address(self, node: Node) -> SocketAddr {
         (self.address(node), 7101).into()
     }

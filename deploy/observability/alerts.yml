@@ -165,6 +165,14 @@ groups:
         annotations:
           summary: '{{ $labels.node }} has {{ $value }} files open'
           runbook_url: docs/runbook.md#files-run-out
+      - alert: TwinkeepExternalProxyDown
+        expr: twinkeep_xks_down_endpoints{job="twinkeep"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.node }} cannot use the proxy of a key manager'
+          runbook_url: docs/runbook.md#external-proxy-down
       - alert: TwinkeepHsmDown
         expr: twinkeep_pkcs11_down_endpoints{job="twinkeep"} > 0
         for: 1m

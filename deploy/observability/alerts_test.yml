@@ -219,6 +219,18 @@ tests:
           - exp_labels: { job: twinkeep, zone: a, node: a1, severity: warning }
             exp_annotations: { summary: a1 has found objects in an HSM that belong to no key, runbook_url: docs/runbook.md#hsm-orphans }
 
+  - name: a key manager's proxy is down at one node, and was briefly at another
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_xks_down_endpoints{job="twinkeep", zone="a", node="a1"}', values: '1x20' }
+      - { series: 'twinkeep_xks_down_endpoints{job="twinkeep", zone="b", node="b1"}', values: '0x19 1' }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: TwinkeepExternalProxyDown
+        exp_alerts:
+          - exp_labels: { job: twinkeep, zone: a, node: a1, severity: critical }
+            exp_annotations: { summary: a1 cannot use the proxy of a key manager, runbook_url: docs/runbook.md#external-proxy-down }
+
   - name: deletions are held and a rotation keeps failing
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 mod audit;
 mod batch;
 mod control;
+mod external;
 mod fairness;
 mod footprint;
 mod front_ends;
@@ -56,6 +57,7 @@ cells! {
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;
     "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster" instances::run;
     "audit" "Encrypt with and without delivery, bytes of a stored record, search" audit::run;
+    "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster" external::run;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
 }

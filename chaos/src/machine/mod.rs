@@ -97,7 +97,17 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
     for folder in [Path::new(DATA), Path::new("/etc/twinkeep"), &testbed::path("logs")] {
         fs::create_dir_all(folder)?;
     }
-    fs::write(CONFIG, plan.configuration(node, Path::new(DATA), Path::new(PASS)) + SNAPSHOTS)?;
+    let mut config = plan.configuration(node, Path::new(DATA), Path::new(PASS)) + SNAPSHOTS;
+    // Another build may not know these sections.
+    if node != Node::W && !Path::new(OTHER_BUILD).exists() {
+        let https = plan.https_address(node);
+        config += &format!(
+            "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\"]\n",
+            plan.whole(),
+            https.port()
+        );
+    }
+    fs::write(CONFIG, config)?;
     set_clock(0)?;
     let disk = CrashFs::mount_on(Path::new(DATA)).context("the container has no FUSE")?;
     let machine = Mutex::new(Machine {

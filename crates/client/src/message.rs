@@ -139,3 +139,4 @@ twinkeep_proto::hsm_service_rpcs!(service {});
 twinkeep_proto::instance_service_rpcs!(service {});
 twinkeep_proto::key_service_rpcs!(service {});
 twinkeep_proto::network_service_rpcs!(service {});
+twinkeep_proto::external_service_rpcs!(service {});

@@ -144,6 +144,12 @@ closed_set! {
         RevokeRoles = 66, "REVOKE_ROLES";
         /// `AccessService.ListRoleBindings`.
         ListRoleBindings = 67, "LIST_ROLE_BINDINGS";
+        /// `AccessService.CreateAccessKey`.
+        CreateAccessKey = 68, "CREATE_ACCESS_KEY";
+        /// `AccessService.RevokeAccessKey`.
+        RevokeAccessKey = 69, "REVOKE_ACCESS_KEY";
+        /// `AccessService.ListAccessKeys`.
+        ListAccessKeys = 70, "LIST_ACCESS_KEYS";
         /// `AuditService.TailAudit`.
         TailAudit = 80, "TAIL_AUDIT";
         /// `AuditService.SearchAudit`.
@@ -174,6 +180,14 @@ closed_set! {
         ImportKey = 102, "IMPORT_KEY";
         /// `HsmService.SetHsmSeal`.
         SetHsmSeal = 103, "SET_HSM_SEAL";
+        /// `ExternalService.ConnectExternal`.
+        ConnectExternal = 104, "CONNECT_EXTERNAL";
+        /// `ExternalService.DisconnectExternal`.
+        DisconnectExternal = 105, "DISCONNECT_EXTERNAL";
+        /// `ExternalService.DescribeExternal`.
+        DescribeExternal = 106, "DESCRIBE_EXTERNAL";
+        /// `ExternalService.SetXksProxy`.
+        SetXksProxy = 107, "SET_XKS_PROXY";
         /// `KeyService.CreateAlias`.
         CreateAlias = 112, "CREATE_ALIAS";
         /// `KeyService.UpdateAlias`.
@@ -182,6 +196,12 @@ closed_set! {
         DeleteAlias = 114, "DELETE_ALIAS";
         /// `KeyService.ListAliases`.
         ListAliases = 115, "LIST_ALIASES";
+        /// `NetworkService.CreateEndpointService`.
+        CreateEndpointService = 120, "CREATE_ENDPOINT_SERVICE";
+        /// `NetworkService.UpdateEndpointService`.
+        UpdateEndpointService = 121, "UPDATE_ENDPOINT_SERVICE";
+        /// `NetworkService.DeleteEndpointService`.
+        DeleteEndpointService = 122, "DELETE_ENDPOINT_SERVICE";
     }
 }
 
@@ -210,6 +230,16 @@ impl Role {
             Self::Admin => matches!(
                 permission,
                 P::CreateInstance
+                    | P::CreateAccessKey
+                    | P::RevokeAccessKey
+                    | P::ListAccessKeys
+                    | P::ConnectExternal
+                    | P::DisconnectExternal
+                    | P::DescribeExternal
+                    | P::SetXksProxy
+                    | P::CreateEndpointService
+                    | P::UpdateEndpointService
+                    | P::DeleteEndpointService
                     | P::DescribeAudit
                     | P::EnableAuditDelivery
                     | P::DisableAuditDelivery
@@ -270,6 +300,7 @@ impl Role {
                     | P::ListHsmOrphans
                     | P::DestroyHsmOrphan
                     | P::SetHsmSeal
+                    | P::DescribeExternal
                     | P::DescribeAudit
                     | P::FlushAudit
             ),
@@ -278,6 +309,7 @@ impl Role {
                 P::CreateKey
                     | P::BeginImport
                     | P::ImportKey
+                    | P::DescribeExternal
                     | P::DescribeHsm
                     | P::DescribeKey
                     | P::ListKeys
@@ -327,6 +359,8 @@ impl Role {
                 permission,
                 P::TailAudit
                     | P::SearchAudit
+                    | P::DescribeExternal
+                    | P::ListAccessKeys
                     | P::DescribeAudit
                     | P::FlushAudit
                     | P::DescribeNetwork

@@ -401,6 +401,12 @@ pub enum Command {
     /// A change to audit delivery or retention.
     #[n(21)]
     Audit(#[n(0)] Box<crate::audit::Change>),
+    /// A change to an external instance or to the XKS proxy.
+    #[n(22)]
+    External(#[n(0)] Box<crate::external::Change>),
+    /// A change to AccessKeys.
+    #[n(23)]
+    AccessKey(#[n(0)] Box<crate::access_key::Change>),
 }
 
 impl Command {
@@ -426,17 +432,39 @@ impl Command {
             Self::CreateInstance(new) if new.kind == InstanceKind::Hardware => {
                 ClusterVersion::HARDWARE
             }
+            Self::CreateInstance(new) if new.kind == InstanceKind::External => {
+                ClusterVersion::EXTERNAL
+            }
             Self::CreateInstance(new) => with_policy(new.when_stale),
-            Self::CreateKey(new) => with_policy(new.when_stale),
+            Self::CreateKey(new) => with_policy(new.when_stale).max(new.min_version()),
             Self::ZoneDurable { .. } | Self::SetReplicationMode { .. } => {
                 ClusterVersion::ZONE_GUARANTEES
             }
             Self::SetLeadership { .. } => ClusterVersion::LEADERSHIP,
-            Self::Hsm(_) => ClusterVersion::HARDWARE,
+            Self::Hsm(change) => match &**change {
+                crate::hsm::Change::AddKey { new, .. } => {
+                    ClusterVersion::HARDWARE.max(new.min_version())
+                }
+                _ => ClusterVersion::HARDWARE,
+            },
             Self::SetClock { .. } => ClusterVersion::SET_CLOCK,
             Self::RotateKey { .. } => ClusterVersion::ROTATION,
-            Self::Lifecycle(_) => ClusterVersion::LIFECYCLE,
-            Self::Instance(_) | Self::Network { .. } => ClusterVersion::INSTANCES,
+            Self::Lifecycle(change) => match &**change {
+                crate::lifecycle::Change::ImportKey { new, .. } => {
+                    ClusterVersion::LIFECYCLE.max(new.min_version())
+                }
+                _ => ClusterVersion::LIFECYCLE,
+            },
+            Self::Instance(change) => match &**change {
+                crate::instance::Change::Create { new, .. }
+                    if new.kind == InstanceKind::External =>
+                {
+                    ClusterVersion::EXTERNAL
+                }
+                _ => ClusterVersion::INSTANCES,
+            },
+            Self::Network { edit, .. } => edit.min_version(),
+            Self::External(_) | Self::AccessKey(_) => ClusterVersion::EXTERNAL,
             Self::Audit(_) => ClusterVersion::AUDIT,
         }
     }
@@ -469,6 +497,8 @@ impl Command {
             Self::Instance(change) => change.summary(),
             Self::Network { .. } => ("change the network", None),
             Self::Audit(change) => change.summary(),
+            Self::External(change) => change.summary(),
+            Self::AccessKey(change) => change.summary(),
         }
     }
 }
@@ -563,4 +593,11 @@ pub struct CreateKey {
     /// Whether it is used on a node whose state may be old; `None` takes the instance's default.
     #[n(9)]
     pub when_stale: Option<WhenStale>,
+}
+
+impl CreateKey {
+    /// Returns the cluster version that the key's spec needs.
+    pub(crate) fn min_version(&self) -> ClusterVersion {
+        if self.spec == KeySpec::Aes256Gcm { ClusterVersion::EXTERNAL } else { ClusterVersion(0) }
+    }
 }

@@ -104,6 +104,8 @@ closed_set! {
         Aes192Raw = 16, "AES_192_RAW";
         /// 32 bytes for CBC and ECB, in an HSM.
         Aes256Raw = 17, "AES_256_RAW";
+        /// 32 bytes for AES-GCM without an envelope.
+        Aes256Gcm = 18, "AES_256_GCM";
     }
 }
 
@@ -164,6 +166,8 @@ closed_set! {
         AesEcbPkcs7 = 20, "AES_ECB_PKCS7";
         /// AES-ECB of whole blocks. Not authenticated, and equal blocks show.
         AesEcb = 21, "AES_ECB";
+        /// AES-GCM (NIST SP 800-38D) under the key itself: a random IV of 12 bytes, the ciphertext, a tag of 16 bytes.
+        AesGcm = 22, "AES_GCM";
     }
 }
 
@@ -172,7 +176,9 @@ impl KeySpec {
     #[must_use]
     pub const fn usages(self) -> &'static [KeyUsage] {
         match self {
-            Self::Aes128 | Self::Aes192 | Self::Aes256 => &[KeyUsage::EncryptDecrypt],
+            Self::Aes128 | Self::Aes192 | Self::Aes256 | Self::Aes256Gcm => {
+                &[KeyUsage::EncryptDecrypt]
+            }
             Self::Aes128Raw | Self::Aes192Raw | Self::Aes256Raw => &[KeyUsage::EncryptDecrypt],
             Self::Hmac256 | Self::Hmac384 | Self::Hmac512 => &[KeyUsage::GenerateVerifyMac],
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => {
@@ -197,6 +203,7 @@ impl KeySpec {
             (Self::Aes128Raw | Self::Aes192Raw | Self::Aes256Raw, KeyUsage::EncryptDecrypt) => {
                 &[A::AesCbcPkcs7, A::AesCbc, A::AesEcbPkcs7, A::AesEcb]
             }
+            (Self::Aes256Gcm, KeyUsage::EncryptDecrypt) => &[A::AesGcm],
             (Self::Hmac256, KeyUsage::GenerateVerifyMac) => &[A::HmacSha256],
             (Self::Hmac384, KeyUsage::GenerateVerifyMac) => &[A::HmacSha384],
             (Self::Hmac512, KeyUsage::GenerateVerifyMac) => &[A::HmacSha512],
@@ -237,7 +244,7 @@ impl KeySpec {
         match self {
             Self::Aes128 | Self::Aes128Raw => Some(16),
             Self::Aes192 | Self::Aes192Raw => Some(24),
-            Self::Aes256 | Self::Aes256Raw | Self::Hmac256 => Some(32),
+            Self::Aes256 | Self::Aes256Raw | Self::Aes256Gcm | Self::Hmac256 => Some(32),
             Self::Hmac384 => Some(48),
             Self::Hmac512 => Some(64),
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => None,

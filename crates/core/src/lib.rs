@@ -10,6 +10,7 @@
 //! reused; `tests/golden.rs` holds the bytes.
 
 pub mod access;
+pub mod access_key;
 pub mod admin_recovery;
 pub mod admission;
 pub mod apply;
@@ -17,6 +18,7 @@ pub mod audit;
 pub mod clock;
 pub mod command;
 pub mod control;
+pub mod external;
 pub mod freshness;
 pub mod hsm;
 pub mod id;

@@ -120,6 +120,10 @@ name! {
     VswitchName, 64, "a vSwitch's name"
 }
 name! {
+    /// Names an endpoint service.
+    EndpointServiceName, 64, "an endpoint service's name"
+}
+name! {
     /// Names an instance for people; the id is what counts.
     InstanceName, 64, "an instance's name"
 }

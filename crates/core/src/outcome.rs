@@ -47,6 +47,9 @@ pub enum Applied {
     /// An object may be made in an HSM.
     #[n(7)]
     Reserved(#[n(0)] Box<Reservation>),
+    /// An AccessKey was created or revoked.
+    #[n(8)]
+    AccessKey(#[n(0)] Box<crate::access_key::AccessKey>),
 }
 
 /// Why a command changed nothing.
@@ -381,6 +384,18 @@ pub enum Refusal {
         #[from]
         crate::network::Refusal,
     ),
+    /// It has to do with an external instance or the XKS proxy.
+    #[error(transparent)]
+    #[n(43)]
+    External(
+        #[n(0)]
+        #[from]
+        crate::external::Refusal,
+    ),
+    /// No such AccessKey.
+    #[error("AccessKey {0} does not exist; see `twinkeep access list-access-keys`")]
+    #[n(44)]
+    NoAccessKey(#[n(0)] crate::access_key::AccessKeyId),
 }
 
 /// Returns how much later the one is, in seconds rounded up.

@@ -522,6 +522,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         material_deleted: true,
         material_expires_ms: Some(5),
         hsm_objects_left: false,
+        external_key_id: None,
     };
     let key_record = KeyRecord {
         id: key,
@@ -631,6 +632,8 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         properties,
         release: Some(Release::Pending(8)),
         connection_revision: Some(expected),
+        proxy: None,
+        serves_xks: false,
     };
     let record = InstanceRecord {
         id: instance,
@@ -647,8 +650,12 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         settings,
     };
     let vpc = Vpc { cidrs: vec![v6], vswitches: [(name("a"), vswitch)].into() };
-    let network =
-        Network { region: Some(name("eu")), vpcs: [(name("v"), vpc)].into(), revision: expected };
+    let network = Network {
+        region: Some(name("eu")),
+        vpcs: [(name("v"), vpc)].into(),
+        revision: expected,
+        endpoint_services: [].into(),
+    };
     let releases = [Release::Running(Some(KeyId::from_bytes([0xa0; 16]))), Release::Done(9)];
     check("instance-records", &(record, releases, KeyCount { instance, keys: 7 }, network));
 }
@@ -689,4 +696,102 @@ fn audit_commands_and_records_keep_their_encoding() {
         .chain([Change::Drained(id, NodeId::FIRST)]);
     check("audit-commands", &changes.map(Command::from).collect::<Vec<_>>());
     check("audit-records", &(destination, Settings { retention, revision: expected }));
+}
+
+#[test]
+fn external_commands_and_records_keep_their_encoding() {
+    use twinkeep_core::access_key::{self, AccessKey, AccessKeyId};
+    use twinkeep_core::external::{
+        Change, Connectivity, Edit, Fingerprint, KeyLink, Proxy, Refusal,
+    };
+    use twinkeep_core::network::{self, EndpointService, ServiceEdit};
+    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+        text.parse().unwrap()
+    }
+    let (instance, key, expected) =
+        (InstanceId::from_bytes([0x20; 16]), KeyId::from_bytes([0xa0; 16]), Revision::FIRST);
+    let id = AccessKeyId::from_random([1; 22]);
+    let service = EndpointService {
+        endpoints: [(name("a"), name("10.0.0.1:1"))].into(),
+        allowed: [instance].into(),
+        auto_accept: true,
+    };
+    let proxy = Proxy {
+        connectivity: Connectivity::Service(name("s"), service.endpoints.clone()),
+        path: name("/p/kms/xks/v1"),
+        fingerprints: vec![Fingerprint([2; 32])],
+        ca_pem: "ca".into(),
+        access_key_id: id.clone(),
+        client_certificate_pem: "own".into(),
+        timeout_ms: 250,
+    };
+    let new = CreateKey {
+        id: key,
+        instance,
+        spec: KeySpec::Aes256,
+        usage: KeyUsage::EncryptDecrypt,
+        description: Default::default(),
+        version: KeyVersionId::from_random([3; 16]),
+        backend: BackendKind::Xks,
+        public_key: None,
+        sealed: sealed(),
+        when_stale: None,
+    };
+    let edits =
+        [Edit::Connect(Box::new(proxy.clone()), sealed()), Edit::Disconnect, Edit::Serve(true)];
+    let services = [
+        ServiceEdit::Create(service.clone()),
+        ServiceEdit::Update { allow: vec![instance], disallow: vec![], auto_accept: Some(false) },
+        ServiceEdit::Delete,
+    ];
+    let mut commands =
+        Vec::from(edits.map(|edit| Command::from(Change::Edit { instance, edit, expected })));
+    commands.extend(services.map(|edit| Command::Network {
+        edit: Box::new(network::Edit::Service(name("s"), edit)),
+        expected,
+    }));
+    commands.extend([
+        Change::AddKey(Box::new(new.clone()), name("k")).into(),
+        Command::CreateKey(Box::new(CreateKey {
+            spec: KeySpec::Aes256Gcm,
+            backend: BackendKind::Software,
+            ..new
+        })),
+        access_key::Change::Create(id.clone(), caller(), sealed()).into(),
+        access_key::Change::Revoke(id.clone()).into(),
+    ]);
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::EXTERNAL));
+    check("external-commands", &commands);
+    let records = (
+        twinkeep_core::instance::Settings {
+            proxy: Some(Box::new(proxy)),
+            serves_xks: true,
+            ..Default::default()
+        },
+        twinkeep_core::lifecycle::Lifecycle {
+            external_key_id: Some(name("k")),
+            ..Default::default()
+        },
+        network::Network {
+            region: None,
+            vpcs: [].into(),
+            revision: expected,
+            endpoint_services: [(name("s"), service)].into(),
+        },
+        (
+            Connectivity::Public(name("xks.example")),
+            InstanceKind::External,
+            twinkeep_core::record::Origin::KeyManager,
+        ),
+        KeyLink { instance, external: name("k"), key },
+        Applied::AccessKey(Box::new(AccessKey {
+            id,
+            caller: caller(),
+            created_by: caller(),
+            created_ms: 4,
+            revoked_ms: Some(5),
+        })),
+        Outcome::Refused(Refusal::KeyInUse(name("k"), key).into()),
+    );
+    check("external-records", &records);
 }

@@ -34,9 +34,11 @@
 //! A process calls [`self_test`] before it takes any key in, and does not unseal when that fails.
 
 pub mod backend;
+pub mod breaker;
 pub mod conformance;
 pub mod data_key;
 pub mod export;
+pub mod gcm;
 pub mod hsm;
 pub mod import;
 pub mod limits;
@@ -45,9 +47,9 @@ pub mod random;
 pub mod software;
 
 pub use backend::{
-    Blocked, Call, Capabilities, Custody, Error, Failure, Generated, Health, InvalidInput,
-    KeyBackend, KeyCapability, KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply,
-    Unavailable, Verdict,
+    Blocked, Call, Capabilities, Custody, Error, External, ExternalKind, Failure, Generated,
+    Health, InvalidInput, KeyBackend, KeyCapability, KeyHandle, KeyTemplate, Material, Message,
+    PublicKey, Reply, Unavailable, Verdict,
 };
 pub use data_key::{DataKey, generate_data_key};
 

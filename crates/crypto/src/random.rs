@@ -27,7 +27,7 @@ pub fn bytes(len: usize) -> Result<Zeroizing<Vec<u8>>, Error> {
 }
 
 /// Draws `len` bytes of key material.
-pub(crate) fn secret(len: usize) -> Result<SecretBytes, Error> {
+pub fn secret(len: usize) -> Result<SecretBytes, Error> {
     Ok(SecretBytes::generate(len, &SystemRandom::new())?)
 }
 

@@ -132,16 +132,17 @@ impl Bucket {
         Ok(all)
     }
 
+    /// Returns the folders at the top.
+    pub(crate) async fn folders(&self) -> Result<Vec<String>, BucketError> {
+        let folders = self.store.list_with_delimiter(None).await.map_err(explain)?.common_prefixes;
+        let mut names: Vec<_> = folders.into_iter().map(String::from).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
     /// Returns the folders of instances and clusters.
     pub(crate) async fn scopes(&self) -> Result<Vec<String>, BucketError> {
-        let folders = self.store.list_with_delimiter(None).await.map_err(explain)?.common_prefixes;
-        let mut scopes: Vec<_> = folders
-            .into_iter()
-            .map(String::from)
-            .filter(|name| crate::name::is_scope(name))
-            .collect();
-        scopes.sort_unstable();
-        Ok(scopes)
+        Ok(self.folders().await?.into_iter().filter(|name| crate::name::is_scope(name)).collect())
     }
 }
 

@@ -313,6 +313,11 @@ impl Delivery {
         let open = move || {
             if let BucketUrl::Directory(path) = &access.url {
                 guard.list().check_path(path).map_err(text)?;
+                if path.iter().any(|part| name::is_scope(&part.to_string_lossy())) {
+                    return Err(text(
+                        "the path contains an instance's or cluster's id, like the folders that nodes create; choose another",
+                    ));
+                }
                 std::fs::create_dir_all(path)
                     .map_err(|error| text(format!("cannot create {}: {error}", path.display())))?;
             }

@@ -621,3 +621,28 @@ async fn stored_bucket_still_verifies() {
     .unwrap();
     assert!(spool.state.is_ended);
 }
+
+#[tokio::test]
+async fn spool_that_cannot_be_opened_keeps_the_log_and_stops_key_use() {
+    let world = World::new(&[1]);
+    world.settings.lock().retention.max_bytes = Some(Retention::BYTES_MIN);
+    let id = world.enable(A, "a", Policy::DEFAULT);
+    let node = Node::start(&world, 1);
+    node.flush(id).await;
+    node.stop().await;
+    let state = format!("spool-1/{id}/state.json");
+    world.rename(&state, "good");
+    std::fs::write(world.path(&state), "damaged").unwrap();
+
+    let node = Node::start(&world, 1);
+    until(|| node.delivery.refuses(A)).await;
+    let mut calls = Vec::new();
+    while node.delivery.log_bytes() < 2 * Retention::BYTES_MIN {
+        assert!(calls.len() < 20_000, "the log is being pruned");
+        calls.extend(node.record(A, 200, 2048).await);
+    }
+    world.rename("good", &state);
+    until(|| !node.delivery.refuses(A)).await;
+    node.flush(id).await;
+    assert_eq!(world.search("a", Filter::default()).await, calls);
+}

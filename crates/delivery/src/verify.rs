@@ -87,8 +87,13 @@ fn time(unix_ms: u64) -> String {
 /// When the bucket cannot be read. Everything else is a finding.
 pub async fn verify(bucket: &Bucket, key: PublicKey, range: Range) -> Result<Report, BucketError> {
     let mut check = Check { bucket, key, range, report: Report::default() };
-    for scope in bucket.scopes().await? {
-        if range.instance.is_none_or(|instance| instance.to_string() == scope) {
+    for scope in bucket.folders().await? {
+        if !name::is_scope(&scope) {
+            // A query over `*/records` would read them.
+            if let Some((first, _)) = bucket.list(&Kind::Records.folder(&scope)).await?.first() {
+                check.find(format!("{first} is in no instance's folder: it was added or moved"));
+            }
+        } else if range.instance.is_none_or(|instance| instance.to_string() == scope) {
             check.scope(&scope).await?;
         }
     }

@@ -18,6 +18,7 @@ use twinkeep_core::id::{InvalidId, KeyId, KeyVersionNumber};
 use zeroize::Zeroizing;
 
 use crate::context::Context;
+use crate::external;
 use crate::frame::{self, Cause, Draw, Malformed, PREFIX_LEN, SealError};
 use crate::hsm::Suite;
 use crate::secret::ExposeKey;
@@ -50,6 +51,10 @@ impl Header {
         let prefix = match Suite::of(blob) {
             Some(suite) if blob.len() < suite.overhead_bytes() => return Err(Malformed::TooShort),
             Some(_) => frame::part(blob, 0),
+            None if external::is_suite_of(blob) && blob.len() < external::OVERHEAD_BYTES_MIN => {
+                return Err(Malformed::TooShort);
+            }
+            None if external::is_suite_of(blob) => frame::part(blob, 0),
             None => frame::parse_prefix(blob, MAGIC)?,
         };
         if prefix[3] != FLAGS {
@@ -115,7 +120,7 @@ pub(crate) fn open_or_cause(
     context: &Context<'_>,
     blob: &[u8],
 ) -> Result<Zeroizing<Vec<u8>>, Cause> {
-    if Header::parse(blob).is_err() || Suite::of(blob).is_some() {
+    if Header::parse(blob).is_err() || Suite::of(blob).is_some() || external::is_suite_of(blob) {
         return Err(Cause::Format);
     }
     frame::open(key, LABEL, &context.hash(), blob)

@@ -84,6 +84,16 @@ impl<'a> Context<'a> {
         Ok(if bytes.is_empty() { Self::NONE } else { Self(Form::Raw(bytes)) })
     }
 
+    /// Returns the raw associated data, empty without a context; `None` for pairs.
+    #[must_use]
+    pub fn as_raw(&self) -> Option<&'a [u8]> {
+        match self.0 {
+            Form::Absent => Some(&[]),
+            Form::Map(_) => None,
+            Form::Raw(bytes) => Some(bytes),
+        }
+    }
+
     /// Raw data as it is, even where it is empty: for the published vectors.
     #[cfg(test)]
     pub(crate) fn raw_unchecked(bytes: &'a [u8]) -> Self {

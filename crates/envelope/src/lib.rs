@@ -12,6 +12,7 @@
 
 pub mod ciphertext;
 pub mod context;
+pub mod external;
 pub mod file;
 mod frame;
 pub mod hsm;

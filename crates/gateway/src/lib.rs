@@ -1,4 +1,4 @@
-//! The HTTPS front end: every unary RPC as proto3 JSON, an OpenAPI document, and health checks for load balancers.
+//! The HTTPS front end: every unary RPC as proto3 JSON, an OpenAPI document, the XKS Proxy API, and health checks for load balancers.
 //!
 //! It authenticates and translates. All decisions are those of [`twinkeep_api::Operations`].
 
@@ -8,6 +8,7 @@ pub mod limits;
 pub mod openapi;
 mod routes;
 mod server;
+mod xks;
 
 pub use self::routes::{Readiness, router};
 pub use self::server::serve;

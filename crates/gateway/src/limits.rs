@@ -18,3 +18,5 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const STREAMS_MAX: u32 = 128;
 /// How long a connection stays open without a new request, and then how long its requests have to finish.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Largest body of an XKS request.
+pub const XKS_BODY_BYTES_MAX: usize = 32 << 10;

@@ -16,13 +16,14 @@ use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use prost_reflect::MessageDescriptor;
 use tokio::time::timeout;
 use twinkeep_api::{EncodedRpc, FrontEnd, Operations, Peer, Principal, RequestContext};
+use twinkeep_core::external::ProxyPath;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
-use crate::{PATH_PREFIX, TIMEOUT_HEADER, json, openapi};
+use crate::{PATH_PREFIX, TIMEOUT_HEADER, json, openapi, xks};
 
 const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
 
@@ -70,15 +71,23 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             Error::Request(status, ErrorReason::Unimplemented, message.to_owned())
         }
     };
-    router
-        .fallback(refuse(
+    let (node, not_found) = (
+        Arc::clone(operations),
+        refuse(
             StatusCode::NOT_FOUND,
             "no such path; calls are POST /v1/NAME, and /openapi.json lists them",
-        ))
-        .method_not_allowed_fallback(refuse(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "calls use POST, and the other paths GET",
-        ))
+        ),
+    );
+    let fallback = move |request: Request| async move {
+        match request.uri().path().contains(ProxyPath::SUFFIX) {
+            true => Box::pin(xks::serve(&node, request)).await,
+            false => not_found(request.into_body()).await.into_response(),
+        }
+    };
+    router.fallback(fallback).method_not_allowed_fallback(refuse(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "calls use POST, and the other paths GET",
+    ))
 }
 
 struct Route {
@@ -102,7 +111,7 @@ impl Route {
         let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
         let message = match peer.principal {
             // The call will be refused and audited. A stranger's body gets no memory.
-            Principal::Anonymous => {
+            Principal::Anonymous | Principal::AccessKey(_) | Principal::Rejected(_) => {
                 discard(body).await;
                 Vec::new()
             }

@@ -7,6 +7,7 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use ring::rand::SystemRandom;
+use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::audit::Destination;
 use twinkeep_core::id::{
     ClusterId, DestinationId, Epoch, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber,
@@ -161,6 +162,26 @@ impl Keyring {
         id: DestinationId,
     ) -> Result<Option<SecretBytes>, RecordError> {
         let record = SealedRecord::load(state, &Destination::secret_id(id))?;
+        record.map(|record| self.open_for_cluster(&record)).transpose()
+    }
+
+    /// Seals an AccessKey's secret under the current epoch key.
+    pub fn seal_access_key(
+        &self,
+        id: &AccessKeyId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, RecordError> {
+        let (kind, _, record_key) = AccessKey::secret_id(id);
+        self.seal_for_cluster(kind, record_key, Revision::FIRST, secret.danger_expose())
+    }
+
+    /// Reads and opens that secret; `None` where none is stored.
+    pub fn open_access_key(
+        &self,
+        state: &(impl Read + ?Sized),
+        id: &AccessKeyId,
+    ) -> Result<Option<SecretBytes>, RecordError> {
+        let record = SealedRecord::load(state, &AccessKey::secret_id(id))?;
         record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 

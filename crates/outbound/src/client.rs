@@ -37,6 +37,12 @@ pub enum Error {
     /// No connection was made, or it broke.
     #[error("{0}")]
     Connection(String),
+    /// One side did not accept the other in TLS.
+    #[error("TLS failed: {0}")]
+    Tls(String),
+    /// The peer does not speak HTTP/1.1.
+    #[error("the response is not valid HTTP")]
+    NotHttp,
     /// The deadline passed.
     #[error("no response within {0:?}")]
     Timeout(Duration),
@@ -127,10 +133,21 @@ impl Client {
 
 /// Returns the dialer's own error, or else the innermost cause.
 fn explain(error: &legacy::Error) -> Error {
-    let causes = || std::iter::successors(error.source(), |cause| (*cause).source());
-    let own = causes().find_map(|cause| cause.downcast_ref::<Error>()).cloned();
+    // `io::Error::source` skips the error that it wraps.
+    let causes = || {
+        std::iter::successors(error.source(), |cause| match cause.downcast_ref::<io::Error>() {
+            Some(io) => io.get_ref().map(|inner| inner as _),
+            None => (*cause).source(),
+        })
+    };
+    let known = causes().find_map(|cause| match cause.downcast_ref() {
+        Some(rustls::Error::General(text)) => Some(Error::Tls(text.clone())),
+        Some(tls) => Some(Error::Tls(tls.to_string())),
+        None if cause.downcast_ref().is_some_and(hyper::Error::is_parse) => Some(Error::NotHttp),
+        None => cause.downcast_ref::<Error>().cloned(),
+    });
     let step = if error.is_connect() { "the TLS handshake failed" } else { "the connection broke" };
-    own.unwrap_or_else(|| {
+    known.unwrap_or_else(|| {
         Error::Connection(format!("{step}: {}", causes().last().unwrap_or(error)))
     })
 }

@@ -16,7 +16,6 @@
 
 pub mod agent;
 mod backend;
-mod breaker;
 mod config;
 mod der;
 mod endpoint;

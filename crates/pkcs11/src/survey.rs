@@ -122,7 +122,9 @@ async fn bad_tag_code(link: &Link, probe: &Locked) -> Result<String, Fault> {
 
 fn candidates(quirks: &Quirks, rsa_bits_max: u32) -> Vec<Offer> {
     let may_work = |spec: &KeySpec| {
-        !quirks.lacks(spec.as_str())
+        // It follows from AES_256, and older members could not read findings that name it.
+        *spec != KeySpec::Aes256Gcm
+            && !quirks.lacks(spec.as_str())
             && spec.modulus_bytes().is_none_or(|bytes| 8 * bytes <= rsa_bits_max as usize)
     };
     let offer = |spec: KeySpec, usage| {

@@ -44,6 +44,7 @@ pub(crate) fn describe_all() {
     twinkeep_delivery::metrics::describe();
     twinkeep_dns::describe_metrics();
     twinkeep_pkcs11::metrics::describe();
+    twinkeep_xks::metrics::describe();
     twinkeep_raft::metrics::describe();
     twinkeep_storage::metrics::describe();
     describe();
@@ -224,7 +225,8 @@ mod tests {
     #[test]
     fn no_two_crates_share_a_name() {
         let mut names = BTreeSet::new();
-        let describes: [fn(); 8] = [
+        let describes: [fn(); 9] = [
+            twinkeep_xks::metrics::describe,
             twinkeep_delivery::metrics::describe,
             twinkeep_dns::describe_metrics,
             twinkeep_api::metrics::describe,

@@ -6,6 +6,7 @@ mod audit;
 mod ceremony;
 mod certificates;
 mod clocks;
+mod external;
 mod health;
 mod hosts;
 mod hsm;

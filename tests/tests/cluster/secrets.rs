@@ -240,6 +240,51 @@ async fn no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn access_key_secret_is_in_no_file_and_leaves_a_sealed_node() -> anyhow::Result<()> {
+    if !can_read_node_memory() {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&[
+        "--topology",
+        "1+1+1",
+        "--backend",
+        "external",
+        "--log-filter",
+        "trace",
+        "--snapshot-every",
+        "20",
+    ])
+    .await?;
+    let search = Search::of(&[Canary::new(
+        "AccessKey secret",
+        &std::fs::read(cluster.path("callers/xks.secret"))?,
+    )])?;
+    for node in cluster.data_nodes() {
+        use_in_clear(&cluster.client_at("app", node)?, &cluster.first_key()?, &Bytes::from("text"))
+            .await?;
+    }
+    cluster.succeeds("twinkeep instance external status external >status; twinkeep access list-access-keys >>status")?;
+    ensure!(leaks_in_file(&cluster.path("status"), &search, "output")?.is_empty());
+    for node in cluster.nodes() {
+        let leaks = [
+            leaks_on_disk(&cluster.path(&node.name), &search)?,
+            search.leaks(get(node.metrics_address, "/metrics")?.as_bytes(), "metrics"),
+        ]
+        .concat();
+        ensure!(leaks.is_empty(), "{}: {leaks:?}", node.name);
+        // The search finds what is there.
+        ensure!(leaks_in_memory(process_id(&cluster, node)?, &search)?.is_empty() == node.witness);
+    }
+    let node = cluster.node("b1")?;
+    cluster.client_at("admin", node)?.seal(v1::SealRequest::default()).await?;
+    twinkeep_tests::eventually(|| {
+        let leaks = leaks_in_memory(process_id(&cluster, node)?, &search)?;
+        ensure!(leaks.is_empty(), "in the sealed node: {leaks:?}");
+        Ok(())
+    })
+}
+
 /// Nodes deny their own user access to their memory.
 fn can_read_node_memory() -> bool {
     let is_root = rustix::process::geteuid().is_root();

@@ -9,6 +9,7 @@ use twinkeep_proto::v1::audit_service_server::SERVICE_NAME as AUDIT;
 use twinkeep_proto::v1::cluster_service_server::SERVICE_NAME as CLUSTER;
 use twinkeep_proto::v1::crypto_service_server::SERVICE_NAME as CRYPTO;
 use twinkeep_proto::v1::data_key_service_server::SERVICE_NAME as DATA_KEY;
+use twinkeep_proto::v1::external_service_server::SERVICE_NAME as EXTERNAL;
 use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
 use twinkeep_proto::v1::key_service_server::SERVICE_NAME as KEY;
@@ -38,6 +39,7 @@ const SERVICES: &[(&str, bool)] = &[
     (INSTANCE, true),
     (KEY, true),
     (NETWORK, true),
+    (EXTERNAL, true),
     // The node as a whole: where callers are sent.
     ("", true),
 ];

@@ -20,6 +20,7 @@ use twinkeep_proto::v1::audit_service_server::{AuditService, AuditServiceServer}
 use twinkeep_proto::v1::cluster_service_server::{ClusterService, ClusterServiceServer};
 use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};
 use twinkeep_proto::v1::data_key_service_server::{DataKeyService, DataKeyServiceServer};
+use twinkeep_proto::v1::external_service_server::{ExternalService, ExternalServiceServer};
 use twinkeep_proto::v1::hsm_service_server::{HsmService, HsmServiceServer};
 use twinkeep_proto::v1::instance_service_server::{InstanceService, InstanceServiceServer};
 use twinkeep_proto::v1::key_service_server::{KeyService, KeyServiceServer};
@@ -76,6 +77,7 @@ twinkeep_proto::hsm_service_rpcs!(forward { HsmService });
 twinkeep_proto::instance_service_rpcs!(forward { InstanceService });
 twinkeep_proto::key_service_rpcs!(forward { KeyService });
 twinkeep_proto::network_service_rpcs!(forward { NetworkService });
+twinkeep_proto::external_service_rpcs!(forward { ExternalService });
 twinkeep_proto::crypto_service_rpcs!(forward { CryptoService
     type CryptoStreamStream = stream::Driver;
 
@@ -92,7 +94,7 @@ pub fn routes(operations: &Arc<Operations>) -> Routes {
             Routes::default()$(.add_service($server::new(Grpc(Arc::clone(operations))).max_decoding_message_size(REQUEST_BYTES_MAX)))+
         };
     }
-    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer NetworkServiceServer)
+    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer NetworkServiceServer ExternalServiceServer)
 }
 
 /// Adds gRPC reflection (v1 and v1alpha, as older clients ask) for the public services and health. Peer

@@ -27,7 +27,7 @@ use crate::state::page;
 
 /// `twinkeep.v1.AccessService`.
 pub(crate) struct Access {
-    changes: Changes,
+    pub(super) changes: Changes,
     issuer: Arc<dyn CallerIssuer>,
 }
 

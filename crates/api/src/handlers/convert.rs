@@ -23,6 +23,7 @@ pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {
             None => v1::Origin::Software,
             Some(Origin::Hsm) => v1::Origin::Hsm,
             Some(Origin::External) => v1::Origin::External,
+            Some(Origin::KeyManager) => v1::Origin::KeyManager,
         }),
     }
 }
@@ -48,6 +49,12 @@ pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
         deletion_protection: key.lifecycle.protected,
         deletion_unix_ms: key.lifecycle.deletion_ms.unwrap_or(0),
         material_expires_unix_ms: key.lifecycle.material_expires_ms.unwrap_or(0),
+        external_key_id: key
+            .lifecycle
+            .external_key_id
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     }
 }
 
@@ -101,6 +108,11 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
         auto_renew_months: terms.auto_renew_months.unwrap_or(0),
         tags: tags(&properties.tags),
         deletion_protection: properties.protected,
+        xks_proxy_path: if instance.settings.serves_xks {
+            format!("/{}{}", instance.id, twinkeep_core::external::ProxyPath::SUFFIX)
+        } else {
+            String::new()
+        },
         release_unix_ms: match release {
             Some(Release::Pending(at_ms) | Release::Done(at_ms)) => *at_ms,
             Some(Release::Running(_)) => now_ms,

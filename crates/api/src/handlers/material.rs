@@ -23,7 +23,7 @@ pub(crate) fn seal_generated(
     material: Material,
 ) -> Result<SealedRecord, CallError> {
     let bytes = match (instance.kind, material) {
-        (InstanceKind::Software, Material::Sealable(secret)) => secret,
+        (InstanceKind::Software | InstanceKind::External, Material::Sealable(secret)) => secret,
         (InstanceKind::Hardware, Material::Kept(check_value)) => SecretBytes::from_vec(check_value),
         _ => return Err(CallError::Missing(format!("the material of {}", template.key_id))),
     };

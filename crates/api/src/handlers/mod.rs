@@ -1,10 +1,12 @@
 //! [`Operations`], and a handler for each RPC.
 
 mod access;
+mod access_keys;
 mod audit;
 mod cluster;
 mod convert;
 pub(crate) mod crypto;
+mod external;
 mod hsm;
 mod instances;
 mod keys;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join4};
+use futures::future::{BoxFuture, join5};
 use prost::{DecodeError, Message};
 use twinkeep_core::id::{ClusterId, NodeId, RequestId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
@@ -18,6 +18,7 @@ use super::access::Access;
 use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::crypto::Crypto;
+use super::external::ExternalInstances;
 use super::hsm::{self, Hardware};
 use super::instances::{Instances, exchange_reports};
 use super::keys::Keys;
@@ -33,7 +34,7 @@ use crate::state::Caches;
 pub struct Operations {
     pub(crate) ports: Ports,
     pub(crate) gate: Arc<Gate>,
-    caches: Arc<Caches>,
+    pub(super) caches: Arc<Caches>,
     counter: Arc<EncryptionCounter>,
     records_https: AtomicBool,
     access: Access,
@@ -44,6 +45,7 @@ pub struct Operations {
     pub(super) instances: Instances,
     keys: Keys,
     networks: Networks,
+    external: ExternalInstances,
 }
 
 /// The request id with the response, or why there is none.
@@ -66,6 +68,7 @@ impl Operations {
             instances: Instances::new(Arc::clone(&caches), &ports),
             keys: Keys::new(&ports),
             networks: Networks::new(&ports),
+            external: ExternalInstances::new(&ports),
             caches,
             counter,
             ports,
@@ -92,7 +95,7 @@ impl Operations {
         }
     }
 
-    /// Returns the background work of the node `me`: the scheduler, HSM maintenance and reports to peers. It runs until the node stops.
+    /// Returns the background work of the node `me`: the scheduler, HSM maintenance, proxy health checks and reports to peers. It runs until the node stops.
     pub fn background(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
         let hardware = hsm::upkeep(self.ports.clone(), Arc::clone(&self.counter), me);
         let reports = exchange_reports(self.ports.clone(), Arc::clone(&self.caches));
@@ -102,7 +105,8 @@ impl Operations {
                 gate.flush_refusals();
             }
         };
-        join4(
+        join5(
+            Arc::clone(&self.ports.backends.external).follow(self.ports.stop.clone()),
             refusals,
             hardware,
             reports,
@@ -179,7 +183,7 @@ pub struct EncodedRpc {
 impl EncodedRpc {
     /// Returns all unary RPCs.
     pub fn all() -> impl Iterator<Item = Self> {
-        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY, NETWORK]
+        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY, NETWORK, EXTERNAL]
             .into_iter()
             .flatten()
             .copied()
@@ -262,3 +266,4 @@ twinkeep_proto::hsm_service_rpcs!(route { HSM to hsm });
 twinkeep_proto::instance_service_rpcs!(route { INSTANCE to instances });
 twinkeep_proto::key_service_rpcs!(route { KEY to keys });
 twinkeep_proto::network_service_rpcs!(route { NETWORK to networks });
+twinkeep_proto::external_service_rpcs!(route { EXTERNAL to external });

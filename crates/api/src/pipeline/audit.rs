@@ -97,9 +97,11 @@ impl PendingRecord {
         clock: Arc<dyn Clock>,
         meter: Meter,
     ) -> Self {
-        let RequestContext { peer, front_end, trace, waited, deadline } = context;
+        let RequestContext { peer, front_end, trace, waited, deadline, details } = context;
         meter.began();
-        let inner = Inner::of(peer.principal(None));
+        let mut inner = Inner::of(peer.principal(None));
+        peer.access_key().iter().for_each(|id| inner.about.detail("access-key", id));
+        details.into_iter().for_each(|(kind, value)| inner.about.detail(kind, value));
         Self {
             method,
             request,
@@ -275,9 +277,18 @@ impl PendingRecord {
         decision: Decision,
         output_bytes: usize,
         now: Duration,
-    ) -> (Call, Vec<InstanceId>) {
+    ) -> (Call, Vec<(InstanceId, Resources)>) {
         let mut inner = self.inner.lock();
         let about = std::mem::take(&mut inner.about);
+        let shared =
+            if decision == Decision::Deny { about.authorized } else { about.resources.len() };
+        let copy = |instance: &InstanceId| {
+            (
+                *instance,
+                Resources::new(about.resources.iter().take(shared).cloned().collect::<Vec<_>>()),
+            )
+        };
+        let copies = about.reached.iter().map(copy).collect();
         let latency = now.saturating_sub(self.began);
         let call = Call {
             time_unix_ns: self.clock.unix_ms().saturating_mul(1_000_000),
@@ -301,18 +312,20 @@ impl PendingRecord {
             state_age_ms: inner.state_age.map(millis),
             count: None,
         };
-        (call, about.reached)
+        (call, copies)
     }
 }
 
 /// Queues a call's record, and a copy under each other instance that it reached: each instance's trail must show the call.
 fn append(
     permit: Permit,
-    (call, reached): (Call, Vec<InstanceId>),
+    (call, reached): (Call, Vec<(InstanceId, Resources)>),
     now: Duration,
 ) -> Result<Ticket, AppendError> {
-    for instance in reached.into_iter().filter(|instance| *instance != call.instance) {
-        permit.append_also(&Call { instance, ..call.clone() })?;
+    for (instance, resources) in
+        reached.into_iter().filter(|(instance, _)| *instance != call.instance)
+    {
+        permit.append_also(&Call { instance, resources, ..call.clone() })?;
     }
     permit.append_at(&call, now)
 }

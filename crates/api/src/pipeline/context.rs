@@ -39,6 +39,7 @@ pub struct RequestContext {
     pub(super) trace: Option<Text<TRACE_BYTES_MAX>>,
     pub(super) waited: Duration,
     pub(super) deadline: Instant,
+    pub(super) details: Vec<(&'static str, String)>,
 }
 
 impl RequestContext {
@@ -50,7 +51,20 @@ impl RequestContext {
         timeout: Option<Duration>,
         waited: Duration,
     ) -> Self {
-        Self { peer, front_end, trace: None, waited, deadline: deadline::of(timeout, waited) }
+        Self {
+            peer,
+            front_end,
+            trace: None,
+            waited,
+            deadline: deadline::of(timeout, waited),
+            details: Vec::new(),
+        }
+    }
+
+    /// Adds named values to the audit record. They must be printable, and no secrets.
+    #[must_use]
+    pub fn with_details(self, details: Vec<(&'static str, String)>) -> Self {
+        Self { details, ..self }
     }
 
     /// Adds the caller's `traceparent`, for the audit record.

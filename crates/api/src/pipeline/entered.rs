@@ -124,8 +124,7 @@ impl<O: Operation> Entered<O> {
         let Some(instance) = self.records().instance(id)? else {
             return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
         };
-        self.draft.tell(|about| about.reach(id));
-        self.require(Resource::Instance(id))?;
+        self.reach(id, Resource::Instance(id))?;
         self.draft.works_on(instance.kind);
         Ok(Authorized { entered: self, resource: instance })
     }
@@ -143,8 +142,7 @@ impl<O: Operation> Entered<O> {
         let Some(key) = self.records().key(id)? else {
             return Err(self.missing("key", id.to_string(), Permission::ListKeys));
         };
-        self.draft.tell(|about| about.reach(key.instance));
-        self.require(Resource::Key(key.instance, id))?;
+        self.reach(key.instance, Resource::Key(key.instance, id))?;
         Ok(Authorized { entered: self, resource: key })
     }
 
@@ -198,6 +196,13 @@ impl<O: Operation> Entered<O> {
         self.draft.peer.instance
     }
 
+    /// Authorizes a resource of an instance, and notes both in the audit record.
+    fn reach(&self, instance: InstanceId, resource: Resource) -> Result<(), CallError> {
+        let verdict = self.require(resource);
+        self.draft.tell(|about| about.reach(instance, verdict.is_ok()));
+        verdict
+    }
+
     fn require(&self, resource: Resource) -> Result<(), CallError> {
         match self.endpoint_instance() {
             _ if self.sees(resource) => Ok(()),
@@ -219,6 +224,15 @@ impl<O: Operation> Entered<O> {
 
     pub(crate) fn caller(&self) -> &CallerName {
         &self.caller.name
+    }
+
+    /// Returns what a key manager's proxy is told about the call.
+    pub(crate) fn attribution(&self) -> twinkeep_xks::Attribution {
+        twinkeep_xks::Attribution {
+            caller: self.caller().clone(),
+            operation: O::METHOD.name,
+            request: self.draft.request,
+        }
     }
 
     /// Returns a number that stands for the caller where callers share slow workers.
@@ -261,8 +275,13 @@ impl<O: Operation> Entered<O> {
         self.budget.as_ref().map_or(Ok(()), |budget| budget.charge(cost))
     }
 
-    /// Tells whether the caller's roles are still those that the call was authorised by.
+    /// Tells whether the caller's roles are still those that the call was authorised by, and its AccessKey is not revoked.
     pub(crate) fn roles_unchanged(&self) -> Result<bool, CallError> {
+        if let Some(id) = self.draft.peer.access_key()
+            && self.records().active_access_key(id)?.is_none()
+        {
+            return Ok(false);
+        }
         if self.records().is_current(&self.caller) {
             return Ok(true);
         }

@@ -20,7 +20,7 @@ use crate::ports::metrics::{
 /// gRPC codes: `OK` is 0, `UNAUTHENTICATED` 16.
 const CODES: usize = 17;
 /// Variants of [`InstanceType`].
-const TYPES: usize = 3;
+const TYPES: usize = 4;
 
 /// What a call worked on, as far as it came.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub(crate) enum InstanceType {
     Software = 1,
     /// Keys in an HSM.
     Hardware = 2,
+    /// Keys behind a proxy.
+    External = 3,
 }
 
 impl InstanceType {
@@ -41,6 +43,7 @@ impl InstanceType {
             Self::None => "none",
             Self::Software => "software",
             Self::Hardware => "hardware",
+            Self::External => "external",
         }
     }
 }
@@ -51,6 +54,7 @@ impl From<BackendKind> for InstanceType {
         match kind {
             BackendKind::Software => Self::Software,
             BackendKind::Pkcs11 => Self::Hardware,
+            BackendKind::Xks => Self::External,
         }
     }
 }
@@ -60,6 +64,7 @@ impl From<InstanceKind> for InstanceType {
         match kind {
             InstanceKind::Software => Self::Software,
             InstanceKind::Hardware => Self::Hardware,
+            InstanceKind::External => Self::External,
         }
     }
 }

@@ -24,7 +24,7 @@ mod session;
 pub(crate) mod trace;
 
 pub use context::{FrontEnd, RequestContext};
-pub use principal::{Peer, Principal};
+pub use principal::{Peer, Principal, Signed};
 
 pub(crate) use attempt::{Actor, Attempt};
 pub(crate) use entered::{Authorized, Entered};

@@ -141,6 +141,7 @@ twinkeep_proto::hsm_service_rpcs!(service {});
 twinkeep_proto::instance_service_rpcs!(service {});
 twinkeep_proto::key_service_rpcs!(service {});
 twinkeep_proto::network_service_rpcs!(service {});
+twinkeep_proto::external_service_rpcs!(service {});
 
 /// `CryptoStream`: the opening. Each call on the stream is an operation of its own.
 #[derive(Debug)]

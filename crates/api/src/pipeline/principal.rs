@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use twinkeep_audit::Text;
 use twinkeep_audit::call::{self, PrincipalKind};
+use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::CallerName;
 use twinkeep_pki::{ConnectInfo, Facts, Identity};
@@ -18,6 +19,17 @@ pub enum Principal {
     Anonymous,
     /// A client certificate that TLS has verified.
     Certificate(Facts),
+    /// The signature of an AccessKey; see [`Operations::authenticate`](crate::Operations::authenticate).
+    AccessKey(Signed),
+    /// A signature that was not accepted, and why.
+    Rejected(&'static str),
+}
+
+/// Proof that a request was signed with an AccessKey.
+#[derive(Debug, Clone)]
+pub struct Signed {
+    pub(crate) id: AccessKeyId,
+    pub(crate) caller: CallerName,
 }
 
 /// The sender of a call.
@@ -44,8 +56,15 @@ impl From<&ConnectInfo> for Peer {
 impl Peer {
     pub(super) const fn certificate(&self) -> Option<&Facts> {
         match &self.principal {
-            Principal::Anonymous => None,
+            Principal::Anonymous | Principal::AccessKey(_) | Principal::Rejected(_) => None,
             Principal::Certificate(facts) => Some(facts),
+        }
+    }
+
+    pub(super) const fn access_key(&self) -> Option<&AccessKeyId> {
+        match &self.principal {
+            Principal::AccessKey(signed) => Some(&signed.id),
+            _ => None,
         }
     }
 
@@ -56,7 +75,12 @@ impl Peer {
         cluster: ClusterId,
         now_unix_s: u64,
     ) -> Result<CallerName, Unauthenticated> {
-        let facts = self.certificate().ok_or(Unauthenticated::NoCertificate)?;
+        let facts = match &self.principal {
+            Principal::Anonymous => return Err(Unauthenticated::NoCertificate),
+            Principal::Rejected(why) => return Err(Unauthenticated::Signature(why)),
+            Principal::AccessKey(signed) => return Ok(signed.caller.clone()),
+            Principal::Certificate(facts) => facts,
+        };
         if facts.identity.cluster() != cluster {
             return Err(Unauthenticated::OtherCluster);
         }

@@ -53,7 +53,8 @@ impl<O: Operation> Authorized<'_, O, Cached<KeyRecord>> {
         version: &Cached<KeyVersionRecord>,
     ) -> Result<(Backend<'b>, KeyHandle), CallError> {
         let mut dependency = self.dependency(version)?;
-        let (call, backend) = (self.call(), backends.of(&dependency.instance)?);
+        let (call, backend) =
+            (self.call(), backends.of(&dependency.instance, || self.call().attribution())?);
         let opened =
             call.caches.open_keys.open(limit, &**backend, self.resource(), version).await?;
         let handle = opened.handle.clone();

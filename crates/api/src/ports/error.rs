@@ -299,6 +299,15 @@ pub enum Unauthenticated {
     /// The certificate is not valid now.
     #[error("the certificate is not valid now; renew it, and check the clock on both sides")]
     NotValidNow,
+    /// A signed request was not accepted, for this reason.
+    #[error("{0}")]
+    Signature(&'static str),
+}
+
+impl Unauthenticated {
+    /// One text for every cause, so that it tells a stranger nothing about an id.
+    pub(crate) const ACCESS_KEY: &str =
+        "the AccessKey is unknown or revoked, or the signature does not match its secret";
 }
 
 /// What is wrong with a field of a request.
@@ -379,6 +388,18 @@ impl From<twinkeep_core::lifecycle::Refusal> for CallError {
 impl From<twinkeep_core::instance::Refusal> for CallError {
     fn from(refusal: twinkeep_core::instance::Refusal) -> Self {
         Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_core::external::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::external::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_xks::InvalidSetting> for CallError {
+    fn from(invalid: twinkeep_xks::InvalidSetting) -> Self {
+        Invalid::Text { field: invalid.field, problem: invalid.problem.to_owned() }.into()
     }
 }
 

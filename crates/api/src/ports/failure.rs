@@ -115,7 +115,8 @@ pub(crate) fn never_proposed(error: &CallError) -> bool {
         // The vault is asked for what goes into a change, before there is one.
         CallError::Vault(VaultError::Sealed) => return true,
         // So is the backend. What it has made by then belongs to no key.
-        CallError::Backend(BackendError::Unavailable(_)) | CallError::HsmNotReached(_) => {
+        CallError::Backend(BackendError::Unavailable(_) | BackendError::External(_))
+        | CallError::HsmNotReached(_) => {
             return true;
         }
         // Said before the first of those steps.
@@ -160,6 +161,9 @@ fn retry_after(error: &CallError) -> Option<Duration> {
     );
     match error {
         CallError::Overloaded => Some(OVERLOADED_RETRY),
+        CallError::Backend(BackendError::External(external)) => {
+            external.kind.is_transient().then_some(BUSY_RETRY)
+        }
         CallError::Throttled { retry_after, .. } => Some(*retry_after),
         _ => is_busy.then_some(BUSY_RETRY),
     }

@@ -9,7 +9,8 @@ use crate::ports::error::OverLimit;
 /// Longest plaintext to encrypt. RSA takes less, see [`twinkeep_crypto::limits`].
 pub const PLAINTEXT_BYTES_MAX: usize = twinkeep_crypto::limits::PLAINTEXT_BYTES_MAX;
 /// Longest ciphertext: the longest plaintext and its envelope.
-pub const CIPHERTEXT_BYTES_MAX: usize = PLAINTEXT_BYTES_MAX + twinkeep_envelope::OVERHEAD_BYTES;
+pub const CIPHERTEXT_BYTES_MAX: usize =
+    PLAINTEXT_BYTES_MAX + twinkeep_envelope::external::OVERHEAD_BYTES_MAX;
 /// Longest encryption context or associated data, encoded.
 pub const CONTEXT_BYTES_MAX: usize = twinkeep_envelope::Context::ENCODED_BYTES_MAX;
 /// Longest message to sign or authenticate.
@@ -112,7 +113,7 @@ pub(crate) enum Work {
 pub(crate) const fn cost(spec: KeySpec, work: Work) -> u32 {
     match (spec, work) {
         (KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512, _) => 1,
-        (KeySpec::Aes128 | KeySpec::Aes192, _) => 1,
+        (KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256Gcm, _) => 1,
         (KeySpec::Aes128Raw | KeySpec::Aes192Raw | KeySpec::Aes256Raw, _) => 1,
         (KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096, Work::Light) => 5,
         (KeySpec::Rsa2048, Work::Private) => 90,

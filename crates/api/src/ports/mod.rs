@@ -21,6 +21,7 @@ mod issuer;
 pub mod limits;
 mod log_limit;
 pub mod metrics;
+mod proxies;
 pub(crate) mod reason;
 pub(crate) mod reference;
 mod vault;
@@ -37,6 +38,7 @@ use twinkeep_core::hsm::Refusal;
 use twinkeep_core::record::{InstanceKind, InstanceRecord, InstanceStatus};
 use twinkeep_crypto::KeyBackend;
 use twinkeep_crypto::hsm::Hsm;
+use twinkeep_xks::{Attribution, XksBackend};
 
 use crate::ports::error::CallError;
 
@@ -50,6 +52,7 @@ pub use control::{
 };
 pub use hsms::Hsms;
 pub use issuer::{CallerIssuer, IssueError, Issued};
+pub use proxies::Proxies;
 pub use vault::{Vault, VaultError};
 
 /// Everything that the services need from outside.
@@ -88,14 +91,24 @@ pub struct Backends {
     pub software: Arc<dyn KeyBackend>,
     /// Keys in the HSMs of their instances.
     pub hardware: Arc<dyn Hsms>,
+    /// Keys behind the proxies of their instances.
+    pub external: Arc<Proxies>,
 }
 
 impl Backends {
     /// Returns the backend of an instance. There is no other to fall back to.
-    pub(crate) fn of(&self, instance: &InstanceRecord) -> Result<Backend<'_>, CallError> {
+    pub(crate) fn of(
+        &self,
+        instance: &InstanceRecord,
+        attribution: impl FnOnce() -> Attribution,
+    ) -> Result<Backend<'_>, CallError> {
         match instance.kind {
             InstanceKind::Software => Ok(Cow::Borrowed(&self.software)),
             InstanceKind::Hardware => Ok(Cow::Owned(self.hsm(instance)? as _)),
+            InstanceKind::External => Ok(Cow::Owned(Arc::new(XksBackend::new(
+                self.external.of(instance)?,
+                attribution(),
+            )) as _)),
         }
     }
 
@@ -113,14 +126,17 @@ pub(crate) type Backend<'a> = Cow<'a, Arc<dyn KeyBackend>>;
 pub(crate) fn check_hardware(instance: &InstanceRecord) -> Result<(), Refusal> {
     match instance.kind {
         InstanceKind::Hardware => Ok(()),
-        InstanceKind::Software => Err(Refusal::NotHardware(instance.id)),
+        InstanceKind::Software | InstanceKind::External => Err(Refusal::NotHardware(instance.id)),
     }
 }
 
-pub(crate) fn check_connected(instance: &InstanceRecord) -> Result<(), Refusal> {
+pub(crate) fn check_connected(instance: &InstanceRecord) -> Result<(), CallError> {
     match instance.status {
         InstanceStatus::Connected => Ok(()),
-        status => Err(Refusal::Status { instance: instance.id, status }),
+        _ if instance.kind == InstanceKind::External => {
+            Err(twinkeep_core::external::Refusal::NotConnected(instance.id).into())
+        }
+        status => Err(Refusal::Status { instance: instance.id, status }.into()),
     }
 }
 

@@ -7,7 +7,7 @@ use twinkeep_core::hsm::Refusal as HsmRefusal;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::Refusal as LifecycleRefusal;
 use twinkeep_core::outcome::Refusal;
-use twinkeep_crypto::{Blocked, Error as BackendError, InvalidInput, Unavailable};
+use twinkeep_crypto::{Blocked, Error as BackendError, ExternalKind, InvalidInput, Unavailable};
 use twinkeep_proto::v1::ErrorReason as R;
 
 use crate::ports::error::{CallError, Unauthenticated};
@@ -60,6 +60,16 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::AddressesExhausted
         | R::BelowUsage
         | R::BucketRejected
+        | R::ExternalProxyNotAllowed
+        | R::ExternalProxyTlsFailed
+        | R::ExternalProxyAuthenticationFailed
+        | R::ExternalProxyPathInvalid
+        | R::ExternalProxyResponseInvalid
+        | R::ExternalProxyRejected
+        | R::ExternalAccessDenied
+        | R::ExternalKeyDisabled
+        | R::ExternalKeyNotFound
+        | R::ExternalKeyUnsuitable
         | R::HsmRejected
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
@@ -70,6 +80,8 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::StaleState
         | R::KeyVersionNotReady
         | R::HsmUnavailable
+        | R::ExternalProxyUnavailable
+        | R::ExternalProxyTimeout
         | R::AuditUnavailable
         | R::AuditBacklogFull
         | R::NodeUnavailable => Code::Unavailable,
@@ -134,7 +146,7 @@ impl Coded for Unauthenticated {
     fn reason(&self) -> R {
         match self {
             Self::NoCertificate => R::NoCredential,
-            Self::NotACaller | Self::OtherCluster => R::InvalidCredential,
+            Self::NotACaller | Self::OtherCluster | Self::Signature(_) => R::InvalidCredential,
             Self::NotValidNow => R::CredentialExpired,
         }
     }
@@ -182,6 +194,8 @@ impl Coded for Refusal {
             Self::Lifecycle(refusal) => refusal.reason(),
             Self::Instance(refusal) => refusal.reason(),
             Self::Network(refusal) => refusal.reason(),
+            Self::External(refusal) => refusal.reason(),
+            Self::NoAccessKey(_) => R::NotFound,
         }
     }
 }
@@ -242,6 +256,38 @@ impl Coded for twinkeep_core::network::Refusal {
     }
 }
 
+impl Coded for ExternalKind {
+    fn reason(&self) -> R {
+        match self {
+            Self::Throttled => R::Throttled,
+            Self::Unavailable => R::ExternalProxyUnavailable,
+            Self::Timeout => R::ExternalProxyTimeout,
+            Self::NotAllowed => R::ExternalProxyNotAllowed,
+            Self::Untrusted => R::ExternalProxyTlsFailed,
+            Self::Authentication => R::ExternalProxyAuthenticationFailed,
+            Self::Path => R::ExternalProxyPathInvalid,
+            Self::InvalidResponse => R::ExternalProxyResponseInvalid,
+            Self::Rejected => R::ExternalProxyRejected,
+            Self::AccessDenied => R::ExternalAccessDenied,
+            Self::KeyDisabled => R::ExternalKeyDisabled,
+            Self::KeyNotFound => R::ExternalKeyNotFound,
+            Self::KeyUnsuitable => R::ExternalKeyUnsuitable,
+        }
+    }
+}
+
+impl Coded for twinkeep_core::external::Refusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::NotExternal(_) | Self::NotConnected(_) | Self::CannotServe(_) => R::InstanceState,
+            Self::OtherZones { .. } | Self::NotAllowed(..) | Self::NoAutoAccept(_) => {
+                R::NetworkConflict
+            }
+            Self::KeyInUse(..) => R::AlreadyExists,
+        }
+    }
+}
+
 impl Coded for HsmRefusal {
     fn reason(&self) -> R {
         match self {
@@ -294,6 +340,7 @@ impl Coded for BackendError {
             Self::Unavailable(Unavailable::Unreachable(_) | Unavailable::KeyNotFound) => {
                 R::HsmUnavailable
             }
+            Self::External(external) => external.kind.reason(),
             Self::DeadlineExceeded => R::DeadlineExceeded,
             Self::Internal(_) => R::Internal,
         }

@@ -1,6 +1,7 @@
 //! Sealing and opening records under the keys of the instances.
 
 use twinkeep_audit::signed::Signer;
+use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::{DestinationId, InstanceId, KeyId, KeyVersionNumber};
 use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
@@ -69,6 +70,47 @@ pub trait Vault: Signer + Send + Sync {
         &self,
         state: &dyn Read,
         id: DestinationId,
+    ) -> Result<Option<SecretBytes>, VaultError>;
+
+    /// Seals the credential of an instance's backend.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn seal_credential(
+        &self,
+        state: &dyn Read,
+        instance: &InstanceRecord,
+        credential: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError>;
+
+    /// Opens that credential; `None` where none is stored.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn open_credential(
+        &self,
+        state: &dyn Read,
+        instance: InstanceId,
+    ) -> Result<Option<SecretBytes>, VaultError>;
+
+    /// Seals the secret of an AccessKey.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn seal_access_key(
+        &self,
+        id: &AccessKeyId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError>;
+
+    /// Opens that secret; `None` where none is stored.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn open_access_key(
+        &self,
+        state: &dyn Read,
+        id: &AccessKeyId,
     ) -> Result<Option<SecretBytes>, VaultError>;
 
     /// Returns the keyed digest of a request (`twinkeep-request-v1`), the same on every node.

@@ -61,6 +61,7 @@ twins!(core_key::KeySpec, v1::KeySpec, {
     Aes128Raw = Aes128Raw,
     Aes192Raw = Aes192Raw,
     Aes256Raw = Aes256Raw,
+    Aes256Gcm = Aes256Gcm,
 });
 
 twins!(core_key::KeyUsage, v1::KeyUsage, {
@@ -99,6 +100,7 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     AesCbc = AesCbc,
     AesEcbPkcs7 = AesEcbPkcs7,
     AesEcb = AesEcb,
+    AesGcm = AesGcm,
 });
 
 twins!(core_access::Role, v1::Role, {
@@ -109,7 +111,7 @@ twins!(core_access::Role, v1::Role, {
     Auditor = Auditor,
 });
 
-twins!(InstanceKind, v1::InstanceType, { Software = Software, Hardware = Hardware, });
+twins!(InstanceKind, v1::InstanceType, { Software = Software, Hardware = Hardware, External = External, });
 twins!(InstanceStatus, v1::InstanceStatus, {
     Connected = Connected,
     Uninitialized = Uninitialized,

@@ -146,7 +146,7 @@ impl OpenKeys {
         let material = self.vault.open_material(&*self.control.view(), &sealed)?;
         let template = template(key, version);
         let material = match version.backend {
-            BackendKind::Software => Material::Sealable(material),
+            BackendKind::Software | BackendKind::Xks => Material::Sealable(material),
             BackendKind::Pkcs11 => Material::Kept(material.danger_expose().to_vec()),
         };
         let opening = backend.open(call, &template, material);

@@ -23,7 +23,7 @@ pub(crate) struct Report {
     /// Whether it holds a freshness lease.
     #[prost(bool, tag = "2")]
     pub(crate) is_fresh: bool,
-    /// Ids of the instances whose HSM it reaches.
+    /// Ids of the instances whose HSM or proxy it reaches.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub(crate) hsms: Vec<Bytes>,
     /// Its busiest instances among those with a QPS quota.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use twinkeep_core::access::{Rights, Scope};
+use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, Revision};
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::name::{CallerName, InstanceName};
@@ -35,6 +36,7 @@ pub(crate) struct Records {
     callers: Cache<Binding, Caller>,
     aliases: Cache<AliasTargets, AliasTargets>,
     network: Cache<Network, Network>,
+    access_keys: Cache<AccessKey, AccessKey>,
 }
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
@@ -117,6 +119,7 @@ impl Records {
             callers: Bounded::new("callers", RECORDS_CACHED_MAX),
             aliases: Bounded::new("aliases", RECORDS_CACHED_MAX),
             network: Bounded::new("network", 1),
+            access_keys: Bounded::new("access_keys", RECORDS_CACHED_MAX),
         }
     }
 
@@ -200,6 +203,14 @@ impl Records {
             name: binding.caller,
             revision: binding.revision,
         })
+    }
+
+    /// Returns an AccessKey unless it is revoked.
+    pub(crate) fn active_access_key(
+        &self,
+        id: &AccessKeyId,
+    ) -> Result<Option<Cached<AccessKey>>, Fault> {
+        Ok(self.fetch(&self.access_keys, id, |key| key)?.filter(|key| key.revoked_ms.is_none()))
     }
 
     /// Tells whether a record is surely the newest. If not, it may be all the same: look it up again.

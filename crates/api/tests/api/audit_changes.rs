@@ -12,7 +12,9 @@ use twinkeep_proto::v1::{self, KeySpec, method};
 use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table below.
-const READS: [&str; 17] = [
+const READS: [&str; 19] = [
+    "DescribeExternal",
+    "ListAccessKeys",
     "SearchAudit",
     "DescribeAudit",
     "DescribeNetwork",
@@ -132,6 +134,16 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "FlushAudit" FlushAuditRequest { instance_id: main.clone() } => main;
         "DisableAuditDelivery" DisableAuditDeliveryRequest { instance_id: main.clone(), discard_backlog: true } => format!("{main} action/discard-backlog");
         "SetAuditRetention" SetAuditRetentionRequest { max_age_s: 86_400_u64 } => "max-age-s/86400";
+        "ConnectExternal" ConnectExternalRequest { instance_id: main.clone(), secret_access_key: "canary", client_key_pem: "canary", proxy: v1::ExternalProxy { endpoint: "xks.example".into(), access_key_id: "canary".into(), ..Default::default() } }
+            => format!("{main} endpoint/xks.example");
+        "DisconnectExternal" DisconnectExternalRequest { instance_id: main.clone() } => main;
+        "SetXksProxy" SetXksProxyRequest { instance_id: main.clone(), enabled: true } => format!("{main} xks-proxy/on");
+        "CreateEndpointService" CreateEndpointServiceRequest { name: "s", endpoints: vec![v1::ZoneEndpoint { zone: "a".into(), endpoint: "10.0.0.1".into() }] }
+            => "endpoint-service/s zone/a endpoint/10.0.0.1 auto-accept/false";
+        "UpdateEndpointService" UpdateEndpointServiceRequest { name: "s", auto_accept: true } => "endpoint-service/s auto-accept/true";
+        "DeleteEndpointService" DeleteEndpointServiceRequest { name: "s" } => "endpoint-service/s";
+        "CreateAccessKey" CreateAccessKeyRequest { caller: "eve" } => "caller/eve access-key/TK*";
+        "RevokeAccessKey" RevokeAccessKeyRequest { access_key_id: "TKAAAAAAAAAAAAAAAAAAAAAA" } => "access-key/TKAAAAAAAAAAAAAAAAAAAAAA";
         "SetRegion" SetRegionRequest { region: "eu" } => "region/eu";
         "CreateVpc" CreateVpcRequest { vpc: "v", cidrs: vec!["10.0.0.0/8".to_owned()] } => "vpc/v cidr/10.0.0.0/8";
         "UpdateVpc" UpdateVpcRequest { vpc: "v", add_cidrs: vec!["fd00::/8".to_owned()] } => "vpc/v add-cidr/fd00::/8";

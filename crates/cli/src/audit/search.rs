@@ -53,12 +53,17 @@ pub(crate) struct Search {
     credential: Credential,
 }
 
-/// Takes `generate-data-key` for `GenerateDataKey`.
+/// Takes `generate-data-key` for `GenerateDataKey`. A mistyped name would find nothing.
 fn operation(text: &str) -> Result<String, &'static str> {
+    const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation ScheduledDeletion \
+        ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin";
     let name = text.trim().replace(['-', '_'], "");
-    Some(name)
-        .filter(|name| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric()))
-        .ok_or("give one operation, such as Decrypt")
+    let mut known =
+        twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));
+    known
+        .find(|known| known.eq_ignore_ascii_case(&name))
+        .map(str::to_owned)
+        .ok_or("give an RPC's name, such as Decrypt, or a task's, such as ScheduledRotation")
 }
 
 /// A mistyped outcome would find nothing, which reads as if nothing had happened.

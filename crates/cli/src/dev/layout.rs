@@ -46,7 +46,7 @@ pub(crate) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Topology>,
     /// Key backend of the first instance. `hsm` prepares SoftHSM and adds a hardware instance if
-    /// the cluster has none.
+    /// the cluster has none. `external` adds an external instance, with the cluster's own XKS proxy as its key manager.
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip)]
     pub(super) backend: Backend,
@@ -85,6 +85,7 @@ pub(super) enum Backend {
     #[default]
     Software,
     Hsm,
+    External,
 }
 
 fn fail_back_after_ms() -> u32 {
@@ -350,6 +351,22 @@ impl Layout {
         self.path("hsm/ready").exists()
     }
 
+    /// Returns the id of the hardware instance. Earlier versions noted it only as the first instance.
+    pub(super) fn hardware_instance(&self) -> std::io::Result<String> {
+        let id = std::fs::read_to_string(self.path("hsm/ready"))?;
+        if id.is_empty() { std::fs::read_to_string(self.path("first-instance")) } else { Ok(id) }
+    }
+
+    /// Tells whether the cluster has its external instance.
+    pub(super) fn has_external(&self) -> bool {
+        self.path(super::external::KEY_FILE).exists()
+    }
+
+    /// Makes a cluster that was loaded ready for another backend.
+    pub(super) fn add_backend(&mut self, backend: Backend) {
+        self.settings.backend = backend;
+    }
+
     fn config(&self, node: &DevNode) -> String {
         let folder = std::path::absolute(self.folder(node)).unwrap_or_else(|_| self.folder(node));
         let quoted = |path: PathBuf| toml::Value::String(path.display().to_string()).to_string();
@@ -425,6 +442,12 @@ impl Layout {
             let file = std::path::absolute(self.path("passphrase")).unwrap_or_default();
             let buckets = quoted(std::path::absolute(self.path("buckets")).unwrap_or_default());
             text += &format!("\n[outbound]\ndirectories = [{buckets}]\n");
+            if let Some(https) = node
+                .https_address
+                .filter(|_| self.settings.backend == Backend::External || self.has_external())
+            {
+                text += &format!("allow = [\"{}:{}\"]\n", self.vpc_cidr(), https.port());
+            }
             text += &format!("\n[unseal]\npassphrase-file = {}\n", quoted(file));
         }
         text

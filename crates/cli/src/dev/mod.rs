@@ -1,6 +1,7 @@
 //! `twinkeep dev`: a whole cluster as five processes on this machine.
 
 mod demo;
+mod external;
 mod hsm;
 pub(crate) mod layout;
 pub(crate) mod load;

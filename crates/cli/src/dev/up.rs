@@ -13,7 +13,7 @@ use twinkeep_pki::{OrderFile, PrivateKey, pem};
 use twinkeep_proto::local::v1::{InitRequest, Operator};
 
 use super::layout::{Backend, DevNode, Held, Layout, Settings};
-use super::{hsm, process, removed};
+use super::{external, hsm, process, removed};
 use crate::{admission, init};
 
 /// Longest wait for a cluster to form or to find a leader again.
@@ -31,6 +31,10 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     let backend = settings.backend;
     if let Some(mut layout) = Layout::load(home)?.filter(|layout| layout.path("ready").exists()) {
         layout.check_topology(&settings)?;
+        let adds_external = backend == Backend::External && !layout.has_external();
+        if adds_external {
+            layout.add_backend(backend);
+        }
         let nodes = layout.nodes().to_vec();
         for node in &nodes {
             layout.write_config(node)?;
@@ -39,7 +43,13 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
         let unlisted = removed::wait(&layout, &nodes).await?;
         removed::retire(&mut layout, unlisted).await?;
         let admin = client(&layout, ADMIN)?;
-        if backend == Backend::Hsm && !layout.has_hsm() {
+        if adds_external {
+            external::reload(&layout)?;
+            if layout.has_hsm() {
+                std::fs::write(layout.path("hsm/ready"), layout.hardware_instance()?)?;
+            }
+        }
+        if adds_external || (backend == Backend::Hsm && !layout.has_hsm()) {
             wait_until_all_know(&layout, &furnish(&layout, &admin, backend).await?).await?;
         }
         hsm::wait_until_served(&layout, &admin).await?;
@@ -95,7 +105,7 @@ fn fresh_layout(home: &std::path::Path, settings: Settings) -> anyhow::Result<(L
         }
         remove(&half_made.path("callers"))?;
         remove(&half_made.path("hsm"))?;
-        for name in ["passphrase", "cluster-id", "layout.toml"] {
+        for name in ["passphrase", "cluster-id", "layout.toml", external::KEY_FILE] {
             remove_file(&half_made.path(name))?;
         }
         for name in OPERATORS {
@@ -239,9 +249,10 @@ async fn software_instance(admin: &Client) -> anyhow::Result<String> {
 
 /// Makes the first instance and the first key.
 async fn furnish(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::Result<Furnished> {
-    let instance_id = match backend {
-        Backend::Software => software_instance(admin).await?,
-        Backend::Hsm => hsm::instance(layout, admin).await?,
+    let (instance_id, external_key_id) = match backend {
+        Backend::Software => (software_instance(admin).await?, String::new()),
+        Backend::Hsm => (hsm::instance(layout, admin).await?, String::new()),
+        Backend::External => external::instance(layout, admin).await?,
     };
     let app = client(layout, CALLER)?;
     // On a busy machine a node may be asked that has not learned of the roles yet.
@@ -252,15 +263,19 @@ async fn furnish(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::R
             spec: v1::KeySpec::Aes256.into(),
             usage: v1::KeyUsage::EncryptDecrypt.into(),
             description: "the first key".to_owned(),
+            external_key_id: external_key_id.clone(),
             ..v1::CreateKeyRequest::default()
         })
         .await
         .context("cannot create the first key")?;
     let key_id = key.key.context("the response has no key")?.key_id;
     std::fs::write(layout.path("first-key"), &key_id)?;
-    std::fs::write(layout.path("first-instance"), instance_id)?;
+    std::fs::write(layout.path("first-instance"), &instance_id)?;
     if backend == Backend::Hsm {
-        std::fs::write(layout.path("hsm/ready"), "")?;
+        std::fs::write(layout.path("hsm/ready"), &instance_id)?;
+    }
+    if backend == Backend::External {
+        std::fs::write(layout.path(external::KEY_FILE), external_key_id)?;
     }
     Ok(Furnished { key_id, state_index: app.state_index() })
 }

@@ -37,6 +37,9 @@ pub(super) struct Ready {
     first_key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     hardware_instance: Option<String>,
+    /// The key at the proxy that the external instance uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    external_key: Option<String>,
     seconds: f64,
     #[serde(flatten)]
     processes: Processes,
@@ -66,13 +69,12 @@ impl Ready {
     pub(super) fn of(layout: &Layout, took: Duration) -> Self {
         let first_key = std::fs::read_to_string(layout.path("first-key")).unwrap_or_default();
         let home = layout.path("");
-        let hardware_instance = std::fs::read_to_string(layout.path("first-instance"))
-            .ok()
-            .filter(|_| layout.has_hsm());
+        let hardware_instance = layout.hardware_instance().ok();
         Self {
             home,
             first_key,
             hardware_instance,
+            external_key: std::fs::read_to_string(layout.path(super::external::KEY_FILE)).ok(),
             seconds: took.as_secs_f64(),
             processes: Processes::of(layout),
         }
@@ -93,7 +95,7 @@ impl Show for Processes {
 impl Show for Ready {
     /// Prints commands that work as they are printed, from the folder that this one was called in.
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Self { home, first_key, hardware_instance, seconds, processes } = self;
+        let Self { home, first_key, hardware_instance, external_key, seconds, processes } = self;
         let has_witness = processes.nodes.iter().any(|node| node.client_address.is_none());
         let third = if has_witness { "and a witness" } else { "without a third site" };
         let own = env::current_exe().unwrap_or_else(|_| PathBuf::from("twinkeep"));
@@ -119,6 +121,10 @@ impl Show for Ready {
             writeln!(out, "  curl --cacert '{}' {url}/readyz", root.display())?;
         }
         let mut within = String::new();
+        if external_key.is_some() {
+            writeln!(out, "  {own} instance external status {}", super::external::INSTANCE)?;
+            within = format!(" --instance {}", super::external::KEY_MANAGER);
+        }
         if let Some(instance) = hardware_instance {
             writeln!(out, "  {own} instance hsm status {}", super::hsm::INSTANCE)?;
             within = format!(" --instance {instance}");

@@ -1,6 +1,7 @@
 //! `twinkeep instance …`.
 
 mod enable;
+mod external;
 mod manage;
 mod terms;
 mod view;
@@ -30,7 +31,7 @@ pub(crate) enum Instance {
     Create {
         /// The instance name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
         name: String,
-        /// Key storage: SOFTWARE, or HARDWARE for an HSM connected with `instance hsm connect`.
+        /// Key storage: SOFTWARE, HARDWARE (see `instance hsm connect`) or EXTERNAL (see `instance external connect`).
         #[arg(long = "type", value_parser = v1::InstanceType::parse, default_value = "SOFTWARE")]
         kind: v1::InstanceType,
         #[command(flatten)]
@@ -54,6 +55,12 @@ pub(crate) enum Instance {
     /// Manage a hardware instance's connection to its HSM cluster.
     #[command(subcommand)]
     Hsm(crate::hsm::Hsm),
+    /// Manage an external instance's connection to its key manager.
+    #[command(subcommand)]
+    External(external::External),
+    /// Offer an instance's keys to another KMS, such as AWS KMS, through the XKS Proxy API.
+    #[command(subcommand)]
+    XksProxy(external::XksProxy),
     #[command(subcommand)]
     Audit(crate::audit::InstanceAudit),
 }
@@ -91,6 +98,8 @@ impl Instance {
             Self::List => show(format, &Instances::of(&all(&client).await?, None)),
             Self::Manage(command) => show(format, &command.run(&client).await?),
             Self::Audit(audit) => audit.run(context).await,
+            Self::External(external) => external.run(&client, format).await,
+            Self::XksProxy(proxy) => proxy.run(&client, format).await,
             Self::Hsm(hsm) => hsm.run(context, &client).await,
         }
     }

@@ -43,6 +43,8 @@ struct View {
     tags: BTreeMap<String, String>,
     deletion_protection: bool,
     release: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    xks_proxy_path: Option<String>,
 }
 
 /// `None` is no limit, or a usage that is not measured.
@@ -88,6 +90,7 @@ impl View {
             auto_renew_months: Some(instance.auto_renew_months).filter(|months| *months != 0),
             tags: instance.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             deletion_protection: instance.deletion_protection,
+            xks_proxy_path: Some(instance.xks_proxy_path.clone()).filter(|path| !path.is_empty()),
             release: optional_time(instance.release_unix_ms),
         }
     }
@@ -235,6 +238,7 @@ impl Show for Described {
             "access from",
             if vpcs.is_empty() { "any address, until it is enabled in a VPC" } else { &vpcs },
         )?;
+        view.xks_proxy_path.iter().try_for_each(|path| line("XKS proxy", path))?;
         hsm_cluster.iter().try_for_each(|token| line("hsm cluster", token))?;
         let limits = &view.specification;
         line("qps", &against(usage.qps, limits.qps))?;

@@ -57,6 +57,9 @@ pub(crate) struct Create {
     /// The kind of key, for example AES_256, EC_P256, RSA_3072 or HMAC_256.
     #[arg(long, value_parser = v1::KeySpec::parse, default_value = "AES_256")]
     spec: v1::KeySpec,
+    /// In an external instance: the id of the key in its key manager.
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    external_key_id: Option<String>,
     #[command(flatten)]
     properties: Properties,
 }
@@ -126,11 +129,24 @@ impl Key {
         let client = context.client()?;
         let format = context.format();
         let shown = match self {
-            Self::Create(Create { spec, properties }) => {
-                let request = properties.request(&client, spec).await?;
+            Self::Create(Create { spec, external_key_id, properties }) => {
+                let request = v1::CreateKeyRequest {
+                    external_key_id: external_key_id.clone().unwrap_or_default(),
+                    ..properties.request(&client, spec).await?
+                };
                 let is_slow = spec.short().starts_with("RSA");
                 let client = if is_slow { crate::hsm::patient(context, &client) } else { client };
                 let response = client.create_key(request).await?;
+                if let Some(key) = response
+                    .key
+                    .as_ref()
+                    .filter(|key| external_key_id.is_some() && key.external_key_id.is_empty())
+                {
+                    anyhow::bail!(
+                        "a node with older software created {} as an ordinary key; do not use it, and finish the upgrade",
+                        key.key_id
+                    );
+                }
                 Described::changed(response.key, response.durability)?
             }
             Self::Import(import) => {

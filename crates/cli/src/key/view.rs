@@ -49,6 +49,8 @@ pub(super) struct KeyView {
     deletion_protection: bool,
     deletion: Option<String>,
     material_expires: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    external_key_id: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -105,6 +107,7 @@ impl KeyView {
             deletion_protection: key.deletion_protection,
             deletion: optional_time(key.deletion_unix_ms),
             material_expires: optional_time(key.material_expires_unix_ms),
+            external_key_id: Some(key.external_key_id.clone()).filter(|id| !id.is_empty()),
         }
     }
 }
@@ -178,6 +181,7 @@ impl Show for Described {
             ),
             ("deletion", key.deletion.clone()),
             ("expires", key.material_expires.clone()),
+            ("external key", key.external_key_id.clone()),
         ];
         let optional = optional.into_iter().filter_map(|(label, text)| Some((label, text?)));
         for (label, text) in aliases.chain(tags).chain(optional) {

@@ -58,7 +58,9 @@ impl<S: Write> Apply<'_, S> {
         let instance = InstanceRecord::load(self.state, &id)?.ok_or(Refusal::NoInstance(id))?;
         match instance.kind {
             InstanceKind::Hardware => Ok(instance),
-            InstanceKind::Software => Err(hsm::Refusal::NotHardware(id).into()),
+            InstanceKind::Software | InstanceKind::External => {
+                Err(hsm::Refusal::NotHardware(id).into())
+            }
         }
     }
 

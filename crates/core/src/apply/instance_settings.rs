@@ -30,7 +30,7 @@ impl<S: Write> Apply<'_, S> {
         expected: Revision,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::INSTANCES)?;
+        needs_version(cluster, edit.min_version())?;
         let network = Network::current(self.state)?;
         check_revision(network.revision, expected)?;
         let edited = network.edited(
@@ -129,7 +129,12 @@ impl<S: Write> Apply<'_, S> {
         let illegal = hsm::Refusal::Status { instance: instance.id, status: instance.status };
         match (instance.kind, hsm, instance.hsm.as_mut()) {
             (InstanceKind::Software, None, _) => instance.status = InstanceStatus::Connected,
-            (InstanceKind::Software, Some(_), _) => {
+            (InstanceKind::External, None, _) => {
+                if let Some(proxy) = instance.connected_proxy() {
+                    proxy.connectivity.check_zones(&instance, &[])?;
+                }
+            }
+            (InstanceKind::Software | InstanceKind::External, Some(_), _) => {
                 return Err(hsm::Refusal::NotHardware(instance.id).into());
             }
             (InstanceKind::Hardware, Some(hsm), _) => {

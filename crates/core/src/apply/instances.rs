@@ -33,6 +33,10 @@ impl<S: Write> Apply<'_, S> {
                 Ok(()) => InstanceStatus::Uninitialized,
                 Err(refusal) => return refuse(refusal),
             },
+            InstanceKind::External => match needs_version(cluster, ClusterVersion::EXTERNAL) {
+                Ok(()) => InstanceStatus::Uninitialized,
+                Err(refusal) => return refuse(refusal),
+            },
         };
         let existing = InstanceRecord::all(self.state)?;
         if new.id == InstanceId::CLUSTER

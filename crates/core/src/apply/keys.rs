@@ -28,8 +28,12 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
             return refuse(refusal);
         }
+        if let Err(refusal) = needs_version(cluster, new.min_version()) {
+            return refuse(refusal);
+        }
         let kind = match (origin, new.backend) {
             (None, _) => InstanceKind::Software,
+            (Some(Origin::KeyManager), _) => InstanceKind::External,
             (Some(Origin::External), BackendKind::Software)
                 if cluster.version >= ClusterVersion::LIFECYCLE =>
             {

@@ -4,6 +4,7 @@ use super::lifecycle::suspend;
 use super::{Apply, Stop, is_fresh, now_ms};
 use crate::clock::UnixMs;
 use crate::command::CreateKey;
+use crate::external::KeyLink;
 use crate::id::{InstanceId, KeyVersionId};
 use crate::key::KeyState;
 use crate::lifecycle::index::empty_row;
@@ -109,6 +110,9 @@ impl<S: Write> Apply<'_, S> {
             self.index_alias(key.instance, name, None)?;
         }
         self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
+        if let Some(external) = key.lifecycle.external_key_id.clone() {
+            self.state.delete(KeyLink::TABLE, &KeyLink::row(&(key.instance, external)));
+        }
         // For the fingerprint, if the material was erased earlier.
         Erasure { index: self.index }.store(self.state);
         key.lifecycle.hsm_objects_left = self.primary(key)?.backend == BackendKind::Pkcs11;

@@ -5,9 +5,11 @@
 //! that arrives in an entry can make this code panic: the witness may lead and propose what it wants.
 
 mod access;
+mod access_keys;
 mod aliases;
 mod audit;
 mod cluster;
+mod external;
 mod hsm;
 mod instance_settings;
 mod instances;
@@ -227,6 +229,12 @@ impl<S: Write> Apply<'_, S> {
             }
             (Command::Network { edit, expected }, Some(cluster)) => {
                 Stop::done(self.edit_network(*edit, expected, &cluster))
+            }
+            (Command::External(change), Some(cluster)) => {
+                Stop::done(self.external(*change, actor, &cluster))
+            }
+            (Command::AccessKey(change), Some(cluster)) => {
+                Stop::done(self.access_key(*change, actor, &cluster))
             }
             (Command::Audit(change), Some(cluster)) => {
                 Stop::done(self.audit(*change, actor, &cluster))

@@ -11,9 +11,10 @@ pub use self::change::{Change, Edit, Refusal};
 pub use self::keys::KeyCount;
 pub use self::placement::{Placement, Subnet, Wanted};
 use crate::clock::UnixMs;
+use crate::external::Proxy;
 use crate::id::{KeyId, Revision};
 use crate::name::VpcName;
-use crate::record::InstanceRecord;
+use crate::record::{InstanceRecord, InstanceStatus};
 use crate::tag::Tags;
 
 /// The fields of an instance's record that are managed here. With the default, an instance serves without restrictions.
@@ -37,6 +38,12 @@ pub struct Settings {
     /// The record's revision when its HSM connection last changed, if other changes followed.
     #[n(5)]
     pub connection_revision: Option<Revision>,
+    /// The proxy of an external instance, from its first connection on.
+    #[n(6)]
+    pub proxy: Option<Box<Proxy>>,
+    /// Whether the nodes offer its keys through the XKS Proxy API.
+    #[cbor(n(7), with = "crate::record::omit_default", has_nil)]
+    pub serves_xks: bool,
 }
 
 /// Quotas and subscription. `None` is no limit.
@@ -125,6 +132,12 @@ impl InstanceRecord {
     #[must_use]
     pub fn connection_revision(&self) -> Revision {
         self.settings.connection_revision.unwrap_or(self.revision)
+    }
+
+    /// Returns the proxy of an external instance that is connected.
+    #[must_use]
+    pub fn connected_proxy(&self) -> Option<&Proxy> {
+        self.settings.proxy.as_deref().filter(|_| self.status == InstanceStatus::Connected)
     }
 
     /// Checks that no release has been scheduled.

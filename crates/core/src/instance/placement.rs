@@ -82,7 +82,7 @@ impl Placement {
         let taken =
             network::taken(members, instances.iter().filter(|other| other.id != instance.id));
         let needed = match instance.kind {
-            InstanceKind::Software => 1,
+            InstanceKind::Software | InstanceKind::External => 1,
             InstanceKind::Hardware => ADDRESSES_PER_VSWITCH,
         };
         let subnet = |name: &VswitchName| -> Result<Subnet, outcome::Refusal> {

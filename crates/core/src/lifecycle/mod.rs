@@ -59,6 +59,9 @@ pub struct Lifecycle {
     /// Whether it is destroyed and its HSM may still hold its objects.
     #[n(8)]
     pub hsm_objects_left: bool,
+    /// The key that it uses at its external instance's proxy.
+    #[n(9)]
+    pub external_key_id: Option<crate::external::ExternalKeyId>,
 }
 
 impl Lifecycle {

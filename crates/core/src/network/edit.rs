@@ -1,9 +1,9 @@
 //! Changes to the network, and their refusals. Numbers are stored and signed; they are not reused.
 
-use super::{CIDRS_MAX, Cidr, Network, VPCS_MAX, VSWITCHES_MAX, Vswitch};
-use crate::name::{RegionName, VpcName, VswitchName};
+use super::{CIDRS_MAX, Cidr, Network, ServiceEdit, VPCS_MAX, VSWITCHES_MAX, Vswitch};
+use crate::name::{EndpointServiceName, RegionName, VpcName, VswitchName};
 use crate::outcome;
-use crate::record::{InstanceRecord, NodeRecord};
+use crate::record::{ClusterVersion, InstanceRecord, NodeRecord};
 use crate::topology::Placement;
 
 /// A change to the network.
@@ -37,6 +37,18 @@ pub enum Edit {
     /// Deletes a vSwitch.
     #[n(6)]
     DeleteVswitch(#[n(0)] VswitchName),
+    /// Creates, changes or deletes an endpoint service.
+    #[n(7)]
+    Service(#[n(0)] EndpointServiceName, #[n(1)] ServiceEdit),
+}
+
+impl Edit {
+    pub(crate) const fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Service(..) => ClusterVersion::EXTERNAL,
+            _ => ClusterVersion::INSTANCES,
+        }
+    }
 }
 
 /// Why the network was not changed, or does not allow a placement. Texts name a resource, such as `VPC prod`.
@@ -73,6 +85,10 @@ impl Refusal {
         Self::Missing(format!("VPC {name}"))
     }
 
+    pub(crate) fn no_service(name: &EndpointServiceName) -> Self {
+        Self::Missing(format!("endpoint service {name}"))
+    }
+
     pub(crate) fn no_vswitch(name: &VswitchName) -> Self {
         Self::Missing(format!("vSwitch {name}"))
     }
@@ -82,7 +98,7 @@ fn is_of(node: &NodeRecord, vswitch: &VswitchName, cidr: Cidr) -> bool {
     node.placement.vswitch == *vswitch && node.placement.cidr.trunc() == cidr.0
 }
 
-fn check_limit(count: usize, max: usize, what: &str) -> Result<(), outcome::Refusal> {
+pub(super) fn check_limit(count: usize, max: usize, what: &str) -> Result<(), outcome::Refusal> {
     if count <= max {
         Ok(())
     } else {
@@ -99,6 +115,7 @@ impl Network {
         instances: &[InstanceRecord],
     ) -> Result<Self, outcome::Refusal> {
         match edit {
+            Edit::Service(name, edit) => self.edit_service(name, edit, instances)?,
             Edit::SetRegion(region) => self.region = Some(region),
             Edit::CreateVpc(name, cidrs) => {
                 if self.vpcs.insert(name.clone(), Default::default()).is_some() {

@@ -3,6 +3,7 @@
 //! A caller's VPC is identified by its source address, so no two VPCs overlap. Those that nodes name exist automatically.
 
 mod edit;
+mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,8 +13,9 @@ use std::str::FromStr;
 use ipnet::IpNet;
 
 pub use self::edit::{Edit, Refusal};
+pub use self::service::{EndpointService, ServiceEdit};
 use crate::id::Revision;
-use crate::name::{RegionName, VpcName, VswitchName, ZoneName};
+use crate::name::{EndpointServiceName, RegionName, VpcName, VswitchName, ZoneName};
 use crate::record::{InstanceRecord, NodeRecord, Record};
 use crate::state::{Fault, Read, Table, Write};
 use crate::topology::{Placement, Standing};
@@ -128,6 +130,9 @@ pub struct Network {
     /// Counts the edits.
     #[n(2)]
     pub revision: Revision,
+    /// The endpoint services.
+    #[cbor(n(3), with = "crate::record::omit_default", has_nil)]
+    pub endpoint_services: BTreeMap<EndpointServiceName, EndpointService>,
 }
 
 impl Network {
@@ -136,7 +141,12 @@ impl Network {
     /// # Errors
     /// [`Fault`] when the store fails.
     pub fn current(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
-        let empty = || Self { region: None, vpcs: BTreeMap::new(), revision: Revision::FIRST };
+        let empty = || Self {
+            region: None,
+            vpcs: BTreeMap::new(),
+            revision: Revision::FIRST,
+            endpoint_services: BTreeMap::new(),
+        };
         let mut network = Self::load(state, &())?.unwrap_or_else(empty);
         for node in members(state)? {
             network.add_node(&node.placement);

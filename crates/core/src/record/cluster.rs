@@ -21,7 +21,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::AUDIT;
+    pub const NEWEST: Self = Self::EXTERNAL;
     /// From here on the cluster has a replication mode, and key versions wait for their marker
     /// ([`crate::replication`]).
     pub const ZONE_GUARANTEES: Self = Self(2);
@@ -48,6 +48,8 @@ impl ClusterVersion {
     pub const INSTANCES: Self = Self(10);
     /// Adds [`crate::audit`], and lets nodes compress and prune their audit logs.
     pub const AUDIT: Self = Self(11);
+    /// External instances, endpoint services, AccessKeys, the XKS proxy and `AES_256_GCM` keys.
+    pub const EXTERNAL: Self = Self(12);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

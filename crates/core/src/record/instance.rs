@@ -17,6 +17,8 @@ closed_set! {
         Software = 1, "SOFTWARE";
         /// In one HSM cluster, made and used there.
         Hardware = 2, "HARDWARE";
+        /// In the owner's key manager, behind a proxy.
+        External = 3, "EXTERNAL";
     }
 }
 

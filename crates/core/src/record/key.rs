@@ -17,6 +17,8 @@ closed_set! {
         Software = 1, "SOFTWARE";
         /// In the instance's HSM. The sealed record holds what the key is recognised by, and no secret.
         Pkcs11 = 2, "PKCS11";
+        /// Behind the instance's proxy. The sealed record holds the key of the inner layer and the external key's id.
+        Xks = 3, "XKS";
     }
 }
 
@@ -27,6 +29,8 @@ closed_set! {
         Hsm = 1, "HSM";
         /// It was imported: somebody else has known it.
         External = 2, "EXTERNAL";
+        /// An external key manager holds it.
+        KeyManager = 3, "KEY_MANAGER";
     }
 }
 

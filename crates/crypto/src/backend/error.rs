@@ -41,6 +41,9 @@ pub enum Error {
     /// The holder of the key will not until a person has done something.
     #[error(transparent)]
     Blocked(#[from] Blocked),
+    /// An external key manager did not do it.
+    #[error(transparent)]
+    External(#[from] External),
     /// The deadline of the call is over. What was asked may have happened all the same.
     #[error("the call's deadline was exceeded")]
     DeadlineExceeded,
@@ -136,6 +139,55 @@ pub enum Blocked {
     Unprotected(String),
 }
 
+/// Why an external key manager did not do something.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct External {
+    /// For programs.
+    pub kind: ExternalKind,
+    /// What happened and what to do, in printable ASCII.
+    pub message: String,
+}
+
+/// The kinds of [`External`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExternalKind {
+    /// The proxy cannot be reached, or reports a failure of its own.
+    Unavailable,
+    /// The proxy, or the key manager behind it, did not respond in time.
+    Timeout,
+    /// The proxy or this node limits the rate of requests.
+    Throttled,
+    /// The node's allow-list does not have the endpoint.
+    NotAllowed,
+    /// TLS failed: one side does not accept the other's certificate.
+    Untrusted,
+    /// The proxy does not accept the AccessKey.
+    Authentication,
+    /// The proxy does not know the path.
+    Path,
+    /// The response is malformed, too large, a redirect, or fails its integrity check.
+    InvalidResponse,
+    /// The proxy calls the request invalid or unsupported.
+    Rejected,
+    /// The proxy's policy denies the request.
+    AccessDenied,
+    /// The external key or its key store is disabled.
+    KeyDisabled,
+    /// The proxy has no such key.
+    KeyNotFound,
+    /// The external key is not an AES-256 key for encryption and decryption.
+    KeyUnsuitable,
+}
+
+impl ExternalKind {
+    /// Tells whether the same request may succeed soon without a person's help.
+    #[must_use]
+    pub const fn is_transient(self) -> bool {
+        matches!(self, Self::Unavailable | Self::Timeout | Self::Throttled)
+    }
+}
+
 /// A failure that no caller can mend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
@@ -180,6 +232,7 @@ impl Error {
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::Unavailable(_) | Self::DeadlineExceeded => true,
+            Self::External(external) => external.kind.is_transient(),
             Self::InvalidInput(_)
             | Self::InvalidCiphertext
             | Self::Unsupported { .. }

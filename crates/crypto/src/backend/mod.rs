@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 
 pub use self::call::Call;
 pub use self::capabilities::{Capabilities, Custody, KeyCapability};
-pub use self::error::{Blocked, Error, Failure, InvalidInput, Unavailable};
+pub use self::error::{Blocked, Error, External, ExternalKind, Failure, InvalidInput, Unavailable};
 pub use self::key::{Generated, KeyHandle, KeyTemplate, Material, PublicKey};
 pub use self::reply::Reply;
 

@@ -11,6 +11,7 @@ use crate::{limits, random};
 /// What a handle of this backend holds.
 pub(super) enum Key {
     Aes(OpenKey),
+    Gcm(OpenKey),
     Hmac(SecretBytes),
     Pair(Pair),
 }
@@ -78,6 +79,7 @@ pub(super) fn open(template: &KeyTemplate, material: Material) -> Result<KeyHand
             check_raw(template.spec, len, &raw)?;
             match (template.spec, OpenKey::from_slice(raw.danger_expose())) {
                 (KeySpec::Aes256, Some(key)) => Key::Aes(key),
+                (KeySpec::Aes256Gcm, Some(key)) => Key::Gcm(key),
                 _ => Key::Hmac(raw),
             }
         }

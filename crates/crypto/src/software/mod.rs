@@ -25,6 +25,7 @@ mod costs;
 mod ec;
 mod ed25519;
 mod fair;
+mod gcm;
 mod key;
 mod pool;
 mod rsa;
@@ -291,14 +292,14 @@ fn unsupported(key: &KeyHandle, wanted: &'static str) -> Error {
 fn pair(key: &KeyHandle) -> Result<&Pair, Error> {
     match key.key()? {
         Key::Pair(pair) => Ok(pair),
-        Key::Aes(_) | Key::Hmac(_) => Err(unsupported(key, "asymmetric operations")),
+        Key::Aes(_) | Key::Gcm(_) | Key::Hmac(_) => Err(unsupported(key, "asymmetric operations")),
     }
 }
 
 fn mac_key(key: &KeyHandle) -> Result<&SecretBytes, Error> {
     match key.key()? {
         Key::Hmac(secret) => Ok(secret),
-        Key::Aes(_) | Key::Pair(_) => Err(unsupported(key, "MACs")),
+        Key::Aes(_) | Key::Gcm(_) | Key::Pair(_) => Err(unsupported(key, "MACs")),
     }
 }
 
@@ -310,6 +311,7 @@ fn encrypt(
 ) -> Result<Vec<u8>, Error> {
     let template = key.template();
     match key.key()? {
+        Key::Gcm(open) => gcm::encrypt(open, plaintext, context),
         Key::Aes(open) => symmetric::encrypt(template, open, plaintext, context),
         Key::Pair(pair) => {
             refuse_context(context)?;
@@ -328,6 +330,7 @@ fn decrypt_symmetric(
     context: &Context<'_>,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
     match key.key()? {
+        Key::Gcm(open) => gcm::decrypt(open, ciphertext, context),
         Key::Aes(open) => symmetric::decrypt(key.template(), open, ciphertext, context),
         Key::Hmac(_) | Key::Pair(_) => Err(unsupported(key, "decryption")),
     }

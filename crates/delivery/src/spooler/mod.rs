@@ -38,8 +38,8 @@ pub(crate) struct Spooler {
     delivery: Arc<Delivery>,
     cluster: Arc<dyn Cluster>,
     trails: BTreeMap<DestinationId, Trail>,
-    /// Spools that failed: until when they rest, and what they have saved, if that is known.
-    failed: HashMap<DestinationId, (Duration, Option<u64>)>,
+    /// Spools that failed: until when they rest, and what they are known to have saved.
+    failed: HashMap<DestinationId, (Duration, u64)>,
     /// When a destination was seen to be disabled.
     disabled_since: HashMap<DestinationId, Duration>,
     /// The log's head when the node last knew all destinations. A new one takes the records after it.
@@ -114,7 +114,7 @@ impl Spooler {
             self.mark = None;
             self.for_each(|trail| trail.catch_up(mark_ms, context));
         }
-        self.publish();
+        self.publish(&settings);
         self.retain(&settings, is_slow_tick) || has_more
     }
 
@@ -133,7 +133,7 @@ impl Spooler {
         if earlier.is_none() {
             tracing::error!(destination = %id, %error, "the spool of an audit destination cannot be used");
         }
-        let saved = self.trails.remove(&id).map(|trail| trail.spool.saved).or(earlier.flatten());
+        let saved = self.trails.remove(&id).map(|trail| trail.spool.saved).or(earlier).unwrap_or(0);
         self.failed.insert(id, (self.delivery.clock.elapsed() + SLOW_TICK, saved));
         if let Some(slot) = self.delivery.slots.lock().get(&id) {
             let mut shared = slot.shared.lock();
@@ -357,7 +357,7 @@ impl Spooler {
         }
     }
 
-    fn publish(&mut self) {
+    fn publish(&mut self, settings: &Settings) {
         let free = (!self.trails.is_empty())
             .then(|| rustix::fs::statvfs(&self.delivery.directory).ok())
             .flatten();
@@ -371,7 +371,17 @@ impl Spooler {
             }));
         }
         let refusing = self.trails.values().filter(|trail| trail.refuses());
-        self.delivery.set_refused(refusing.map(|trail| trail.destination.scope).collect());
+        // A failed spool takes nothing, and stops retention.
+        let failed = settings.destinations.iter().filter(|one| {
+            self.failed.contains_key(&one.id) && !one.policy.drops && one.disabled.is_none()
+        });
+        self.delivery.set_refused(
+            refusing
+                .map(|trail| &trail.destination)
+                .chain(failed)
+                .map(|destination| destination.scope)
+                .collect(),
+        );
     }
 
     /// Runs a step of retention if one is due, and tells whether another is.
@@ -384,8 +394,7 @@ impl Spooler {
             return false;
         }
         let (trails, mut failed) = (&mut self.trails, Vec::new());
-        let resting =
-            self.failed.values().filter_map(|(_, saved)| *saved).min().unwrap_or(u64::MAX);
+        let resting = self.failed.values().map(|(_, saved)| *saved).min().unwrap_or(u64::MAX);
         let release = |wanted: u64| {
             let mut released = wanted.min(resting);
             for trail in trails

@@ -3,5 +3,6 @@
 mod accumulated;
 mod aws_lc;
 mod derived;
+mod external;
 mod refusals;
 pub(crate) mod vectors;

@@ -1,8 +1,9 @@
-//! Encryption: envelopes ([`twinkeep_envelope::hsm`]), bare CBC and ECB, and RSA-OAEP.
+//! Encryption: envelopes ([`twinkeep_envelope::hsm`]), bare GCM, CBC and ECB, and RSA-OAEP.
 //!
 //! A ciphertext of CBC is its IV and its blocks, one of ECB its blocks. Padding is done here, since PKCS#11 has none for ECB.
 
 use twinkeep_core::key::{Algorithm, KeyUsage};
+use twinkeep_crypto::gcm::{IV_LEN, TAG_LEN, associated_data};
 use twinkeep_crypto::{Call, Error, KeyBackend as _, KeyHandle, limits, random};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
@@ -28,6 +29,10 @@ impl Pkcs11Backend {
             return self.public.encrypt(call, public, algorithm, plaintext, context).await;
         }
         limits::check_plaintext(plaintext.len(), self.capabilities.plaintext_bytes_max)?;
+        if let Key::Gcm = inside {
+            let operation = Operation::Seal(Gcm::direct(associated_data(context)?));
+            return self.operate(call, key, operation, plaintext.to_vec()).await;
+        }
         let Key::Envelope(suite) = inside else {
             refuse_context(context)?;
             return self.encrypt_blocks(call, key, algorithm, plaintext).await;
@@ -54,6 +59,11 @@ impl Pkcs11Backend {
                 let parts = Binding::split(*suite, &header(key), context, ciphertext);
                 let (binding, body) = parts.map_err(|_| Error::InvalidCiphertext)?;
                 (Operation::Open(gcm(&binding)), body)
+            }
+            Key::Gcm => {
+                let len = ciphertext.len().checked_sub(IV_LEN + TAG_LEN);
+                well_formed(len.is_some_and(|len| len <= limits::PLAINTEXT_BYTES_MAX))?;
+                (Operation::Open(Gcm::direct(associated_data(context)?)), ciphertext)
             }
             Key::Pair(_) => {
                 refuse_context(context)?;

@@ -169,6 +169,7 @@ impl Pkcs11Backend {
                     .await?,
             ),
             spec if spec.makes_envelopes() => Key::Envelope(suite),
+            twinkeep_core::key::KeySpec::Aes256Gcm => Key::Gcm,
             _ if template.usage == KeyUsage::EncryptDecrypt => Key::Blocks,
             _ => Key::Mac,
         };

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::hsm::{Findings, Offer};
 use twinkeep_core::id::{InstanceId, KeyVersionId};
-use twinkeep_core::key::{Algorithm, KeyUsage};
+use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm, Object};
 use twinkeep_crypto::import::{Wrapped, WrappingKey};
 use twinkeep_crypto::{
@@ -51,6 +51,7 @@ pub struct Pkcs11Backend {
 /// What a handle holds. It names no agent, and so outlives any.
 enum Key {
     Envelope(Suite),
+    Gcm,
     Blocks,
     Mac,
     /// The public half.
@@ -89,10 +90,16 @@ impl Pkcs11Backend {
     ) -> Self {
         let capability =
             |Offer { spec, usage, algorithms }| KeyCapability { spec, usage, algorithms };
+        let gcm =
+            findings.offers.iter().find(|offer| offer.spec == KeySpec::Aes256).map(|offer| Offer {
+                spec: KeySpec::Aes256Gcm,
+                usage: offer.usage,
+                algorithms: vec![Algorithm::AesGcm],
+            });
         let capabilities = Capabilities {
             custody: Custody::Kept,
             imports: false,
-            keys: findings.offers.iter().cloned().map(capability).collect(),
+            keys: findings.offers.iter().cloned().chain(gcm).map(capability).collect(),
             plaintext_bytes_max: findings.data_bytes_max as usize,
             message_bytes_max: findings.data_bytes_max as usize,
         };

@@ -11,11 +11,11 @@ use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::Serving;
 
 use super::misses::Misses;
-use crate::breaker::Breaker;
 use crate::fault::{Fault, Kind};
 use crate::link::Link;
 use crate::metrics;
 use crate::wire::{Answer, Job};
+use twinkeep_crypto::breaker::Breaker;
 
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 /// The same while ciphertexts do not open, which any caller can bring about.

@@ -10,12 +10,12 @@ use twinkeep_core::name::EndpointName;
 use twinkeep_crypto::hsm::Serving;
 
 use super::{Agent, Endpoint, State};
-use crate::breaker::Backoff;
 use crate::config::Target;
 use crate::fault::{Fault, Kind};
 use crate::link::Link;
 use crate::login::Credential;
 use crate::wire::Known;
+use twinkeep_crypto::breaker::Backoff;
 
 /// An agent, with what its first probe has shown.
 type Probed = (Arc<Agent>, Serving);

@@ -216,7 +216,7 @@ async fn serve_callers(
     let delivery = Delivery::new(
         Arc::clone(&audit),
         data.path("audit-delivery"),
-        guard,
+        Arc::clone(&guard),
         Arc::clone(&assembly.clock),
     );
     metrics::of_callers(scrape, assembly, &audit, &credential);
@@ -257,12 +257,22 @@ async fn serve_callers(
         Arc::clone(&software),
         hsm_seal,
     ));
+    let outbound = twinkeep_xks::Node {
+        guard,
+        clock: Arc::clone(&assembly.clock),
+        zone: config.placement()?.zone,
+    };
+    let external = twinkeep_api::ports::Proxies::new(
+        outbound,
+        Arc::clone(&assembly.control) as _,
+        Arc::clone(&assembly.vault) as _,
+    );
     let operations = Operations::new(
         assembly.me.cluster,
         Ports {
             control: Arc::clone(&assembly.control) as _,
             vault: Arc::clone(&assembly.vault) as _,
-            backends: Backends { software, hardware: Arc::clone(&hsms) as _ },
+            backends: Backends { software, hardware: Arc::clone(&hsms) as _, external },
             cluster: cluster_port,
             audit: Arc::clone(&audit),
             delivery: Arc::clone(&delivery),

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use twinkeep_api::ports::{Vault, VaultError};
 use twinkeep_audit::signed::PublicKey;
+use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::command::Purpose;
 use twinkeep_core::id::{
     DestinationId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
@@ -105,6 +106,39 @@ impl Vault for NodeVault {
         id: DestinationId,
     ) -> Result<Option<SecretBytes>, VaultError> {
         self.keyring()?.open_bucket_secret(state, id).map_err(vault_error)
+    }
+
+    fn seal_credential(
+        &self,
+        state: &dyn Read,
+        instance: &InstanceRecord,
+        credential: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        self.keyring()?.seal_credential(state, instance, credential).map_err(vault_error)
+    }
+
+    fn open_credential(
+        &self,
+        state: &dyn Read,
+        instance: InstanceId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        self.keyring()?.open_credential(state, instance).map_err(vault_error)
+    }
+
+    fn seal_access_key(
+        &self,
+        id: &AccessKeyId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        self.keyring()?.seal_access_key(id, secret).map_err(vault_error)
+    }
+
+    fn open_access_key(
+        &self,
+        state: &dyn Read,
+        id: &AccessKeyId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        self.keyring()?.open_access_key(state, id).map_err(vault_error)
     }
 
     fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {

@@ -51,6 +51,23 @@ async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> a
     for refused in ["search --instance main", "tail"] {
         cluster.fails(&format!("twinkeep {eve} audit {refused}"), 3, "permission")?;
     }
+    cluster.succeeds("twinkeep alias create alias/payroll --key $KEY")?;
+    cluster.until_caught_up().await?;
+    cluster.fails(
+        &format!("twinkeep {eve} audit search --instance other --key alias/payroll"),
+        3,
+        "permission",
+    )?;
+    let own = cluster.succeeds(&format!("twinkeep {eve} audit search --operation SearchAudit --outcome PERMISSION_DENIED --output json"))?;
+    ensure!(!own.is_empty() && !own.contains(&cluster.first_key()?), "{own}");
+    cluster.fails("twinkeep audit search --operation Decrpyt", 2, "such as Decrypt")?;
+    cluster.fails(
+        &format!(
+            "{ADMIN} instance audit enable other --bucket file://$PWD/buckets/main/{main}/records"
+        ),
+        4,
+        "choose another",
+    )?;
     let listed = cluster.succeeds(&format!("twinkeep {eve} audit destinations"))?;
     ensure!(listed.contains(&other) && !listed.contains(&main), "{listed}");
     ensure!(
@@ -61,6 +78,11 @@ async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> a
         .is_empty()
     );
     ensure!(search(&cluster, "--until 1h")?.is_empty());
+    cluster.succeeds(&format!("{ADMIN} access grant eve --role AUDITOR --key $KEY"))?;
+    cluster.until_caught_up().await?;
+    ensure!(!search(&cluster, &format!("{eve} --key $KEY --operation decrypt"))?.is_empty());
+    let forged = cluster.shell("cp -r buckets/main/kst-* buckets/main/old; twinkeep audit verify --bucket file://$PWD/buckets/main --public-key audit.pem")?;
+    ensure!(forged.code != 0 && forged.out.contains("is in no instance's folder"), "{forged:?}");
     let times = cluster.succeeds("twinkeep audit search --output json | jq -r '[.event, .duplicates[]?.event] | min | .[:16]'")?;
     ensure!(times.lines().is_sorted() && times.lines().count() > 20);
 

@@ -57,13 +57,19 @@ fn filter(
         }
     };
     let sees_nothing = instances.as_ref().is_some_and(Vec::is_empty);
+    let is_granted_alone = |id| {
+        let is_alone = |instance| {
+            call.sees(Resource::Key(instance, id)) && !call.sees(Resource::Instance(instance))
+        };
+        call.records().key(id).map(|key| key.is_some_and(|key| is_alone(key.instance)))
+    };
     let key = match given(&request.key_id).map(|key| field::key("key_id", &key)).transpose()? {
         None if sees_nothing => {
             return Err(CallError::Denied(twinkeep_core::access::Permission::SearchAudit));
         }
         None => None,
         // It need not exist: calls that named a wrong key have records too.
-        Some(KeyRef::Id(id)) if !sees_nothing => Some(id),
+        Some(KeyRef::Id(id)) if !sees_nothing && !is_granted_alone(id)? => Some(id),
         Some(named) => {
             let key = call.on_key(named)?;
             if instances.as_ref().is_some_and(|_| request.instance_id.is_empty()) {

@@ -64,6 +64,16 @@ impl Handle<op::Diagnose> for Cluster {
                 &instances,
                 machine.unix_ms,
             )?,
+            external_problems: self
+                .backends
+                .external
+                .problems()
+                .into_iter()
+                .map(|(instance, problem)| v1::ExternalProblem {
+                    instance_id: instance.to_string(),
+                    problem,
+                })
+                .collect(),
             cluster_time_unix_ms: twinkeep_core::apply::now_ms(&*control.view())?,
             audit_problem: audit.outage.map(|outage| outage.to_string()).unwrap_or_default(),
             audit_segments_lost: audit.segments_lost,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
-use twinkeep_core::key::{Algorithm, KeyUsage};
+use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 use twinkeep_crypto::{Call, KeyHandle};
 
@@ -174,9 +174,9 @@ impl Crypto {
         }
         let backend_call = Call::until(call.deadline()).of(call.share());
         let (backend, handle) = authorized.open(&self.backends, backend_call, &version).await?;
-        let wears = version.backend == BackendKind::Pkcs11
-            && key.spec.makes_envelopes()
-            && want.work == Work::Light;
+        let draws_ivs = key.spec == KeySpec::Aes256Gcm
+            || (version.backend == BackendKind::Pkcs11 && key.spec.makes_envelopes());
+        let wears = draws_ivs && want.work == Work::Light;
         Ok(Ready { wears, backend, version, algorithm, call: backend_call, handle })
     }
 

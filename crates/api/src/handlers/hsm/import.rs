@@ -28,6 +28,14 @@ use crate::ports::limits::check;
 
 const IMPORT_LIFE: Duration = Duration::from_secs(24 * 3600);
 
+fn refuse_external(kind: InstanceKind) -> Result<(), Invalid> {
+    if kind != InstanceKind::External {
+        return Ok(());
+    }
+    let problem = "an external instance holds no key material; import the key into its key manager, then use `twinkeep key create --external-key-id`";
+    Err(Invalid::Text { field: "instance_id", problem: problem.to_owned() })
+}
+
 impl Handle<op::BeginImport> for Hardware {
     async fn handle(
         &self,
@@ -36,6 +44,7 @@ impl Handle<op::BeginImport> for Hardware {
     ) -> Result<v1::BeginImportResponse, CallError> {
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
         call.check_serving(instance.resource())?;
+        refuse_external(instance.resource().kind)?;
         if instance.resource().kind == InstanceKind::Software {
             return self.keys.begin_import(&instance).await;
         }
@@ -102,6 +111,7 @@ impl Hardware {
         let (template, import) = (wanted.template, field::parse("import_id", &request.import_id)?);
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
         instance.check_accepts_keys()?;
+        refuse_external(instance.resource().kind)?;
         if instance.resource().kind == InstanceKind::Software {
             return self.keys.import(&instance, wanted, request).await;
         }

@@ -85,8 +85,10 @@ impl Instances {
             && request.password.is_empty()
             && request.security_domain_pem.is_empty());
         match (instance.kind, is_given) {
-            (InstanceKind::Software, true) => return Err(Refusal::NotHardware(instance.id).into()),
-            (InstanceKind::Software, false) => return Ok(None),
+            (InstanceKind::Software | InstanceKind::External, true) => {
+                return Err(Refusal::NotHardware(instance.id).into());
+            }
+            (InstanceKind::Software | InstanceKind::External, false) => return Ok(None),
             (InstanceKind::Hardware, false) if instance.status == InstanceStatus::Connected => {
                 return Ok(None);
             }

@@ -33,7 +33,15 @@ pub(crate) async fn exchange_reports(ports: Ports, caches: Arc<Caches>) {
         let own = Report {
             is_serving: caches.peers.is_serving.load(Ordering::Relaxed),
             is_fresh: ports.control.freshness() == Freshness::Fresh,
-            hsms: ports.backends.hardware.serving().iter().take(ENTRIES_MAX).map(bytes).collect(),
+            hsms: ports
+                .backends
+                .hardware
+                .serving()
+                .iter()
+                .chain(&ports.backends.external.serving())
+                .take(ENTRIES_MAX)
+                .map(bytes)
+                .collect(),
             demand: demand
                 .iter()
                 .take(ENTRIES_MAX)

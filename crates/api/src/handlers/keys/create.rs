@@ -3,6 +3,7 @@
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::command::{Command, CreateKey};
+use twinkeep_core::external::{self, ExternalKeyId};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::Change;
 use twinkeep_core::id::KeyVersionNumber;
@@ -15,6 +16,7 @@ use twinkeep_core::record::{
 };
 use twinkeep_crypto::{Call, Generated, KeyTemplate};
 use twinkeep_proto::v1;
+use twinkeep_xks::XksBackend;
 
 use super::{Keys, shown};
 use crate::handlers::convert;
@@ -41,6 +43,8 @@ pub(crate) struct Wanted {
 pub(crate) enum Source {
     Software,
     Hsm(Box<Pending>, Origin),
+    /// This key at an external instance's proxy.
+    External(ExternalKeyId),
     /// An import into a software instance.
     Import {
         fingerprint: Fingerprint,
@@ -72,6 +76,24 @@ impl Handle<op::CreateKey> for Keys {
         let instance = call.on_instance(instance)?;
         instance.check_accepts_keys()?;
         let (generated, source) = match instance.resource().kind {
+            InstanceKind::External if request.external_key_id.is_empty() => {
+                let way_out = "the key of an external instance uses a key in its key manager: give that key's id (--external-key-id)";
+                return Err(Invalid::Missing { field: "external_key_id", way_out }.into());
+            }
+            InstanceKind::External => {
+                let external = field::parse("external_key_id", &request.external_key_id)?;
+                let backend = XksBackend::new(
+                    self.ports.backends.external.of(instance.resource())?,
+                    call.attribution(),
+                );
+                (
+                    backend.link(Call::until(call.deadline()), &wanted.template, &external).await?,
+                    Source::External(external),
+                )
+            }
+            _ if !request.external_key_id.is_empty() => {
+                return Err(external::Refusal::NotExternal(instance.resource().id).into());
+            }
             InstanceKind::Software => {
                 let deadline = Call::until(call.deadline()).of(call.share());
                 (
@@ -105,6 +127,11 @@ impl Keys {
             Source::Software => {
                 (first_version(&new, None), Command::CreateKey(Box::new(new)), None)
             }
+            Source::External(external) => (
+                first_version(&new, Some(Origin::KeyManager)),
+                external::Change::AddKey(Box::new(new), external).into(),
+                None,
+            ),
             Source::Hsm(pending, origin) => {
                 let reserved = pending.reserved;
                 (
@@ -154,6 +181,7 @@ impl Keys {
             backend: match instance.kind {
                 InstanceKind::Software => BackendKind::Software,
                 InstanceKind::Hardware => BackendKind::Pkcs11,
+                InstanceKind::External => BackendKind::Xks,
             },
             public_key: generated.public_key.map(|key| key.as_der().to_vec()),
             sealed: seal_generated(&self.ports, instance, &template, generated.material)?,

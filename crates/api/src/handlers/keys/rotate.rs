@@ -24,6 +24,8 @@ use crate::ports::{Ports, field};
 use crate::state::open_keys::template;
 use crate::state::records::Records;
 
+const EXTERNAL: &str = "only its external key manager can rotate its material";
+
 impl Handle<op::RotateKey> for Keys {
     async fn handle(
         &self,
@@ -125,6 +127,7 @@ pub(crate) async fn prepare_rotation(
                 None,
             ))
         }
+        InstanceKind::External => Err(CallError::NotRotatable { key: key.id, why: EXTERNAL }),
         InstanceKind::Hardware => {
             let factory = ObjectFactory::new(ports, &instance, actor, deadline).await?;
             let (change, pending) =
@@ -142,6 +145,9 @@ pub(super) fn check_rotatable(
     let refused = |why| Err(CallError::NotRotatable { key: key.id, why });
     if !key.spec.makes_envelopes() {
         return refused("only AES_256, AES_192 and AES_128 ciphertexts identify their key version");
+    }
+    if primary.origin == Some(Origin::KeyManager) {
+        return refused(EXTERNAL);
     }
     if primary.origin == Some(Origin::External) {
         return refused("its material was imported");

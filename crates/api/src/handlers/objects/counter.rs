@@ -140,6 +140,7 @@ impl EncryptionCounter {
         let primary: KeyVersionRecord = self.load(&(key.id, key.primary))?;
         // Who imports a key wants this material, and no other.
         if primary.origin == Some(Origin::Hsm)
+            && key.spec.makes_envelopes()
             && key.state == KeyState::Enabled
             && self.recorded(primary.id)? >= rotate_after(&instance)
         {

@@ -1,10 +1,14 @@
 //! Messages of the services that manage.
 
+use twinkeep_core::access_key::AccessKeyId;
+use twinkeep_core::external::{Endpoint, ExternalKeyId};
+
 use super::{answer, request};
 
 request!(CreateKeyRequest, |m, a| {
     a.instance(&m.instance_id);
     a.new_key(m.spec(), m.usage(), m.when_stale.as_ref());
+    a.parsed::<ExternalKeyId>("external-key", &m.external_key_id);
 });
 answer!(CreateKeyResponse);
 request!(DescribeKeyRequest, |m, a| a.key(&m.key_id));
@@ -282,3 +286,48 @@ answer!(SetHsmSealResponse, |m, a| {
     a.word("hsm-object", &m.object_id);
     a.word("former-hsm-object", &m.former_object_id);
 });
+
+request!(CreateAccessKeyRequest, |m, a| a.caller(&m.caller));
+answer!(CreateAccessKeyResponse, |m, a| m
+    .access_key
+    .iter()
+    .for_each(|key| a.detail("access-key", &key.access_key_id)));
+request!(RevokeAccessKeyRequest, |m, a| a.parsed::<AccessKeyId>("access-key", &m.access_key_id));
+answer!(RevokeAccessKeyResponse, |m, a| m.access_key.iter().for_each(|key| a.caller(&key.caller)));
+request!(ListAccessKeysRequest, |m, a| a.caller(&m.caller));
+answer!(ListAccessKeysResponse);
+
+request!(CreateEndpointServiceRequest, |m, a| {
+    a.word("endpoint-service", &m.name);
+    for one in m.endpoints.iter().take(2) {
+        a.zone(&one.zone);
+        a.parsed::<Endpoint>("endpoint", &one.endpoint);
+    }
+    a.words("allow", &m.allowed_instances);
+    a.detail("auto-accept", m.auto_accept);
+});
+answer!(CreateEndpointServiceResponse);
+request!(UpdateEndpointServiceRequest, |m, a| {
+    a.word("endpoint-service", &m.name);
+    a.words("allow", &m.allow_instances);
+    a.words("disallow", &m.disallow_instances);
+    m.auto_accept.iter().for_each(|accepts| a.detail("auto-accept", accepts));
+});
+answer!(UpdateEndpointServiceResponse);
+request!(DeleteEndpointServiceRequest, |m, a| a.word("endpoint-service", &m.name));
+answer!(DeleteEndpointServiceResponse);
+
+request!(ConnectExternalRequest, |m, a| {
+    a.instance(&m.instance_id);
+    m.proxy.iter().for_each(|proxy| a.proxy(proxy));
+}, wiping secret_access_key, client_key_pem);
+answer!(ConnectExternalResponse);
+request!(DisconnectExternalRequest, |m, a| a.instance(&m.instance_id));
+answer!(DisconnectExternalResponse);
+request!(DescribeExternalRequest, |m, a| a.instance(&m.instance_id));
+answer!(DescribeExternalResponse);
+request!(SetXksProxyRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.detail("xks-proxy", if m.enabled { "on" } else { "off" });
+});
+answer!(SetXksProxyResponse);

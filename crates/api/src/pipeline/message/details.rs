@@ -7,6 +7,7 @@ use std::fmt::Display;
 
 use twinkeep_audit::Text;
 use twinkeep_audit::call::Resource;
+use twinkeep_core::external;
 use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
 use twinkeep_core::network::{CIDRS_MAX, Cidr, VPCS_MAX};
 use twinkeep_core::record::Binding;
@@ -33,6 +34,38 @@ impl About {
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
         if (1..=64).contains(&text.len()) && text.bytes().all(fits) {
             self.detail(kind, text);
+        }
+    }
+
+    pub(super) fn parsed<T: std::str::FromStr + Display>(
+        &mut self,
+        kind: &'static str,
+        text: &str,
+    ) {
+        text.parse::<T>().iter().for_each(|value| self.detail(kind, value));
+    }
+
+    pub(super) fn proxy(&mut self, proxy: &v1::ExternalProxy) {
+        self.parsed::<external::Endpoint>("endpoint", &proxy.endpoint);
+        self.word("endpoint-service", &proxy.endpoint_service);
+        self.parsed::<external::ProxyPath>("path", &proxy.path);
+        proxy
+            .fingerprints
+            .iter()
+            .take(ITEMS_MAX)
+            .for_each(|text| self.parsed::<external::Fingerprint>("fingerprint", text));
+        self.parsed::<twinkeep_core::access_key::AccessKeyId>(
+            "proxy-access-key",
+            &proxy.access_key_id,
+        );
+        for (kind, pem) in [
+            ("ca-certificate", &proxy.ca_certificate_pem),
+            ("client-certificate", &proxy.client_certificate_pem),
+        ] {
+            twinkeep_xks::fingerprints(pem)
+                .iter()
+                .take(ITEMS_MAX)
+                .for_each(|fingerprint| self.detail(kind, fingerprint));
         }
     }
 

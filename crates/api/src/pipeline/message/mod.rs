@@ -86,6 +86,8 @@ pub(crate) struct About {
     is_resolved: bool,
     /// Instances that it touched before that one.
     pub(crate) reached: Vec<InstanceId>,
+    /// How many resources it had when it was last authorized. Later ones may be what a name resolved to in a foreign instance.
+    pub(super) authorized: usize,
     /// The algorithm asked for or used.
     pub(crate) algorithm: Option<Algorithm>,
     /// The encryption context.
@@ -108,7 +110,10 @@ impl About {
     }
 
     /// Notes the instance of a key or instance that the handler looked up.
-    pub(super) fn reach(&mut self, instance: InstanceId) {
+    pub(super) fn reach(&mut self, instance: InstanceId, is_authorized: bool) {
+        if is_authorized {
+            self.authorized = self.resources.len();
+        }
         let was_resolved = std::mem::replace(&mut self.is_resolved, true);
         if let Some(before) = self.instance.replace(instance)
             && was_resolved

@@ -113,6 +113,15 @@ impl TestNode {
             backends: Backends {
                 software: Arc::new(SoftwareBackend::new().unwrap()),
                 hardware: hsms.clone(),
+                external: twinkeep_api::ports::Proxies::new(
+                    twinkeep_xks::Node {
+                        guard: Arc::default(),
+                        clock: clock.clone(),
+                        zone: "zone-a".parse().unwrap(),
+                    },
+                    control.clone(),
+                    vault.clone(),
+                ),
             },
             cluster: cluster.clone(),
             audit: audit.clone(),

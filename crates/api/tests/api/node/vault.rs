@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use twinkeep_api::ports::{Vault, VaultError};
 use twinkeep_audit::signed::{PublicKey, Signer};
+use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::audit::Destination;
 use twinkeep_core::id::{
     DestinationId, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision,
@@ -122,6 +123,52 @@ impl Vault for TestVault {
         id: DestinationId,
     ) -> Result<Option<SecretBytes>, VaultError> {
         SealedRecord::load(state, &Destination::secret_id(id))?
+            .map(|record| self.open_material(state, &record))
+            .transpose()
+    }
+
+    fn seal_credential(
+        &self,
+        _: &dyn Read,
+        instance: &InstanceRecord,
+        credential: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        self.seal_record(
+            RecordKind::BackendCredential,
+            instance.id,
+            InstanceRecord::CREDENTIAL_KEY.to_vec(),
+            credential,
+        )
+    }
+
+    fn open_credential(
+        &self,
+        state: &dyn Read,
+        instance: InstanceId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        SealedRecord::load(
+            state,
+            &(RecordKind::BackendCredential, instance, InstanceRecord::CREDENTIAL_KEY.to_vec()),
+        )?
+        .map(|record| self.open_material(state, &record))
+        .transpose()
+    }
+
+    fn seal_access_key(
+        &self,
+        id: &AccessKeyId,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
+        let (kind, instance, record_key) = AccessKey::secret_id(id);
+        self.seal_record(kind, instance, record_key, secret)
+    }
+
+    fn open_access_key(
+        &self,
+        state: &dyn Read,
+        id: &AccessKeyId,
+    ) -> Result<Option<SecretBytes>, VaultError> {
+        SealedRecord::load(state, &AccessKey::secret_id(id))?
             .map(|record| self.open_material(state, &record))
             .transpose()
     }

@@ -86,6 +86,8 @@ pub(super) struct Own {
     /// Why the destruction of keys is paused, if it is.
     pub(super) deletions_held: Option<String>,
     pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
+    /// Proxy endpoints that it has stopped using.
+    pub(super) external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
     pub(super) audit_segments_lost: u64,
     pub(super) audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
     /// Whether nothing limits the size of its audit log.

@@ -109,6 +109,7 @@ fn own(answer: &v1::DiagnoseResponse) -> Own {
         may_be_paused: answer.pauses_unknown,
         cluster_clock_ahead_ms: answer.cluster_time_unix_ms.saturating_sub(answer.unix_ms),
         deletions_held: answer.deletion_hold.as_ref().map(|hold| hold.cause.clone()),
+        external_problems: answer.external_problems.clone(),
         instance_warnings: answer.instance_warnings.clone(),
         audit_problem: answer.audit_problem.clone(),
         audit_segments_lost: answer.audit_segments_lost,

@@ -1,6 +1,7 @@
 //! What is wrong or may go wrong: facts in, findings out. Nothing here asks anybody.
 
 mod audit;
+mod external;
 mod hsms;
 
 use serde::Serialize;
@@ -66,6 +67,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(leader(facts));
     all.extend(facts.nodes.iter().flat_map(|node| of_node(facts, node)));
     all.extend(hsms::findings(facts));
+    all.extend(external::findings(facts));
     all.extend(audit::findings(facts));
     all.extend(slack(facts));
     all.extend(replication(facts));

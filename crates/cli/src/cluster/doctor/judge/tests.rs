@@ -39,6 +39,7 @@ fn own() -> Own {
         audit_problem: String::new(),
         deletions_held: None,
         instance_warnings: Vec::new(),
+        external_problems: Vec::new(),
         audit_segments_lost: 0,
         audit_destinations: Vec::new(),
         audit_unlimited: false,

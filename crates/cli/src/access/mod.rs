@@ -1,5 +1,7 @@
 //! `twinkeep access …`: callers, their certificates and roles.
 
+mod access_keys;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -26,6 +28,8 @@ pub(crate) enum Access {
     Revoke(Revoke),
     /// List role grants.
     List,
+    #[command(flatten)]
+    Keys(access_keys::Command),
 }
 
 /// Whom to certify.
@@ -110,6 +114,7 @@ impl Access {
                 durability = Some(v1::Durability::name(answer.durability));
                 answer.binding.into_iter().collect()
             }
+            Self::Keys(command) => return command.run(&client, context.format()).await,
             Self::Revoke(revoke) => return revoke.run(context, &client).await,
             Self::List => all(&client).await?,
         };

@@ -1,5 +1,7 @@
 //! The region, VPCs and vSwitches: `twinkeep.v1.NetworkService`.
 
+mod endpoint_services;
+
 use twinkeep_core::command::Command;
 use twinkeep_core::network::{self, CIDRS_MAX, Edit, Network, Vswitch};
 use twinkeep_core::record::{InstanceRecord, Record as _};
@@ -73,6 +75,11 @@ impl Handle<op::DescribeNetwork> for Networks {
         Ok(v1::DescribeNetworkResponse {
             region: network.region().to_owned(),
             vpcs: vpcs.collect(),
+            endpoint_services: network
+                .endpoint_services
+                .iter()
+                .map(|(name, service)| endpoint_services::shown(name, service, &instances))
+                .collect(),
             state_index: 0,
         })
     }

@@ -1,5 +1,7 @@
 //! `twinkeep network …`.
 
+mod endpoint_service;
+
 use std::io::{self, Write};
 
 use serde::Serialize;
@@ -24,6 +26,9 @@ pub(crate) enum Network {
     /// Manage vSwitches: CIDRs in one VPC and zone.
     #[command(subcommand)]
     Vswitch(Vswitch),
+    /// Manage endpoint services: a key manager's proxy with a private endpoint in each zone.
+    #[command(subcommand)]
+    EndpointService(endpoint_service::Command),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -90,6 +95,7 @@ impl Network {
             }};
         }
         match self {
+            Self::EndpointService(command) => command.run(&client, format).await,
             Self::Region { name: None } => said(format, describe(&client).await?.region),
             Self::Region { name: Some(region) } => {
                 change!(set_region, SetRegionRequest { region }, "the region is {region}")

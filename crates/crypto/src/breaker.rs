@@ -14,8 +14,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Service after which earlier failures are forgotten.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// Counts the calls of one agent.
-pub(crate) struct Breaker {
+/// Counts the calls of one endpoint.
+pub struct Breaker {
     in_a_row: u32,
     window_began: Instant,
     calls: u64,
@@ -23,12 +23,14 @@ pub(crate) struct Breaker {
 }
 
 impl Breaker {
-    pub(crate) const fn closed(now: Instant) -> Self {
+    /// Starts without failures.
+    #[must_use]
+    pub const fn closed(now: Instant) -> Self {
         Self { in_a_row: 0, window_began: now, calls: 0, failures: 0 }
     }
 
     /// Counts a call; tells whether it opens the breaker.
-    pub(crate) fn opens(&mut self, failed: bool, now: Instant) -> bool {
+    pub fn opens(&mut self, failed: bool, now: Instant) -> bool {
         if now.duration_since(self.window_began) > WINDOW {
             *self = Self { in_a_row: self.in_a_row, ..Self::closed(now) };
         }
@@ -40,22 +42,23 @@ impl Breaker {
     }
 }
 
-/// The pauses between an endpoint's agents.
-pub(crate) struct Backoff {
+/// The pauses before an endpoint is tried again.
+pub struct Backoff {
     pause: Duration,
     /// By how many 1024ths each is shortened.
     jitter: u32,
 }
 
 impl Backoff {
-    /// The jitter comes from the instance's random id, and spreads instances that share an HSM. Its nodes are spread already, by
-    /// [`Credential::after`](crate::Credential::after): jitter of their own would let them send a wrong password together.
-    pub(crate) fn of(instance: InstanceId) -> Self {
+    /// The jitter comes from the instance's random id, and spreads instances that share an HSM. Nodes have none of their own: it would
+    /// let them send a wrong password together.
+    #[must_use]
+    pub fn of(instance: InstanceId) -> Self {
         Self { pause: Duration::ZERO, jitter: instance.as_bytes()[0].into() }
     }
 
-    /// Returns the pause after an agent that has served so long: doubling, less up to a quarter.
-    pub(crate) fn after(&mut self, served: Duration) -> Duration {
+    /// Returns the pause after an endpoint has served so long: doubling, less up to a quarter.
+    pub fn after(&mut self, served: Duration) -> Duration {
         self.pause =
             if served >= STEADY { PAUSE_MIN } else { (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.pause - self.pause * self.jitter / 1024

@@ -1,0 +1,133 @@
+//! AccessKeys: their RPCs, and the authentication of signed requests.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use twinkeep_core::access_key::{AccessKey, AccessKeyId, Change};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_crypto::random;
+use twinkeep_envelope::SecretBytes;
+use twinkeep_proto::v1;
+
+use super::Operations;
+use super::access::Access;
+use super::convert::durability;
+use crate::pipeline::change::{Effect, strange};
+use crate::pipeline::{Entered, Handle, Principal, Signed, operation as op};
+use crate::ports::error::{CallError, Unauthenticated};
+use crate::ports::{Freshness, field};
+
+/// Random bytes of a secret: 48 characters in Base64.
+const SECRET_BYTES: usize = 36;
+
+fn shown(key: &AccessKey) -> v1::AccessKey {
+    v1::AccessKey {
+        access_key_id: key.id.to_string(),
+        caller: key.caller.to_string(),
+        created_by: key.created_by.to_string(),
+        created_unix_ms: key.created_ms,
+        revoked_unix_ms: key.revoked_ms.unwrap_or(0),
+    }
+}
+
+impl Handle<op::CreateAccessKey> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateAccessKey>,
+        request: &v1::CreateAccessKeyRequest,
+    ) -> Result<v1::CreateAccessKeyResponse, CallError> {
+        let caller: CallerName = field::parse("caller", &request.caller)?;
+        // On the whole cluster: whoever creates AccessKeys can become any caller.
+        call.on_cluster()?;
+        let command = || {
+            let mut bytes = [0; 22];
+            random::fill(&mut bytes)?;
+            let secret = SecretBytes::from_vec(
+                STANDARD.encode(random::secret(SECRET_BYTES)?.danger_expose()).into_bytes(),
+            );
+            let id = AccessKeyId::from_random(bytes);
+            let sealed = self.changes.vault().seal_access_key(&id, &secret)?;
+            Ok(Change::Create(id, caller.clone(), sealed).into())
+        };
+        let token = self.changes.token::<op::CreateAccessKey>(request)?;
+        let (applied, reached) = self.changes.propose_on_latest(call, token, command).await?;
+        let Applied::AccessKey(key) = applied else { return Err(strange(applied)) };
+        // From the store, since an earlier attempt may have won.
+        let secret =
+            self.changes.vault().open_access_key(&*self.changes.control().view(), &key.id)?;
+        let secret = secret.ok_or_else(|| Refusal::NoAccessKey(key.id.clone()))?;
+        Ok(v1::CreateAccessKeyResponse {
+            access_key: Some(shown(&key)),
+            secret_access_key: String::from_utf8_lossy(secret.danger_expose()).into_owned(),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::RevokeAccessKey> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::RevokeAccessKey>,
+        request: &v1::RevokeAccessKeyRequest,
+    ) -> Result<v1::RevokeAccessKeyResponse, CallError> {
+        let id = field::parse("access_key_id", &request.access_key_id)?;
+        call.on_cluster()?;
+        let (applied, reached) =
+            self.changes.propose(call, None, Change::Revoke(id).into()).await?.applied()?;
+        let Applied::AccessKey(key) = applied else { return Err(strange(applied)) };
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::RevokeAccessKeyResponse {
+            access_key: Some(shown(&key)),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::ListAccessKeys> for Access {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListAccessKeys>,
+        request: &v1::ListAccessKeysRequest,
+    ) -> Result<v1::ListAccessKeysResponse, CallError> {
+        let only: Option<CallerName> = (!request.caller.is_empty())
+            .then(|| field::parse("caller", &request.caller))
+            .transpose()?;
+        call.on_cluster()?;
+        let all = AccessKey::stored(&*self.changes.control().view())?;
+        let wanted = all.iter().filter(|key| only.as_ref().is_none_or(|only| *only == key.caller));
+        Ok(v1::ListAccessKeysResponse { access_keys: wanted.map(shown).collect(), state_index: 0 })
+    }
+}
+
+impl Operations {
+    /// Returns the principal of a request that claims to be signed with an AccessKey. `verify` checks the signature against the secret.
+    ///
+    /// `None` if this node cannot tell, because it is sealed or may not have heard of the AccessKey yet.
+    pub fn authenticate(
+        &self,
+        id: &AccessKeyId,
+        verify: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<Principal> {
+        let rejected = Principal::Rejected(Unauthenticated::ACCESS_KEY);
+        self.ports.vault.generation()?;
+        let Some(key) = self.caches.records.active_access_key(id).ok()? else {
+            return (self.ports.control.freshness() == Freshness::Fresh).then_some(rejected);
+        };
+        let secret = self.ports.vault.open_access_key(&*self.ports.control.view(), id).ok()?;
+        Some(match secret.is_some_and(|secret| verify(secret.danger_expose())) {
+            true => Principal::AccessKey(Signed { id: key.id.clone(), caller: key.caller.clone() }),
+            false => rejected,
+        })
+    }
+
+    /// Returns this node's time, against which signatures are checked.
+    #[must_use]
+    pub fn unix_ms(&self) -> u64 {
+        self.ports.clock.unix_ms()
+    }
+}

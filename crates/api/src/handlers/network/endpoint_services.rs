@@ -1,0 +1,126 @@
+//! Endpoint services.
+
+use std::collections::BTreeMap;
+
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::EndpointServiceName;
+use twinkeep_core::network::{Edit, EndpointService, ServiceEdit};
+use twinkeep_core::record::InstanceRecord;
+use twinkeep_proto::v1;
+
+use super::Networks;
+use crate::handlers::convert::durability;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::reference::InstanceRef;
+
+pub(super) fn shown(
+    name: &EndpointServiceName,
+    service: &EndpointService,
+    instances: &[InstanceRecord],
+) -> v1::EndpointService {
+    v1::EndpointService {
+        name: name.to_string(),
+        endpoints: service
+            .endpoints
+            .iter()
+            .map(|(zone, endpoint)| v1::ZoneEndpoint {
+                zone: zone.to_string(),
+                endpoint: endpoint.to_string(),
+            })
+            .collect(),
+        allowed_instances: service.allowed.iter().map(ToString::to_string).collect(),
+        auto_accept: service.auto_accept,
+        connected_instances: EndpointService::users(name, instances)
+            .map(|instance| instance.id.to_string())
+            .collect(),
+    }
+}
+
+fn instances<O: Operation>(
+    call: &Entered<O>,
+    name: &'static str,
+    texts: &[String],
+) -> Result<Vec<InstanceId>, CallError> {
+    call.on_cluster()?;
+    let named: Vec<InstanceRef> = field::list(name, texts, EndpointService::ALLOWED_MAX)?;
+    named.into_iter().map(|instance| Ok(call.on_instance(instance)?.resource().id)).collect()
+}
+
+impl Handle<op::CreateEndpointService> for Networks {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateEndpointService>,
+        request: &v1::CreateEndpointServiceRequest,
+    ) -> Result<v1::CreateEndpointServiceResponse, CallError> {
+        let mut endpoints = BTreeMap::new();
+        for one in request.endpoints.iter().take(2) {
+            endpoints
+                .insert(field::parse("zone", &one.zone)?, field::parse("endpoint", &one.endpoint)?);
+        }
+        if (request.endpoints.len(), endpoints.len()) != (2, 2) {
+            return Err(Invalid::Text {
+                field: "endpoints",
+                problem: "give two, in different zones".to_owned(),
+            }
+            .into());
+        }
+        let allowed =
+            instances(call, "allowed_instances", &request.allowed_instances)?.into_iter().collect();
+        let edit = ServiceEdit::Create(EndpointService {
+            endpoints,
+            allowed,
+            auto_accept: request.auto_accept,
+        });
+        let reached = self
+            .edit(call, request, Edit::Service(field::parse("name", &request.name)?, edit))
+            .await?;
+        Ok(v1::CreateEndpointServiceResponse {
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::UpdateEndpointService> for Networks {
+    async fn handle(
+        &self,
+        call: &Entered<op::UpdateEndpointService>,
+        request: &v1::UpdateEndpointServiceRequest,
+    ) -> Result<v1::UpdateEndpointServiceResponse, CallError> {
+        let edit = ServiceEdit::Update {
+            allow: instances(call, "allow_instances", &request.allow_instances)?,
+            disallow: instances(call, "disallow_instances", &request.disallow_instances)?,
+            auto_accept: request.auto_accept,
+        };
+        let reached = self
+            .edit(call, request, Edit::Service(field::parse("name", &request.name)?, edit))
+            .await?;
+        Ok(v1::UpdateEndpointServiceResponse {
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DeleteEndpointService> for Networks {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeleteEndpointService>,
+        request: &v1::DeleteEndpointServiceRequest,
+    ) -> Result<v1::DeleteEndpointServiceResponse, CallError> {
+        let reached = self
+            .edit(
+                call,
+                request,
+                Edit::Service(field::parse("name", &request.name)?, ServiceEdit::Delete),
+            )
+            .await?;
+        Ok(v1::DeleteEndpointServiceResponse {
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

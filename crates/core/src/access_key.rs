@@ -1,0 +1,118 @@
+//! AccessKeys: shared secrets with which callers sign requests. Needs cluster version 12.
+
+use crate::clock::UnixMs;
+use crate::command::Command;
+use crate::external::checked_text;
+use crate::id::InstanceId;
+use crate::name::CallerName;
+use crate::record::{Record, RecordKind, SealedRecord};
+use crate::state::{Fault, Read, Table};
+
+checked_text! {
+    /// Names an AccessKey, here or at a proxy.
+    AccessKeyId, access_key_id
+}
+
+const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+
+fn access_key_id(text: &str) -> Result<String, &'static str> {
+    if (20..=30).contains(&text.len()) && text.bytes().all(|byte| ALPHABET.contains(&byte)) {
+        return Ok(text.to_owned());
+    }
+    Err("an AccessKey id has 20 to 30 characters from A-Z and 2-7")
+}
+
+impl AccessKeyId {
+    /// Makes a new id with 110 random bits.
+    #[must_use]
+    pub fn from_random(bytes: [u8; 22]) -> Self {
+        Self(
+            "TK".chars()
+                .chain(bytes.map(|byte| char::from(ALPHABET[usize::from(byte % 32)])))
+                .collect(),
+        )
+    }
+}
+
+/// An AccessKey without its secret. Row of the cluster table: `access-key/`, id.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct AccessKey {
+    /// Its id.
+    #[n(0)]
+    pub id: AccessKeyId,
+    /// The caller whose roles it has.
+    #[n(1)]
+    pub caller: CallerName,
+    /// Who created it.
+    #[n(2)]
+    pub created_by: CallerName,
+    /// When it was created, by the replicated clock.
+    #[n(3)]
+    pub created_ms: UnixMs,
+    /// When it was revoked. The record stays for a while, so that a replayed command cannot bring the key back.
+    #[n(4)]
+    pub revoked_ms: Option<UnixMs>,
+}
+
+impl AccessKey {
+    /// Most records of a cluster, including revoked ones that are still kept.
+    pub const MAX: usize = 4096;
+    /// Most active AccessKeys of one caller.
+    pub const PER_CALLER_MAX: usize = 8;
+    /// How long a revoked one is kept at least.
+    pub const REVOKED_KEPT_MS: u64 = 7 * crate::lifecycle::DAY_MS;
+    const PREFIX: &[u8] = b"access-key/";
+
+    /// Reads all AccessKeys, ordered by id.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn stored(state: &(impl Read + ?Sized)) -> Result<Vec<Self>, Fault> {
+        Self::list(state, Self::PREFIX, &[], usize::MAX)
+    }
+
+    /// Returns where an AccessKey's sealed secret is.
+    #[must_use]
+    pub fn secret_id(id: &AccessKeyId) -> <SealedRecord as Record>::Id {
+        (RecordKind::CallerSecret, InstanceId::CLUSTER, Self::row(id))
+    }
+}
+
+impl Record for AccessKey {
+    const TABLE: Table = Table::Cluster;
+    type Id = AccessKeyId;
+
+    fn row(id: &AccessKeyId) -> Vec<u8> {
+        [Self::PREFIX, id.as_str().as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.id)
+    }
+}
+
+/// A change to AccessKeys. Numbers are stored and signed; they are not reused.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Change {
+    /// Gives a caller an AccessKey with this sealed secret.
+    #[n(1)]
+    Create(#[n(0)] AccessKeyId, #[n(1)] CallerName, #[n(2)] SealedRecord),
+    /// Revokes one and deletes its secret.
+    #[n(2)]
+    Revoke(#[n(0)] AccessKeyId),
+}
+
+impl Change {
+    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+        match self {
+            Self::Create(id, ..) => ("create an AccessKey", Some(id.to_string())),
+            Self::Revoke(id) => ("revoke an AccessKey", Some(id.to_string())),
+        }
+    }
+}
+
+impl From<Change> for Command {
+    fn from(change: Change) -> Self {
+        Self::AccessKey(Box::new(change))
+    }
+}

@@ -1,0 +1,128 @@
+//! External instances and their keys. Each command makes all its checks before it writes.
+
+use super::hsm::credential_row;
+use super::{Apply, Stop, check_revision, following, needs_version};
+use crate::command::CreateKey;
+use crate::external::{self, Change, Connectivity, Edit, ExternalKeyId, KeyLink, Proxy};
+use crate::id::{InstanceId, Revision};
+use crate::name::CallerName;
+use crate::network::{Network, members};
+use crate::outcome::{Applied, Refusal};
+use crate::record::{
+    BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus,
+    Origin, Record, SealedRecord,
+};
+use crate::state::Write;
+
+impl From<external::Refusal> for Stop {
+    fn from(refusal: external::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn external(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::EXTERNAL)?;
+        match change {
+            Change::Edit { instance, edit, expected } => {
+                self.edit_external(instance, edit, expected)
+            }
+            Change::AddKey(new, external) => self.link_key(*new, external, actor, cluster),
+        }
+    }
+
+    fn edit_external(
+        &mut self,
+        id: InstanceId,
+        edit: Edit,
+        expected: Revision,
+    ) -> Result<Applied, Stop> {
+        let mut instance = InstanceRecord::load(self.state, &id)?.ok_or(Refusal::NoInstance(id))?;
+        check_revision(instance.revision, expected)?;
+        if instance.is_released() {
+            return Err(crate::instance::Refusal::Released(id).into());
+        }
+        instance.revision = following(expected)?;
+        match (edit, instance.kind == InstanceKind::External) {
+            (Edit::Serve(_), true) => return Err(external::Refusal::CannotServe(id).into()),
+            (Edit::Serve(is_on), false) => {
+                instance.settings.connection_revision.get_or_insert(expected);
+                instance.settings.serves_xks = is_on;
+            }
+            (_, false) => return Err(external::Refusal::NotExternal(id).into()),
+            (Edit::Connect(proxy, credential), true) => {
+                self.connect_proxy(&mut instance, proxy, &credential)?
+            }
+            (Edit::Disconnect, true) if instance.settings.proxy.is_none() => {
+                return Err(external::Refusal::NotConnected(id).into());
+            }
+            (Edit::Disconnect, true) => {
+                self.state.delete(SealedRecord::TABLE, &credential_row(id));
+                (instance.status, instance.settings.connection_revision) =
+                    (InstanceStatus::Disconnected, None);
+            }
+        }
+        instance.store(self.state);
+        Ok(Applied::Instance(Box::new(instance)))
+    }
+
+    fn connect_proxy(
+        &mut self,
+        instance: &mut InstanceRecord,
+        proxy: Box<Proxy>,
+        credential: &SealedRecord,
+    ) -> Result<(), Stop> {
+        if credential.own_row() != credential_row(instance.id) {
+            return Err(Refusal::SealedElsewhere.into());
+        }
+        if let Connectivity::Service(name, _) = &proxy.connectivity
+            && Connectivity::through(
+                name,
+                instance,
+                &Network::current(self.state)?,
+                &members(self.state)?,
+            )? != proxy.connectivity
+        {
+            // The service was created again since the proxy was tested.
+            return Err(crate::network::Refusal::no_service(name).into());
+        }
+        credential.store(self.state);
+        instance.status = InstanceStatus::Connected;
+        (instance.settings.proxy, instance.settings.connection_revision) = (Some(proxy), None);
+        Ok(())
+    }
+
+    fn link_key(
+        &mut self,
+        new: CreateKey,
+        external: ExternalKeyId,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        if new.backend != BackendKind::Xks {
+            return Err(Refusal::Malformed.into());
+        }
+        let link = KeyLink { instance: new.instance, external, key: new.id };
+        if let Some(other) = KeyLink::load(self.state, &(link.instance, link.external.clone()))? {
+            return Err(external::Refusal::KeyInUse(other.external, other.key).into());
+        }
+        let mut applied = self.create_key(new, Some(Origin::KeyManager), actor, cluster)??;
+        if let Applied::Key(key) = &mut applied {
+            link.store(self.state);
+            key.lifecycle.external_key_id = Some(link.external);
+            self.save_key(key)?;
+        }
+        Ok(applied)
+    }
+}
+
+impl From<crate::network::Refusal> for Stop {
+    fn from(refusal: crate::network::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}

@@ -1,0 +1,112 @@
+//! Endpoint services: a key manager's proxy with one private endpoint in each zone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::edit::check_limit;
+use super::{Network, Refusal};
+use crate::external::{Connectivity, Endpoint};
+use crate::id::InstanceId;
+use crate::name::{EndpointServiceName, ZoneName};
+use crate::outcome;
+use crate::record::InstanceRecord;
+
+/// An endpoint service.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct EndpointService {
+    /// Its endpoint in each zone. They never change: an instance's credential was given for these.
+    #[n(0)]
+    pub endpoints: BTreeMap<ZoneName, Endpoint>,
+    /// The instances that may connect.
+    #[n(1)]
+    pub allowed: BTreeSet<InstanceId>,
+    /// Whether they can connect now.
+    #[n(2)]
+    pub auto_accept: bool,
+}
+
+impl EndpointService {
+    /// Most endpoint services of a cluster.
+    pub const MAX: usize = 256;
+    /// Most instances that one allows.
+    pub const ALLOWED_MAX: usize = 64;
+
+    /// Returns the instances that are connected through the service of this name.
+    pub fn users<'a>(
+        name: &'a EndpointServiceName,
+        instances: &'a [InstanceRecord],
+    ) -> impl Iterator<Item = &'a InstanceRecord> {
+        instances.iter().filter(move |instance| {
+            instance.connected_proxy().is_some_and(|proxy| matches!(&proxy.connectivity, Connectivity::Service(used, _) if used == name))
+        })
+    }
+}
+
+/// A change to one endpoint service.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum ServiceEdit {
+    /// Creates it.
+    #[n(1)]
+    Create(#[n(0)] EndpointService),
+    /// Changes who may connect.
+    #[n(2)]
+    Update {
+        /// Instances to add.
+        #[n(0)]
+        allow: Vec<InstanceId>,
+        /// Instances to remove.
+        #[n(1)]
+        disallow: Vec<InstanceId>,
+        /// The new setting, if it changes.
+        #[n(2)]
+        auto_accept: Option<bool>,
+    },
+    /// Deletes it.
+    #[n(3)]
+    Delete,
+}
+
+impl Network {
+    pub(super) fn edit_service(
+        &mut self,
+        name: EndpointServiceName,
+        edit: ServiceEdit,
+        instances: &[InstanceRecord],
+    ) -> Result<(), outcome::Refusal> {
+        let described = || format!("endpoint service {name}");
+        let edited = match (edit, self.endpoint_services.remove(&name)) {
+            (ServiceEdit::Create(new), None) => Some(new),
+            (ServiceEdit::Create(_), Some(_)) => return Err(Refusal::Exists(described()).into()),
+            (_, None) => return Err(Refusal::no_service(&name).into()),
+            (ServiceEdit::Delete, Some(_)) => None,
+            (ServiceEdit::Update { allow, disallow, auto_accept }, Some(mut service)) => {
+                service.allowed.extend(allow);
+                service.allowed.retain(|id| !disallow.contains(id));
+                service.auto_accept = auto_accept.unwrap_or(service.auto_accept);
+                Some(service)
+            }
+        };
+        let is_cut_off = |user: &&InstanceRecord| {
+            edited.as_ref().is_none_or(|service| !service.allowed.contains(&user.id))
+        };
+        if let Some(user) = EndpointService::users(&name, instances).find(is_cut_off) {
+            return Err(Refusal::InUse(
+                described(),
+                format!("instance {}; disconnect it first", user.name),
+            )
+            .into());
+        }
+        if let Some(service) = edited {
+            check_limit(
+                service.allowed.len(),
+                EndpointService::ALLOWED_MAX,
+                "instances that an endpoint service allows",
+            )?;
+            self.endpoint_services.insert(name, service);
+        }
+        check_limit(
+            self.endpoint_services.len(),
+            EndpointService::MAX,
+            "endpoint services in a cluster",
+        )
+    }
+}

@@ -1,0 +1,105 @@
+//! The proxy configuration file that vendors generate for AWS KMS, with optional fields for what that leaves out.
+
+use serde_json::Value;
+use zeroize::Zeroizing;
+
+use crate::messages::{parse, printable};
+
+/// The settings in such a file. The service checks their values.
+#[derive(Default)]
+pub struct ConfigFile {
+    /// `XksProxyUriEndpoint`.
+    pub endpoint: Option<String>,
+    /// `XksProxyUriPath`.
+    pub path: Option<String>,
+    /// `CertificateFingerprint`: one, or a list.
+    pub fingerprints: Vec<String>,
+    /// `XksProxyAuthenticationCredential.AccessKeyId`.
+    pub access_key_id: Option<String>,
+    /// `XksProxyAuthenticationCredential.RawSecretAccessKey`.
+    pub secret: Option<Zeroizing<String>>,
+}
+
+impl ConfigFile {
+    /// Largest file, in bytes.
+    pub const BYTES_MAX: usize = 16 << 10;
+
+    /// Parses a file. Field names may be in any case.
+    ///
+    /// # Errors
+    /// What is wrong, without any of the file's values.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.len() > Self::BYTES_MAX {
+            return Err(format!("the file is larger than {} bytes", Self::BYTES_MAX));
+        }
+        let mut file = Self::default();
+        file.take(parse(text.trim_start_matches('\u{feff}').as_bytes())?, "the file")?;
+        Ok(file)
+    }
+
+    fn take(&mut self, object: Value, whose: &str) -> Result<(), String> {
+        let Value::Object(fields) = object else {
+            return Err(format!("{whose} must be a JSON object"));
+        };
+        for (name, value) in fields {
+            let text = |value| match value {
+                Value::String(text) => Ok(text),
+                _ => Err(format!("{name} must be a string")),
+            };
+            match (name.to_ascii_lowercase().as_str(), value) {
+                ("xksproxyuriendpoint", value) => self.endpoint = Some(text(value)?),
+                ("xksproxyuripath", value) => self.path = Some(text(value)?),
+                ("certificatefingerprint", Value::Array(all)) => {
+                    self.fingerprints = all.into_iter().map(text).collect::<Result<_, _>>()?
+                }
+                ("certificatefingerprint", value) => self.fingerprints = vec![text(value)?],
+                ("xksproxyauthenticationcredential", value) => self.take(value, &name)?,
+                ("accesskeyid", value) => self.access_key_id = Some(text(value)?),
+                ("rawsecretaccesskey", value) => self.secret = Some(text(value)?.into()),
+                _ => {
+                    return Err(format!(
+                        "unknown field `{}`; the fields are XksProxyUriEndpoint, XksProxyUriPath, CertificateFingerprint, and \
+                         XksProxyAuthenticationCredential with AccessKeyId and RawSecretAccessKey",
+                        printable(&name, 36)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    const FILE: &str = "\u{feff}{\r\n \"XksProxyUriPath\": \"/a/kms/xks/v1\", \"certificateFingerprint\": [\"ab\", \"cd\"],\r\n \
+                        \"XksProxyAuthenticationCredential\": {\"AccessKeyId\": \"ID\", \"RawSecretAccessKey\": \"canary-canary-canary-canary-canary-canary-canary\"}}\r\n";
+
+    #[test]
+    fn file_is_read_as_people_save_it() {
+        let file = ConfigFile::parse(FILE).unwrap();
+        assert_eq!(
+            (file.path.unwrap(), file.fingerprints.join(","), file.access_key_id.unwrap()),
+            ("/a/kms/xks/v1".into(), "ab,cd".into(), "ID".into())
+        );
+        assert!(file.secret.unwrap().starts_with("canary") && file.endpoint.is_none());
+        assert!(
+            ConfigFile::parse(r#"{"Path": ""}"#).err().unwrap().contains("unknown field `Path`")
+        );
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(55), ..ProptestConfig::default() })]
+
+        #[test]
+        fn damaged_file_never_shows_its_secret(at in 3..FILE.len(), text in "[\"{}\\[\\]:,0]{0,2}") {
+            let mut file = FILE.to_owned();
+            file.replace_range(at..=at, &text);
+            prop_assert!(!ConfigFile::parse(&file).err().unwrap_or_default().contains("canary"));
+        }
+    }
+}
