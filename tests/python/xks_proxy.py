@@ -113,6 +113,11 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
+    def setup(self):
+        if (FOLDER / "fault").read_text() == "slow-handshake":
+            time.sleep(1.2)
+        super().setup()
+
     def log_message(self, *_):
         pass
 

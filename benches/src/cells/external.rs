@@ -21,6 +21,7 @@ use twinkeep_xks::messages::{self, EncryptRequest, EncryptResponse, bytes_of};
 
 use super::requests;
 use crate::bench::Bench;
+use crate::system::cores;
 
 const DELAY: Duration = Duration::from_millis(5);
 const IN_FLIGHT: usize = 8;
@@ -61,7 +62,9 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     )?;
     cluster.until_caught_up().await?;
 
-    let client = cluster.client_at("app", cluster.node("a1")?)?;
+    let node = cluster.node("a1")?;
+    cores::pin(cluster.pid(node).context("the node is not running")?, &[cores::SERVER])?;
+    let client = cluster.client_at("app", node)?;
     let http =
         twinkeep_outbound::Client::new(None, twinkeep_outbound::trusting(&identity.cert.pem())?);
     let body = json!({"requestMetadata": {"kmsOperation": "Encrypt", "kmsRequestId": "1"}, "plaintext": "A".repeat(44), "encryptionAlgorithm": "AES_GCM"});

@@ -20,7 +20,7 @@ pub mod ports;
 mod state;
 
 pub use grpc::{arrival, health, reflection, routes};
-pub use handlers::{EncodedRpc, Operations, Rpc};
+pub use handlers::{EncodedRpc, Operations, Rpc, XksStatus};
 pub use pipeline::trace::{StreamSpans, trace_streams};
 pub use pipeline::{FrontEnd, Peer, Principal, RequestContext, Signed};
 pub use ports::error::{CallError, Invalid, OverLimit, Unauthenticated};

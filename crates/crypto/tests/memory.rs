@@ -31,7 +31,11 @@ const PATTERN_LEN: usize = 20;
 /// Where in the material a stretch of the secret number lies, whatever its exact offset.
 fn secret_part(spec: KeySpec) -> Range<usize> {
     let at = match spec {
-        KeySpec::Aes256 | KeySpec::Hmac256 | KeySpec::Hmac384 | KeySpec::Hmac512 => 6,
+        KeySpec::Aes256
+        | KeySpec::Aes256Gcm
+        | KeySpec::Hmac256
+        | KeySpec::Hmac384
+        | KeySpec::Hmac512 => 6,
         // The scalar of a curve, behind 36 bytes of PKCS#8 (one or two less for longer ones).
         KeySpec::EcP256 | KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1 => 40,
         KeySpec::Ed25519 => 20,

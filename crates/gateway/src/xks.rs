@@ -13,7 +13,9 @@ use http_body_util::{BodyExt as _, Limited};
 use ring::digest;
 use serde::Serialize;
 use tokio::time::timeout;
-use twinkeep_api::{Failure, FrontEnd, Operations, Peer, Principal, RequestContext, Rpc};
+use twinkeep_api::{
+    Failure, FrontEnd, Operations, Peer, Principal, RequestContext, Rpc, XksStatus,
+};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_crypto::gcm::{IV_LEN, TAG_LEN};
@@ -131,7 +133,7 @@ enum Action {
 
 struct Target<'a> {
     peer: Peer,
-    is_usable: bool,
+    status: XksStatus,
     action: Action,
     key: &'a str,
 }
@@ -158,7 +160,7 @@ impl<'a> Target<'a> {
                 principal: Principal::Anonymous,
                 instance: Some(instance),
             };
-            Some(Self { peer, is_usable: operations.serves_xks(instance)?, action, key })
+            Some(Self { peer, status: operations.xks_status(instance)?, action, key })
         };
         read().ok_or_else(|| {
             error(
@@ -216,8 +218,15 @@ impl<'a> Target<'a> {
             })
         };
         Ok(match self.action {
+            // A client would take `UNAVAILABLE` for an outage that passes.
+            Action::Health if self.status == XksStatus::Disabled => {
+                return Err(error(
+                    ErrorName::InvalidState,
+                    "the instance is not enabled, or is disconnected, expired or being released",
+                ));
+            }
             Action::Health => parse::<messages::PlainRequest>(body)
-                .map(|_| respond(StatusCode::OK, &health(self.is_usable)))?,
+                .map(|_| respond(StatusCode::OK, &health(self.status == XksStatus::Active)))?,
             Action::Metadata => {
                 respond(StatusCode::OK, &rpcs.metadata(parse(body)?, key()?).await?)
             }

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     const DOCS: &str = include_str!("../../../docs/observability.md");
-    const CRATES: [&str; 7] = ["api", "audit", "dns", "pkcs11", "raft", "server", "storage"];
+    const CRATES: [&str; 8] = ["api", "audit", "dns", "pkcs11", "raft", "server", "storage", "xks"];
     /// What a name may end with: what it counts, or what one of it is.
     const UNITS: [&str; 26] = [
         "ratio",

@@ -1,8 +1,10 @@
 //! One endpoint of a proxy, with its circuit breaker. An open breaker passes no calls; a health check closes it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use twinkeep_core::external;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::ZoneName;
@@ -11,10 +13,13 @@ use twinkeep_crypto::breaker::{Backoff, Breaker};
 
 /// Pause between health checks of a working endpoint. They also keep a connection open.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// Most concurrent requests, and so connections, of one node to one endpoint of an instance.
+pub(crate) const REQUESTS_MAX: usize = 128;
 
 pub(crate) struct Endpoint {
     pub(crate) zone: Option<ZoneName>,
     pub(crate) address: external::Endpoint,
+    pub(crate) requests: Arc<Semaphore>,
     instance: InstanceId,
     state: Mutex<State>,
 }
@@ -42,7 +47,13 @@ impl Endpoint {
             closed_at: now,
             check_at: now,
         };
-        Self { zone, address, instance, state: Mutex::new(state) }
+        Self {
+            zone,
+            address,
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            instance,
+            state: Mutex::new(state),
+        }
     }
 
     /// Returns why no call may use it.

@@ -9,8 +9,8 @@ use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
-use tokio::time::timeout_at;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{timeout, timeout_at};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::external::Proxy;
 use twinkeep_core::id::InstanceId;
@@ -19,7 +19,7 @@ use twinkeep_crypto::{Call, Error, External, ExternalKind, Failure};
 use twinkeep_outbound::{Client, Guard, Limits};
 use zeroize::Zeroizing;
 
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, REQUESTS_MAX};
 use crate::failure::{self, failure, invalid};
 use crate::messages::{self, Health, PlainRequest, RequestMetadata, UNAVAILABLE, printable};
 use crate::tls::{self, InvalidSetting};
@@ -27,8 +27,6 @@ use crate::{Credential, metrics, sigv4};
 
 /// Largest response body.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
-/// Most concurrent requests, and so connections, of one node to one instance's proxy.
-const REQUESTS_MAX: usize = 128;
 
 /// What all connections of a node share.
 #[derive(Clone)]
@@ -50,7 +48,6 @@ pub struct Store {
     clock: Arc<dyn Clock>,
     /// This zone's first.
     endpoints: Vec<Endpoint>,
-    requests: Semaphore,
 }
 
 /// The result of one endpoint's health check.
@@ -92,7 +89,6 @@ impl Store {
             client,
             clock: Arc::clone(&node.clock),
             endpoints,
-            requests: Semaphore::new(REQUESTS_MAX),
         })
     }
 
@@ -115,16 +111,14 @@ impl Store {
         {
             let this = Arc::clone(self);
             tokio::spawn(async move {
-                this.check(&this.endpoints[index], "KmsHealthCheck", this.timeout()).await
+                this.check(&this.endpoints[index], "KmsHealthCheck", this.patience()).await
             });
         }
     }
 
     /// Checks all endpoints now. `operation` is what the proxy's log shows.
     pub async fn check_all(&self, operation: &str, call: Call) -> Vec<EndpointReport> {
-        // A first connection may take longer than a request.
-        let time =
-            self.timeout().max(Duration::from_secs(2)).min(call.remaining().unwrap_or_default());
+        let time = self.patience().min(call.remaining().unwrap_or_default());
         let mut reports =
             join_all(self.endpoints.iter().map(|endpoint| self.check(endpoint, operation, time)))
                 .await;
@@ -155,7 +149,7 @@ impl Store {
             ))
         };
         let result = self
-            .send(endpoint, "health", body, time, accept)
+            .send(endpoint, "health", body, (time, None), accept)
             .await
             .and_then(|(result, _)| result)
             .map_err(|error| match error {
@@ -184,6 +178,11 @@ impl Store {
         Duration::from_millis(self.proxy.timeout_ms.into())
     }
 
+    /// Returns the time for a request that may have to connect first.
+    fn patience(&self) -> Duration {
+        self.timeout().max(Duration::from_secs(2))
+    }
+
     /// Sends a request to the first endpoint that works, and returns what `accept` makes of the response.
     pub(crate) async fn call<R: DeserializeOwned, T>(
         &self,
@@ -192,27 +191,27 @@ impl Store {
         request: &impl Serialize,
         accept: impl Fn(R) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let waiting = timeout_at(
-            call.deadline().min(Instant::now() + self.timeout()).into(),
-            self.requests.acquire(),
-        );
-        let Ok(Ok(_permit)) = waiting.await else {
-            return Err(failure(
-                ExternalKind::Throttled,
-                format_args!(
-                    "this node already has {REQUESTS_MAX} requests open at the instance's proxy"
-                ),
-            ));
-        };
         let (body, mut failures) = (encode(request), Vec::new());
         for endpoint in &self.endpoints {
             if let Some(problem) = endpoint.problem() {
                 failures.push(problem);
                 continue;
             }
+            let waiting = timeout_at(
+                call.deadline().min(Instant::now() + self.timeout()).into(),
+                Arc::clone(&endpoint.requests).acquire_owned(),
+            );
+            let Ok(Ok(permit)) = waiting.await else {
+                let message = format!(
+                    "this node already has {REQUESTS_MAX} requests open at proxy {}; retry later",
+                    endpoint.address
+                );
+                failures.push(External { kind: ExternalKind::Throttled, message });
+                continue;
+            };
             let time = call.remaining()?.min(self.timeout());
             let (result, has_responded) =
-                self.send(endpoint, path, body.clone(), time, &accept).await?;
+                self.send(endpoint, path, body.clone(), (time, Some(permit)), &accept).await?;
             let failure = result.as_ref().err().and_then(failure::of_endpoint);
             if time < self.timeout()
                 && failure.is_some_and(|failure| failure.kind == ExternalKind::Timeout)
@@ -244,7 +243,7 @@ impl Store {
         endpoint: &Endpoint,
         path: &str,
         body: Bytes,
-        time: Duration,
+        (time, permit): (Duration, Option<OwnedSemaphorePermit>),
         accept: impl Fn(R) -> Result<T, Error>,
     ) -> Result<(Result<T, Error>, bool), Error> {
         let (address, began) = (&endpoint.address, Instant::now());
@@ -255,8 +254,16 @@ impl Store {
         let mut request = request.body(body).map_err(|_| unsigned)?;
         sigv4::sign(&mut request, &self.proxy.access_key_id, &self.secret, self.clock.unix_ms())
             .ok_or(unsigned)?;
-        let response =
-            self.client.send(request, Limits { time, response_bytes: RESPONSE_BYTES_MAX }).await;
+        // The request outlives its caller's wait, so that a slow handshake still leaves a connection in the pool.
+        let (client, limits) = (
+            self.client.clone(),
+            Limits { time: self.patience(), response_bytes: RESPONSE_BYTES_MAX },
+        );
+        let exchange = tokio::spawn(async move { (client.send(request, limits).await, permit).0 });
+        let response = match timeout(time, exchange).await {
+            Ok(joined) => joined.map_err(|_| Failure::WorkerLost)?,
+            Err(_) => Err(twinkeep_outbound::Error::Timeout(time)),
+        };
         let has_responded = response.is_ok();
         let result = match response {
             Err(error) => Err(failure::of_transport(address, &error)),

@@ -318,10 +318,21 @@ impl Handle<op::SetXksProxy> for ExternalInstances {
     }
 }
 
+/// Whether an instance's keys can be used through this node's XKS proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum XksStatus {
+    /// They can.
+    Active,
+    /// This node does not reach the instance's HSM.
+    Unavailable,
+    /// The instance is not enabled, disconnected, expired or being released.
+    Disabled,
+}
+
 impl Operations {
-    /// Returns `None` unless the XKS proxy is enabled for an instance, and otherwise whether the instance's keys can be used here.
+    /// Returns `None` unless the XKS proxy is enabled for the instance.
     #[must_use]
-    pub fn serves_xks(&self, id: InstanceId) -> Option<bool> {
+    pub fn xks_status(&self, id: InstanceId) -> Option<XksStatus> {
         let instance = self
             .caches
             .records
@@ -330,13 +341,17 @@ impl Operations {
             .filter(|instance| instance.settings.serves_xks)?;
         let is_expired =
             instance.settings.terms.stops_ms().is_some_and(|at_ms| at_ms <= self.unix_ms());
-        let has_backend = instance.kind == InstanceKind::Software
-            || self.ports.backends.hardware.serving().contains(&id);
         Some(
-            instance.check_active().is_ok()
-                && check_connected(&instance).is_ok()
-                && !is_expired
-                && has_backend,
+            if is_expired || instance.check_active().is_err() || check_connected(&instance).is_err()
+            {
+                XksStatus::Disabled
+            } else if instance.kind == InstanceKind::Software
+                || self.ports.backends.hardware.serving().contains(&id)
+            {
+                XksStatus::Active
+            } else {
+                XksStatus::Unavailable
+            },
         )
     }
 }

@@ -18,3 +18,4 @@ mod scheduler;
 
 pub(crate) use self::operations::StreamRpc;
 pub use self::operations::{EncodedRpc, Operations, Rpc};
+pub use external::XksStatus;

@@ -113,7 +113,9 @@ impl Proxies {
                 self.open.write().clear();
             }
             let all = InstanceRecord::all(&*self.control.view()).unwrap_or_default();
-            let connected = all.iter().filter(|instance| instance.connected_proxy().is_some());
+            let connected = all.iter().filter(|instance| {
+                instance.connected_proxy().is_some() && instance.check_kept().is_ok()
+            });
             let stores: HashMap<_, _> =
                 connected.map(|instance| (instance.id, self.of(instance))).collect();
             self.open.write().retain(|id, _| {

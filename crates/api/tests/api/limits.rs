@@ -41,7 +41,7 @@ async fn every_payload_has_its_limit() {
     let refused = [
         crypto.encrypt(v1::EncryptRequest { aad: long(8192), ..Default::default() }).await.err(),
         crypto
-            .decrypt(v1::DecryptRequest { ciphertext: long(65_637), ..Default::default() })
+            .decrypt(v1::DecryptRequest { ciphertext: long(65_723), ..Default::default() })
             .await
             .err(),
         crypto.sign(v1::SignRequest { message: long(65_537), ..Default::default() }).await.err(),
@@ -72,7 +72,7 @@ async fn every_payload_has_its_limit() {
     ];
     let fields = [
         "aad of 8197 is over the limit of 8192",
-        "ciphertext of 65637 is over the limit of 65636",
+        "ciphertext of 65723 is over the limit of 65722",
         "message of 65537 is over the limit of 65536",
         "signature of 1025 is over the limit of 1024",
         "message of 65537 is over the limit of 65536",

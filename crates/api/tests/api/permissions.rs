@@ -74,8 +74,12 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
 
 #[tokio::test]
 async fn every_call_leaves_one_record_with_who_asked_and_what_was_decided() {
-    let node = TestNode::start().await;
+    let mut node = TestNode::start().await;
     for method in method::ALL {
+        // Beyond 100 refusals without a credential, a node only counts them.
+        if method.index % 64 == 63 {
+            node = TestNode::start().await;
+        }
         let before = node.recorded().len();
         let answered = call(node.channel_as("admin"), method).await;
         let refused = call(node.channel_as("stranger"), method).await;

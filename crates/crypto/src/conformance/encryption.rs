@@ -12,7 +12,14 @@ fn tenant(name: &'static [u8]) -> Context<'static> {
 }
 
 fn own_context(key: &TestKey) -> Context<'static> {
-    if key.template().spec.is_asymmetric() { Context::NONE } else { tenant(b"acme") }
+    if key.template().spec.is_asymmetric() { Context::NONE } else { naming(key, b"acme") }
+}
+
+fn naming(key: &TestKey, name: &'static [u8]) -> Context<'static> {
+    match key.template().spec {
+        KeySpec::Aes256Gcm => Context::from_raw(name).expect("a small context"),
+        _ => tenant(name),
+    }
 }
 
 async fn sealed(
@@ -68,7 +75,13 @@ pub async fn ciphertext_that_does_not_fit_gives_one_error(subject: &Subject) {
                 ("far too short", key, algorithm, vec![0xcb], context.clone()),
             ];
             if !key.template().spec.is_asymmetric() {
-                attempts.push(("another context", key, algorithm, blob.clone(), tenant(b"evil")));
+                attempts.push((
+                    "another context",
+                    key,
+                    algorithm,
+                    blob.clone(),
+                    naming(key, b"evil"),
+                ));
                 attempts.push(("no context", key, algorithm, blob.clone(), Context::NONE));
             }
             for wrong in key.algorithms().iter().copied().filter(|wrong| *wrong != algorithm) {

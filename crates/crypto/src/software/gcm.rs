@@ -1,6 +1,6 @@
-//! AES-256-GCM under the key itself, with a random IV.
+//! AES-256-GCM under the key itself, with a random IV. On AWS-LC, which wipes its key schedule; that contains the key.
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use twinkeep_envelope::{Context, OpenKey};
 use zeroize::Zeroizing;
 

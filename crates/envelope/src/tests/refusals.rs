@@ -78,7 +78,7 @@ fn what_is_not_a_ciphertext_is_told_apart_before_any_key() {
     assert_eq!(Header::parse(&[]), Err(Malformed::TooShort));
     assert_eq!(Header::parse(&blob[..99]), Err(Malformed::TooShort));
     assert_eq!(with(1, 2), Err(Malformed::Version(2)));
-    assert_eq!(with(2, 0x20), Err(Malformed::Suite(0x20)));
+    assert_eq!(with(2, 0x30), Err(Malformed::Suite(0x30)));
     assert_eq!(with(3, 1), Err(Malformed::Fourth));
 }
 

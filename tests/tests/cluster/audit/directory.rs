@@ -33,7 +33,12 @@ async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> a
     )?;
     ensure!(!cluster.path("elsewhere").exists());
     ensure!(documented(&cluster, "## Try it")?.ends_with("intact\n"));
-    ensure!(documented(&cluster, "## Query a bucket")?.split_whitespace().eq(["1", "app"]));
+    // The one call may have been hedged.
+    let counted = documented(&cluster, "## Query a bucket")?;
+    ensure!(
+        matches!(counted.split_whitespace().collect::<Vec<_>>()[..], ["1" | "2" | "3", "app"]),
+        "{counted}"
+    );
 
     cluster.succeeds(&format!(
         "{ADMIN} instance audit enable other --bucket file://$PWD/buckets/other

@@ -80,7 +80,7 @@ async fn node_writes_ten_times_its_cap_and_stays_within_it() -> anyhow::Result<(
             .err
             .contains("no longer have all records")
     );
-    let delivered = cluster.succeeds("twinkeep audit flush >&2; find buckets -name '*.gz' | xargs zcat | grep -c '\"operation\":\"Encrypt\"'")?;
+    let delivered = cluster.succeeds("twinkeep audit flush >&2; find buckets -name '*.gz' | xargs zcat | grep -c '\"operation\":\"EncryptBatch\"'")?;
     ensure!(delivered.trim() == calls.to_string(), "{delivered} of {calls}");
     cluster.succeeds("twinkeep dev down; rm $(ls a1/data/audit/segment-* | head -1)")?;
     ensure!(cluster.shell(verify)?.out.contains("are missing"));

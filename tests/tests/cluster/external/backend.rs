@@ -374,8 +374,20 @@ async fn every_fault_of_a_proxy_has_its_reason_and_spares_other_instances() -> a
     })?;
     round_trip(&app, &cluster.first_key()?).await?;
     let _proxy = Proxy::start(&cluster, 9001, &[])?;
-    eventually(|| {
-        ensure!(reason(&cluster, "Decrypt", &decrypt)?.contains("plaintext"));
-        Ok(())
-    })
+    let recovers = || {
+        eventually(|| {
+            ensure!(reason(&cluster, "Decrypt", &decrypt)?.contains("plaintext"));
+            Ok(())
+        })
+    };
+    recovers()?;
+
+    // Connecting takes longer than a request may.
+    std::fs::write(cluster.path("proxy/fault"), "slow-handshake")?;
+    let shown = cluster.succeeds(&format!("{ADMIN} instance external connect ext --proxy-timeout-ms 1000 --proxy-ca proxy/ca.pem --secret-file secret"))?;
+    ensure!(
+        shown.contains("raise --proxy-timeout-ms") && shown.contains("\nfingerprint"),
+        "{shown}"
+    );
+    recovers()
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use twinkeep_tests::{Cluster, in_private_network};
+use twinkeep_tests::{Cluster, eventually, in_private_network};
 
 use super::ADMIN;
 
@@ -20,11 +20,16 @@ impl Curl<'_> {
         body["requestMetadata"] = json!({"kmsOperation": "Test", "kmsRequestId": "id\n1", "awsPrincipalArn": "arn:aws:iam::1:user/ann"});
         std::fs::write(self.cluster.path("body.json"), body.to_string())?;
         let Self { url, user, .. } = self;
-        let response = self.cluster.succeeds(&format!(
+        let curl = format!(
             "curl -sS --noproxy '*' --cacert callers/endpoint-root.pem --aws-sigv4 aws:amz:eu-west-1:kms-xks-proxy --user '{user}' \
              -H Content-Type:application/json --data-binary \"$(cat body.json)\" {options} {url}/{path}"
-        ))?;
-        Ok(serde_json::from_str(&response)?)
+        );
+        // Another node's HSM may take a moment to show a new key.
+        eventually(|| {
+            let response: Value = serde_json::from_str(&self.cluster.succeeds(&curl)?)?;
+            ensure!(response["errorName"] != "DependencyTimeoutException", "{response}");
+            Ok(response)
+        })
     }
 
     fn refuses(&self, path: &str, body: &Value, name: &str) -> anyhow::Result<()> {
@@ -153,6 +158,8 @@ async fn curl_uses_software_and_hardware_keys_until_its_access_key_is_revoked() 
             .succeeds("twinkeep audit search --outcome UNAUTHENTICATED --operation Encrypt")?
             .contains(&keys[1])
     );
+    cluster.succeeds(&format!("{ADMIN} instance release soft --yes"))?;
+    curl.refuses("health", &none, "InvalidStateException")?;
     ensure!(
         cluster.succeeds(&format!("{ADMIN} access revoke-access-key {id}"))?.contains("everywhere")
     );

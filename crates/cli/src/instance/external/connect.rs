@@ -32,6 +32,9 @@ pub(crate) struct Connect {
     /// SHA-256 fingerprint of the proxy's certificate or of its CA, with or without colons. Repeat it for up to four.
     #[arg(long = "fingerprint", value_name = "SHA256")]
     fingerprints: Vec<String>,
+    /// Remove the fingerprints, and trust every certificate of --proxy-ca.
+    #[arg(long, conflicts_with = "fingerprints")]
+    no_fingerprints: bool,
     /// The proxy's CA certificates in PEM, if it does not send them. Without fingerprints, all of them are trusted.
     #[arg(long, value_name = "FILE")]
     proxy_ca: Option<PathBuf>,
@@ -85,18 +88,17 @@ impl Connect {
             };
         let (ca, certificate, key) =
             (read(self.proxy_ca)?, read(self.client_certificate)?, read(self.client_key)?);
-        // New trust replaces the old, whose fingerprints would contradict a new CA.
         let fingerprints =
             [self.fingerprints, file.fingerprints].into_iter().find(|given| !given.is_empty());
         let proxy = v1::ExternalProxy {
             endpoint,
             endpoint_service,
             path: self.path.or(file.path).unwrap_or(old.path),
-            fingerprints: fingerprints.unwrap_or(if ca.is_some() {
+            fingerprints: if self.no_fingerprints {
                 Vec::new()
             } else {
-                old.fingerprints
-            }),
+                fingerprints.unwrap_or(old.fingerprints)
+            },
             ca_certificate_pem: ca.map_or(old.ca_certificate_pem, |pem| pem.to_string()),
             access_key_id: self.access_key_id.or(file.access_key_id).unwrap_or(old.access_key_id),
             client_certificate_pem: match certificate {

@@ -125,6 +125,14 @@ impl Show for Status {
                     ),
                 )?,
             }
+            if problem.is_none()
+                && self
+                    .proxy
+                    .as_ref()
+                    .is_some_and(|proxy| *latency_us > u64::from(proxy.timeout_ms) * 1000)
+            {
+                line("", "that is over the timeout; if it stays so, raise --proxy-timeout-ms")?;
+            }
         }
         self.effect.iter().try_for_each(|effect| effect.table(out))?;
         durable(out, self.durability)
