@@ -115,7 +115,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def setup(self):
         if (FOLDER / "fault").read_text() == "slow-handshake":
-            time.sleep(1.2)
+            time.sleep(0.6)
         super().setup()
 
     def log_message(self, *_):

@@ -92,6 +92,11 @@ async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> a
     ensure!(times.lines().is_sorted() && times.lines().count() > 20);
 
     cluster.succeeds(&format!("{ADMIN} instance audit disable other"))?;
+    // It is listed until every node has delivered its last manifest.
+    eventually(|| {
+        ensure!(!cluster.succeeds("twinkeep audit destinations")?.contains(&other));
+        Ok(())
+    })?;
     let disabling = search(
         &cluster,
         "--bucket file://$PWD/buckets/other --operation DisableAuditDelivery --outcome OK",
@@ -104,10 +109,6 @@ async fn manual_answers_who_decrypted_and_auditors_see_their_own_instance() -> a
             )?
             .contains("disabled by admin")
     );
-    eventually(|| {
-        ensure!(!cluster.succeeds("twinkeep audit destinations")?.contains(&other));
-        Ok(())
-    })?;
 
     let dead = cluster.node("b2")?;
     cluster.kill([dead])?;

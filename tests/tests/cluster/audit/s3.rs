@@ -151,6 +151,11 @@ async fn every_record_is_delivered_once_through_crashes_and_outages() -> anyhow:
     eventually(|| cluster.succeeds("twinkeep audit flush"))?;
     cluster.succeeds(&format!("twinkeep audit public-key >audit.pem; {ADMIN} instance audit disable main; {ADMIN} instance audit disable other"))?;
     cluster.succeeds(&format!("{ADMIN} audit disable"))?;
+    // They are listed until every node has delivered its last manifest.
+    eventually(|| {
+        ensure!(!cluster.succeeds("twinkeep audit destinations")?.contains("s3://"));
+        Ok(())
+    })?;
     for (bucket, instance) in [("main", Some(&main)), ("other", Some(&other)), ("whole", None)] {
         let at = format!("--bucket {} {CREDENTIAL}", url(bucket));
         let filter = instance.map(|id| format!("--instance {id}")).unwrap_or_default();
