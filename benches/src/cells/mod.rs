@@ -13,6 +13,7 @@ mod library;
 mod overload;
 mod peers;
 pub(crate) mod requests;
+mod secrets;
 mod sign;
 mod stream;
 mod unary;
@@ -58,6 +59,7 @@ cells! {
     "instances" "enabling, quotas, 1,000 instances and DNS failover, on a second cluster" instances::run;
     "audit" "Encrypt with and without delivery, bytes of a stored record, search" audit::run;
     "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster" external::run;
+    "secrets" "reading one of 100,000 secrets, and the cost of policies and JWTs, on a second cluster" secrets::run;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
 }

@@ -164,6 +164,7 @@ impl Site {
     /// Returns a node as the caller with every role calls it.
     pub(crate) fn server(&self, member: &Member) -> anyhow::Result<Server> {
         Ok(Server {
+            authorization: None,
             name: "twinkeepd",
             process: member.process,
             address: member.node.client_address,

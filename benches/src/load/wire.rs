@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, Method, Request};
+use http::{HeaderMap, HeaderValue, Method, Request};
 use prost::Message;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -48,6 +48,7 @@ impl From<h2::Error> for CallError {
 pub(crate) struct Connection {
     requests: SendRequest<Bytes>,
     authority: Arc<str>,
+    authorization: Option<HeaderValue>,
 }
 
 /// A call ready to be sent any number of times.
@@ -89,20 +90,27 @@ impl Connection {
                 handshake(stream.with_context(|| format!("no TLS with {address}"))?).await?
             }
         };
-        Ok(Self { requests, authority })
+        Ok(Self { requests, authority, authorization: None })
+    }
+
+    /// Sends this `authorization` header with each call.
+    pub(crate) fn authorized(self, authorization: Option<HeaderValue>) -> Self {
+        Self { authorization, ..self }
     }
 
     /// Prepares calls of a method, which is written `/package.Service/Method`, or `/v1/Method` for the JSON API.
     pub(crate) fn prepare(&self, method: &str) -> anyhow::Result<Prepared> {
         let content_type =
             if method.starts_with("/v1/") { "application/json" } else { "application/grpc" };
-        let head = Request::builder()
+        let mut head = Request::builder()
             .method(Method::POST)
             .uri(format!("http://{}{method}", self.authority))
             .header(http::header::CONTENT_TYPE, content_type)
             .header(http::header::TE, "trailers")
             .body(())
             .with_context(|| format!("{method} is no method"))?;
+        head.headers_mut()
+            .extend(self.authorization.clone().map(|value| (http::header::AUTHORIZATION, value)));
         Ok(Prepared { connection: self.clone(), head })
     }
 }

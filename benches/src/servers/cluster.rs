@@ -68,6 +68,7 @@ impl Nodes {
     /// Returns a node as a server that `caller` calls.
     pub(crate) fn server(&self, node: &Node, caller: &str) -> anyhow::Result<Server> {
         Ok(Server {
+            authorization: None,
             name: "twinkeepd",
             process: self.process(node)?,
             address: node.client_address,

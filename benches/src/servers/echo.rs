@@ -62,7 +62,8 @@ impl Echo {
         BufReader::new(output).read_line(&mut line)?;
         let address = line.trim().parse().context("the echo server did not start")?;
         let tls = Some(certificates::caller(folder, "caller")?);
-        let server = Server { name, process: pid(process.id())?, address, tls };
+        let server =
+            Server { name, process: pid(process.id())?, address, tls, authorization: None };
         Ok(Self { server, process, _input })
     }
 

@@ -83,7 +83,13 @@ impl Etcd {
                         && status.header.is_some_and(|header| header.member_id == status.leader)
                 }) {
                     let process = pid(member.id())?;
-                    return Ok(Server { name: "etcd", process, address, tls: None });
+                    return Ok(Server {
+                        name: "etcd",
+                        process,
+                        address,
+                        tls: None,
+                        authorization: None,
+                    });
                 }
             }
             if started.elapsed() > START_MAX {

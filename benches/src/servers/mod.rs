@@ -30,13 +30,21 @@ pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     /// How to speak TLS with it; without TLS otherwise.
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// The `authorization` header of the load's calls.
+    pub(crate) authorization: Option<http::HeaderValue>,
 }
 
 impl Server {
     /// Opens connections to it.
     pub(crate) async fn connect(&self, count: usize) -> anyhow::Result<Vec<Connection>> {
         let connections = (0..count).map(|_| Connection::open(self.address, self.tls.as_ref()));
-        try_join_all(connections).await.with_context(|| format!("{} cannot be reached", self.name))
+        let connections = try_join_all(connections)
+            .await
+            .with_context(|| format!("{} cannot be reached", self.name))?;
+        Ok(connections
+            .into_iter()
+            .map(|connection| connection.authorized(self.authorization.clone()))
+            .collect())
     }
 }
 

@@ -91,10 +91,12 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "`twinkeep instance describe` shows the associated VPCs, and `twinkeep network vpc list` their CIDRs"
         }
         (Some(Error::Denied(_)), _) => {
-            "an admin can list roles with `twinkeep access list` and grant them with `twinkeep \
-             access grant`; in a development cluster add `--as admin` to both commands"
+            "an admin can check access with `twinkeep access list` or `access explain`, and give it with `twinkeep \
+             access grant` or `access put-policy`; in a development cluster add `--as admin`"
         }
-        (Some(Error::Unauthenticated(_)), _) => NEW_CERTIFICATE,
+        (Some(Error::Unauthenticated(_)), _) => {
+            "`twinkeep context show` shows the credential in use; an admin can replace it with `twinkeep access issue-certificate` or `access create-token`, or check a JWT with `access list-jwt-issuers`"
+        }
         (Some(Error::CertificateRefused { .. }), _) => {
             "`twinkeep context show` shows which certificate, private key and root are used"
         }
@@ -126,8 +128,10 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
             "`twinkeep key unprotect KEY` or `twinkeep instance unprotect INSTANCE` turns it off"
         }
+        // The message names its own command.
+        (Some(Error::NotFound(message)), _) if message.contains("see `twinkeep ") => return None,
         (Some(Error::NotFound(_)), _) => {
-            "list resources with `twinkeep key list`, `twinkeep instance list`, `twinkeep network vswitch list`, \
+            "list resources with `twinkeep key list`, `twinkeep secret list`, `twinkeep instance list`, `twinkeep network vswitch list`, \
              `twinkeep cluster members` or `twinkeep zone list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {

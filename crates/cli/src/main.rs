@@ -53,6 +53,7 @@ mod recover;
 mod rpcs;
 mod screen;
 mod seal;
+mod secret;
 mod stale;
 mod testbed;
 mod yaml;
@@ -83,6 +84,9 @@ enum Command {
     Key(key::Key),
     #[command(subcommand)]
     Alias(alias::Alias),
+    /// Store and read secrets.
+    #[command(subcommand)]
+    Secret(secret::Secret),
     /// Record the region, VPCs and vSwitches that instances are enabled in.
     #[command(subcommand)]
     Network(network::Network),
@@ -95,7 +99,7 @@ enum Command {
     /// Create and manage instances.
     #[command(subcommand)]
     Instance(instance::Instance),
-    /// Issue caller certificates and manage roles.
+    /// Manage callers' roles, policies and credentials.
     #[command(subcommand)]
     Access(access::Access),
     /// Inspect and manage the cluster.
@@ -157,6 +161,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,
+        Command::Secret(command) => command.run(context).await?,
         Command::Network(command) => command.run(context).await?,
         Command::Crypto(command) => command.run(context).await?,
         Command::Encrypt(command) => command.run(context).await?,

@@ -17,6 +17,7 @@ use twinkeep_pki::{Connector, Credential};
 use zeroize::Zeroizing;
 
 use crate::budget::Budget;
+use crate::channel::{Channel, Token, TokenSource};
 use crate::client::{Client, Shared};
 use crate::connect::Dialler;
 use crate::latency::Latency;
@@ -85,6 +86,7 @@ pub struct Builder {
     zone: Option<String>,
     roots: Option<Roots>,
     identity: Option<Identity>,
+    token: Option<TokenSource>,
     crypto_limit: Duration,
     control_limit: Duration,
     hedge_floor: Duration,
@@ -104,6 +106,7 @@ impl Default for Builder {
             zone: None,
             roots: None,
             identity: None,
+            token: None,
             crypto_limit: Duration::from_secs(2),
             control_limit: Duration::from_secs(10),
             hedge_floor: Duration::ZERO,
@@ -173,6 +176,20 @@ impl Builder {
     #[must_use]
     pub fn identity_files(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some(Identity::Files { chain: chain.into(), key: key.into() });
+        self
+    }
+
+    /// Authenticates with a bearer token or a JWT. It takes the place of any certificate.
+    #[must_use]
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.token = Some(TokenSource::Text(Zeroizing::new(token.into())));
+        self
+    }
+
+    /// As [`Self::token`], from a file that is read again every five seconds, such as a projected Kubernetes token.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token = Some(TokenSource::File(path.into()));
         self
     }
 
@@ -259,7 +276,8 @@ impl Builder {
     /// Outside a Tokio runtime.
     pub fn build(mut self) -> Result<Client, BuildError> {
         let roots = self.read_roots()?;
-        let own = self.read_identity()?.map(Arc::new);
+        let token = self.token.as_ref().map(TokenSource::read).transpose()?.map(Arc::new);
+        let own = if token.is_some() { None } else { self.read_identity()?.map(Arc::new) };
         let memory = Arc::new(self.read_memory()?);
         let config = tls::wary_caller(own.clone(), &roots, Arc::clone(&memory) as _)?;
         let mut connector = Connector::new(config, self.connect_limit).tcp_limit(self.tcp_limit);
@@ -279,7 +297,7 @@ impl Builder {
             connector = connector.server_name(name);
         }
         let dialler = Dialler::new(connector, self.connect_limit);
-        let dial = dial(dialler, self.keep_alive);
+        let dial = dial(dialler, self.keep_alive, token.clone());
         let (streams, probes) = (self.crypto_stream, self.health_probes);
         let pool = Pool::new(&self.endpoints, self.zone, streams, probes, dial);
         let pool = pool.map_err(|error| BuildError::Endpoint(error.to_string()))?;
@@ -302,7 +320,13 @@ impl Builder {
         });
         let following = self.follow_topology.then(|| topology::follow(Arc::downgrade(&shared)));
         let watching = probe::watch(Arc::downgrade(&shared), self.health_probes);
-        shared.tasks.get_or_init(|| following.into_iter().chain([watching]).collect());
+        let reloading = self
+            .token
+            .zip(token)
+            .and_then(|(source, token)| source.follow(token, Arc::downgrade(&shared)));
+        shared
+            .tasks
+            .get_or_init(|| following.into_iter().chain(reloading).chain([watching]).collect());
         Ok(Client::new(shared))
     }
 
@@ -339,7 +363,7 @@ impl Builder {
     }
 }
 
-fn dial(dialler: Dialler, keep_alive: Duration) -> Dial {
+fn dial(dialler: Dialler, keep_alive: Duration, token: Option<Arc<Token>>) -> Dial {
     Box::new(move |address| {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .http2_keep_alive_interval(keep_alive)
@@ -348,7 +372,7 @@ fn dial(dialler: Dialler, keep_alive: Duration) -> Dial {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .user_agent(concat!("twinkeep-client/", env!("CARGO_PKG_VERSION")))?;
-        Ok(endpoint.connect_with_connector_lazy(dialler.clone()))
+        Ok(Channel::new(endpoint.connect_with_connector_lazy(dialler.clone()), token.clone()))
     })
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::call::{Begun, Terms, call, checked};
+use crate::channel::Channel;
 use crate::client::{Client, Shared};
 use crate::error::{Error, Outcome};
 use crate::message::{Answer, Ask};

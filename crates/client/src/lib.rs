@@ -58,6 +58,7 @@ mod budget;
 mod builder;
 mod call;
 mod chance;
+mod channel;
 mod client;
 mod connect;
 mod data_keys;

@@ -140,3 +140,6 @@ twinkeep_proto::instance_service_rpcs!(service {});
 twinkeep_proto::key_service_rpcs!(service {});
 twinkeep_proto::network_service_rpcs!(service {});
 twinkeep_proto::external_service_rpcs!(service {});
+twinkeep_proto::secret_service_rpcs!(service {});
+twinkeep_proto::policy_service_rpcs!(service {});
+twinkeep_proto::credential_service_rpcs!(service {});

@@ -19,9 +19,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 use crate::chance::jitter;
+use crate::channel::Channel;
 use crate::metrics::{Meter, NodeActivity};
 use crate::stream::Lane;
 
@@ -466,7 +466,8 @@ mod tests {
     use super::*;
 
     fn node_with(probes: bool) -> Arc<Node> {
-        let channel = Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+        let channel =
+            Channel::new(Endpoint::from_static("http://127.0.0.1:1").connect_lazy(), None);
         let news = Arc::new(watch::Sender::new(0));
         Arc::new(Node::new("127.0.0.1:1".into(), None, true, channel, None, news, probes))
     }

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 use crate::call::ATTEMPTS_MAX;
+use crate::channel::Channel;
 use crate::node::{News, Node, Standing};
 use crate::spill::{Course, Near, course};
 use crate::stream::{Lane, OPEN_MAX};
@@ -296,8 +296,12 @@ mod tests {
     fn pool(zone: Option<&str>) -> Pool {
         let given = [("a1", "a"), ("a2", "a"), ("b1", "b"), ("b2", "b")]
             .map(|(name, zone)| (format!("{name}:1"), Some(zone.to_owned())));
-        let dial =
-            |address: &str| Ok(Endpoint::from_shared(format!("http://{address}"))?.connect_lazy());
+        let dial = |address: &str| {
+            Ok(crate::channel::Channel::new(
+                Endpoint::from_shared(format!("http://{address}"))?.connect_lazy(),
+                None,
+            ))
+        };
         Pool::new(&given, zone.map(str::to_owned), true, false, Box::new(dial)).unwrap()
     }
 
@@ -456,8 +460,12 @@ mod tests {
     /// the same zone under another name.
     #[tokio::test]
     async fn node_given_by_a_name_is_no_second_node() {
-        let dial =
-            |address: &str| Ok(Endpoint::from_shared(format!("http://{address}"))?.connect_lazy());
+        let dial = |address: &str| {
+            Ok(crate::channel::Channel::new(
+                Endpoint::from_shared(format!("http://{address}"))?.connect_lazy(),
+                None,
+            ))
+        };
         let given = ["kms-a1:1", "kms-a2:1"].map(|name| (name.to_owned(), None));
         let pool = Pool::new(&given, None, true, false, Box::new(dial)).unwrap();
         assert_eq!(names(&pool, 1).len(), 1, "they are all that is known");

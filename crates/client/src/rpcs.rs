@@ -4,6 +4,7 @@ use twinkeep_proto::v1;
 use twinkeep_proto::v1::access_service_client::AccessServiceClient;
 use twinkeep_proto::v1::audit_service_client::AuditServiceClient;
 use twinkeep_proto::v1::cluster_service_client::ClusterServiceClient;
+use twinkeep_proto::v1::credential_service_client::CredentialServiceClient;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
 use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::external_service_client::ExternalServiceClient;
@@ -11,6 +12,8 @@ use twinkeep_proto::v1::hsm_service_client::HsmServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
 use twinkeep_proto::v1::network_service_client::NetworkServiceClient;
+use twinkeep_proto::v1::policy_service_client::PolicyServiceClient;
+use twinkeep_proto::v1::secret_service_client::SecretServiceClient;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -132,3 +135,6 @@ twinkeep_proto::instance_service_rpcs!(methods { InstanceServiceClient by exchan
 twinkeep_proto::key_service_rpcs!(methods { KeyServiceClient by exchange });
 twinkeep_proto::network_service_rpcs!(methods { NetworkServiceClient by exchange });
 twinkeep_proto::external_service_rpcs!(methods { ExternalServiceClient by exchange });
+twinkeep_proto::secret_service_rpcs!(methods { SecretServiceClient by exchange });
+twinkeep_proto::policy_service_rpcs!(methods { PolicyServiceClient by exchange });
+twinkeep_proto::credential_service_rpcs!(methods { CredentialServiceClient by exchange });

@@ -150,6 +150,24 @@ closed_set! {
         RevokeAccessKey = 69, "REVOKE_ACCESS_KEY";
         /// `AccessService.ListAccessKeys`.
         ListAccessKeys = 70, "LIST_ACCESS_KEYS";
+        /// `PolicyService.PutPolicy`.
+        PutPolicy = 71, "PUT_POLICY";
+        /// `PolicyService.DeletePolicy`.
+        DeletePolicy = 72, "DELETE_POLICY";
+        /// `PolicyService.ListPolicies`.
+        ListPolicies = 73, "LIST_POLICIES";
+        /// `PolicyService.ExplainAccess`.
+        ExplainAccess = 74, "EXPLAIN_ACCESS";
+        /// `CredentialService.ListCredentials`.
+        ListCredentials = 75, "LIST_CREDENTIALS";
+        /// `CredentialService.RevokeCertificate`.
+        RevokeCertificate = 76, "REVOKE_CERTIFICATE";
+        /// `CredentialService.RenewCertificate`.
+        RenewCertificate = 77, "RENEW_CERTIFICATE";
+        /// `CredentialService.CreateToken`.
+        CreateToken = 78, "CREATE_TOKEN";
+        /// `CredentialService.RevokeToken`.
+        RevokeToken = 79, "REVOKE_TOKEN";
         /// `AuditService.TailAudit`.
         TailAudit = 80, "TAIL_AUDIT";
         /// `AuditService.SearchAudit`.
@@ -164,6 +182,14 @@ closed_set! {
         FlushAudit = 85, "FLUSH_AUDIT";
         /// `AuditService.SetAuditRetention`.
         SetAuditRetention = 86, "SET_AUDIT_RETENTION";
+        /// `CredentialService.PutJwtIssuer`.
+        PutJwtIssuer = 87, "PUT_JWT_ISSUER";
+        /// `CredentialService.DeleteJwtIssuer`.
+        DeleteJwtIssuer = 88, "DELETE_JWT_ISSUER";
+        /// `CredentialService.ListJwtIssuers`.
+        ListJwtIssuers = 89, "LIST_JWT_ISSUERS";
+        /// `CredentialService.GetCallerIdentity`.
+        GetCallerIdentity = 90, "GET_CALLER_IDENTITY";
         /// `HsmService.ConnectHsm`.
         ConnectHsm = 96, "CONNECT_HSM";
         /// `HsmService.DisconnectHsm`.
@@ -202,6 +228,26 @@ closed_set! {
         UpdateEndpointService = 121, "UPDATE_ENDPOINT_SERVICE";
         /// `NetworkService.DeleteEndpointService`.
         DeleteEndpointService = 122, "DELETE_ENDPOINT_SERVICE";
+        /// `SecretService.CreateSecret`.
+        CreateSecret = 128, "CREATE_SECRET";
+        /// `SecretService.PutSecretValue`.
+        PutSecretValue = 129, "PUT_SECRET_VALUE";
+        /// `SecretService.GetSecretValue`.
+        GetSecretValue = 130, "GET_SECRET_VALUE";
+        /// `SecretService.DescribeSecret`.
+        DescribeSecret = 131, "DESCRIBE_SECRET";
+        /// `SecretService.ListSecrets`.
+        ListSecrets = 132, "LIST_SECRETS";
+        /// `SecretService.UpdateSecret`.
+        UpdateSecret = 133, "UPDATE_SECRET";
+        /// `SecretService.UpdateSecretVersionStage`.
+        UpdateSecretVersionStage = 134, "UPDATE_SECRET_VERSION_STAGE";
+        /// `SecretService.DeleteSecret`.
+        DeleteSecret = 135, "DELETE_SECRET";
+        /// `SecretService.RestoreSecret`.
+        RestoreSecret = 136, "RESTORE_SECRET";
+        /// `SecretService.GetRandomPassword`.
+        GetRandomPassword = 137, "GET_RANDOM_PASSWORD";
     }
 }
 
@@ -227,9 +273,29 @@ impl Role {
     pub const fn permits(self, permission: Permission) -> bool {
         use Permission as P;
         match self {
+            _ if matches!(
+                permission,
+                P::RenewCertificate | P::GetCallerIdentity | P::GetRandomPassword
+            ) =>
+            {
+                true
+            }
             Self::Admin => matches!(
                 permission,
-                P::CreateInstance
+                P::PutPolicy
+                    | P::DeletePolicy
+                    | P::ListPolicies
+                    | P::ExplainAccess
+                    | P::ListCredentials
+                    | P::RevokeCertificate
+                    | P::CreateToken
+                    | P::RevokeToken
+                    | P::PutJwtIssuer
+                    | P::DeleteJwtIssuer
+                    | P::ListJwtIssuers
+                    | P::DescribeSecret
+                    | P::ListSecrets
+                    | P::CreateInstance
                     | P::CreateAccessKey
                     | P::RevokeAccessKey
                     | P::ListAccessKeys
@@ -307,6 +373,8 @@ impl Role {
             Self::KeyAdmin => matches!(
                 permission,
                 P::CreateKey
+                    | P::DescribeSecret
+                    | P::ListSecrets
                     | P::BeginImport
                     | P::ImportKey
                     | P::DescribeExternal
@@ -358,6 +426,12 @@ impl Role {
             Self::Auditor => matches!(
                 permission,
                 P::TailAudit
+                    | P::ListPolicies
+                    | P::ExplainAccess
+                    | P::ListCredentials
+                    | P::ListJwtIssuers
+                    | P::DescribeSecret
+                    | P::ListSecrets
                     | P::SearchAudit
                     | P::DescribeExternal
                     | P::ListAccessKeys
@@ -462,12 +536,7 @@ impl PermissionSet {
     /// Returns the permissions of a role.
     #[must_use]
     pub fn of(role: Role) -> Self {
-        let permitted = Permission::ALL.iter().filter(|permission| role.permits(**permission));
-        let mut set = Self::default();
-        for (word, bit) in permitted.map(|permission| Self::place(*permission)) {
-            set.0[word] |= bit;
-        }
-        set
+        Permission::ALL.iter().copied().filter(|permission| role.permits(*permission)).collect()
     }
 
     /// Tells whether the permission is in the set.
@@ -485,6 +554,16 @@ impl PermissionSet {
 
     const fn place(permission: Permission) -> (usize, u64) {
         (permission as usize / 64, 1 << (permission as usize % 64))
+    }
+}
+
+impl FromIterator<Permission> for PermissionSet {
+    fn from_iter<I: IntoIterator<Item = Permission>>(permissions: I) -> Self {
+        let mut set = Self::default();
+        for (word, bit) in permissions.into_iter().map(Self::place) {
+            set.0[word] |= bit;
+        }
+        set
     }
 }
 
@@ -579,9 +658,15 @@ mod tests {
     }
 
     #[test]
-    fn every_permission_belongs_to_some_role_and_no_role_has_all() {
+    fn no_role_reads_or_changes_secrets_and_every_other_permission_has_a_role() {
         for permission in Permission::ALL {
-            assert!(Role::ALL.iter().any(|role| role.permits(*permission)), "{permission}");
+            let needs_policy = permission.class() == crate::policy::Class::Secret
+                && !matches!(permission, Permission::DescribeSecret | Permission::ListSecrets);
+            assert_eq!(
+                Role::ALL.iter().any(|role| role.permits(*permission)),
+                !needs_policy,
+                "{permission}"
+            );
         }
         for role in Role::ALL {
             assert!(Permission::ALL.iter().any(|p| !role.permits(*p)), "{role}");

@@ -407,6 +407,15 @@ pub enum Command {
     /// A change to AccessKeys.
     #[n(23)]
     AccessKey(#[n(0)] Box<crate::access_key::Change>),
+    /// A change to a secret.
+    #[n(24)]
+    Secret(#[n(0)] Box<crate::secret::Change>),
+    /// A change to a policy.
+    #[n(25)]
+    Policy(#[n(0)] Box<crate::policy::Change>),
+    /// A change to certificates, tokens or JWT issuers.
+    #[n(26)]
+    Credential(#[n(0)] Box<crate::credential::Change>),
 }
 
 impl Command {
@@ -466,6 +475,7 @@ impl Command {
             Self::Network { edit, .. } => edit.min_version(),
             Self::External(_) | Self::AccessKey(_) => ClusterVersion::EXTERNAL,
             Self::Audit(_) => ClusterVersion::AUDIT,
+            Self::Secret(_) | Self::Policy(_) | Self::Credential(_) => ClusterVersion::SECRETS,
         }
     }
 
@@ -499,6 +509,9 @@ impl Command {
             Self::Audit(change) => change.summary(),
             Self::External(change) => change.summary(),
             Self::AccessKey(change) => change.summary(),
+            Self::Secret(change) => change.summary(),
+            Self::Policy(change) => ("change a policy", Some(change.place.target.to_string())),
+            Self::Credential(change) => change.summary(),
         }
     }
 }

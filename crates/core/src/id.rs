@@ -151,6 +151,15 @@ random_id! {
     DestinationId, "dst-", "an audit destination id"
 }
 
+random_id! {
+    /// Names the encrypted value of a secret's version.
+    ValueId, "val-", "a value id"
+}
+random_id! {
+    /// Names a bearer token. It is no secret.
+    TokenId, "tok-", "a token id"
+}
+
 impl InstanceId {
     /// Stands for "the cluster itself" where a record belongs to no instance.
     pub const CLUSTER: Self = Self([0; 16]);

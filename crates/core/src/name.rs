@@ -131,6 +131,14 @@ name! {
     /// Names a way to an HSM that the nodes' owner has set up: a library, its configuration and a token.
     EndpointName, 64, "an HSM endpoint's name"
 }
+name! {
+    /// Names one of a caller's policies.
+    PolicyName, 64, "a policy's name"
+}
+name! {
+    /// Names a trusted JWT issuer.
+    IssuerName, 64, "an issuer's name"
+}
 
 /// What people write beside a key: any text without control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode)]

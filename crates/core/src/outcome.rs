@@ -50,6 +50,12 @@ pub enum Applied {
     /// An AccessKey was created or revoked.
     #[n(8)]
     AccessKey(#[n(0)] Box<crate::access_key::AccessKey>),
+    /// A secret was created, changed or deleted.
+    #[n(9)]
+    Secret(#[n(0)] Box<crate::secret::Secret>),
+    /// Credentials were recorded or revoked.
+    #[n(10)]
+    Credentials(#[n(0)] Vec<crate::credential::Credential>),
 }
 
 /// Why a command changed nothing.
@@ -396,6 +402,36 @@ pub enum Refusal {
     #[error("AccessKey {0} does not exist; see `twinkeep access list-access-keys`")]
     #[n(44)]
     NoAccessKey(#[n(0)] crate::access_key::AccessKeyId),
+    /// It has to do with a secret.
+    #[error(transparent)]
+    #[n(45)]
+    Secret(
+        #[n(0)]
+        #[from]
+        crate::secret::Refusal,
+    ),
+    /// It has to do with a policy.
+    #[error(transparent)]
+    #[n(46)]
+    Policy(
+        #[n(0)]
+        #[from]
+        crate::policy::Refusal,
+    ),
+    /// It has to do with a certificate, token or JWT issuer.
+    #[error(transparent)]
+    #[n(47)]
+    Credential(
+        #[n(0)]
+        #[from]
+        crate::credential::Refusal,
+    ),
+}
+
+impl Refusal {
+    pub(crate) fn limit(what: &str, max: u64) -> Self {
+        Self::LimitReached { what: what.to_owned(), max }
+    }
 }
 
 /// Returns how much later the one is, in seconds rounded up.

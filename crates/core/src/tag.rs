@@ -56,6 +56,12 @@ tag_text! {
     TagValue, 0..=256, " _.:/+-@=", "a tag value has at most 256 letters, digits, spaces and `_ . : / + - @ =`"
 }
 
+impl std::borrow::Borrow<str> for TagKey {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -160,6 +160,7 @@ fn binding() -> Binding {
         caller: caller(),
         grants: scopes.map(|scope| Grant { role: Role::KeyUser, scope }).to_vec(),
         revision: Revision::FIRST,
+        attached: twinkeep_core::policy::Attachments::default(),
     }
 }
 
@@ -513,6 +514,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         &refusals.into_iter().map(|refusal| Outcome::Refused(refusal.into())).collect::<Vec<_>>(),
     );
     let lifecycle = Lifecycle {
+        policy: None,
         aliases: [(name.clone(), AliasTimes { created_ms: 1, updated_ms: 2 })].into(),
         tags,
         rotation: Some(Rotation { period_days: 90, last_ms: 3 }),
@@ -794,4 +796,222 @@ fn external_commands_and_records_keep_their_encoding() {
         Outcome::Refused(Refusal::KeyInUse(name("k"), key).into()),
     );
     check("external-records", &records);
+}
+
+#[test]
+fn secrets_policies_and_credentials() {
+    use twinkeep_core::credential::{
+        self, Credential, CredentialId, Details, JwtIssuer, JwtIssuers, KeySource, Rule, Serial,
+    };
+    use twinkeep_core::id::{TokenId, ValueId};
+    use twinkeep_core::policy::{
+        self, Attachments, CallerPolicy, Condition, Effect, Glob, Indexed, Policy, Statement,
+        Target, Test, Usage, Values,
+    };
+    use twinkeep_core::record::Record as _;
+    use twinkeep_core::secret::{
+        self, Edit, NewVersion, Precondition, Secret, SecretCount, SecretDue, SecretInstances,
+        Stage, Value, Version,
+    };
+
+    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+        text.parse().unwrap()
+    }
+    let (instance, key, id, revision) = (
+        InstanceId::from_bytes([0x20; 16]),
+        KeyId::from_bytes([0xa0; 16]),
+        ValueId::from_bytes([3; 16]),
+        Revision::new(7).unwrap(),
+    );
+    let tests = [
+        Test::Tag("t".into(), Values::Equals(vec!["a".into()])),
+        Test::Context("c".into(), Values::Like(vec![Glob::new("a*")])),
+        Test::Source(vec![name("10.0.0.0/8")]),
+    ];
+    let policy = Policy::new(vec![Statement {
+        sid: "s".into(),
+        effect: Effect::Deny,
+        principals: vec![Glob::new("*")],
+        actions: vec![Glob::new("De*")],
+        resources: [
+            "*",
+            "key/*",
+            &format!("key/{key}"),
+            "alias/a*",
+            &format!("{instance}/secret/s*"),
+        ]
+        .map(name)
+        .into(),
+        conditions: tests.map(|test| Condition { test, negated: true }).into(),
+    }]);
+    let value = Value { id, data_key: sealed().blob, ciphertext: sealed().blob };
+    let (version, tags): (_, twinkeep_core::tag::Tags) = (
+        NewVersion { id: Some(name("v1")), key, binary: true, value: value.clone() },
+        [(name("k"), name("v"))].into(),
+    );
+    let description = twinkeep_core::name::Description::parse("text").unwrap();
+    let edits = [
+        Edit::Put(version.clone(), vec![Stage::current()]),
+        Edit::Stage(Stage::previous(), Some(name("v1"))),
+        Edit::Update {
+            description: Some(description.clone()),
+            key: Some(key),
+            tags: tags.clone(),
+            untag: vec![name("u")],
+        },
+        Edit::ScheduleDeletion(7),
+        Edit::Restore,
+        Edit::ForceDelete,
+        Edit::DeleteDue,
+    ];
+    let precondition = Precondition { current: Some(name("v1")), revision: Some(revision) };
+    let mut commands = Vec::from(edits.map(|edit| {
+        Command::from(secret::Change::Edit {
+            instance,
+            name: name("s"),
+            expected: (id, revision),
+            precondition: precondition.clone(),
+            edit,
+        })
+    }));
+    commands.push(
+        secret::Change::Create(secret::Create {
+            instance,
+            name: name("s"),
+            description: description.clone(),
+            tags: tags.clone(),
+            version,
+            expected: revision,
+        })
+        .into(),
+    );
+    let targets =
+        [Target::Caller(caller(), name("p")), Target::Key(key), Target::Secret(name("s"))];
+    commands.extend(targets.map(|target| {
+        policy::Change {
+            place: Indexed { scope: instance, target },
+            policy: Some(policy.clone()),
+            expected: Some(revision),
+            origin: Some(id),
+        }
+        .into()
+    }));
+    let (serial, token) = (Serial([0x44; 16]), CredentialId::Token(TokenId::from_bytes([5; 16])));
+    let details = Details {
+        caller: caller(),
+        sha256: twinkeep_core::record::Digest([6; 32]),
+        created_by: Some(caller()),
+        created_ms: 1,
+        expires_ms: 2,
+        description: description.clone(),
+        renewal_of: Some(serial),
+    };
+    let issuer = |keys| JwtIssuer {
+        issuer: "i".into(),
+        audiences: vec!["a".into()],
+        keys,
+        ca_pem: "pem".into(),
+        rules: vec![Rule { claims: vec![("sub".into(), Glob::new("*"))], caller: "c".into() }],
+    };
+    let changes = [
+        credential::Change::Add(token, details.clone()),
+        credential::Change::Renew {
+            new: (serial, details.clone()),
+            old: (serial, details.clone()),
+        },
+        credential::Change::Revoke {
+            id: CredentialId::Certificate(serial),
+            details: None,
+            whole_chain: true,
+        },
+        credential::Change::SetIssuer(
+            name("n"),
+            Some(issuer(KeySource::Static("{}".into()))),
+            None,
+        ),
+        credential::Change::SetIssuer(
+            name("n"),
+            Some(issuer(KeySource::Url("u".into()))),
+            Some(revision),
+        ),
+    ];
+    commands.extend(changes.map(Command::from));
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::SECRETS));
+    check("secret-commands", &commands);
+
+    let secret = Secret {
+        instance,
+        name: name("s"),
+        origin: id,
+        key,
+        description,
+        tags,
+        versions: vec![Version {
+            id: name("v1"),
+            value: id,
+            key,
+            binary: true,
+            created_by: caller(),
+            created_ms: 3,
+        }],
+        stages: [(Stage::current(), name("v1"))].into(),
+        versions_added: 1,
+        created_by: caller(),
+        created_ms: 3,
+        updated_ms: 4,
+        revision,
+        deletion_ms: Some(5),
+        policy: Some(Box::new(policy.clone())),
+    };
+    let attached = Attachments {
+        policies: vec![CallerPolicy { scope: instance, name: name("p"), policy: policy.clone() }],
+        shared: [(instance, 2)].into(),
+        sponsor: Some((instance, 6)),
+    };
+    let credential = Credential { id: token, details: Some(details), revoked_ms: Some(8) };
+    let indexes = (
+        SecretInstances { name: name("s"), instances: vec![instance] },
+        SecretCount { instance, secrets: 1, revision },
+        SecretDue { at_ms: 5, instance, name: name("s") },
+        Usage { scope: instance, bindings: 1, policies: 2, policy_bytes: 3 },
+        Indexed { scope: instance, target: Target::Caller(caller(), name("p")) },
+    );
+    let issuers = JwtIssuers {
+        issuers: [(name("n"), (issuer(KeySource::Discovery), revision))].into(),
+        revision,
+    };
+    let rows = [
+        secret.own_row(),
+        value.own_row(),
+        credential.own_row(),
+        issuers.own_row(),
+        indexes.0.own_row(),
+        indexes.1.own_row(),
+        indexes.2.own_row(),
+        indexes.3.own_row(),
+        indexes.4.own_row(),
+    ];
+    check_bytes("secret-rows", &rows.join(&0));
+    let refusals = [
+        Refusal::from(secret::Refusal::NeedsCurrent),
+        policy::Refusal::Lockout.into(),
+        credential::Refusal::Revoked(serial).into(),
+    ];
+    let lifecycle = twinkeep_core::lifecycle::Lifecycle {
+        policy: Some(Box::new(policy)),
+        ..Default::default()
+    };
+    check(
+        "secret-records",
+        &(
+            Applied::Secret(Box::new(secret)),
+            value,
+            Binding { attached, ..binding() },
+            lifecycle,
+            Applied::Credentials(vec![credential]),
+            issuers,
+            indexes,
+            refusals,
+        ),
+    );
 }

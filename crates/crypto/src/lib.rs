@@ -44,6 +44,7 @@ pub mod import;
 pub mod limits;
 pub mod low_s;
 pub mod random;
+pub mod secret_value;
 pub mod software;
 
 pub use backend::{

@@ -43,6 +43,8 @@ enum Form<'a> {
     Absent,
     Map(Vec<(&'a [u8], &'a [u8])>),
     Raw(&'a [u8]),
+    /// Binds a secret's data key. No request can carry this form.
+    Secret(&'a [u8]),
 }
 
 impl<'a> Context<'a> {
@@ -89,9 +91,22 @@ impl<'a> Context<'a> {
     pub fn as_raw(&self) -> Option<&'a [u8]> {
         match self.0 {
             Form::Absent => Some(&[]),
-            Form::Map(_) => None,
+            Form::Map(_) | Form::Secret(_) => None,
             Form::Raw(bytes) => Some(bytes),
         }
+    }
+
+    /// Creates the context of a secret's data key. It differs from every context that a caller can send, so Decrypt never opens
+    /// that key.
+    #[must_use]
+    pub const fn of_secret(binding: &'a [u8]) -> Self {
+        Self(Form::Secret(binding))
+    }
+
+    /// Returns the pairs; none for other forms.
+    #[must_use]
+    pub fn pairs(&self) -> &[(&'a [u8], &'a [u8])] {
+        if let Form::Map(pairs) = &self.0 { pairs } else { &[] }
     }
 
     /// Raw data as it is, even where it is empty: for the published vectors.
@@ -120,8 +135,8 @@ impl<'a> Context<'a> {
                     write(value);
                 }
             }
-            Form::Raw(bytes) => {
-                write(&[0x02]);
+            Form::Raw(bytes) | Form::Secret(bytes) => {
+                write(&[if matches!(self.0, Form::Raw(_)) { 0x02 } else { 0x03 }]);
                 write(&u32::try_from(bytes.len()).expect("checked at the door").to_be_bytes());
                 write(bytes);
             }

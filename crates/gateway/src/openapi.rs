@@ -42,10 +42,10 @@ pub fn document() -> Value {
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Twinkeep", "version": env!("CARGO_PKG_VERSION") },
-        "security": [{ "clientCertificate": [] }],
+        "security": [{ "clientCertificate": [] }, { "bearerToken": [] }],
         "paths": paths,
         "components": {
-            "securitySchemes": { "clientCertificate": { "type": "mutualTLS" } },
+            "securitySchemes": { "clientCertificate": { "type": "mutualTLS" }, "bearerToken": { "type": "http", "scheme": "bearer" } },
             "parameters": { "Timeout": {
                 "name": TIMEOUT_HEADER,
                 "in": "header",

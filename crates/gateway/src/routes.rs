@@ -10,12 +10,12 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use prost_reflect::MessageDescriptor;
 use tokio::time::timeout;
-use twinkeep_api::{EncodedRpc, FrontEnd, Operations, Peer, Principal, RequestContext};
+use twinkeep_api::{EncodedRpc, FrontEnd, Operations, Peer, RequestContext};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
@@ -109,17 +109,21 @@ impl Route {
         }
         let (mut head, body) = request.into_parts();
         let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
-        let message = match peer.principal {
+        let peer = match head.headers.get(AUTHORIZATION) {
+            Some(header) => Arc::new(
+                Peer::clone(&peer)
+                    .with_authorization(Some(header.as_bytes()), head.extensions.get()),
+            ),
+            None => peer,
+        };
+        let message = if self.operations.accepts(&peer).await {
+            let body = read(body).await?;
+            check_content_type(&head.headers)?;
+            json::to_protobuf(&self.input, &body).map_err(invalid)?
+        } else {
             // The call will be refused and audited. A stranger's body gets no memory.
-            Principal::Anonymous | Principal::AccessKey(_) | Principal::Rejected(_) => {
-                discard(body).await;
-                Vec::new()
-            }
-            Principal::Certificate(_) => {
-                let body = read(body).await?;
-                check_content_type(&head.headers)?;
-                json::to_protobuf(&self.input, &body).map_err(invalid)?
-            }
+            discard(body).await;
+            Vec::new()
         };
         let trace = head
             .headers

@@ -35,12 +35,14 @@ pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationTok
 }
 
 async fn serve_connection(connection: TlsConnection, router: Router, stop: CancellationToken) {
-    let peer = Arc::new(Peer::from(&connection.connect_info()));
+    let info = connection.connect_info();
+    let peer = Arc::new(Peer::from(&info));
     let requested = Arc::new(Notify::new());
     let on_request = Arc::clone(&requested);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         on_request.notify_one();
         request.extensions_mut().insert(Arc::clone(&peer));
+        request.extensions_mut().insert(info.clone());
         router.clone().oneshot(request)
     });
     let mut builder = Builder::new(TokioExecutor::new());

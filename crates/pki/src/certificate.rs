@@ -4,6 +4,7 @@
 
 use aws_lc_rs::digest;
 use rustls_pki_types::CertificateDer;
+use twinkeep_core::credential::Serial;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
 use crate::identity::{Identity, InvalidIdentity};
@@ -39,6 +40,8 @@ pub struct Facts {
     pub not_before_unix: u64,
     /// Last second of validity, unix seconds.
     pub not_after_unix: u64,
+    /// The last 16 bytes of the serial number, which is all of one that the cluster issued.
+    pub serial: Serial,
 }
 
 impl Facts {
@@ -48,7 +51,14 @@ impl Facts {
     /// [`InvalidCertificate`] with the first thing that is wrong.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, InvalidCertificate> {
         let x509 = parse(certificate)?;
+        let mut serial = [0; 16];
+        serial
+            .iter_mut()
+            .rev()
+            .zip(x509.raw_serial().iter().rev())
+            .for_each(|(ours, theirs)| *ours = *theirs);
         Ok(Self {
+            serial: Serial(serial),
             identity: only_uri(&x509)?.parse()?,
             spki_sha256: sha256(x509.public_key().raw),
             not_before_unix: unix(x509.validity().not_before)?,

@@ -10,6 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -66,6 +67,8 @@ struct Connection {
     peer: Option<Facts>,
     exporter: [u8; 32],
     instance: Option<InstanceId>,
+    /// Seconds that the connection may stay without a certificate when its time limit next ends.
+    extension_s: AtomicU64,
 }
 
 impl ConnectInfo {
@@ -83,6 +86,7 @@ impl ConnectInfo {
             peer,
             exporter,
             instance: server_name.and_then(instance_of),
+            extension_s: AtomicU64::new(0),
         })))
     }
 
@@ -105,6 +109,11 @@ impl ConnectInfo {
     #[must_use]
     pub fn instance(&self) -> Option<InstanceId> {
         self.0.instance
+    }
+
+    /// Lets a connection without a certificate stay for at least this long, because a caller has authenticated on it.
+    pub fn keep_for(&self, time: Duration) {
+        self.0.extension_s.fetch_max(time.as_secs(), Ordering::Relaxed);
     }
 
     /// Returns who is at the other end.
@@ -166,8 +175,11 @@ impl TlsConnection {
     /// Fails once the time is over. An HTTP/2 connection is read all the time, so this wakes it; one whose other end takes nothing
     /// waits to write.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        let is_over = self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready());
-        if is_over {
+        while self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
+            if let seconds @ 1.. = self.info.0.extension_s.swap(0, Ordering::Relaxed) {
+                self.end = Some(Box::pin(sleep(Duration::from_secs(seconds))));
+                continue;
+            }
             let why = "a connection without a certificate reached its time limit";
             return Err(io::Error::new(io::ErrorKind::TimedOut, why));
         }

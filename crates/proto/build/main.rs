@@ -19,8 +19,21 @@ mod rpc_lists;
 const ROOT: &str = "../../proto";
 const PUBLIC: &str = "twinkeep.v1";
 const PUBLIC_FILES: &[&str] = &[
-    "access", "audit", "cluster", "common", "crypto", "data_key", "external", "hsm", "instance",
-    "key", "network", "options",
+    "access",
+    "audit",
+    "cluster",
+    "common",
+    "crypto",
+    "data_key",
+    "external",
+    "hsm",
+    "instance",
+    "key",
+    "network",
+    "options",
+    "credential",
+    "policy",
+    "secret",
 ];
 const PEER_FILES: &[&str] = &["twinkeep/peer/v1/peer.proto"];
 const LOCAL_FILES: &[&str] = &["twinkeep/local/v1/local.proto"];

@@ -340,6 +340,7 @@ impl World {
                 caller: "admin".parse().expect("a name"),
                 grants: Vec::new(),
                 revision: Revision::FIRST,
+                attached: twinkeep_core::policy::Attachments::default(),
             },
             unix_ms: self.machines[&1].clocks.unix_ms(),
         };

@@ -285,6 +285,61 @@ async fn access_key_secret_is_in_no_file_and_leaves_a_sealed_node() -> anyhow::R
     })
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_secret_value_or_token_is_in_any_file_or_on_the_witness() -> anyhow::Result<()> {
+    if !can_read_node_memory() {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&[
+        "--topology",
+        "1+1+1",
+        "--log-filter",
+        "trace",
+        "--snapshot-every",
+        "10",
+    ])
+    .await?;
+    let (value, marker) = ("canary-value-5d1c8e7a90b3f246", "marker-4b8e02d96f7a1c53");
+    let https = cluster.node("b1")?.https_address.context("no HTTPS address")?;
+    cluster.succeeds(&format!(
+        r#"twinkeep --as admin access create-token app -o token >output; export TWINKEEP_TOKEN_FILE=token TWINKEEP_LOG=trace; exec >>output 2>&1
+           printf {value} | twinkeep secret create db --description {marker}
+           for _ in $(seq 12); do printf {value} | twinkeep secret put db; twinkeep secret get db >/dev/null; done
+           printf {value} | twinkeep secret put db --if-version v1 || true
+           twinkeep secret describe db; twinkeep secret list; twinkeep access list-tokens; twinkeep access whoami
+           for token in $(cat token) $(cat token)0; do
+               echo "Authorization: Bearer $token" | curl -sS --noproxy '*' --cacert callers/endpoint-root.pem -H @- --json '{{"name":"db"}}' https://{https}/v1/GetSecretValue >/dev/null
+           done"#
+    ))?;
+    cluster.until_caught_up().await?;
+    let token = std::fs::read_to_string(cluster.path("token"))?;
+    let random = &token.trim()[token.trim().len() - 64..];
+    let search = Search::of(&[
+        Canary::new("value", value.as_bytes()),
+        Canary::new("token", random.as_bytes()),
+        Canary::new("token", &hex::decode(random)?),
+    ])?;
+    let control = Search::of(&[Canary::new("marker", marker.as_bytes())])?;
+    ensure!(leaks_in_file(&cluster.path("output"), &search, "output")?.is_empty());
+    for node in cluster.nodes() {
+        let mut leaks = [
+            leaks_on_disk(&cluster.path(&node.name), &search)?,
+            search.leaks(get(node.metrics_address, "/metrics")?.as_bytes(), "metrics"),
+        ]
+        .concat();
+        if node.witness {
+            leaks.extend(leaks_in_memory(process_id(&cluster, node)?, &search)?);
+        }
+        ensure!(leaks.is_empty(), "{}: {leaks:?}", node.name);
+        ensure!(
+            !leaks_on_disk(&cluster.path(&node.name), &control)?.is_empty(),
+            "the search misses the marker on {}",
+            node.name
+        );
+    }
+    Ok(())
+}
+
 /// Nodes deny their own user access to their memory.
 fn can_read_node_memory() -> bool {
     let is_root = rustix::process::geteuid().is_root();

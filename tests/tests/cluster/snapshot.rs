@@ -163,6 +163,7 @@ async fn cluster_that_lost_every_node_begins_again_with_a_snapshot_and_the_recov
         ..v1::EncryptRequest::default()
     };
     let sealed = app.encrypt(encrypt).await?.ciphertext;
+    cluster.succeeds("printf kept | twinkeep secret create db")?;
     let files = Files::of(&cluster);
     let printed = cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved])?;
     ensure!(printed.contains("incarnation 1"), "{printed}");
@@ -201,6 +202,8 @@ async fn cluster_that_lost_every_node_begins_again_with_a_snapshot_and_the_recov
     let went = async {
         ensure!(open(&app, &sealed).await? == "kept");
         ensure!(open(&application, &sealed).await? == "kept", "for who knew the cluster before");
+        let secret = v1::GetSecretValueRequest { name: "db".to_owned(), ..Default::default() };
+        ensure!(app.get_secret_value(secret).await?.value == "kept");
         let request = v1::DescribeKeyRequest { key_id: late, ..v1::DescribeKeyRequest::default() };
         ensure!(app.describe_key(request).await.is_err(), "what came later is not in the snapshot");
         let created = app.create_key(cluster.new_key()?).await.context("no change is taken")?;

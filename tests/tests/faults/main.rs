@@ -1,5 +1,6 @@
 //! Durability and revocation guarantees under crashes, partitions and load.
 
+mod access;
 mod crash;
 mod exactly_once;
 mod recovery;

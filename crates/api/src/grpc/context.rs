@@ -18,7 +18,10 @@ pub(super) fn split<T>(request: Request<T>) -> (RequestContext, T) {
         extensions.get::<ConnectInfo>().map(Peer::from).or_else(|| extensions.get().cloned());
     let header = |name| metadata.get(name).and_then(|value| value.to_str().ok());
     let context = RequestContext::new(
-        Arc::new(peer.unwrap_or_default()),
+        Arc::new(peer.unwrap_or_default().with_authorization(
+            metadata.get("authorization").map(|value| value.as_bytes()),
+            extensions.get(),
+        )),
         FrontEnd::Grpc,
         header("grpc-timeout").and_then(parse),
         arrival::waited(&extensions),

@@ -7,6 +7,7 @@ use tonic_health::server::HealthReporter;
 use twinkeep_proto::v1::access_service_server::SERVICE_NAME as ACCESS;
 use twinkeep_proto::v1::audit_service_server::SERVICE_NAME as AUDIT;
 use twinkeep_proto::v1::cluster_service_server::SERVICE_NAME as CLUSTER;
+use twinkeep_proto::v1::credential_service_server::SERVICE_NAME as CREDENTIAL;
 use twinkeep_proto::v1::crypto_service_server::SERVICE_NAME as CRYPTO;
 use twinkeep_proto::v1::data_key_service_server::SERVICE_NAME as DATA_KEY;
 use twinkeep_proto::v1::external_service_server::SERVICE_NAME as EXTERNAL;
@@ -14,6 +15,8 @@ use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
 use twinkeep_proto::v1::key_service_server::SERVICE_NAME as KEY;
 use twinkeep_proto::v1::network_service_server::SERVICE_NAME as NETWORK;
+use twinkeep_proto::v1::policy_service_server::SERVICE_NAME as POLICY;
+use twinkeep_proto::v1::secret_service_server::SERVICE_NAME as SECRET;
 
 /// What a node can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,9 @@ const SERVICES: &[(&str, bool)] = &[
     (KEY, true),
     (NETWORK, true),
     (EXTERNAL, true),
+    (SECRET, true),
+    (POLICY, true),
+    (CREDENTIAL, true),
     // The node as a whole: where callers are sent.
     ("", true),
 ];

@@ -18,6 +18,7 @@ use twinkeep_proto::v1;
 use twinkeep_proto::v1::access_service_server::{AccessService, AccessServiceServer};
 use twinkeep_proto::v1::audit_service_server::{AuditService, AuditServiceServer};
 use twinkeep_proto::v1::cluster_service_server::{ClusterService, ClusterServiceServer};
+use twinkeep_proto::v1::credential_service_server::{CredentialService, CredentialServiceServer};
 use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};
 use twinkeep_proto::v1::data_key_service_server::{DataKeyService, DataKeyServiceServer};
 use twinkeep_proto::v1::external_service_server::{ExternalService, ExternalServiceServer};
@@ -25,6 +26,8 @@ use twinkeep_proto::v1::hsm_service_server::{HsmService, HsmServiceServer};
 use twinkeep_proto::v1::instance_service_server::{InstanceService, InstanceServiceServer};
 use twinkeep_proto::v1::key_service_server::{KeyService, KeyServiceServer};
 use twinkeep_proto::v1::network_service_server::{NetworkService, NetworkServiceServer};
+use twinkeep_proto::v1::policy_service_server::{PolicyService, PolicyServiceServer};
+use twinkeep_proto::v1::secret_service_server::{SecretService, SecretServiceServer};
 
 use self::context::split;
 use self::status::{respond, status};
@@ -78,6 +81,9 @@ twinkeep_proto::instance_service_rpcs!(forward { InstanceService });
 twinkeep_proto::key_service_rpcs!(forward { KeyService });
 twinkeep_proto::network_service_rpcs!(forward { NetworkService });
 twinkeep_proto::external_service_rpcs!(forward { ExternalService });
+twinkeep_proto::secret_service_rpcs!(forward { SecretService });
+twinkeep_proto::policy_service_rpcs!(forward { PolicyService });
+twinkeep_proto::credential_service_rpcs!(forward { CredentialService });
 twinkeep_proto::crypto_service_rpcs!(forward { CryptoService
     type CryptoStreamStream = stream::Driver;
 
@@ -94,7 +100,7 @@ pub fn routes(operations: &Arc<Operations>) -> Routes {
             Routes::default()$(.add_service($server::new(Grpc(Arc::clone(operations))).max_decoding_message_size(REQUEST_BYTES_MAX)))+
         };
     }
-    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer NetworkServiceServer ExternalServiceServer)
+    routes!(AccessServiceServer AuditServiceServer ClusterServiceServer CryptoServiceServer DataKeyServiceServer HsmServiceServer InstanceServiceServer KeyServiceServer NetworkServiceServer ExternalServiceServer SecretServiceServer PolicyServiceServer CredentialServiceServer)
 }
 
 /// Adds gRPC reflection (v1 and v1alpha, as older clients ask) for the public services and health. Peer

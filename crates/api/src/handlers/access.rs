@@ -48,15 +48,19 @@ impl Handle<op::IssueCallerCertificate> for Access {
         let lifetime = lifetime(request.lifetime_s)?;
         // On the whole cluster: whoever names callers can become any of them.
         call.on_cluster()?;
-        let view = self.changes.control().view();
-        let issued = self.issuer.issue(&*view, &caller, &request.csr_pem, lifetime)?;
-        // Nothing replicated is asked for: a node that is cut off would go on to issue for an administrator who is none any more.
-        self.changes.still_allowed(call).await?;
+        let issued = self.issuer.issue(
+            &*self.changes.control().view(),
+            &caller,
+            &request.csr_pem,
+            lifetime,
+        )?;
+        let state_index =
+            super::credentials::record_issued(&self.changes, call, &caller, &issued.facts).await?;
         Ok(v1::IssueCallerCertificateResponse {
             certificate_chain_pem: issued.certificate_chain_pem,
             endpoint_trust_pem: issued.endpoint_trust_pem,
             not_after_unix_ms: issued.not_after_unix_ms,
-            state_index: 0,
+            state_index,
         })
     }
 }

@@ -151,6 +151,8 @@ pub(crate) fn grant(grant: &core_access::Grant) -> v1::Grant {
 /// Returns a role binding as callers see it.
 pub(crate) fn binding(binding: &Binding) -> v1::RoleBinding {
     v1::RoleBinding {
+        policy_count: binding.attached.policies.len() as u32
+            + binding.attached.shared.values().sum::<u32>(),
         caller: binding.caller.to_string(),
         grants: binding.grants.iter().map(grant).collect(),
         revision: binding.revision.get(),

@@ -5,6 +5,7 @@ mod access_keys;
 mod audit;
 mod cluster;
 mod convert;
+mod credentials;
 pub(crate) mod crypto;
 mod external;
 mod hsm;
@@ -14,7 +15,9 @@ mod material;
 mod network;
 mod objects;
 mod operations;
+mod policies;
 mod scheduler;
+mod secrets;
 
 pub(crate) use self::operations::StreamRpc;
 pub use self::operations::{EncodedRpc, Operations, Rpc};

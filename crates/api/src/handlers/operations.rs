@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 use super::access::Access;
 use super::audit::AuditLog;
 use super::cluster::Cluster;
+use super::credentials::Credentials;
 use super::crypto::Crypto;
 use super::external::ExternalInstances;
 use super::hsm::{self, Hardware};
@@ -24,8 +25,10 @@ use super::instances::{Instances, exchange_reports};
 use super::keys::Keys;
 use super::network::Networks;
 use super::objects::EncryptionCounter;
+use super::policies::Policies;
 use super::scheduler;
-use crate::pipeline::{Gate, REFUSAL_WINDOW, RequestContext, Responses, operation as op};
+use super::secrets::Secrets;
+use crate::pipeline::{Gate, Peer, REFUSAL_WINDOW, RequestContext, Responses, operation as op};
 use crate::ports::Ports;
 use crate::ports::failure::Failure;
 use crate::state::Caches;
@@ -46,6 +49,9 @@ pub struct Operations {
     keys: Keys,
     networks: Networks,
     external: ExternalInstances,
+    secrets: Secrets,
+    policies: Policies,
+    credentials: Credentials,
 }
 
 /// The request id with the response, or why there is none.
@@ -57,13 +63,17 @@ impl Operations {
     pub fn new(cluster: ClusterId, ports: Ports) -> Arc<Self> {
         let caches = Arc::new(Caches::new(&ports));
         let counter = Arc::new(EncryptionCounter::new(Arc::clone(&ports.control)));
+        let crypto = Crypto::new(Arc::clone(&counter), &ports);
         Arc::new(Self {
+            secrets: Secrets::new(crypto.clone(), &ports),
+            policies: Policies::new(&ports),
+            credentials: Credentials::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
             records_https: AtomicBool::new(false),
             access: Access::new(&ports),
             audit: AuditLog::new(&ports),
             cluster: Cluster::new(Arc::clone(&caches), &ports),
-            crypto: Crypto::new(Arc::clone(&counter), &ports),
+            crypto,
             hsm: Hardware::new(&ports),
             instances: Instances::new(Arc::clone(&caches), &ports),
             keys: Keys::new(&ports),
@@ -82,6 +92,12 @@ impl Operations {
         request: R,
     ) -> impl Future<Output = Outcome<R::Response>> + Send {
         request.run(self, context)
+    }
+
+    /// Tells whether a sender has a client certificate or a valid bearer token. If not, its call fails whatever the request is, so a
+    /// front end need not read that.
+    pub async fn accepts(&self, peer: &Peer) -> bool {
+        self.gate.accepts(peer).await
     }
 
     /// Tells whether the cluster version allows audit records of HTTPS calls. The previous release could not read them.
@@ -183,10 +199,13 @@ pub struct EncodedRpc {
 impl EncodedRpc {
     /// Returns all unary RPCs.
     pub fn all() -> impl Iterator<Item = Self> {
-        [ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY, NETWORK, EXTERNAL]
-            .into_iter()
-            .flatten()
-            .copied()
+        [
+            ACCESS, AUDIT, CLUSTER, CRYPTO, DATA_KEY, HSM, INSTANCE, KEY, NETWORK, EXTERNAL,
+            SECRET, POLICY, CREDENTIAL,
+        ]
+        .into_iter()
+        .flatten()
+        .copied()
     }
 
     /// Decodes a request and returns its call.
@@ -267,3 +286,6 @@ twinkeep_proto::instance_service_rpcs!(route { INSTANCE to instances });
 twinkeep_proto::key_service_rpcs!(route { KEY to keys });
 twinkeep_proto::network_service_rpcs!(route { NETWORK to networks });
 twinkeep_proto::external_service_rpcs!(route { EXTERNAL to external });
+twinkeep_proto::secret_service_rpcs!(route { SECRET to secrets });
+twinkeep_proto::policy_service_rpcs!(route { POLICY to policies });
+twinkeep_proto::credential_service_rpcs!(route { CREDENTIAL to credentials });

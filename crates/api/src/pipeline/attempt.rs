@@ -102,6 +102,24 @@ impl Actor {
         .await
     }
 
+    /// Records the end of a secret's recovery window, and waits until the record is synced.
+    pub(crate) async fn record_secret_deletion(
+        &self,
+        ports: &Ports,
+        secret: &twinkeep_core::secret::Secret,
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        let named = Resource::Named {
+            kind: Text::new(super::message::SECRET),
+            name: Text::new(secret.name.to_string()),
+        };
+        write(
+            ports,
+            self.record(ports, secret.instance, "ScheduledSecretDeletion", vec![named], outcome),
+        )
+        .await
+    }
+
     /// Records scheduled work on an instance, and waits until the record is synced.
     pub(crate) async fn record_instance_task(
         &self,

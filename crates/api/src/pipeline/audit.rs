@@ -172,6 +172,11 @@ impl PendingRecord {
         }
     }
 
+    /// Returns the address that the call comes from.
+    pub(crate) fn source(&self) -> Option<std::net::IpAddr> {
+        self.peer.remote.map(|remote| remote.ip().to_canonical())
+    }
+
     /// Adds to what the record says.
     pub(crate) fn tell(&self, tell: impl FnOnce(&mut About)) {
         tell(&mut self.inner.lock().about);
@@ -233,6 +238,10 @@ impl PendingRecord {
             Some(
                 CallError::Unauthenticated(_)
                     | CallError::Denied(_)
+                    | CallError::DeniedByPolicy(_)
+                    | CallError::Refused(twinkeep_core::outcome::Refusal::Policy(
+                        twinkeep_core::policy::Refusal::OwnGain
+                    ))
                     | CallError::OutsideVpc { .. }
                     | CallError::InstanceEndpoint
             )
@@ -240,7 +249,10 @@ impl PendingRecord {
         let decision = if denied || !admitted { Decision::Deny } else { Decision::Allow };
         // Queued before the first await, so that the call does not carry its record along.
         let (record, others) = self.record(failure::name(code), decision, output_bytes, now);
-        if error.is_some_and(|error| is_countable(error.reason())) && refusals.count(&record) {
+        if error.is_some_and(|error| {
+            matches!(error, CallError::Unauthenticated(_)) || is_countable(error.reason())
+        }) && refusals.count(&record)
+        {
             return Ok(());
         }
         // Consumed before the wait, so that the call does not carry it along.

@@ -166,7 +166,7 @@ impl Changes {
             }
             sleep(STALE_PAUSE).await;
         }
-        if call.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
+        if call.roles_unchanged()? { call.reauthorize() } else { Err(CallError::ConcurrentChange) }
     }
 
     /// Proposes a change in the caller's name, who has to be allowed to make it still, and waits for what comes of it.

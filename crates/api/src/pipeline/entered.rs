@@ -8,11 +8,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use twinkeep_core::access::{Permission, Resource};
+use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{InstanceRecord, KeyRecord};
+use twinkeep_core::policy::{Class, Request, Subject};
+use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord};
+use twinkeep_core::secret::Secret;
+use twinkeep_envelope::Context;
 
 use super::audit::PendingRecord;
+use super::authenticate::{Authenticated, Proof};
 use super::permits::Permit;
 use super::recheck::KeyDependency;
 use crate::pipeline::operation::Operation;
@@ -20,13 +25,19 @@ use crate::ports::error::{CallError, OverLimit};
 use crate::ports::limits::BATCH_COST_MAX;
 use crate::ports::reference::{AliasRef, InstanceRef, KeyRef};
 use crate::state::Caches;
-use crate::state::records::{Cached, Caller, Records};
+use crate::state::caller::Caller;
+use crate::state::records::{Cached, Records};
 
 /// A call of operation `O` whose caller is known and holds the permission *somewhere*. It becomes an
 /// [`Authorized`] for each resource that it is to touch.
 pub(crate) struct Entered<O> {
     pub(super) draft: PendingRecord,
+    pub(super) authenticated: Authenticated,
     pub(super) caller: Cached<Caller>,
+    /// The keys that the call was authorized to manage. Their policies are checked again before it proposes.
+    pub(super) managed_keys: Mutex<Vec<KeyId>>,
+    /// The secret whose key the call uses.
+    pub(super) read_secret: Mutex<Option<Cached<Secret>>>,
     /// `None` for what is not counted: streams, and calls that repair a node.
     pub(super) _place: Option<Permit>,
     pub(super) caches: Arc<Caches>,
@@ -82,8 +93,13 @@ pub(crate) struct Cluster;
 impl<O: Operation> Entered<O> {
     /// Makes the call of one item of a batch.
     pub(super) fn item(&self, budget: Arc<Budget>) -> Self {
+        let draft = self.draft.item();
+        draft.tell(|about| self.authenticated.tell(about));
         Self {
-            draft: self.draft.item(),
+            draft,
+            authenticated: self.authenticated.clone(),
+            managed_keys: Mutex::default(),
+            read_secret: Mutex::default(),
             caller: self.caller.clone(),
             // The batch has one, for all of its items.
             _place: None,
@@ -101,7 +117,7 @@ impl<O: Operation> Entered<O> {
 
     /// Authorises the operation on the cluster.
     pub(crate) fn on_cluster(&self) -> Result<Authorized<'_, O, Cluster>, CallError> {
-        self.require(Resource::Cluster)?;
+        self.require(&self.request(Subject::Cluster))?;
         Ok(Authorized { entered: self, resource: Cluster })
     }
 
@@ -111,22 +127,26 @@ impl<O: Operation> Entered<O> {
         &self,
         instance: impl Into<InstanceRef>,
     ) -> Result<Authorized<'_, O, Cached<InstanceRecord>>, CallError> {
-        let id = match instance.into() {
-            InstanceRef::Id(id) => id,
+        let id = self.instance_id(instance.into())?;
+        let Some(instance) = self.records().instance(id)? else {
+            return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
+        };
+        self.reach(id, &self.request(Subject::Instance(id)))?;
+        self.draft.works_on(instance.kind);
+        Ok(Authorized { entered: self, resource: instance })
+    }
+
+    pub(super) fn instance_id(&self, instance: InstanceRef) -> Result<InstanceId, CallError> {
+        match instance {
+            InstanceRef::Id(id) => Ok(id),
             InstanceRef::Name(name) => {
                 let missing =
                     || self.missing("instance", name.to_string(), Permission::ListInstances);
                 let id = self.records().instance_named(&name)?.ok_or_else(missing)?;
                 self.draft.tell(|about| about.resolved_instance(id));
-                id
+                Ok(id)
             }
-        };
-        let Some(instance) = self.records().instance(id)? else {
-            return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
-        };
-        self.reach(id, Resource::Instance(id))?;
-        self.draft.works_on(instance.kind);
-        Ok(Authorized { entered: self, resource: instance })
+        }
     }
 
     /// Authorises the operation on a key. A missing one is answered like a forbidden one, except to
@@ -135,6 +155,16 @@ impl<O: Operation> Entered<O> {
         &self,
         key: impl Into<KeyRef>,
     ) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
+        self.on_key_with(key, &Context::NONE, false)
+    }
+
+    /// The same for a call that encrypts or `decrypts` with an encryption context.
+    pub(crate) fn on_key_with(
+        &self,
+        key: impl Into<KeyRef>,
+        context: &Context<'_>,
+        decrypts: bool,
+    ) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
         let id = match key.into() {
             KeyRef::Id(id) => id,
             KeyRef::Alias(alias) => self.resolve(&alias)?,
@@ -142,7 +172,13 @@ impl<O: Operation> Entered<O> {
         let Some(key) = self.records().key(id)? else {
             return Err(self.missing("key", id.to_string(), Permission::ListKeys));
         };
-        self.reach(key.instance, Resource::Key(key.instance, id))?;
+        self.reach(
+            key.instance,
+            &Request { context: context.pairs(), decrypts, ..self.request(Subject::Key(&key)) },
+        )?;
+        if O::PERMISSION.class() == Class::Key && !O::PERMISSION.uses_key() {
+            self.managed_keys.lock().push(id);
+        }
         Ok(Authorized { entered: self, resource: key })
     }
 
@@ -163,6 +199,7 @@ impl<O: Operation> Entered<O> {
             // Every role that can do anything with a key can describe it.
             let has_role = |instance| {
                 by_key.contains(&instance)
+                    || self.caller.has_policy_in(instance)
                     || self
                         .caller
                         .rights
@@ -182,13 +219,30 @@ impl<O: Operation> Entered<O> {
         Ok(key)
     }
 
-    /// Authorises the operation on what a list shows: the caller asks for each entry.
+    /// Tells whether a role allows the operation on what a list shows: the caller asks for each entry.
     pub(crate) fn sees(&self, resource: Resource) -> bool {
-        let is_reached = self.endpoint_instance().is_none_or(|only| match resource {
+        self.is_reached(resource) && self.caller.rights.allow(O::PERMISSION, resource)
+    }
+
+    /// Tells whether roles and policies allow the operation on a key or secret that a list shows.
+    pub(crate) fn allows(&self, subject: Subject<'_>) -> bool {
+        self.is_reached(subject.resource())
+            && self.caller.decide(&self.request(subject)).is_allowed()
+    }
+
+    fn is_reached(&self, resource: Resource) -> bool {
+        self.endpoint_instance().is_none_or(|only| match resource {
             Resource::Cluster => false,
             Resource::Instance(instance) | Resource::Key(instance, _) => instance == only,
-        });
-        is_reached && self.caller.rights.allow(O::PERMISSION, resource)
+        })
+    }
+
+    pub(super) fn request<'a>(&self, subject: Subject<'a>) -> Request<'a> {
+        Request::new(O::PERMISSION, subject, self.draft.source())
+    }
+
+    pub(super) const fn authorized<R>(&self, resource: R) -> Authorized<'_, O, R> {
+        Authorized { entered: self, resource }
     }
 
     /// Returns the instance whose name the caller connected to. The call reaches nothing else.
@@ -197,22 +251,53 @@ impl<O: Operation> Entered<O> {
     }
 
     /// Authorizes a resource of an instance, and notes both in the audit record.
-    fn reach(&self, instance: InstanceId, resource: Resource) -> Result<(), CallError> {
-        let verdict = self.require(resource);
+    pub(super) fn reach(
+        &self,
+        instance: InstanceId,
+        request: &Request<'_>,
+    ) -> Result<(), CallError> {
+        let verdict = self.require(request);
         self.draft.tell(|about| about.reach(instance, verdict.is_ok()));
         verdict
     }
 
-    fn require(&self, resource: Resource) -> Result<(), CallError> {
-        match self.endpoint_instance() {
-            _ if self.sees(resource) => Ok(()),
+    fn require(&self, request: &Request<'_>) -> Result<(), CallError> {
+        match request.subject.resource() {
+            resource if self.is_reached(resource) => {}
             // Only about the cluster: any other answer would tell a missing key from another tenant's.
-            Some(_) if matches!(resource, Resource::Cluster) => Err(CallError::InstanceEndpoint),
-            _ => Err(CallError::Denied(O::PERMISSION)),
+            Resource::Cluster => return Err(CallError::InstanceEndpoint),
+            _ => return Err(CallError::Denied(request.permission)),
+        }
+        let decision = self.caller.decide(request);
+        match decision.denied_by {
+            // Nor does a caller without any access learn that there is a policy.
+            _ if !decision.has_allow() => Err(CallError::Denied(request.permission)),
+            Some(statement) => {
+                self.draft.tell(|about| about.denied_by(statement));
+                Err(CallError::DeniedByPolicy(request.permission))
+            }
+            None => Ok(()),
         }
     }
 
-    fn missing(&self, what: &'static str, id: String, sees_all: Permission) -> CallError {
+    /// Authorizes the managed keys again, by their policies and tags as they are now.
+    pub(super) fn reauthorize(&self) -> Result<(), CallError> {
+        let ids = self.managed_keys.lock().clone();
+        for id in ids {
+            self.records()
+                .key(id)?
+                .iter()
+                .try_for_each(|key| self.require(&self.request(Subject::Key(key))))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn missing(
+        &self,
+        what: &'static str,
+        id: String,
+        sees_all: Permission,
+    ) -> CallError {
         let may_know =
             self.sees(Resource::Cluster) && self.caller.rights.allow(sees_all, Resource::Cluster);
         if may_know { CallError::NotFound { what, id } } else { CallError::Denied(O::PERMISSION) }
@@ -224,6 +309,16 @@ impl<O: Operation> Entered<O> {
 
     pub(crate) fn caller(&self) -> &CallerName {
         &self.caller.name
+    }
+
+    /// Returns the caller's roles and policies.
+    pub(crate) fn binding(&self) -> &Binding {
+        &self.caller.binding
+    }
+
+    /// Returns the caller's credential, and when it expires.
+    pub(crate) const fn credential(&self) -> (&Proof, Option<UnixMs>) {
+        (&self.authenticated.proof, self.authenticated.expires_ms)
     }
 
     /// Returns what a key manager's proxy is told about the call.
@@ -275,18 +370,12 @@ impl<O: Operation> Entered<O> {
         self.budget.as_ref().map_or(Ok(()), |budget| budget.charge(cost))
     }
 
-    /// Tells whether the caller's roles are still those that the call was authorised by, and its AccessKey is not revoked.
+    /// Tells whether the caller's roles and policies are still those that authorized the call, and its credential is not revoked.
     pub(crate) fn roles_unchanged(&self) -> Result<bool, CallError> {
-        if let Some(id) = self.draft.peer.access_key()
-            && self.records().active_access_key(id)?.is_none()
-        {
-            return Ok(false);
-        }
-        if self.records().is_current(&self.caller) {
-            return Ok(true);
-        }
-        let now = self.records().caller(&self.caller.name)?;
-        Ok(now.is_some_and(|now| now.revision == self.caller.revision))
+        let records = self.records();
+        Ok(self.authenticated.holds(records)?
+            && (records.is_current(&self.caller)
+                || *records.caller(&self.caller.name)? == *self.caller))
     }
 }
 

@@ -17,17 +17,19 @@ use twinkeep_proto::v1::ItemError;
 use twinkeep_proto::v1::method::Method;
 
 use super::audit::PendingRecord;
+use super::authenticate::Authenticated;
 use super::batch;
 use super::context::RequestContext;
 use super::entered::{Budget, Entered};
-use super::message::{AnswerMessage as _, RequestMessage, Wiped};
+use super::message::{AnswerMessage as _, INSTANCE_NAME, RequestMessage, Wiped};
 use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Guarded, Operation};
 use super::permits::{CallerPermits, Permit};
+use super::principal::{Peer, Principal};
 use super::refusals::Refusals;
 use super::session::Session;
 use super::trace;
-use crate::ports::error::{CallError, Invalid};
+use crate::ports::error::{CallError, Invalid, Unauthenticated};
 use crate::ports::failure::{self, Failure};
 use crate::ports::limits::{
     BATCH_BYTES_MAX, BATCH_ITEMS_MAX, BEGUN_WITHIN_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX,
@@ -35,7 +37,8 @@ use crate::ports::limits::{
 };
 use crate::ports::{ControlPlane, Ports};
 use crate::state::Caches;
-use crate::state::records::{Cached, Caller};
+use crate::state::caller::Caller;
+use crate::state::records::Cached;
 
 /// Does one operation. It may be asked again with the same request when what it rested on changed
 /// meanwhile ([`CallError::ConcurrentChange`]).
@@ -140,9 +143,15 @@ impl Gate {
                     return Err(self.status(&entered.draft, &unrecorded));
                 }
                 match permit {
-                    Ok(permit) => {
-                        Ok((id, Session { gate: Arc::clone(self), peer, _permit: permit }))
-                    }
+                    Ok(permit) => Ok((
+                        id,
+                        Session {
+                            gate: Arc::clone(self),
+                            peer,
+                            authenticated: entered.authenticated,
+                            _permit: permit,
+                        },
+                    )),
                     Err(error) => Err(self.status(&entered.draft, &error)),
                 }
             }
@@ -259,7 +268,7 @@ impl Gate {
     }
 
     fn still_allowed<O: Operation>(&self, entered: &Entered<O>) -> Result<(), CallError> {
-        entered.draft.peer.caller(self.cluster, self.now_unix_s())?;
+        self.time_left(&entered.authenticated, &entered.draft.peer)?;
         if entered.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
     }
 
@@ -277,7 +286,7 @@ impl Gate {
     ) -> Result<Entered<O>, (PendingRecord, CallError)> {
         let deadline = draft.deadline;
         let admitted = self.admit::<O>(&draft, deadline, min_state_index).await;
-        let Admitted { caller, place, state_index } = match admitted {
+        let Admitted { authenticated, caller, place, state_index } = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
                 // An overloaded node refuses without reading its state.
@@ -289,7 +298,10 @@ impl Gate {
         };
         Ok(Entered {
             draft,
+            authenticated,
             caller,
+            managed_keys: Mutex::default(),
+            read_secret: Mutex::default(),
             _place: place,
             caches: Arc::clone(&self.caches),
             dependencies: Mutex::default(),
@@ -303,7 +315,7 @@ impl Gate {
         })
     }
 
-    /// Records the instance of the key that a refused call names.
+    /// Records the instance of the key or secret that a refused call names.
     fn tell_instance(&self, draft: &PendingRecord) {
         draft.tell(|about| {
             let records = &self.caches.records;
@@ -315,7 +327,8 @@ impl Gate {
                 about.resolved_key(only);
             }
             let key = about.first_key().and_then(|id| records.key(id).ok().flatten());
-            about.instance = about.instance.or(key.map(|key| key.instance));
+            let of_secret = || records.instance_named(&about.named(INSTANCE_NAME)?).ok()?;
+            about.instance = about.instance.or(key.map(|key| key.instance)).or_else(of_secret);
         });
     }
 
@@ -326,8 +339,17 @@ impl Gate {
         min_state_index: u64,
     ) -> Result<Admitted, CallError> {
         draft.take_permit(&self.audit)?;
-        let name = draft.peer.caller(self.cluster, self.now_unix_s())?;
-        draft.set_principal(draft.peer.principal(Some(&name)));
+        let authenticated =
+            Authenticated::of(&draft.peer, &self.caches, self.cluster, self.clock.unix_ms())
+                .await
+                .inspect_err(|error| {
+                    if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
+                        draft.tell(|about| about.detail("revoked-credential", id));
+                    }
+                })?;
+        let name = &authenticated.name;
+        draft.set_principal(draft.peer.principal(Some(name)));
+        draft.tell(|about| authenticated.tell(about));
         if is_too_late::<O>(draft.waited) {
             return Err(CallError::Overloaded);
         }
@@ -337,20 +359,26 @@ impl Gate {
         }
         // Before the wait below, which is for anybody with a certificate.
         let is_counted = !O::METHOD.server_streaming && O::AUDIT != AuditClass::BestEffort;
-        let place = is_counted.then(|| self.places.take(&name)).transpose()?;
+        let place = is_counted.then(|| self.places.take(name)).transpose()?;
         if min_state_index > self.control.applied_index() {
             self.control.wait_applied(min_state_index, deadline).await?;
         }
         // Read before the state, so that the answer never claims more than it rests on.
         let state_index = self.control.applied_index();
-        let denied = || CallError::Denied(O::PERMISSION);
-        let caller = self.caches.records.caller(&name)?.ok_or_else(denied)?;
-        if caller.rights.hold(O::PERMISSION) {
-            draft.admitted();
-            Ok(Admitted { caller, place, state_index })
-        } else {
-            Err(denied())
+        let caller = self.caches.records.caller(name)?;
+        if !caller.holds(O::PERMISSION) {
+            return Err(CallError::Denied(O::PERMISSION));
         }
+        if let Some(statement) = caller.barred_by(O::PERMISSION, draft.source()) {
+            draft.tell(|about| about.denied_by(statement));
+            return Err(CallError::DeniedByPolicy(O::PERMISSION));
+        }
+        // The wait above may have applied its revocation.
+        if !authenticated.holds(&self.caches.records)? {
+            return Err(CallError::ConcurrentChange);
+        }
+        draft.admitted();
+        Ok(Admitted { authenticated, caller, place, state_index })
     }
 
     /// Lets the handler work, again if what it rested on moved.
@@ -424,17 +452,40 @@ impl Gate {
         Failure::new(error, request, method, self.control.leader())
     }
 
-    pub(super) fn cluster(&self) -> ClusterId {
-        self.cluster
+    pub(super) fn time_left(
+        &self,
+        authenticated: &Authenticated,
+        peer: &Peer,
+    ) -> Result<Duration, Unauthenticated> {
+        if matches!(authenticated.holds(&self.caches.records), Ok(false)) {
+            return Err(Unauthenticated::Signature(
+                "the credential was revoked, or its JWT issuer has changed",
+            ));
+        }
+        authenticated.time_left(peer, self.cluster, self.clock.unix_ms())
     }
 
-    pub(super) fn now_unix_s(&self) -> u64 {
-        self.clock.unix_ms() / 1000
+    /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever happens in between.
+    pub(crate) async fn accepts(&self, peer: &Peer) -> bool {
+        let Principal::Bearer(bearer) = &peer.principal else {
+            return peer.certificate().is_some();
+        };
+        let refusal =
+            match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
+                Ok(_) => return true,
+                Err(CallError::Unauthenticated(refusal)) => refusal,
+                Err(_) => Unauthenticated::Unverifiable(
+                    "this node cannot read its state; call another node",
+                ),
+            };
+        bearer.0.refusal.get_or_init(|| refusal);
+        false
     }
 }
 
 /// Who was let in.
 struct Admitted {
+    authenticated: Authenticated,
     caller: Cached<Caller>,
     place: Option<Permit>,
     state_index: u64,

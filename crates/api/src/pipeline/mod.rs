@@ -7,7 +7,9 @@
 mod admission;
 mod attempt;
 mod audit;
+mod authenticate;
 mod batch;
+pub(crate) mod bearer;
 pub(crate) mod change;
 mod context;
 mod deadline;
@@ -20,13 +22,16 @@ mod permits;
 mod principal;
 pub(crate) mod recheck;
 mod refusals;
+mod secrets;
 mod session;
 pub(crate) mod trace;
 
+pub use bearer::Bearer;
 pub use context::{FrontEnd, RequestContext};
 pub use principal::{Peer, Principal, Signed};
 
 pub(crate) use attempt::{Actor, Attempt};
+pub(crate) use authenticate::Proof;
 pub(crate) use entered::{Authorized, Entered};
 pub(crate) use gate::{Answers, Gate, Handle, HandleStream, Responses};
 pub(crate) use permits::CallerPermits;

@@ -9,6 +9,7 @@ use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::CallerName;
 use twinkeep_pki::{ConnectInfo, Facts, Identity};
 
+use super::bearer::Bearer;
 use crate::ports::error::Unauthenticated;
 
 /// The credential that a call comes with. The pipeline resolves it to a caller.
@@ -21,6 +22,8 @@ pub enum Principal {
     Certificate(Facts),
     /// The signature of an AccessKey; see [`Operations::authenticate`](crate::Operations::authenticate).
     AccessKey(Signed),
+    /// A bearer token, which the pipeline checks.
+    Bearer(Bearer),
     /// A signature that was not accepted, and why.
     Rejected(&'static str),
 }
@@ -54,9 +57,30 @@ impl From<&ConnectInfo> for Peer {
 }
 
 impl Peer {
-    pub(super) const fn certificate(&self) -> Option<&Facts> {
+    /// Returns the sender of a request with this `authorization` header. A client certificate takes precedence, so a header that a
+    /// proxy adds changes nothing for its holder.
+    #[must_use]
+    pub fn with_authorization(
+        self,
+        header: Option<&[u8]>,
+        connection: Option<&ConnectInfo>,
+    ) -> Self {
+        match (&self.principal, header) {
+            (Principal::Anonymous, Some(header)) => Self {
+                principal: Bearer::parse(header, connection)
+                    .map_or_else(Principal::Rejected, Principal::Bearer),
+                ..self
+            },
+            _ => self,
+        }
+    }
+
+    pub(crate) const fn certificate(&self) -> Option<&Facts> {
         match &self.principal {
-            Principal::Anonymous | Principal::AccessKey(_) | Principal::Rejected(_) => None,
+            Principal::Anonymous
+            | Principal::AccessKey(_)
+            | Principal::Bearer(_)
+            | Principal::Rejected(_) => None,
             Principal::Certificate(facts) => Some(facts),
         }
     }
@@ -76,7 +100,9 @@ impl Peer {
         now_unix_s: u64,
     ) -> Result<CallerName, Unauthenticated> {
         let facts = match &self.principal {
-            Principal::Anonymous => return Err(Unauthenticated::NoCertificate),
+            Principal::Anonymous | Principal::Bearer(_) => {
+                return Err(Unauthenticated::NoCertificate);
+            }
             Principal::Rejected(why) => return Err(Unauthenticated::Signature(why)),
             Principal::AccessKey(signed) => return Ok(signed.caller.clone()),
             Principal::Certificate(facts) => facts,
@@ -119,8 +145,13 @@ mod tests {
     const OTHER: ClusterId = ClusterId::from_bytes([2; 16]);
 
     fn peer(identity: Identity) -> Peer {
-        let certificate =
-            Facts { identity, spki_sha256: [7; 32], not_before_unix: 100, not_after_unix: 200 };
+        let certificate = Facts {
+            identity,
+            spki_sha256: [7; 32],
+            not_before_unix: 100,
+            not_after_unix: 200,
+            serial: twinkeep_core::credential::Serial([1; 16]),
+        };
         Peer { principal: Principal::Certificate(certificate), ..Peer::default() }
     }
 

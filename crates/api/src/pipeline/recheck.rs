@@ -88,7 +88,9 @@ impl<O: Operation> Authorized<'_, O, Cached<KeyRecord>> {
 
 impl<O: Operation> Entered<O> {
     /// Lets a handler's result pass if everything that it depends on is unchanged and fresh enough.
-    pub(super) fn recheck<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
+    ///
+    /// A handler that uses a key and then proposes calls this in between, so that it is not run again after its change.
+    pub(crate) fn recheck<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
         let dependencies = std::mem::take(&mut *self.dependencies.lock());
         let response = result?;
         for dependency in &dependencies {
@@ -122,6 +124,7 @@ impl KeyDependency {
         // applying the very change that the comparisons below came too early for.
         let freshness = call.records().control().freshness();
         let holds = call.roles_unchanged()?
+            && call.secret_unchanged()?
             && self.same_key(call)?
             && self.same_instance(call)?
             && self.same_material(handles)?;

@@ -8,6 +8,7 @@ use tracing::Instrument as _;
 use twinkeep_core::id::RequestId;
 use twinkeep_proto::v1;
 
+use super::authenticate::Authenticated;
 use super::context::{FrontEnd, RequestContext};
 use super::gate::{Gate, Handle};
 use super::operation::Operation;
@@ -21,6 +22,7 @@ use crate::ports::failure;
 pub(crate) struct Session {
     pub(super) gate: Arc<Gate>,
     pub(super) peer: Arc<Peer>,
+    pub(super) authenticated: Authenticated,
     /// Given back when the stream ends.
     pub(super) _permit: Permit,
 }
@@ -61,14 +63,11 @@ impl Session {
         calling.map(move |(id, result)| (id, result.map_err(|error| failed(id, error))))
     }
 
-    /// Returns how long the caller's certificate is still valid.
+    /// Returns how long the caller's credential is still valid.
     ///
     /// # Errors
     /// [`Unauthenticated`] when it is not valid now.
-    pub(crate) fn certificate_left(&self) -> Result<Duration, Unauthenticated> {
-        let now_unix_s = self.gate.now_unix_s();
-        self.peer.caller(self.gate.cluster(), now_unix_s)?;
-        let facts = self.peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
-        Ok(Duration::from_secs(facts.not_after_unix.saturating_sub(now_unix_s) + 1))
+    pub(crate) fn credential_left(&self) -> Result<Duration, Unauthenticated> {
+        self.gate.time_left(&self.authenticated, &self.peer)
     }
 }

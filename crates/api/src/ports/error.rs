@@ -18,8 +18,12 @@ use crate::ports::{ClusterError, ControlError, IssueError, VaultError};
 /// Names the roles that have a permission, as requests name them.
 fn roles_with(permission: Permission) -> String {
     let roles = Role::ALL.iter().filter(|role| role.permits(permission));
-    let names = roles.map(|role| role.as_str().to_uppercase().replace('-', "_"));
-    names.collect::<Vec<_>>().join(", ")
+    let names: Vec<_> = roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
+    match names.is_empty() {
+        true => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
+            .to_owned(),
+        false => format!("grant a role with this permission: {}", names.join(", ")),
+    }
 }
 
 /// Why a call was not answered.
@@ -31,10 +35,22 @@ pub enum CallError {
     /// The caller may not, or what it names does not exist: one text for both.
     #[error(
         "permission {0} is missing on the requested resource, or the resource does not exist; an \
-         admin can grant a role with this permission: {roles}",
+         admin can {roles}",
         roles = roles_with(*.0)
     )]
     Denied(Permission),
+    /// A role or policy allows the call, and a statement denies it.
+    #[error("a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`", .0.action())]
+    DeniedByPolicy(Permission),
+    /// The change would take away the caller's own way to manage access.
+    #[error("this would lock you out: {0}")]
+    OwnLockout(&'static str),
+    /// Several of the caller's instances have a secret of this name.
+    #[error("secret {0} exists in several instances; give instance_id (--instance)")]
+    AmbiguousSecret(twinkeep_core::secret::SecretName),
+    /// A new JWT issuer's keys cannot be fetched.
+    #[error("the issuer's keys cannot be loaded: {0}")]
+    Jwks(String),
     /// A field of the request is wrong.
     #[error(transparent)]
     Invalid(#[from] Invalid),
@@ -287,7 +303,7 @@ pub enum Unauthenticated {
     /// No certificate was shown.
     #[error(
         "the connection has no client certificate; connect with a certificate issued by the \
-         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`)"
+         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`), or send a bearer token"
     )]
     NoCertificate,
     /// The certificate is a node's.
@@ -302,6 +318,17 @@ pub enum Unauthenticated {
     /// A signed request was not accepted, for this reason.
     #[error("{0}")]
     Signature(&'static str),
+    /// The bearer token is past its end, or before its start.
+    #[error(
+        "the bearer token has expired or is not valid yet; get a new one, and check the clock on both sides"
+    )]
+    TokenExpired,
+    /// The certificate or token is revoked.
+    #[error("credential {0} is revoked")]
+    Revoked(twinkeep_core::credential::CredentialId),
+    /// This node cannot tell whether the token is valid. Another one may.
+    #[error("{0}")]
+    Unverifiable(&'static str),
 }
 
 impl Unauthenticated {
@@ -393,6 +420,12 @@ impl From<twinkeep_core::instance::Refusal> for CallError {
 
 impl From<twinkeep_core::external::Refusal> for CallError {
     fn from(refusal: twinkeep_core::external::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_core::secret::Refusal> for CallError {
+    fn from(refusal: twinkeep_core::secret::Refusal) -> Self {
         Self::Refused(refusal.into())
     }
 }

@@ -143,6 +143,14 @@ pub(crate) fn page_size(number: u32) -> Result<usize, CallError> {
     Ok(if size == 0 { PAGE_SIZE_DEFAULT } else { size })
 }
 
+/// Reads a field that may be empty.
+pub(crate) fn optional<T: FromStr<Err: std::fmt::Display>>(
+    field: &'static str,
+    text: &str,
+) -> Result<Option<T>, Invalid> {
+    (!text.is_empty()).then(|| parse(field, text)).transpose()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

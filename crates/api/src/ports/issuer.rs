@@ -29,6 +29,8 @@ pub struct Issued {
     pub endpoint_trust_pem: String,
     /// When the certificate ends, milliseconds since the Unix epoch.
     pub not_after_unix_ms: u64,
+    /// What the certificate says.
+    pub facts: twinkeep_pki::Facts,
 }
 
 /// Why there is no certificate.

@@ -74,6 +74,8 @@ pub const PAGE_SIZE_DEFAULT: usize = 100;
 pub const PAGE_SIZE_MAX: usize = 1000;
 /// Most rows that one page looks at: with filters a page may be short.
 pub const PAGE_ROWS_MAX: usize = 2000;
+/// A page of secrets or policies ends once it has this many bytes.
+pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Most nodes promoted in one call.
 pub const PROMOTE_NODES_MAX: usize = 16;
 

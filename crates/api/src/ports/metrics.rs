@@ -39,6 +39,9 @@ pub const SCHEDULED_TASKS_TOTAL: &str = "twinkeep_api_scheduled_tasks_total";
 /// Whether deletions wait for an operator.
 pub const DELETIONS_HELD: &str = "twinkeep_api_deletions_held";
 
+/// Fetches of JWT issuers' keys.
+pub const JWKS_FETCHES_TOTAL: &str = "twinkeep_api_jwks_fetches_total";
+
 /// The highest share of a quota that any instance uses.
 pub const QUOTA_USAGE_MAX_RATIO: &str = "twinkeep_api_quota_usage_max_ratio";
 /// Time until the first instance expires.
@@ -63,6 +66,10 @@ pub fn describe() {
     describe_counter!(
         CACHE_EVICTIONS_TOTAL,
         "Entries that a cache gave up to stay within its bound, by `cache`"
+    );
+    describe_counter!(
+        JWKS_FETCHES_TOTAL,
+        "Fetches of the keys of JWT issuers, by `outcome`: `done` or `failed`"
     );
     describe_gauge!(CACHE_ENTRIES, "Entries of a cache, by `cache`");
     describe_gauge!(

@@ -18,9 +18,11 @@ pub(crate) mod failure;
 pub(crate) mod field;
 mod hsms;
 mod issuer;
+pub mod jwt;
 pub mod limits;
 mod log_limit;
 pub mod metrics;
+pub mod policy_document;
 mod proxies;
 pub(crate) mod reason;
 pub(crate) mod reference;
@@ -72,6 +74,8 @@ pub struct Ports {
     pub delivery: Arc<twinkeep_delivery::Delivery>,
     /// Certificates for callers.
     pub issuer: Arc<dyn CallerIssuer>,
+    /// Which destinations the node may connect to.
+    pub outbound: Arc<twinkeep_outbound::Guard>,
     /// The node's clocks.
     pub clock: Arc<dyn Clock>,
     /// Cancelled when the node stops: streams of calls end then, and single calls are finished.

@@ -7,6 +7,7 @@ use twinkeep_core::hsm::Refusal as HsmRefusal;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::Refusal as LifecycleRefusal;
 use twinkeep_core::outcome::Refusal;
+use twinkeep_core::{credential, policy, secret};
 use twinkeep_crypto::{Blocked, Error as BackendError, ExternalKind, InvalidInput, Unavailable};
 use twinkeep_proto::v1::ErrorReason as R;
 
@@ -36,7 +37,9 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::AmbiguousName
         | R::InvalidApproval
         | R::InvalidUnsealSecret => Code::InvalidArgument,
-        R::NoCredential | R::InvalidCredential | R::CredentialExpired => Code::Unauthenticated,
+        R::NoCredential | R::InvalidCredential | R::CredentialExpired | R::CredentialRevoked => {
+            Code::Unauthenticated
+        }
         R::PermissionDenied | R::NetworkDenied => Code::PermissionDenied,
         R::NotFound => Code::NotFound,
         R::AlreadyExists => Code::AlreadyExists,
@@ -70,6 +73,8 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ExternalKeyDisabled
         | R::ExternalKeyNotFound
         | R::ExternalKeyUnsuitable
+        | R::SecretPendingDeletion
+        | R::JwksUnavailable
         | R::HsmRejected
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
@@ -97,7 +102,10 @@ impl Coded for CallError {
     fn reason(&self) -> R {
         match self {
             Self::Unauthenticated(error) => error.reason(),
-            Self::Denied(_) | Self::InstanceEndpoint => R::PermissionDenied,
+            Self::Jwks(_) => R::JwksUnavailable,
+            Self::Denied(_) | Self::DeniedByPolicy(_) | Self::InstanceEndpoint => {
+                R::PermissionDenied
+            }
             Self::Invalid(_) => R::InvalidField,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
@@ -115,10 +123,10 @@ impl Coded for CallError {
             Self::Checksum { .. } => R::ChecksumMismatch,
             Self::NotFound { .. } => R::NotFound,
             Self::KeyUnusable { state, .. } => state.reason(),
-            Self::AmbiguousAlias(_) => R::AmbiguousName,
+            Self::AmbiguousAlias(_) | Self::AmbiguousSecret(_) => R::AmbiguousName,
             Self::IncorrectMaterial(_) => R::IncorrectKeyMaterial,
             Self::NotRotatable { .. } => R::KeyNotRotatable,
-            Self::OwnAdmin => R::LastAdmin,
+            Self::OwnAdmin | Self::OwnLockout(_) => R::LastAdmin,
             Self::ClocksDisagree { .. } => R::ClusterState,
             Self::NotConnected(_) => R::HsmRejected,
             Self::ImportSpent(_) => R::ImportFailed,
@@ -147,7 +155,9 @@ impl Coded for Unauthenticated {
         match self {
             Self::NoCertificate => R::NoCredential,
             Self::NotACaller | Self::OtherCluster | Self::Signature(_) => R::InvalidCredential,
-            Self::NotValidNow => R::CredentialExpired,
+            Self::NotValidNow | Self::TokenExpired => R::CredentialExpired,
+            Self::Revoked(_) => R::CredentialRevoked,
+            Self::Unverifiable(_) => R::NodeUnavailable,
         }
     }
 }
@@ -195,7 +205,15 @@ impl Coded for Refusal {
             Self::Instance(refusal) => refusal.reason(),
             Self::Network(refusal) => refusal.reason(),
             Self::External(refusal) => refusal.reason(),
-            Self::NoAccessKey(_) => R::NotFound,
+            Self::NoAccessKey(_)
+            | Self::Policy(policy::Refusal::Missing(_))
+            | Self::Credential(
+                credential::Refusal::NoToken(_) | credential::Refusal::NoIssuer(_),
+            ) => R::NotFound,
+            Self::Policy(policy::Refusal::OwnGain) => R::PermissionDenied,
+            Self::Policy(policy::Refusal::Lockout) => R::LastAdmin,
+            Self::Credential(credential::Refusal::Revoked(_)) => R::CredentialRevoked,
+            Self::Secret(refusal) => refusal.reason(),
         }
     }
 }
@@ -209,6 +227,18 @@ impl Coded for KeyState {
             Self::PendingDeletion => R::KeyPendingDeletion,
             Self::PendingImport => R::KeyPendingImport,
             Self::Destroyed => R::KeyDestroyed,
+        }
+    }
+}
+
+impl Coded for secret::Refusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::Missing(_) | Self::NoVersion(..) | Self::NoStage(..) => R::NotFound,
+            Self::Exists(_) | Self::VersionExists(..) => R::AlreadyExists,
+            Self::PendingDeletion(_) => R::SecretPendingDeletion,
+            Self::Changed(..) => R::RevisionMismatch,
+            Self::NeedsCurrent => R::InvalidField,
         }
     }
 }

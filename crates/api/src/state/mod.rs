@@ -1,6 +1,8 @@
 //! What a node keeps in memory about the replicated state.
 
 mod cache;
+pub(crate) mod caller;
+pub(crate) mod jwts;
 mod keyed_locks;
 pub(crate) mod open_keys;
 pub(crate) mod page;
@@ -20,6 +22,7 @@ use crate::ports::Ports;
 pub(crate) struct Caches {
     pub(crate) records: Records,
     pub(crate) open_keys: OpenKeys,
+    pub(crate) jwts: jwts::Jwts,
     pub(crate) usage: UsedKeys,
     pub(crate) quotas: quota::Quotas,
     pub(crate) peers: peers::Peers,
@@ -31,6 +34,7 @@ impl Caches {
         Self {
             records: Records::new(Arc::clone(&ports.control)),
             open_keys: OpenKeys::new(ports),
+            jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
             delivery: Arc::clone(&ports.delivery),
             usage: UsedKeys::default(),
             quotas: quota::Quotas::default(),

@@ -90,7 +90,6 @@ fn following(mut row: Vec<u8>) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::id::Revision;
     use twinkeep_core::name::CallerName;
     use twinkeep_core::record::Binding;
     use twinkeep_testkit::memory::Memory;
@@ -101,7 +100,7 @@ mod tests {
         let mut map = Memory::default();
         for i in 0..count {
             let caller = CallerName::parse(&format!("c{i:05}")).unwrap();
-            Binding { caller, grants: Vec::new(), revision: Revision::FIRST }.store(&mut map);
+            Binding::empty(caller).store(&mut map);
         }
         map
     }

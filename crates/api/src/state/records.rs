@@ -8,18 +8,18 @@
 //! keeps the index that it was [shown at](Cached::shown_at). Clients ask that index of every node: if it moved with the stamp, a
 //! node without a leader would hold their calls until it has a change that is nothing to them.
 
-use std::hash::{BuildHasher as _, Hash};
+use std::hash::Hash;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use foldhash::fast::FixedState;
-use twinkeep_core::access::{Rights, Scope};
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
-use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, Revision};
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::name::{CallerName, InstanceName};
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
+use twinkeep_core::secret::{Secret, SecretInstances, SecretName, Value};
 use twinkeep_core::state::{Fault, RowMark};
 
 use crate::ports::ControlPlane;
@@ -27,6 +27,10 @@ use crate::ports::error::CallError;
 use crate::ports::limits::RECORDS_CACHED_MAX;
 use crate::ports::reference::{AliasRef, InstanceRef};
 use crate::state::cache::Bounded;
+use crate::state::caller::Caller;
+
+/// Larger values of secrets are read from the store each time, which bounds the cache's memory.
+const CACHED_VALUE_BYTES_MAX: usize = 2048;
 
 pub(crate) struct Records {
     control: Arc<dyn ControlPlane>,
@@ -37,6 +41,15 @@ pub(crate) struct Records {
     aliases: Cache<AliasTargets, AliasTargets>,
     network: Cache<Network, Network>,
     access_keys: Cache<AccessKey, AccessKey>,
+    /// Whether each certificate is revoked.
+    certificates: Cache<Credential, bool>,
+    tokens: Cache<Credential, Credential>,
+    jwt_issuers: Cache<JwtIssuers, JwtIssuers>,
+    secrets: Cache<Secret, Secret>,
+    secret_names: Cache<SecretInstances, SecretInstances>,
+    secret_values: Bounded<ValueId, Arc<Value>>,
+    /// Which instance had a name when it was last looked up.
+    instance_names: Bounded<InstanceName, InstanceId>,
 }
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
@@ -89,26 +102,6 @@ impl Stamped {
     }
 }
 
-/// A caller: what its grants come to.
-#[derive(Debug)]
-pub(crate) struct Caller {
-    pub(crate) name: CallerName,
-    pub(crate) rights: Rights,
-    /// The keys that its grants name.
-    pub(crate) keys: Vec<KeyId>,
-    /// Of the binding.
-    pub(crate) revision: Revision,
-    /// Stands for the caller where callers share workers. Two callers may have the same.
-    pub(crate) share: u64,
-}
-
-/// The rights are made of the binding, whose revision counts its changes.
-impl PartialEq for Caller {
-    fn eq(&self, other: &Self) -> bool {
-        self.name == other.name && self.revision == other.revision
-    }
-}
-
 impl Records {
     pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
         Self {
@@ -120,6 +113,13 @@ impl Records {
             aliases: Bounded::new("aliases", RECORDS_CACHED_MAX),
             network: Bounded::new("network", 1),
             access_keys: Bounded::new("access_keys", RECORDS_CACHED_MAX),
+            certificates: Bounded::new("certificates", RECORDS_CACHED_MAX),
+            tokens: Bounded::new("tokens", RECORDS_CACHED_MAX),
+            jwt_issuers: Bounded::new("jwt_issuers", 1),
+            secrets: Bounded::new("secrets", RECORDS_CACHED_MAX),
+            secret_names: Bounded::new("secret_names", RECORDS_CACHED_MAX),
+            secret_values: Bounded::new("secret_values", RECORDS_CACHED_MAX),
+            instance_names: Bounded::new("instance_names", RECORDS_CACHED_MAX),
         }
     }
 
@@ -161,8 +161,14 @@ impl Records {
     }
 
     pub(crate) fn instance_named(&self, name: &InstanceName) -> Result<Option<InstanceId>, Fault> {
+        if let Some(id) = self.instance_names.get(name)
+            && self.instance(id)?.is_some_and(|instance| instance.name == *name)
+        {
+            return Ok(Some(id));
+        }
         let all = InstanceRecord::all(&*self.control.view())?;
-        Ok(all.iter().find(|instance| instance.name == *name).map(|instance| instance.id))
+        let found = all.iter().find(|instance| instance.name == *name).map(|instance| instance.id);
+        Ok(found.inspect(|id| self.instance_names.insert(name.clone(), *id)))
     }
 
     /// Visits each key that an alias may mean, with its instance.
@@ -189,20 +195,57 @@ impl Records {
         Ok(())
     }
 
-    pub(crate) fn caller(&self, name: &CallerName) -> Result<Option<Cached<Caller>>, Fault> {
-        self.fetch(&self.callers, name, |binding: Binding| Caller {
-            rights: Rights::of(&binding.grants),
-            keys: binding
-                .grants
-                .iter()
-                .filter_map(
-                    |grant| if let Scope::Key(key) = grant.scope { Some(key) } else { None },
-                )
-                .collect(),
-            share: FixedState::default().hash_one(binding.caller.as_str()),
-            name: binding.caller,
-            revision: binding.revision,
-        })
+    /// Returns an authenticated caller, with an empty binding if it has none.
+    pub(crate) fn caller(&self, name: &CallerName) -> Result<Cached<Caller>, Fault> {
+        let or_empty = |binding: Option<Binding>| {
+            Some(Caller::of(binding.unwrap_or_else(|| Binding::empty(name.clone()))))
+        };
+        Ok(self.fetch_row(&self.callers, name, or_empty)?.expect("every row gives a caller"))
+    }
+
+    /// Returns whether a certificate that TLS has verified is revoked.
+    pub(crate) fn is_revoked(&self, id: CredentialId) -> Result<Cached<bool>, Fault> {
+        let is_revoked = |record: Option<Credential>| {
+            Some(record.is_some_and(|record| record.revoked_ms.is_some()))
+        };
+        Ok(self.fetch_row(&self.certificates, &id, is_revoked)?.expect("every row gives an answer"))
+    }
+
+    pub(crate) fn token(&self, id: CredentialId) -> Result<Option<Cached<Credential>>, Fault> {
+        self.fetch(&self.tokens, &id, |token| token)
+    }
+
+    pub(crate) fn jwt_issuers(&self) -> Result<Option<Cached<JwtIssuers>>, Fault> {
+        self.fetch(&self.jwt_issuers, &(), |all| all)
+    }
+
+    pub(crate) fn secret(
+        &self,
+        instance: InstanceId,
+        name: &SecretName,
+    ) -> Result<Option<Cached<Secret>>, Fault> {
+        self.fetch(&self.secrets, &(instance, name.clone()), |secret| secret)
+    }
+
+    pub(crate) fn instances_with_secret(
+        &self,
+        name: &SecretName,
+    ) -> Result<Option<Cached<SecretInstances>>, Fault> {
+        self.fetch(&self.secret_names, name, |index| index)
+    }
+
+    pub(crate) fn secret_value(&self, id: ValueId) -> Result<Option<Arc<Value>>, Fault> {
+        if let Some(value) = self.secret_values.get(&id) {
+            return Ok(Some(value));
+        }
+        let value = Value::load(&*self.control.view(), &id)?.map(Arc::new);
+        if let Some(small) = value
+            .as_ref()
+            .filter(|value| value.ciphertext.as_bytes().len() <= CACHED_VALUE_BYTES_MAX)
+        {
+            self.secret_values.insert(id, Arc::clone(small));
+        }
+        Ok(value)
     }
 
     /// Returns an AccessKey unless it is revoked.
@@ -231,17 +274,25 @@ impl Records {
     where
         R::Id: Clone + Eq + Hash,
     {
+        // What is missing is not kept: ids come from callers, and there is no end of those that are not there.
+        self.fetch_row(cache, id, |record| record.map(compile))
+    }
+
+    fn fetch_row<R: Record, V: PartialEq>(
+        &self,
+        cache: &Cache<R, V>,
+        id: &R::Id,
+        compile: impl FnOnce(Option<R>) -> Option<V>,
+    ) -> Result<Option<Cached<V>>, Fault>
+    where
+        R::Id: Clone + Eq + Hash,
+    {
         let before = match cache.get(id) {
             Some(kept) if self.is_current(&kept) => return Ok(Some(kept)),
             before => before,
         };
         let row = Stamped::now(&*self.control, RowMark::of(R::TABLE, &R::row(id)));
-        let Some(record) = R::load(&*self.control.view(), id)? else {
-            // What is missing is not kept: ids come from callers, and there is no end of those that are
-            // not there.
-            return Ok(None);
-        };
-        let value = compile(record);
+        let Some(value) = compile(R::load(&*self.control.view(), id)?) else { return Ok(None) };
         let shown_at = match before {
             // Equal means unchanged: a change that was undone has raised the revision, and key versions, which have none, are
             // written once.

@@ -12,7 +12,16 @@ use twinkeep_proto::v1::{self, KeySpec, method};
 use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table below.
-const READS: [&str; 19] = [
+const READS: [&str; 28] = [
+    "GetSecretValue",
+    "DescribeSecret",
+    "ListSecrets",
+    "GetRandomPassword",
+    "ListPolicies",
+    "ExplainAccess",
+    "ListCredentials",
+    "ListJwtIssuers",
+    "GetCallerIdentity",
     "DescribeExternal",
     "ListAccessKeys",
     "SearchAudit",
@@ -91,6 +100,30 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             assert!(listed.len() == expected.len() && listed.iter().zip(&expected).all(fits), "{}: {listed:?}", $name);
             covered.push($name);
         )*};
+    }
+    let target = |caller: &str, name: &str| {
+        Some(v1::PolicyTarget {
+            caller: caller.to_owned(),
+            name: name.to_owned(),
+            ..Default::default()
+        })
+    };
+    let (serial, token) = ("4".repeat(32), format!("tok-{}", "0".repeat(32)));
+    rows! {
+        "PutPolicy" PutPolicyRequest { target: target("almighty", ""), template: "secret-admin" } => "caller/almighty template/secret-admin document-sha256/* document/{* document/*";
+        "CreateSecret" CreateSecretRequest { name: "db", instance_id: main.clone(), value: "canary", key_id: key.clone() } => format!("secret/db {main} {key}/1 secret-version/v1");
+        "PutSecretValue" PutSecretValueRequest { name: "db", instance_id: main.clone(), value: "canary", stages: vec!["next".to_owned()] } => format!("secret/db {main} stage/next {key}/1 secret-version/v2");
+        "UpdateSecret" UpdateSecretRequest { name: "db", instance_id: "main", description: Some("text".to_owned()) } => format!("secret/db instance-name/main description/text {main}");
+        "UpdateSecretVersionStage" UpdateSecretVersionStageRequest { name: "db", stage: "next", remove: true } => "secret/db remove-stage/next";
+        "DeleteSecret" DeleteSecretRequest { name: "db", recovery_window_days: 7_u32 } => "secret/db window-days/7";
+        "RestoreSecret" RestoreSecretRequest { name: "db" } => "secret/db";
+        "DeletePolicy" DeletePolicyRequest { target: target("almighty", "secret-admin") } => "caller/almighty policy/secret-admin";
+        "RenewCertificate" RenewCertificateRequest { csr_pem: "-----BEGIN CERTIFICATE REQUEST-----" } => "serial/* credential/0909*";
+        "RevokeCertificate" RevokeCertificateRequest { serial: serial.clone() } => format!("named-serial/{serial} serial/{serial}");
+        "CreateToken" CreateTokenRequest { caller: "eve" } => "caller/eve token-id/tok-* expires-unix-ms/1*";
+        "RevokeToken" RevokeTokenRequest { token_id: token.clone() } => format!("token-id/{token}");
+        "PutJwtIssuer" PutJwtIssuerRequest { issuer: Some(v1::JwtIssuer { name: "k8s".to_owned(), ..Default::default() }) } => "issuer/k8s";
+        "DeleteJwtIssuer" DeleteJwtIssuerRequest { name: "k8s" } => "issuer/k8s";
     }
     let approval = v1::Approval { operator: "ann".to_owned(), ..Default::default() };
     let site = v1::HsmZone {

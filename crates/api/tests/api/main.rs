@@ -1,5 +1,6 @@
 //! The API over ports in memory, called through real gRPC on loopback.
 
+#![recursion_limit = "512"]
 #![expect(clippy::unwrap_used, reason = "an unwrap that fails is a test that fails")]
 
 /// Calls an RPC with these fields and returns its reason.
@@ -15,18 +16,24 @@ mod audit;
 mod audit_changes;
 mod batch;
 mod cluster;
+mod credentials;
 mod crypto;
 mod ground;
 mod instances;
 mod json;
+mod jwt;
 mod keys;
 mod layers;
 mod lifecycle;
 mod limits;
 mod node;
 mod permissions;
+mod policies;
+mod policy_model;
 mod reasons;
 mod rotation;
 mod scopes;
+mod secrets;
 mod stale;
 mod stream;
+mod tenancy;

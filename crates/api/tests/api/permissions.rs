@@ -39,10 +39,13 @@ fn denied(method: &Method) -> String {
     let names = names.inspect(|name| {
         assert!(v1::Role::from_str_name(&format!("ROLE_{name}")).is_some(), "{name}");
     });
+    let remedy = match names.collect::<Vec<_>>().join(", ").as_str() {
+        "" => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
+            .to_owned(),
+        names => format!("grant a role with this permission: {names}"),
+    };
     format!(
-        "permission {permission} is missing on the requested resource, or the resource does not \
-         exist; an admin can grant a role with this permission: {}",
-        names.collect::<Vec<_>>().join(", ")
+        "permission {permission} is missing on the requested resource, or the resource does not exist; an admin can {remedy}"
     )
 }
 
@@ -63,9 +66,15 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
             }
             node.vault.unseal();
         }
-        let stranger = call(node.channel_as("stranger"), method).await.unwrap_err();
-        assert_eq!(stranger.code(), Code::PermissionDenied, "{}", method.name);
-        assert_eq!(stranger.message(), denied(method));
+        let stranger = call(node.channel_as("stranger"), method)
+            .await
+            .map_err(|status| (status.code(), status.message().to_owned()));
+        let expected = if method.name == "GetCallerIdentity" {
+            Ok(())
+        } else {
+            Err((Code::PermissionDenied, denied(method)))
+        };
+        assert_eq!(stranger, expected, "{}", method.name);
         let nobody = call(node.channel_as(""), method).await.unwrap_err();
         assert_eq!(nobody.code(), Code::Unauthenticated, "{}", method.name);
         assert!(nobody.message().contains("client certificate"), "{}", nobody.message());

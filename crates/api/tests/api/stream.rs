@@ -389,3 +389,49 @@ async fn one_callers_open_calls_are_bounded_over_all_streams_and_others_are_serv
         }
     }
 }
+
+#[tokio::test]
+async fn open_stream_follows_a_deny_a_revocation_and_the_end_of_its_token() {
+    use serde_json::json;
+    let node = crate::node::Json::start().await;
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    node.template("app", "main", "encrypt-only", &[]).await;
+    let mut tokens = Vec::new();
+    for lifetime in [600, 60] {
+        tokens.push(
+            node.ok("admin", "CreateToken", json!({"caller": "app", "lifetimeS": lifetime})).await,
+        );
+    }
+    let mut streams = vec![Calls::open(&node, "app").await.unwrap()];
+    for token in &tokens {
+        streams.push(
+            Calls::open(&node, &format!("Bearer {}", token["token"].as_str().unwrap()))
+                .await
+                .unwrap(),
+        );
+    }
+    let mut codes = async || {
+        let mut codes = Vec::new();
+        for calls in &mut streams {
+            codes.push(code(&calls.exchange(encrypt(&key)).await));
+        }
+        codes
+    };
+    assert_eq!(codes().await, [Code::Ok; 3]);
+    node.policy(
+        json!({"keyId": key}),
+        json!([{"Effect": "Deny", "Principal": "*", "Action": "*"}]),
+    )
+    .await;
+    assert_eq!(codes().await, [Code::PermissionDenied; 3]);
+    node.ok("admin", "DeletePolicy", json!({"target": {"keyId": key}})).await;
+    let serial = node.ok("app", "GetCallerIdentity", json!({})).await["credentialId"].clone();
+    node.ok("admin", "RevokeCertificate", json!({"serial": serial})).await;
+    node.ok("admin", "RevokeToken", json!({"tokenId": tokens[0]["credential"]["id"]})).await;
+    assert_eq!(codes().await, [Code::Unauthenticated, Code::Unauthenticated, Code::Ok]);
+    node.clock.advance(Duration::from_secs(60));
+    assert_eq!(code(&streams[2].exchange(encrypt(&key)).await), Code::Unauthenticated);
+    for calls in &mut streams {
+        assert_eq!(calls.next().await.unwrap_err().code(), Code::Unauthenticated);
+    }
+}

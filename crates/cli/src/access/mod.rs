@@ -1,6 +1,10 @@
 //! `twinkeep access …`: callers, their certificates and roles.
 
 mod access_keys;
+mod credentials;
+mod jwt_issuers;
+mod outcome;
+mod policies;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -16,7 +20,7 @@ use crate::init::{private_folder, write_private};
 use crate::names::Named;
 use crate::output::{Show, columns, show, time};
 
-/// Issues certificates to callers and binds roles to them.
+/// Manages callers' roles, policies and credentials.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Access {
     /// Issue a caller certificate. The certificate grants no permissions; assign roles with
@@ -28,6 +32,12 @@ pub(crate) enum Access {
     Revoke(Revoke),
     /// List role grants.
     List,
+    #[command(flatten)]
+    Policies(policies::Command),
+    #[command(flatten)]
+    Credentials(credentials::Command),
+    #[command(flatten)]
+    JwtIssuers(jwt_issuers::Command),
     #[command(flatten)]
     Keys(access_keys::Command),
 }
@@ -115,6 +125,9 @@ impl Access {
                 answer.binding.into_iter().collect()
             }
             Self::Keys(command) => return command.run(&client, context.format()).await,
+            Self::Policies(command) => return command.run(&client, context.format()).await,
+            Self::Credentials(command) => return command.run(&client, context).await,
+            Self::JwtIssuers(command) => return command.run(&client, context.format()).await,
             Self::Revoke(revoke) => return revoke.run(context, &client).await,
             Self::List => all(&client).await?,
         };
@@ -175,7 +188,9 @@ impl Revoke {
         let answer = client.revoke_roles(request).await?;
         let left = answer.binding.iter().flat_map(|binding| &binding.grants);
         let left: Vec<_> = left.filter(|grant| self.names(grant.role)).map(Grant::of).collect();
-        let after = answer.binding.as_ref().map(Binding::of);
+        let policy_count = before.as_ref().and_then(|before| before.policy_count);
+        let after =
+            answer.binding.as_ref().map(|after| Binding { policy_count, ..Binding::of(after) });
         let taken =
             before.as_ref().zip(after.as_ref()).and_then(|(before, after)| before.lost(after));
         let revoked = Some(Revoked {
@@ -187,6 +202,12 @@ impl Revoke {
             context.format(),
             &Bindings { bindings: after.into_iter().collect(), durability, revoked },
         )?;
+        if policy_count.is_some() {
+            eprintln!(
+                "twinkeep: policies may still allow {} access; see `twinkeep access list-policies`",
+                self.caller
+            );
+        }
         self.check(before.as_ref(), &grants, &left)
     }
 
@@ -353,6 +374,8 @@ struct Binding {
     caller: String,
     revision: u64,
     grants: Vec<Grant>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy_count: Option<u32>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -369,6 +392,7 @@ impl Binding {
         Self {
             caller: binding.caller.clone(),
             revision: binding.revision,
+            policy_count: Some(binding.policy_count).filter(|count| *count != 0),
             grants: binding.grants.iter().map(Grant::of).collect(),
         }
     }
@@ -395,12 +419,19 @@ impl Binding {
     }
 
     fn rows(&self) -> Vec<[String; 3]> {
-        if self.grants.is_empty() {
+        let policies = self.policy_count.map(|count| {
+            [
+                self.caller.clone(),
+                format!("policies: {count}"),
+                "see `access list-policies`".to_owned(),
+            ]
+        });
+        if self.grants.is_empty() && policies.is_none() {
             return vec![[self.caller.clone(), "none".to_owned(), String::new()]];
         }
         let row =
             |grant: &Grant| [self.caller.clone(), grant.role.to_owned(), grant.scope().to_owned()];
-        self.grants.iter().map(row).collect()
+        self.grants.iter().map(row).chain(policies).collect()
     }
 }
 
@@ -458,7 +489,7 @@ mod tests {
     fn binding(revision: u64, roles: &[&'static str]) -> Binding {
         let everywhere = |role| Grant { role, instance_id: String::new(), key_id: String::new() };
         let grants = roles.iter().copied().map(everywhere).collect();
-        Binding { caller: "ann".to_owned(), revision, grants }
+        Binding { caller: "ann".to_owned(), revision, grants, policy_count: None }
     }
 
     fn table(shown: &impl Show) -> String {

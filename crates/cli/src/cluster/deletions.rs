@@ -32,12 +32,14 @@ impl ConfirmDeletions {
         let node = client.diagnose(v1::DiagnoseRequest::default()).await?;
         let key = |key: v1::HeldKey| Key {
             action: match (key.instance_id.is_empty(), key.expiry) {
+                _ if !key.secret_name.is_empty() => "delete the secret",
                 (false, _) => "release the instance",
                 (true, true) => "delete expired material",
                 (true, false) => "destroy",
             },
             key_id: key.key_id,
             instance_id: key.instance_id,
+            secret_name: key.secret_name,
             due: time(key.due_unix_ms),
             overdue: key.due_unix_ms <= node.cluster_time_unix_ms,
         };
@@ -77,6 +79,8 @@ struct Key {
     key_id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     instance_id: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    secret_name: String,
     action: &'static str,
     due: String,
     overdue: bool,
@@ -94,7 +98,7 @@ impl Show for Review {
         )?;
         let row = |key: &Key| {
             [
-                format!("{}{}", key.key_id, key.instance_id),
+                format!("{}{} {}", key.key_id, key.instance_id, key.secret_name),
                 key.action.to_owned(),
                 key.due.clone(),
                 if key.overdue { "yes" } else { "" }.to_owned(),
@@ -102,7 +106,7 @@ impl Show for Review {
         };
         columns(
             out,
-            ["KEY OR INSTANCE", "ACTION", "DUE", "OVERDUE"],
+            ["RESOURCE", "ACTION", "DUE", "OVERDUE"],
             &keys.iter().map(row).collect::<Vec<_>>(),
         )?;
         if *more_keys {
@@ -110,7 +114,7 @@ impl Show for Review {
         }
         writeln!(
             out,
-            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion` or `instance cancel-release`. Then run\n\
+            "\nCheck the time, and keep what is still needed with `twinkeep key cancel-deletion`, `secret restore` or `instance cancel-release`. Then run\n\
              `twinkeep cluster confirm-deletions --hold {id}`, which destroys the overdue keys at once."
         )
     }

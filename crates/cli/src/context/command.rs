@@ -26,7 +26,7 @@ pub(crate) enum Contexts {
         /// The context.
         name: Option<String>,
     },
-    /// Create or update a context from --endpoint, --root, --certificate and --private-key. The
+    /// Create or update a context from --endpoint, --root, --certificate and --private-key or --token-file. The
     /// first context becomes the current one.
     Set {
         /// The context name: 1 to 64 characters from a-z, 0-9, `-`, `_` and `.`.
@@ -69,7 +69,7 @@ fn list(context: &Context) -> anyhow::Result<Rows> {
     let row = |name: String, config: &Config| Row {
         current: current.as_deref() == Some(&name),
         endpoints: config.endpoints.iter().map(|endpoint| endpoint.address.clone()).collect(),
-        caller: config.certificate.clone(),
+        caller: config.token_file.clone().or(config.certificate.clone()),
         name,
     };
     let mut contexts: Vec<_> =
@@ -199,7 +199,7 @@ impl Shown {
 
 impl Show for Shown {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Config { endpoints, zone, root, certificate, private_key } = &self.config;
+        let Config { endpoints, zone, root, certificate, private_key, token_file } = &self.config;
         writeln!(out, "context      {}", self.name)?;
         for endpoint in endpoints {
             let zone = endpoint.zone.as_ref().map(|zone| format!(" in zone {zone}"));
@@ -208,9 +208,12 @@ impl Show for Shown {
         if let Some(zone) = zone {
             writeln!(out, "own zone     {zone}")?;
         }
-        for (what, path) in
-            [("root        ", root), ("certificate ", certificate), ("private key ", private_key)]
-        {
+        for (what, path) in [
+            ("root        ", root),
+            ("certificate ", certificate),
+            ("private key ", private_key),
+            ("token file  ", token_file),
+        ] {
             if let Some(path) = path {
                 writeln!(out, "{what} {}", path.display())?;
             }

@@ -67,7 +67,15 @@ impl Edit {
             ("root", &given.root),
             ("certificate", &given.certificate),
             ("private-key", &given.private_key),
+            ("token-file", &given.token_file),
         ];
+        // A context has one credential.
+        let replaced: &[_] = match (&given.token_file, &given.certificate) {
+            (Some(_), _) => &["certificate", "private-key"],
+            (None, Some(_)) => &["token-file"],
+            (None, None) => &[],
+        };
+        replaced.iter().for_each(|field| drop(table.remove(field)));
         for (field, path) in files {
             let Some(path) = path else { continue };
             // Named on the command line, it is relative to where that was.

@@ -50,6 +50,8 @@ pub(crate) struct Config {
     pub(crate) root: Option<PathBuf>,
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) private_key: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 /// A node to call.
@@ -83,6 +85,7 @@ struct Text {
     root: Option<PathBuf>,
     certificate: Option<PathBuf>,
     private_key: Option<PathBuf>,
+    token_file: Option<PathBuf>,
 }
 
 impl File {
@@ -104,14 +107,22 @@ impl File {
     }
 
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let Text { current_context, contexts, endpoints, zone, root, certificate, private_key } =
-            from_toml(text)?;
+        let Text {
+            current_context,
+            contexts,
+            endpoints,
+            zone,
+            root,
+            certificate,
+            private_key,
+            token_file,
+        } = from_toml(text)?;
         for name in contexts.keys() {
             check_name(name)?;
         }
         let others = zone.is_some() || root.is_some() || certificate.is_some();
         let Some(endpoints) = endpoints else {
-            if others || private_key.is_some() {
+            if others || private_key.is_some() || token_file.is_some() {
                 bail!("`endpoints` is required with `root` and the other top-level settings");
             }
             return Ok(Self { current: current_context, unnamed: false, contexts });
@@ -119,7 +130,7 @@ impl File {
         if !contexts.is_empty() || current_context.is_some() {
             bail!("move the top-level cluster settings into `[contexts.{DEFAULT}]`");
         }
-        let config = Config { endpoints, zone, root, certificate, private_key };
+        let config = Config { endpoints, zone, root, certificate, private_key, token_file };
         let contexts = BTreeMap::from([(DEFAULT.to_owned(), config)]);
         Ok(Self { current: Some(DEFAULT.to_owned()), unnamed: true, contexts })
     }
@@ -161,6 +172,7 @@ impl Config {
             root: absolute(self.root),
             certificate: absolute(self.certificate),
             private_key: absolute(self.private_key),
+            token_file: absolute(self.token_file),
             ..self
         }
     }
@@ -180,6 +192,9 @@ impl Config {
         }
         if let Some(root) = self.root {
             builder = builder.root_file(root);
+        }
+        if let Some(path) = self.token_file {
+            builder = builder.token_file(path);
         }
         if let (Some(certificate), Some(key)) = (self.certificate, self.private_key) {
             builder = builder.identity_files(certificate, key);

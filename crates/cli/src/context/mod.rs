@@ -63,6 +63,11 @@ pub(crate) struct Context {
     /// The caller's private key, PEM.
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     private_key: Option<PathBuf>,
+    /// File with a bearer token or JWT to call with, instead of a certificate. Default: $TWINKEEP_TOKEN_FILE.
+    #[arg(long, global = true, value_name = "FILE", conflicts_with_all = ["certificate", "as"])]
+    token_file: Option<PathBuf>,
+    #[arg(skip)]
+    environment_token: Option<PathBuf>,
     /// Caller identity in a development cluster: `app` or `admin`.
     #[arg(long = "as", id = "as", global = true, value_name = "CALLER")]
     caller: Option<String>,
@@ -89,6 +94,7 @@ impl Context {
     pub(crate) fn with_environment(mut self) -> Self {
         let named = |name| env::var_os(name).filter(|value| !value.is_empty());
         self.config = self.config.or_else(|| named("TWINKEEP_CONFIG").map(PathBuf::from));
+        self.environment_token = named("TWINKEEP_TOKEN_FILE").map(PathBuf::from);
         self.context = self
             .context
             .or_else(|| Some(named("TWINKEEP_CONTEXT")?.to_string_lossy().into_owned()));
@@ -119,6 +125,7 @@ impl Context {
             file("root", &self.root),
             file("certificate", &self.certificate),
             file("private-key", &self.private_key),
+            file("token-file", &self.token_file),
             name("as", &self.caller),
         ];
         chosen.into_iter().flatten().chain(endpoints).collect()
@@ -163,6 +170,12 @@ impl Context {
     /// Returns the file of the caller's certificate, if one is configured.
     pub(crate) fn certificate_file(&self) -> anyhow::Result<Option<PathBuf>> {
         Ok(self.overlaid(self.load(self.context.as_deref())?.1).certificate)
+    }
+
+    /// Returns the files of the caller's certificate and key, unless it calls with a token.
+    pub(crate) fn identity_files(&self) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
+        let config = self.overlaid(self.load(self.context.as_deref())?.1);
+        Ok(config.certificate.zip(config.private_key))
     }
 
     /// Returns the development cluster of this machine that commands use, or the one in `home`; refuses any other
@@ -310,6 +323,7 @@ impl Context {
             root: Some(callers.join("endpoint-root.pem")),
             private_key: Some(callers.join(format!("{caller}.key"))),
             certificate: Some(certificate),
+            token_file: None,
         })
     }
 
@@ -321,11 +335,18 @@ impl Context {
             root: self.root.clone(),
             certificate: self.certificate.clone(),
             private_key: self.private_key.clone(),
+            token_file: self.token_file.clone(),
         }
     }
 
     fn overlaid(&self, config: Config) -> Config {
         let given = self.given();
+        // The environment's token may be for another cluster than a context that is named.
+        let is_chosen = self.caller.is_some()
+            || (self.context.is_some()
+                && (config.certificate.is_some() || config.token_file.is_some()));
+        let default = self.environment_token.clone().filter(|_| !is_chosen).or(config.token_file);
+        let token_file = given.token_file.or(default.filter(|_| given.certificate.is_none()));
         Config {
             endpoints: match given.endpoints.is_empty() {
                 true => config.endpoints,
@@ -333,8 +354,9 @@ impl Context {
             },
             zone: config.zone,
             root: given.root.or(config.root),
-            certificate: given.certificate.or(config.certificate),
-            private_key: given.private_key.or(config.private_key),
+            certificate: given.certificate.or(config.certificate).filter(|_| token_file.is_none()),
+            private_key: given.private_key.or(config.private_key).filter(|_| token_file.is_none()),
+            token_file,
         }
     }
 }

@@ -16,6 +16,7 @@ mod public_key;
 mod random;
 mod sign;
 
+pub(crate) use self::input::pair;
 use crate::context::Context;
 
 /// Uses keys: encrypts, signs, makes codes, data keys and random bytes.

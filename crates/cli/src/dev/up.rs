@@ -72,6 +72,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     let roles = [v1::Role::KeyAdmin, v1::Role::KeyUser, v1::Role::Operator, v1::Role::Auditor];
     new_caller(&layout, &admin, CALLER, roles.map(grant).to_vec()).await?;
     cover_loopback(&layout, &admin).await?;
+    allow_secrets(&admin).await?;
     let furnished = furnish(&layout, &admin, backend).await?;
     // From here on there are keys, and the next call must not take the folder for a half-made one.
     std::fs::write(layout.path("ready"), "").context("cannot finalize the cluster's directory")?;
@@ -79,6 +80,24 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     wait_until_all_know(&layout, &furnished).await?;
     hsm::wait_until_served(&layout, &admin).await?;
     Ok(layout)
+}
+
+/// Lets the first caller use secrets, which no role does.
+async fn allow_secrets(admin: &Client) -> anyhow::Result<()> {
+    let target = Some(v1::PolicyTarget { caller: CALLER.to_owned(), ..Default::default() });
+    match admin
+        .put_policy(v1::PutPolicyRequest {
+            target,
+            template: "secret-admin".to_owned(),
+            ..Default::default()
+        })
+        .await
+    {
+        Err(error) if error.reason() != Some(v1::ErrorReason::ClusterVersionTooLow) => {
+            Err(error).context("cannot attach a policy to the first caller")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Adds the addresses of local callers to the nodes' VPC, so that they can use an instance that is enabled there.

@@ -98,8 +98,12 @@ impl Sim {
     ) -> Arc<Self> {
         let placed = |name: &&str| ((*name).to_owned(), Some(name[..1].to_owned()));
         let given: Vec<_> = names.iter().map(placed).collect();
-        let dial =
-            |address: &str| Ok(Endpoint::from_shared(format!("http://{address}"))?.connect_lazy());
+        let dial = |address: &str| {
+            Ok(crate::channel::Channel::new(
+                Endpoint::from_shared(format!("http://{address}"))?.connect_lazy(),
+                None,
+            ))
+        };
         let pool = Pool::new(&given, Some("a".into()), false, false, Box::new(dial)).unwrap();
         let shared = Shared {
             pool,

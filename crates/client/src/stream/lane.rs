@@ -23,7 +23,6 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use twinkeep_proto::v1;
 
@@ -32,6 +31,7 @@ use super::desk::{Desk, End};
 use super::kind::{Streamed, answer_of};
 use super::reader;
 use super::waiting::{Heard, Waiting, patiently};
+use crate::channel::Channel;
 use crate::error::{never_sent, retry_after};
 use crate::node::Node;
 use crate::trace::{Trace, timed};

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
 
 use super::board::Stranger;
 use super::desk::{Desk, End, Swept};
+use crate::channel::Channel;
 use crate::error::local;
 
 /// How often somebody looks at who has waited for long.

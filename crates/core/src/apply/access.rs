@@ -1,52 +1,196 @@
-//! Role bindings.
+//! Role bindings, and the quota of bindings that an instance's admins can create.
 
-use super::{Apply, Done, following, refuse};
+use std::collections::BTreeSet;
+
+use super::{Apply, Stop, following, now_ms};
 use crate::access::{Grant, Role, Scope};
-use crate::id::Revision;
+use crate::id::{InstanceId, Revision};
+use crate::lifecycle::DAY_MS;
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
-use crate::record::{Binding, Record};
-use crate::state::{Fault, Write};
+use crate::policy::{Attachments, Usage};
+use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record};
+use crate::state::{Fault, Table, Write};
 
-/// Most callers that a cluster has bindings for.
-const BINDINGS_MAX: usize = 65_536;
+/// Returns what the rows start with that list the bindings which an instance sponsors and which give no access.
+fn unused_prefix(instance: InstanceId) -> Vec<u8> {
+    [b"unused-binding/".as_slice(), instance.as_bytes()].concat()
+}
 
-const ADMIN: Grant = Grant { role: Role::Admin, scope: Scope::Cluster };
+/// Returns a binding's row in that list: prefix, time of the last change, caller.
+fn unused_row(binding: &Binding) -> Option<Vec<u8>> {
+    let (instance, changed_ms) = binding.attached.sponsor?;
+    Some(
+        [
+            unused_prefix(instance).as_slice(),
+            &changed_ms.to_be_bytes(),
+            binding.caller.as_str().as_bytes(),
+        ]
+        .concat(),
+    )
+}
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn set_binding(
         &mut self,
-        caller: CallerName,
-        mut grants: Vec<Grant>,
+        (caller, mut grants): (CallerName, Vec<Grant>),
         expected: Option<Revision>,
-    ) -> Done {
+        actor: Option<&CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
         let old = Binding::load(self.state, &caller)?;
         let found = old.as_ref().map(|binding| binding.revision);
         if found != expected {
-            return refuse(Refusal::RevisionMismatch { expected, found });
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
         }
         grants.sort_unstable();
         grants.dedup();
         if grants.len() > Binding::GRANTS_MAX {
-            let what = "grants of one caller".to_owned();
-            return refuse(Refusal::LimitReached { what, max: Binding::GRANTS_MAX as u64 });
+            return Err(Refusal::limit("grants of one caller", Binding::GRANTS_MAX as u64).into());
         }
-        let was_admin = old.as_ref().is_some_and(|binding| binding.grants.contains(&ADMIN));
-        if was_admin && !grants.contains(&ADMIN) && !self.has_other_admin(&caller)? {
-            return refuse(Refusal::LastAdmin);
+        let mut binding =
+            Binding { grants, ..old.clone().unwrap_or_else(|| Binding::empty(caller)) };
+        if self.locks_out(old.as_ref(), &binding)? {
+            return Err(Refusal::LastAdmin.into());
         }
-        if old.is_none() && Binding::all(self.state)?.len() >= BINDINGS_MAX {
-            let what = "callers with roles".to_owned();
-            return refuse(Refusal::LimitReached { what, max: BINDINGS_MAX as u64 });
+        if cluster.version < ClusterVersion::SECRETS {
+            if old.is_none()
+                && Usage::of(self.state, InstanceId::CLUSTER)?.bindings >= Usage::BINDINGS_MAX
+            {
+                return Err(Refusal::limit("callers with roles", Usage::BINDINGS_MAX).into());
+            }
+            binding.revision = found.map_or(Ok(Revision::FIRST), following)?;
+            binding.store(self.state);
+        } else {
+            let sponsor = self.sponsor_of(&binding.grants, actor)?;
+            self.make_room(old.is_none().into(), sponsor, &BTreeSet::new())?;
+            self.save_binding(&mut binding, found, sponsor)?;
         }
-        let revision = found.map_or(Ok(Revision::FIRST), following)?;
-        let binding = Binding { caller, grants, revision };
-        binding.store(self.state);
-        Ok(Ok(Applied::Binding(Box::new(binding))))
+        // The outcome is kept for a day with its idempotency token.
+        Ok(Applied::Binding(Box::new(Binding { attached: Attachments::default(), ..binding })))
     }
 
-    fn has_other_admin(&self, caller: &CallerName) -> Result<bool, Fault> {
-        let bindings = Binding::all(self.state)?;
-        Ok(bindings.iter().any(|b| b.caller != *caller && b.grants.contains(&ADMIN)))
+    /// Tells whether a change leaves no admin who can manage access.
+    pub(super) fn locks_out(&self, old: Option<&Binding>, new: &Binding) -> Result<bool, Fault> {
+        Ok(old.is_some_and(|old| old.can_manage_access(None))
+            && !new.can_manage_access(None)
+            && !Binding::all(self.state)?
+                .iter()
+                .any(|other| other.caller != new.caller && other.can_manage_access(None)))
+    }
+
+    /// Tells whether the bindings that an actor creates count against an instance.
+    pub(super) fn is_sponsored(&self, actor: Option<&CallerName>) -> Result<bool, Fault> {
+        let binding = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
+        Ok(binding.is_some_and(|binding| !binding.is_cluster_admin()))
+    }
+
+    /// Returns the instance of the first grant, or for a binding without any, one that the actor administers.
+    fn sponsor_of(
+        &self,
+        grants: &[Grant],
+        actor: Option<&CallerName>,
+    ) -> Result<Option<InstanceId>, Fault> {
+        let own = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
+        let Some(own) = own.filter(|own| !own.is_cluster_admin()) else { return Ok(None) };
+        let first =
+            grants.iter().chain(own.grants.iter().filter(|grant| grant.role == Role::Admin)).next();
+        Ok(match first.map(|grant| grant.scope) {
+            Some(Scope::Instance(instance)) => Some(instance),
+            Some(Scope::Key(key)) => KeyRecord::load(self.state, &key)?.map(|key| key.instance),
+            Some(Scope::Cluster) | None => None,
+        })
+    }
+
+    /// Checks that there is room for new bindings. If need be, it deletes the sponsor's bindings that have given no access for a
+    /// day, except `kept`. It writes only if it succeeds.
+    pub(super) fn make_room(
+        &mut self,
+        new: u64,
+        sponsor: Option<InstanceId>,
+        kept: &BTreeSet<CallerName>,
+    ) -> Result<(), Stop> {
+        if new == 0 {
+            return Ok(());
+        }
+        let all = Usage::of(self.state, InstanceId::CLUSTER)?.bindings + new;
+        let Some(instance) = sponsor else {
+            return if all > Usage::BINDINGS_MAX {
+                Err(Refusal::limit("callers with roles", Usage::BINDINGS_MAX).into())
+            } else {
+                Ok(())
+            };
+        };
+        let own = Usage::of(self.state, instance)?.bindings + new;
+        let excess = own
+            .saturating_sub(Usage::SPONSORED_MAX)
+            .max(all.saturating_sub(Usage::BINDINGS_MAX - Usage::SPONSORED_MAX))
+            .min(new);
+        let (now, mut unused) = (now_ms(self.state)?, Vec::new());
+        for (_, caller) in self.state.scan(
+            Table::Cluster,
+            &unused_prefix(instance),
+            &[],
+            excess as usize + kept.len(),
+        )? {
+            let binding = String::from_utf8_lossy(&caller)
+                .parse()
+                .ok()
+                .map(|caller| Binding::load(self.state, &caller))
+                .transpose()?
+                .flatten();
+            let is_old = |binding: &Binding| {
+                binding
+                    .attached
+                    .sponsor
+                    .is_some_and(|(_, changed_ms)| changed_ms.saturating_add(DAY_MS) <= now)
+            };
+            unused.extend(
+                binding.filter(|binding| is_old(binding) && !kept.contains(&binding.caller)),
+            );
+        }
+        if (unused.len() as u64) < excess {
+            let what = "callers can be added by the admins of one instance, and fewer in a nearly full cluster; revoke unused callers and wait a day, or ask a cluster-wide admin";
+            return Err(Refusal::limit(what, Usage::SPONSORED_MAX).into());
+        }
+        for binding in unused.iter().take(excess as usize) {
+            self.count_binding(sponsor, -1)?;
+            self.state.delete(Binding::TABLE, &binding.own_row());
+            unused_row(binding).iter().for_each(|row| self.state.delete(Table::Cluster, row));
+        }
+        Ok(())
+    }
+
+    /// Stores the revision after `found`. A new binding counts against `sponsor`.
+    pub(super) fn save_binding(
+        &mut self,
+        binding: &mut Binding,
+        found: Option<Revision>,
+        sponsor: Option<InstanceId>,
+    ) -> Result<(), Fault> {
+        binding.revision = found.map_or(Ok(Revision::FIRST), following)?;
+        unused_row(binding).iter().for_each(|row| self.state.delete(Table::Cluster, row));
+        let sponsor = match found {
+            Some(_) => binding.attached.sponsor.map(|(instance, _)| instance),
+            None => self.count_binding(sponsor, 1).map(|()| sponsor)?,
+        };
+        binding.attached.sponsor = sponsor.zip(Some(now_ms(self.state)?));
+        let is_unused = binding.grants.is_empty()
+            && binding.attached.policies.is_empty()
+            && binding.attached.shared.is_empty();
+        if let Some(row) = unused_row(binding).filter(|_| is_unused) {
+            self.state.put(Table::Cluster, &row, binding.own_row());
+        }
+        binding.store(self.state);
+        Ok(())
+    }
+
+    fn count_binding(&mut self, sponsor: Option<InstanceId>, change: i64) -> Result<(), Fault> {
+        for scope in sponsor.into_iter().chain([InstanceId::CLUSTER]) {
+            let usage = Usage::of(self.state, scope)?;
+            Usage { bindings: usage.bindings.saturating_add_signed(change), ..usage }
+                .store(self.state);
+        }
+        Ok(())
     }
 }

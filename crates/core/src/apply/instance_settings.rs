@@ -165,6 +165,11 @@ impl<S: Write> Apply<'_, S> {
             _ => Ok(()),
         };
         check("VPCs", terms.vpcs, instance.settings.associated_vpcs().count() as u64)?;
+        check(
+            "secrets",
+            terms.secrets,
+            crate::secret::SecretCount::of(self.state, instance.id)?.secrets,
+        )?;
         if terms.keys.is_some() {
             let count = KeyCount::of(self.state, instance.id)?;
             check("keys", terms.keys, count.keys)?;

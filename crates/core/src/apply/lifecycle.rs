@@ -6,10 +6,12 @@ use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::lifecycle::{
-    self, Change, DAY_MS, DELETION_DAYS, Due, Edit, Hold, LastUsed, Rotation, Task,
+    self, AliasTimes, Change, DAY_MS, DELETION_DAYS, Due, Edit, Hold, InstanceAlias, LastUsed,
+    Rotation, Task,
 };
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::policy::Subject;
 use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record};
 use crate::state::{Fault, Write};
 use crate::tag::TAGS_MAX;
@@ -48,7 +50,9 @@ impl<S: Write> Apply<'_, S> {
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::LIFECYCLE)?;
         match change {
-            Change::Edit { key, edit, expected } => return self.edit(key, edit, expected),
+            Change::Edit { key, edit, expected } => {
+                return self.edit(key, edit, expected, actor.as_ref());
+            }
             Change::ImportKey { new, fingerprint, expires_ms } => {
                 return self.import_key(*new, &fingerprint, expires_ms, actor, cluster);
             }
@@ -68,7 +72,13 @@ impl<S: Write> Apply<'_, S> {
         Ok(Applied::Cluster)
     }
 
-    fn edit(&mut self, id: KeyId, edit: Edit, expected: Revision) -> Result<Applied, Stop> {
+    fn edit(
+        &mut self,
+        id: KeyId,
+        edit: Edit,
+        expected: Revision,
+        actor: Option<&CallerName>,
+    ) -> Result<Applied, Stop> {
         let mut key = KeyRecord::load(self.state, &id)?.ok_or(Refusal::NoKey(id))?;
         check_revision(key.revision, expected)?;
         if !allowed_states(&edit).contains(&key.state) {
@@ -79,6 +89,7 @@ impl<S: Write> Apply<'_, S> {
         {
             return Err(lifecycle::Refusal::Protected(id).into());
         }
+        self.check_labels(&key, &edit, actor)?;
         match edit {
             Edit::SetRotation(days) => {
                 let last_ms = self.primary(&key)?.created_ms.min(now_ms(self.state)?);
@@ -126,6 +137,38 @@ impl<S: Write> Apply<'_, S> {
         self.touch(&mut key)?;
         self.save_key(&key)?;
         Ok(Applied::Key(Box::new(key)))
+    }
+
+    /// Checks what a change of tags or aliases does to the actor's own access.
+    fn check_labels(
+        &self,
+        key: &KeyRecord,
+        edit: &Edit,
+        actor: Option<&CallerName>,
+    ) -> Result<(), Stop> {
+        let mut after = key.clone();
+        match edit {
+            Edit::Tag(tags) => after.lifecycle.tags.extend(tags.clone()),
+            Edit::Untag(names) => after.lifecycle.tags.retain(|name, _| !names.contains(name)),
+            Edit::RemoveAlias(name) => drop(after.lifecycle.aliases.remove(name)),
+            Edit::AddAlias(name) | Edit::MoveAlias(name) => {
+                let current = InstanceAlias::load(self.state, &(key.instance, name.clone()))?
+                    .filter(|current| current.key != key.id);
+                if let Some(old) = current
+                    .map(|current| KeyRecord::load(self.state, &current.key))
+                    .transpose()?
+                    .flatten()
+                {
+                    self.check_labels(&old, &Edit::RemoveAlias(name.clone()), actor)?;
+                }
+                after
+                    .lifecycle
+                    .aliases
+                    .insert(name.clone(), AliasTimes { created_ms: 0, updated_ms: 0 });
+            }
+            _ => return Ok(()),
+        }
+        self.check_no_gain(actor, Subject::Key(key), Subject::Key(&after))
     }
 
     pub(super) fn primary(&self, key: &KeyRecord) -> Result<KeyVersionRecord, Fault> {

@@ -11,6 +11,7 @@ use crate::lifecycle::index::empty_row;
 use crate::lifecycle::{self, Erasure, Fingerprint, OpenImport};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::policy::{Indexed, Target};
 use crate::record::{
     BackendKind, ClusterRecord, KeyRecord, KeyVersionRecord, Origin, Record, RecordKind,
     SealedRecord,
@@ -113,6 +114,10 @@ impl<S: Write> Apply<'_, S> {
         if let Some(external) = key.lifecycle.external_key_id.clone() {
             self.state.delete(KeyLink::TABLE, &KeyLink::row(&(key.instance, external)));
         }
+        self.drop_policy(
+            &Indexed { scope: key.instance, target: Target::Key(key.id) },
+            key.lifecycle.policy.take().as_deref(),
+        )?;
         // For the fingerprint, if the material was erased earlier.
         Erasure { index: self.index }.store(self.state);
         key.lifecycle.hsm_objects_left = self.primary(key)?.backend == BackendKind::Pkcs11;

@@ -9,6 +9,7 @@ mod access_keys;
 mod aliases;
 mod audit;
 mod cluster;
+mod credentials;
 mod external;
 mod hsm;
 mod instance_settings;
@@ -18,8 +19,10 @@ mod leadership;
 mod lifecycle;
 mod material;
 mod members;
+mod policies;
 mod release;
 mod replication;
+mod secrets;
 
 use std::time::Duration;
 
@@ -194,8 +197,8 @@ impl<S: Write> Apply<'_, S> {
             (Command::RotateKey { key, version, sealed, expected }, Some(cluster)) => {
                 self.rotate_key(&key, version, &sealed, expected, &cluster)
             }
-            (Command::SetBinding { caller, grants, expected }, Some(_)) => {
-                self.set_binding(caller, grants, expected)
+            (Command::SetBinding { caller, grants, expected }, Some(cluster)) => {
+                Stop::done(self.set_binding((caller, grants), expected, actor.as_ref(), &cluster))
             }
             (
                 Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals },
@@ -235,6 +238,15 @@ impl<S: Write> Apply<'_, S> {
             }
             (Command::AccessKey(change), Some(cluster)) => {
                 Stop::done(self.access_key(*change, actor, &cluster))
+            }
+            (Command::Secret(change), Some(cluster)) => {
+                Stop::done(self.secret(*change, actor, &cluster))
+            }
+            (Command::Policy(change), Some(cluster)) => {
+                Stop::done(self.set_policy(*change, actor, &cluster))
+            }
+            (Command::Credential(change), Some(cluster)) => {
+                Stop::done(self.credential(*change, &cluster))
             }
             (Command::Audit(change), Some(cluster)) => {
                 Stop::done(self.audit(*change, actor, &cluster))

@@ -5,6 +5,7 @@ use crate::instance::{KeyCount, Release, Settings};
 use crate::key::KeyState;
 use crate::lifecycle::{self, OpenImport, keys_of};
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
+use crate::secret::Secret;
 use crate::state::{Fault, Write};
 
 /// Most keys of one step.
@@ -19,6 +20,12 @@ impl<S: Write> Apply<'_, S> {
             Some(Release::Running(after)) => after,
             _ => None,
         };
+        let secrets = Secret::page(self.state, instance.id, "", None, STEP_KEYS)?;
+        secrets.iter().try_for_each(|secret| self.delete_secret(secret))?;
+        if !secrets.is_empty() || self.drop_caller_policies(instance.id, STEP_KEYS)? {
+            instance.settings.release = Some(Release::Running(done));
+            return Ok(());
+        }
         let keys = keys_of(self.state, instance.id, done, STEP_KEYS)?;
         if keys.is_empty() {
             return Ok(self.finish_release(instance)?);

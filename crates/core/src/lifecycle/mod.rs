@@ -62,6 +62,9 @@ pub struct Lifecycle {
     /// The key that it uses at its external instance's proxy.
     #[n(9)]
     pub external_key_id: Option<crate::external::ExternalKeyId>,
+    /// Its policy.
+    #[n(10)]
+    pub policy: Option<Box<crate::policy::Policy>>,
 }
 
 impl Lifecycle {

@@ -137,9 +137,10 @@ impl Hold {
                 return Ok(true);
             }
         }
-        Ok(InstanceRecord::all(state)?
-            .iter()
-            .any(|instance| instance.settings.pending_release_ms().is_some()))
+        Ok(!crate::secret::SecretDue::first(state, 1)?.is_empty()
+            || InstanceRecord::all(state)?
+                .iter()
+                .any(|instance| instance.settings.pending_release_ms().is_some()))
     }
 }
 

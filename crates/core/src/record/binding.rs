@@ -1,8 +1,9 @@
 //! Role bindings: what a caller may do.
 
-use crate::access::{Grant, Permission, Resource};
-use crate::id::Revision;
-use crate::name::CallerName;
+use crate::access::{Grant, Permission, Resource, Role, Scope};
+use crate::id::{InstanceId, Revision};
+use crate::name::{CallerName, PolicyName};
+use crate::policy::{Attachments, CallerPolicy, Policy};
 use crate::record::Record;
 use crate::state::Table;
 
@@ -21,11 +22,39 @@ pub struct Binding {
     /// Counts changes of this record.
     #[n(2)]
     pub revision: Revision,
+    /// Its policies, and what else gives it access.
+    #[cbor(n(3), with = "super::omit_default", has_nil)]
+    pub attached: Attachments,
 }
 
 impl Binding {
     /// Most grants of one caller.
     pub const GRANTS_MAX: usize = 256;
+
+    /// Returns the binding of a caller without any access.
+    #[must_use]
+    pub fn empty(caller: CallerName) -> Self {
+        Self {
+            caller,
+            grants: Vec::new(),
+            revision: Revision::FIRST,
+            attached: Attachments::default(),
+        }
+    }
+
+    /// Tells whether the caller has the admin role on the whole cluster.
+    #[must_use]
+    pub fn is_cluster_admin(&self) -> bool {
+        self.grants.contains(&Grant { role: Role::Admin, scope: Scope::Cluster })
+    }
+
+    /// Replaces, adds or removes a policy.
+    pub fn set_policy(&mut self, scope: InstanceId, name: &PolicyName, policy: Option<Policy>) {
+        let policies = &mut self.attached.policies;
+        policies.retain(|attached| (attached.scope, &attached.name) != (scope, name));
+        policies.extend(policy.map(|policy| CallerPolicy { scope, name: name.clone(), policy }));
+        policies.sort_by(|one, other| (one.scope, &one.name).cmp(&(other.scope, &other.name)));
+    }
 
     /// Tells whether any grant allows the operation on the resource.
     #[must_use]

@@ -21,7 +21,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::EXTERNAL;
+    pub const NEWEST: Self = Self::SECRETS;
     /// From here on the cluster has a replication mode, and key versions wait for their marker
     /// ([`crate::replication`]).
     pub const ZONE_GUARANTEES: Self = Self(2);
@@ -50,6 +50,8 @@ impl ClusterVersion {
     pub const AUDIT: Self = Self(11);
     /// External instances, endpoint services, AccessKeys, the XKS proxy and `AES_256_GCM` keys.
     pub const EXTERNAL: Self = Self(12);
+    /// Adds [`crate::secret`], [`crate::policy`], [`crate::credential`] and the quota of bindings.
+    pub const SECRETS: Self = Self(13);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

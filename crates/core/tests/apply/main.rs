@@ -8,6 +8,7 @@ mod hsm;
 mod leadership;
 mod recovery;
 mod replication;
+mod secrets;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use twinkeep_core::access::{Grant, Role, Scope};
@@ -99,6 +100,7 @@ impl Node {
                 caller: caller("admin"),
                 grants: vec![Grant { role: Role::Admin, scope: Scope::Cluster }],
                 revision: Revision::FIRST,
+                attached: twinkeep_core::policy::Attachments::default(),
             },
             unix_ms: START_MS,
         }))

@@ -111,6 +111,27 @@ async fn connection_without_a_certificate_is_closed_after_its_time() {
     }
 }
 
+#[tokio::test]
+async fn connection_on_which_a_token_was_accepted_stays_until_that_expires() {
+    use tonic::transport::server::Connected as _;
+    let authorities = authorities();
+    let limits = Limits { without_certificate: Duration::from_millis(300), ..Limits::default() };
+    let (address, mut accepted) = listen(authorities.endpoint(), limits).await;
+    let (began, client) =
+        (Instant::now(), tls::caller(None, from_ref(authorities.endpoints.root())).unwrap());
+    let silent = tokio::spawn(async move {
+        let _connection = connect("127.0.0.1", address, client).await;
+        std::future::pending::<()>().await;
+    });
+    let mut connection = timeout(SOON, accepted.next()).await.unwrap().unwrap().unwrap();
+    connection.connect_info().keep_for(Duration::from_secs(1));
+    greet(&mut connection).await;
+    let read = timeout(SOON, connection.read(&mut [0; 16])).await;
+    assert_eq!(read.unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+    assert!(began.elapsed() >= Duration::from_millis(1300));
+    silent.abort();
+}
+
 /// It asks and never reads, so that answers pile up and its connection waits to write.
 #[tokio::test]
 async fn stranger_who_takes_no_answer_is_cut_off_too() {

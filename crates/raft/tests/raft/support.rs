@@ -470,6 +470,7 @@ impl Cluster {
                 caller: "admin".parse().unwrap(),
                 grants: Vec::new(),
                 revision: Revision::FIRST,
+                attached: twinkeep_core::policy::Attachments::default(),
             },
             unix_ms: machine.watch.unix_ms(),
         };

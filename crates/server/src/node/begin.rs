@@ -313,6 +313,7 @@ impl Plan {
                 caller: self.admin,
                 grants: vec![Grant { role: Role::Admin, scope: Scope::Cluster }],
                 revision: Revision::FIRST,
+                attached: twinkeep_core::policy::Attachments::default(),
             },
             unix_ms: now_ms,
         };

@@ -258,7 +258,7 @@ async fn serve_callers(
         hsm_seal,
     ));
     let outbound = twinkeep_xks::Node {
-        guard,
+        guard: Arc::clone(&guard),
         clock: Arc::clone(&assembly.clock),
         zone: config.placement()?.zone,
     };
@@ -277,6 +277,7 @@ async fn serve_callers(
             audit: Arc::clone(&audit),
             delivery: Arc::clone(&delivery),
             issuer: Arc::clone(&assembly.issuer) as _,
+            outbound: guard,
             clock: Arc::clone(&assembly.clock),
             stop: stop.clone(),
         },

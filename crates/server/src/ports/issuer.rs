@@ -130,6 +130,7 @@ impl CallerIssuer for Issuer {
         )?;
         let endpoint_root = cluster(state)?.roots.endpoint.into();
         Ok(Issued {
+            facts: twinkeep_pki::Facts::of(&certificate).map_err(failed)?,
             certificate_chain_pem: pem::certificates(&[certificate]),
             endpoint_trust_pem: pem::certificates(&[endpoint_root]),
             not_after_unix_ms: validity.not_after_unix().saturating_mul(1000),

@@ -59,7 +59,7 @@ impl Driver {
         stop: CancellationToken,
     ) -> Self {
         // Not left to a sleep of no length: that ends at the timer's next tick, before or after the first calls.
-        let left = shared.session.certificate_left().unwrap_or_default();
+        let left = shared.session.credential_left().unwrap_or_default();
         Self {
             _counted: shared.meter.stream(),
             shared,
@@ -84,7 +84,7 @@ impl Driver {
             return;
         }
         while self.look.as_mut().poll(context).is_ready() {
-            match self.shared.session.certificate_left() {
+            match self.shared.session.credential_left() {
                 Ok(left) => self.look.set(sleep(left.min(CERTIFICATE_LOOK))),
                 Err(error) => {
                     self.ending =

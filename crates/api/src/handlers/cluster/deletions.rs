@@ -2,6 +2,7 @@
 
 use twinkeep_core::lifecycle::{Change, Due, Hold, Task};
 use twinkeep_core::record::{InstanceRecord, Record as _};
+use twinkeep_core::secret::SecretDue;
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_proto::v1;
 
@@ -47,13 +48,20 @@ pub(super) fn hold(state: &dyn Read) -> Result<Option<v1::DeletionHold>, Fault> 
         key_id: due.key.to_string(),
         due_unix_ms: due.at_ms,
         expiry: due.task == Task::ExpireMaterial,
-        instance_id: String::new(),
+        ..Default::default()
+    };
+    let secret = |due: SecretDue| v1::HeldKey {
+        instance_id: due.instance.to_string(),
+        secret_name: due.name.to_string(),
+        due_unix_ms: due.at_ms,
+        ..Default::default()
     };
     // Instances first, so that many keys cannot hide one.
     let held: Vec<_> = InstanceRecord::all(state)?
         .iter()
         .filter_map(release)
         .chain(keys.iter().map(key))
+        .chain(SecretDue::first(state, LISTED_MAX + 1)?.into_iter().map(secret))
         .collect();
     Ok(Some(v1::DeletionHold {
         hold_id: hold.id,

@@ -75,7 +75,7 @@ impl Crypto {
             len => len,
         };
         check("length_bytes", len, DATA_KEY_BYTES_MAX, "derive longer keys from a shorter one")?;
-        let key = call.on_key(field::key("key_id", key_id)?)?;
+        let key = call.on_key_with(field::key("key_id", key_id)?, context, false)?;
         let want = Want {
             usage: KeyUsage::EncryptDecrypt,
             version: Version::Primary,

@@ -116,7 +116,11 @@ impl Handle<op::ReEncrypt> for Crypto {
             checksum::verify("ciphertext", &request.ciphertext, request.ciphertext_crc32c)?;
         // Authorised before anything is opened: a caller who may not use the destination learns nothing of
         // the source.
-        call.on_key(field::key("destination_key_id", &request.destination_key_id)?)?;
+        call.on_key_with(
+            field::key("destination_key_id", &request.destination_key_id)?,
+            &new_context,
+            false,
+        )?;
         let sealed = Sealed {
             field: "source_key_id",
             key_id: &request.source_key_id,
@@ -152,7 +156,7 @@ impl Crypto {
         plaintext: &[u8],
         context: &Context<'_>,
     ) -> Result<(Vec<u8>, Ready<'_>), CallError> {
-        let key = call.on_key(field::key("key_id", key_id)?)?;
+        let key = call.on_key_with(field::key("key_id", key_id)?, context, false)?;
         let usage = KeyUsage::EncryptDecrypt;
         let want = Want { usage, version: Version::Primary, algorithm, work: Work::Light };
         let ready = self.ready(&key, want).await?;
@@ -169,8 +173,8 @@ impl Crypto {
         sealed: Sealed<'_>,
     ) -> Result<(Zeroizing<Vec<u8>>, Ready<'_>), CallError> {
         let key = match sealed.key_id {
-            "" => call.on_key(header(sealed.ciphertext)?.key())?,
-            named => call.on_key(field::key(sealed.field, named)?)?,
+            "" => call.on_key_with(header(sealed.ciphertext)?.key(), &sealed.context, true)?,
+            named => call.on_key_with(field::key(sealed.field, named)?, &sealed.context, true)?,
         };
         let version = match key.resource().spec {
             // Compared before anything is derived: a ciphertext of another key does not open.

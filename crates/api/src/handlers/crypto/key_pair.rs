@@ -63,7 +63,7 @@ impl Crypto {
             return Err(Invalid::Text { field: "key_pair_spec", problem }.into());
         }
         // Before the generation, which can take seconds.
-        call.on_key(field::key("key_id", key_id)?)?.check_enabled()?;
+        call.on_key_with(field::key("key_id", key_id)?, context, false)?.check_enabled()?;
         let (limit, template) = (
             Call::until(call.deadline()).of(call.share()),
             new_template(spec, KeyUsage::SignVerify)?,

@@ -10,6 +10,7 @@ mod key_pair;
 mod mac;
 mod public_key;
 mod random;
+mod secret;
 mod sign;
 
 use std::sync::Arc;

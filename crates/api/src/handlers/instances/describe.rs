@@ -31,7 +31,11 @@ impl Handle<op::DescribeInstance> for Instances {
         let usage = v1::InstanceUsage {
             qps: instance.settings.terms.qps.map(|_| self.caches.quotas.demand(instance.id)),
             keys: self.count_keys(instance).await?,
-            secrets: 0,
+            secrets: twinkeep_core::secret::SecretCount::of(
+                &*self.changes.control().view(),
+                instance.id,
+            )?
+            .secrets,
             vpcs: instance.settings.associated_vpcs().count() as u32,
         };
         let cluster = self.changes.cluster_from(ClusterVersion(0))?;

@@ -15,7 +15,7 @@ const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
 const QUOTA_NOTICE: f64 = 0.7;
 const LISTED_MAX: usize = 1000;
 
-/// Returns each end date, and each quota of QPS or keys with its usage.
+/// Returns each end date, and each quota of QPS, keys or secrets with its usage.
 fn levels(
     caches: &Caches,
     instances: &[InstanceRecord],
@@ -40,6 +40,17 @@ fn levels(
         all.extend(
             terms.qps.map(|limit| quota("qps", caches.quotas.demand(instance.id).into(), limit)),
         );
+        if let Some(limit) = terms.secrets {
+            all.push(quota(
+                "secrets",
+                twinkeep_core::secret::SecretCount::of(
+                    &*caches.records.control().view(),
+                    instance.id,
+                )?
+                .secrets,
+                limit,
+            ));
+        }
         if let Some(limit) = terms.keys {
             all.push(quota(
                 "keys",
@@ -83,7 +94,7 @@ pub(crate) fn show_metrics(
     now_ms: UnixMs,
 ) -> Result<(), Fault> {
     let all = levels(caches, instances)?;
-    for quota in ["qps", "keys"] {
+    for quota in ["qps", "keys", "secrets"] {
         gauge!(QUOTA_USAGE_MAX_RATIO, "quota" => quota)
             .set(all.iter().filter(|level| level.quota == quota).map(ratio).fold(0.0, f64::max));
     }

@@ -41,6 +41,14 @@ impl Keys {
             }
             .into());
         }
+        if let Edit::MoveAlias(name) = &edit {
+            // It also changes the key that loses the alias.
+            let current = InstanceAlias::load(
+                &*self.ports.control.view(),
+                &(own.resource().id, name.clone()),
+            )?;
+            current.map(|current| call.on_key(current.key)).transpose()?;
+        }
         self.edit(call, key.resource().id, edit, None, token).await
     }
 }
@@ -127,7 +135,10 @@ impl Handle<op::ListAliases> for Keys {
         let mut aliases = Vec::with_capacity(entries.len());
         for entry in &entries {
             aliases.extend(
-                call.records().key(entry.key)?.and_then(|key| convert::alias(&key, &entry.name)),
+                call.records()
+                    .key(entry.key)?
+                    .filter(|key| call.allows(twinkeep_core::policy::Subject::Key(key)))
+                    .and_then(|key| convert::alias(&key, &entry.name)),
             );
         }
         let last = entries.last().filter(|_| has_more);

@@ -32,7 +32,17 @@ impl Keys {
         let command = |expected| Change::Edit { key, edit: edit.clone(), expected }.into();
         let (applied, reached) =
             self.change(call, key, expected, token, command).await?.applied()?;
-        self.changes.caught_up(call, reached).await?;
+        match edit {
+            // Policies depend on these, so they can take access away.
+            Edit::Tag(_)
+            | Edit::Untag(_)
+            | Edit::AddAlias(_)
+            | Edit::MoveAlias(_)
+            | Edit::RemoveAlias(_) => {
+                drop(self.changes.everywhere(call, reached, std::time::Duration::ZERO).await?)
+            }
+            _ => self.changes.caught_up(call, reached).await?,
+        }
         Ok((create::key(applied)?, reached))
     }
 

@@ -2,6 +2,7 @@
 
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
+use twinkeep_core::policy::Subject;
 use twinkeep_core::record::KeyRecord;
 use twinkeep_core::tag::Tags;
 use twinkeep_proto::v1;
@@ -61,7 +62,7 @@ impl Handle<op::ListKeys> for Keys {
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?.resource().id;
         let page = page::of_keys(&*self.changes.control().view(), instance, after, size, |key| {
-            filter.takes(key)
+            filter.takes(key) && call.allows(Subject::Key(key))
         })?;
         Ok(v1::ListKeysResponse {
             keys: page.shown.iter().map(|key| shown(call, key)).collect::<Result<_, _>>()?,

@@ -3,6 +3,7 @@
 mod aliases;
 mod change;
 mod create;
+mod default_key;
 mod import;
 mod lifecycle;
 mod list;

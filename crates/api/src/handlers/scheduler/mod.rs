@@ -4,6 +4,7 @@
 //! nodes believe that they lead.
 
 mod instances;
+mod secrets;
 mod tasks;
 mod usage;
 
@@ -11,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, join5};
+use futures::future::{join, join_all, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
@@ -54,7 +55,7 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
         scheduler.advance_clock(),
         scheduler.follow_state(),
         scheduler.report_usage(),
-        scheduler.tend_instances(),
+        join(scheduler.tend_instances(), scheduler.delete_secrets()),
         tasks,
     );
     scheduler.ports.stop.run_until_cancelled(all).await;

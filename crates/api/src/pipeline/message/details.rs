@@ -202,6 +202,7 @@ impl About {
             pem::read_certificates(issued.certificate_chain_pem.as_bytes()).unwrap_or_default();
         if let Some(Ok(facts)) = chain.first().map(Facts::of) {
             self.detail("credential", facts.spki_sha256.map(|byte| format!("{byte:02x}")).concat());
+            self.detail("serial", facts.serial);
         }
         self.detail("not-after-unix-ms", issued.not_after_unix_ms);
     }

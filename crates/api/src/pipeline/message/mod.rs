@@ -1,8 +1,10 @@
 //! What the gate has to know of every message, whatever its service.
 
+mod access;
 mod control;
 mod crypto;
 mod details;
+mod secrets;
 
 use std::ops::Deref;
 
@@ -19,6 +21,9 @@ use crate::ports::wire::Wire as _;
 
 /// The kind of resource under which a key's alias is recorded.
 const ALIAS: &str = "key-alias";
+/// The kinds under which a secret, and the name that a request gives for its instance, are recorded.
+pub(super) const SECRET: &str = "secret";
+pub(super) const INSTANCE_NAME: &str = "instance-name";
 
 /// A request as the gate sees it.
 pub(crate) trait RequestMessage: prost::Message + 'static {
@@ -144,8 +149,13 @@ impl About {
 
     /// Returns the first alias that the call names.
     pub(super) fn first_alias(&self) -> Option<AliasRef> {
+        self.named(ALIAS)
+    }
+
+    /// Returns the first named resource of a kind.
+    pub(super) fn named<T: std::str::FromStr>(&self, wanted: &str) -> Option<T> {
         self.resources.iter().find_map(|resource| match resource {
-            Resource::Named { kind, name } if kind.as_str() == ALIAS => name.as_str().parse().ok(),
+            Resource::Named { kind, name } if kind.as_str() == wanted => name.as_str().parse().ok(),
             _ => None,
         })
     }

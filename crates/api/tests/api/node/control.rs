@@ -90,6 +90,7 @@ impl MemoryControl {
             caller: caller("admin"),
             grants: vec![Grant { role: Role::Admin, scope: Scope::Cluster }],
             revision: Revision::FIRST,
+            attached: twinkeep_core::policy::Attachments::default(),
         };
         let genesis = Genesis {
             cluster: ClusterRecord {

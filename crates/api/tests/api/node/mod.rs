@@ -8,6 +8,7 @@
 mod cluster;
 mod control;
 mod hsms;
+mod json;
 mod vault;
 
 use std::path::Path;
@@ -45,6 +46,7 @@ use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
 
+pub(crate) use self::json::{Json, base64};
 pub(crate) use cluster::FakeCluster;
 pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
 pub(crate) use vault::TestVault;
@@ -69,6 +71,7 @@ pub(crate) struct TestNode {
     pub(crate) stop: CancellationToken,
     pub(crate) channel: Channel,
     pub(crate) operations: Arc<Operations>,
+    pub(crate) outbound: Arc<twinkeep_outbound::Guard>,
     _directory: TempDir,
 }
 
@@ -107,6 +110,7 @@ impl TestNode {
         let vault = Arc::new(TestVault::default());
         let cluster = Arc::new(FakeCluster::new(Arc::clone(&vault), Arc::clone(&control)));
         let stop = CancellationToken::new();
+        let outbound: Arc<twinkeep_outbound::Guard> = Arc::default();
         let ports = Ports {
             control: control.clone(),
             vault: vault.clone(),
@@ -132,6 +136,7 @@ impl TestNode {
                 clock.clone(),
             ),
             issuer: Arc::new(FakeIssuer),
+            outbound: Arc::clone(&outbound),
             clock: clock.clone(),
             stop: stop.clone(),
         };
@@ -147,6 +152,7 @@ impl TestNode {
             stop,
             channel,
             operations,
+            outbound,
             _directory: directory,
         };
         node.control.create_instance("main", MAIN, &node.vault);
@@ -273,13 +279,15 @@ const HEADER: &str = "x-test-caller";
 /// How many milliseconds a call waits for its turn.
 pub(crate) const WAITS: &str = "x-test-waits-ms";
 
-/// Says who calls: nobody at all (empty), a caller of this cluster, or an identity as a URI.
+/// Says who calls: nobody at all (empty), a caller of this cluster, an identity as a URI, or `Bearer TOKEN`.
 #[derive(Clone)]
 pub(crate) struct Header(String);
 
 impl Interceptor for Header {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if !self.0.is_empty() {
+        if self.0.starts_with("Bearer ") {
+            request.metadata_mut().insert("authorization", self.0.parse().unwrap());
+        } else if !self.0.is_empty() {
             request.metadata_mut().insert(HEADER, self.0.parse().unwrap());
         }
         Ok(request)
@@ -301,14 +309,24 @@ pub(crate) fn principal(name: &str) -> Principal {
     let identity = match name {
         "" => return Principal::Anonymous,
         uri if uri.starts_with("spiffe:") => uri.parse().unwrap(),
-        name => Identity::Caller { cluster: CLUSTER, name: caller(name) },
+        // `NAME#N` is another certificate of the same caller.
+        name => {
+            Identity::Caller { cluster: CLUSTER, name: caller(name.split('#').next().unwrap()) }
+        }
     };
-    Principal::Certificate(Facts {
+    Principal::Certificate(facts(identity, name))
+}
+
+/// Describes a certificate whose serial number is derived from `seed`.
+pub(crate) fn facts(identity: Identity, seed: &str) -> Facts {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, seed.as_bytes());
+    Facts {
         identity,
         spki_sha256: [9; 32],
         not_before_unix: START_MS / 1000 - 10,
         not_after_unix: START_MS / 1000 + 3600,
-    })
+        serial: twinkeep_core::credential::Serial(*digest.as_ref().first_chunk().unwrap()),
+    }
 }
 
 /// Returns the reason of a failed call, or `OK`.
@@ -361,6 +379,11 @@ impl CallerIssuer for FakeIssuer {
             return Err(IssueError::BadRequest("not a PKCS#10 request in PEM".to_owned()));
         }
         Ok(Issued {
+            // What follows the header names the certificate, as `principal` takes it.
+            facts: facts(
+                Identity::Caller { cluster: CLUSTER, name: caller.clone() },
+                csr_pem.rsplit("-----").next().unwrap(),
+            ),
             certificate_chain_pem: format!("certificate of {caller}"),
             endpoint_trust_pem: "endpoint root".to_owned(),
             not_after_unix_ms: START_MS + u64::try_from(lifetime.as_millis()).unwrap(),

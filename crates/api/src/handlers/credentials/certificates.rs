@@ -1,0 +1,163 @@
+//! Records, renews and revokes caller certificates.
+
+use std::time::Duration;
+
+use twinkeep_core::credential::{Change, Credential, CredentialId, Details};
+use twinkeep_core::name::{CallerName, Description};
+use twinkeep_core::record::{ClusterVersion, Digest, Record as _};
+use twinkeep_pki::authority::Validity;
+use twinkeep_pki::{Facts, Identity, pem};
+use twinkeep_proto::v1;
+
+use super::Credentials;
+use crate::handlers::convert::durability;
+use crate::pipeline::change::{Changes, Effect};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle, Proof};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::{CERTIFICATE_LIFE_MAX, CSR_BYTES_MAX, check};
+
+fn details(facts: &Facts, caller: &CallerName, created_by: Option<&CallerName>) -> Details {
+    Details {
+        caller: caller.clone(),
+        sha256: Digest(facts.spki_sha256),
+        created_by: created_by.cloned(),
+        created_ms: facts
+            .not_before_unix
+            .saturating_add(Validity::CLOCK_SKEW.as_secs())
+            .saturating_mul(1000),
+        expires_ms: facts.not_after_unix.saturating_mul(1000),
+        description: Description::default(),
+        renewal_of: None,
+    }
+}
+
+/// Records a certificate that an admin has issued, if the cluster version allows it. Returns the log index of the record, or 0.
+pub(crate) async fn record_issued<O: Operation>(
+    changes: &Changes,
+    call: &Entered<O>,
+    caller: &CallerName,
+    facts: &Facts,
+) -> Result<u64, CallError> {
+    // A node that is cut off would go on to issue for an administrator who is none any more.
+    changes.still_allowed(call).await?;
+    if changes.cluster_from(ClusterVersion(0))?.version < ClusterVersion::SECRETS {
+        return Ok(0);
+    }
+    let change = Change::Add(
+        CredentialId::Certificate(facts.serial),
+        details(facts, caller, Some(call.caller())),
+    );
+    Ok(changes.propose(call, None, change.into()).await?.applied()?.1.index)
+}
+
+impl Handle<op::RenewCertificate> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::RenewCertificate>,
+        request: &v1::RenewCertificateRequest,
+    ) -> Result<v1::RenewCertificateResponse, CallError> {
+        check("csr_pem", request.csr_pem.len(), CSR_BYTES_MAX, "send one request with one key")?;
+        let way_out = "only a caller with a certificate can renew it; a token or JWT cannot be exchanged for one";
+        let facts = call
+            .draft()
+            .peer
+            .certificate()
+            .ok_or(Invalid::Missing { field: "the client certificate", way_out })?;
+        let old = details(facts, call.caller(), None);
+        let longest = Duration::from_millis(old.expires_ms.saturating_sub(old.created_ms))
+            .min(CERTIFICATE_LIFE_MAX);
+        let lifetime =
+            match Duration::from_secs(request.lifetime_s) {
+                Duration::ZERO => longest,
+                lifetime if lifetime <= longest => lifetime,
+                _ => return Err(Invalid::OutOfRange {
+                    field: "lifetime_s",
+                    number: request.lifetime_s,
+                    range: "a renewed certificate cannot be valid for longer than the old one was",
+                }
+                .into()),
+            };
+        let issued = self.ports.issuer.issue(
+            &*self.changes.control().view(),
+            call.caller(),
+            &request.csr_pem,
+            lifetime,
+        )?;
+        let new = (issued.facts.serial, details(&issued.facts, call.caller(), Some(call.caller())));
+        let (mut recorded, reached) =
+            self.propose(call, Change::Renew { new, old: (facts.serial, old) }).await?;
+        Ok(v1::RenewCertificateResponse {
+            certificate_chain_pem: issued.certificate_chain_pem,
+            certificate: recorded.pop(),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::RevokeCertificate> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::RevokeCertificate>,
+        request: &v1::RevokeCertificateRequest,
+    ) -> Result<v1::RevokeCertificateResponse, CallError> {
+        check(
+            "certificate_pem",
+            request.certificate_pem.len(),
+            CSR_BYTES_MAX,
+            "send one certificate",
+        )?;
+        call.on_cluster()?;
+        let cluster = self.changes.cluster_from(ClusterVersion::SECRETS)?.id;
+        let read = |text: &str| {
+            let chain =
+                pem::read_certificates(text.as_bytes()).map_err(|error| error.to_string())?;
+            let facts = chain.first().and_then(|first| Facts::of(first).ok());
+            match facts.as_ref().map(|facts| (facts, &facts.identity)) {
+                Some((facts, Identity::Caller { cluster: own, name })) if *own == cluster => {
+                    Ok((facts.serial, Some(details(facts, name, None))))
+                }
+                _ => Err("this is no caller certificate of this cluster".to_owned()),
+            }
+        };
+        let (serial, details) = match (request.serial.as_str(), request.certificate_pem.as_str()) {
+            (serial, "") => (field::parse("serial", serial)?, None),
+            ("", text) => field::parse_with("certificate_pem", text, read)?,
+            _ => {
+                return Err(Invalid::Both {
+                    one: "serial",
+                    other: "certificate_pem",
+                    way_out: "give one of them",
+                }
+                .into());
+            }
+        };
+        let (id, whole_chain) = (CredentialId::Certificate(serial), !request.only_this);
+        if let (Proof::Certificate(own, _), _) = call.credential() {
+            // The caller's renewal may be newer than this node's state.
+            self.changes.control().catch_up(call.deadline()).await?;
+            let (own, view) = (CredentialId::Certificate(*own), self.changes.control().view());
+            let chain = |id| {
+                Credential::load(&*view, &id).map(|found| found.map_or(id, |found| found.chain()))
+            };
+            if own == id || (whole_chain && chain(own)? == chain(id)?) {
+                return Err(CallError::OwnLockout(
+                    "it revokes the certificate of this call; call with a newly issued one, or with a renewed one and only_this (--only-this)",
+                ));
+            }
+        }
+        let (certificates, reached) =
+            self.propose(call, Change::Revoke { id, details, whole_chain }).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::RevokeCertificateResponse {
+            certificates,
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

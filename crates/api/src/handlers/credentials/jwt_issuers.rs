@@ -1,0 +1,242 @@
+//! Sets, deletes and lists the trusted JWT issuers.
+
+use std::sync::Arc;
+
+use twinkeep_core::credential::{Change, JwtIssuer, JwtIssuers, KeySource, Rule};
+use twinkeep_core::name::IssuerName;
+use twinkeep_core::policy::Glob;
+use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_pki::input::without_bom;
+use twinkeep_pki::pem;
+use twinkeep_proto::v1;
+
+use super::Credentials;
+use crate::handlers::convert::durability;
+use crate::pipeline::change::Effect;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle, Proof};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::jwt::{KeySet, check_template};
+use crate::ports::limits::check;
+use crate::ports::{Reached, field};
+use crate::state::jwts::{https_url, load};
+
+/// Most bytes of one issuer, so that all of them fit one response.
+const ISSUER_BYTES_MAX: usize = 96 << 10;
+
+fn text(field: &'static str, text: &str) -> Result<String, Invalid> {
+    if (1..=512).contains(&text.len()) && !text.chars().any(char::is_control) {
+        return Ok(text.to_owned());
+    }
+    Err(Invalid::Text {
+        field,
+        problem: "give 1 to 512 bytes without control characters".to_owned(),
+    })
+}
+
+fn rule(wire: &v1::JwtRule) -> Result<Rule, CallError> {
+    check("issuer.rules.claims", wire.claims.len(), 16, "give fewer")?;
+    field::parse_with("issuer.rules.caller", &wire.caller, check_template)?;
+    let claim = |claim: &v1::JwtClaim| {
+        Ok((
+            text("issuer.rules.claims.name", &claim.name)?,
+            Glob::new(text("issuer.rules.claims.pattern", &claim.pattern)?),
+        ))
+    };
+    let claims: Vec<_> = wire.claims.iter().map(claim).collect::<Result<_, Invalid>>()?;
+    if claims.is_empty() && !wire.caller.contains('{') {
+        let way_out = "without one, everybody who can get a token from this issuer would be this caller; require a claim such as `sub`";
+        return Err(Invalid::Missing { field: "issuer.rules.claims", way_out }.into());
+    }
+    Ok(Rule { claims, caller: text("issuer.rules.caller", &wire.caller)? })
+}
+
+fn issuer(wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallError> {
+    check(
+        "issuer",
+        prost::Message::encoded_len(wire),
+        ISSUER_BYTES_MAX,
+        "give fewer keys, certificates or rules",
+    )?;
+    for (field, len, max) in
+        [("issuer.audiences", wire.audiences.len(), 16), ("issuer.rules", wire.rules.len(), 64)]
+    {
+        check(field, len, max, "give fewer")?;
+        if len == 0 {
+            return Err(Invalid::Missing { field, way_out: "give at least one" }.into());
+        }
+    }
+    let issuer = text("issuer.issuer", &wire.issuer)?;
+    let keys = match (without_bom(&wire.jwks).trim(), wire.jwks_url.as_str()) {
+        ("", "") => {
+            field::parse_with("issuer.issuer", &issuer, https_url).map(|_| KeySource::Discovery)?
+        }
+        ("", url) => field::parse_with("issuer.jwks_url", url, https_url)
+            .map(|_| KeySource::Url(url.to_owned()))?,
+        (json, "") if wire.ca_certificate_pem.is_empty() => {
+            field::parse_with("issuer.jwks", json, |json| KeySet::parse(json.as_bytes()))
+                .map(|_| KeySource::Static(json.to_owned()))?
+        }
+        _ => {
+            return Err(Invalid::Both {
+                one: "issuer.jwks",
+                other: "issuer.jwks_url or ca_certificate_pem",
+                way_out: "a given key set is not fetched",
+            }
+            .into());
+        }
+    };
+    // Written anew, so that a private key in the same file is not stored.
+    let ca_pem = match wire.ca_certificate_pem.as_str() {
+        "" => String::new(),
+        given => {
+            pem::certificates(&field::parse_with("issuer.ca_certificate_pem", given, |text| {
+                pem::read_certificates(text.as_bytes())
+            })?)
+        }
+    };
+    Ok(JwtIssuer {
+        issuer,
+        audiences: wire
+            .audiences
+            .iter()
+            .map(|audience| text("issuer.audiences", audience))
+            .collect::<Result<_, _>>()?,
+        keys,
+        ca_pem,
+        rules: wire.rules.iter().map(rule).collect::<Result<_, _>>()?,
+    })
+}
+
+/// Tells whether a template of `outer` can produce names that `inner` starts with a longer fixed text. Equal prefixes are deliberate.
+fn nests(outer: &JwtIssuer, inner: &JwtIssuer) -> bool {
+    let fixed = || inner.rules.iter().filter_map(|rule| rule.caller.split('{').next());
+    let mut prefixes = outer.rules.iter().filter_map(|rule| Some(rule.caller.split_once('{')?.0));
+    prefixes.any(|prefix| fixed().any(|text| text != prefix && text.starts_with(prefix)))
+}
+
+fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::JwtIssuer {
+    let claim = |(name, pattern): &(String, Glob)| v1::JwtClaim {
+        name: name.clone(),
+        pattern: pattern.as_str().to_owned(),
+    };
+    v1::JwtIssuer {
+        name: name.to_string(),
+        issuer: issuer.issuer.clone(),
+        audiences: issuer.audiences.clone(),
+        jwks: if let KeySource::Static(json) = &issuer.keys { json.clone() } else { String::new() },
+        jwks_url: if let KeySource::Url(url) = &issuer.keys { url.clone() } else { String::new() },
+        ca_certificate_pem: issuer.ca_pem.clone(),
+        rules: issuer
+            .rules
+            .iter()
+            .map(|rule| v1::JwtRule {
+                claims: rule.claims.iter().map(claim).collect(),
+                caller: rule.caller.clone(),
+            })
+            .collect(),
+    }
+}
+
+impl Credentials {
+    async fn set_issuer<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        token: Option<Token>,
+        name: &IssuerName,
+        issuer: Option<&JwtIssuer>,
+    ) -> Result<(Effect, Reached), CallError> {
+        // On the whole cluster: whoever adds an issuer can become any caller.
+        call.on_cluster()?;
+        self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        if matches!(call.credential().0, Proof::Jwt(own, _) if own.issuer == *name) {
+            return Err(CallError::OwnLockout(
+                "it changes the issuer of this call's JWT; call with another credential",
+            ));
+        }
+        if let Some(issuer) = issuer {
+            Box::pin(load(Arc::clone(&self.ports.outbound), issuer))
+                .await
+                .map_err(CallError::Jwks)?;
+        }
+        let command = || {
+            let all = JwtIssuers::load(&*self.changes.control().view(), &())?;
+            let mut others =
+                all.iter().flat_map(|all| &all.issuers).filter(|(other, _)| *other != name);
+            if let Some((other, _)) = others.find(|(_, (other, _))| {
+                issuer.is_some_and(|issuer| nests(issuer, other) || nests(other, issuer))
+            }) {
+                let problem = format!(
+                    "one issuer's tokens could name the other's callers, because this prefix and one of issuer {other} start alike; choose another name or prefix"
+                );
+                return Err(Invalid::Text { field: "issuer.rules.caller", problem }.into());
+            }
+            let expected = all.map(|all| all.revision);
+            Ok(Change::SetIssuer(name.clone(), issuer.cloned(), expected).into())
+        };
+        let (_, reached) = self.changes.propose_on_latest(call, token, command).await?;
+        Ok((self.changes.everywhere_for_all_keys(call, reached).await?, reached))
+    }
+}
+
+impl Handle<op::PutJwtIssuer> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::PutJwtIssuer>,
+        request: &v1::PutJwtIssuerRequest,
+    ) -> Result<v1::PutJwtIssuerResponse, CallError> {
+        let wire = request.issuer.as_ref().ok_or(Invalid::Missing {
+            field: "issuer",
+            way_out: "give its name, issuer, audiences and rules",
+        })?;
+        let (name, issuer) = (field::parse("issuer.name", &wire.name)?, issuer(wire)?);
+        let token = self.changes.token::<op::PutJwtIssuer>(request)?;
+        let (Effect { effective_everywhere, pending_in }, reached) =
+            self.set_issuer(call, token, &name, Some(&issuer)).await?;
+        Ok(v1::PutJwtIssuerResponse {
+            issuer: Some(shown(&name, &issuer)),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DeleteJwtIssuer> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeleteJwtIssuer>,
+        request: &v1::DeleteJwtIssuerRequest,
+    ) -> Result<v1::DeleteJwtIssuerResponse, CallError> {
+        let (name, token) = (
+            field::parse("name", &request.name)?,
+            self.changes.token::<op::DeleteJwtIssuer>(request)?,
+        );
+        let (Effect { effective_everywhere, pending_in }, reached) =
+            self.set_issuer(call, token, &name, None).await?;
+        Ok(v1::DeleteJwtIssuerResponse {
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::ListJwtIssuers> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListJwtIssuers>,
+        _: &v1::ListJwtIssuersRequest,
+    ) -> Result<v1::ListJwtIssuersResponse, CallError> {
+        call.on_cluster()?;
+        let all = call.records().jwt_issuers()?;
+        let issuers = all
+            .iter()
+            .flat_map(|all| &all.issuers)
+            .map(|(name, (issuer, _))| shown(name, issuer))
+            .collect();
+        Ok(v1::ListJwtIssuersResponse { issuers, state_index: 0 })
+    }
+}

@@ -1,0 +1,159 @@
+//! Credentials: `twinkeep.v1.CredentialService`.
+
+mod certificates;
+mod jwt_issuers;
+mod tokens;
+
+use twinkeep_core::credential::{Change, Credential, CredentialId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::Applied;
+use twinkeep_core::policy::{Indexed, Target};
+use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_proto::v1::{self, CredentialType};
+
+pub(super) use self::certificates::record_issued;
+use super::convert;
+use super::policies::shown_target;
+use crate::pipeline::change::{Changes, strange};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle, Proof};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::limits::PAGE_ROWS_MAX;
+use crate::ports::{Ports, Reached, field};
+
+/// `twinkeep.v1.CredentialService`.
+pub(crate) struct Credentials {
+    changes: Changes,
+    ports: Ports,
+}
+
+impl Credentials {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self { changes: Changes::new(ports), ports: ports.clone() }
+    }
+
+    async fn propose<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        change: Change,
+    ) -> Result<(Vec<v1::Credential>, Reached), CallError> {
+        self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        match self.changes.propose(call, None, change.into()).await?.applied()? {
+            (Applied::Credentials(changed), reached) => {
+                Ok((changed.iter().map(shown).collect(), reached))
+            }
+            (other, _) => Err(strange(other)),
+        }
+    }
+}
+
+fn shown(credential: &Credential) -> v1::Credential {
+    let is_token = matches!(credential.id, CredentialId::Token(_));
+    let bare = v1::Credential {
+        r#type: if is_token { CredentialType::Token } else { CredentialType::Certificate }.into(),
+        id: credential.id.to_string(),
+        revoked_unix_ms: credential.revoked_ms.unwrap_or(0),
+        ..Default::default()
+    };
+    let Some(details) = &credential.details else { return bare };
+    v1::Credential {
+        caller: details.caller.to_string(),
+        description: details.description.as_str().to_owned(),
+        created_by: details.created_by.as_ref().map(ToString::to_string).unwrap_or_default(),
+        created_unix_ms: details.created_ms,
+        expires_unix_ms: details.expires_ms,
+        renewal_of: details.renewal_of.map(|serial| serial.to_string()).unwrap_or_default(),
+        public_key_sha256: if is_token {
+            String::new()
+        } else {
+            details.sha256.0.map(|byte| format!("{byte:02x}")).concat()
+        },
+        ..bare
+    }
+}
+
+impl Handle<op::ListCredentials> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListCredentials>,
+        request: &v1::ListCredentialsRequest,
+    ) -> Result<v1::ListCredentialsResponse, CallError> {
+        let (size, caller) = (
+            field::page_size(request.page_size)?,
+            field::optional::<CallerName>("caller", &request.caller)?,
+        );
+        let after: Option<CredentialId> = field::optional("page_token", &request.page_token)?;
+        if ![CredentialType::Unspecified, CredentialType::Certificate, CredentialType::Token]
+            .map(i32::from)
+            .contains(&request.r#type)
+        {
+            return Err(Invalid::Text {
+                field: "type",
+                problem:
+                    "give CERTIFICATE or TOKEN; JWT issuers and AccessKeys have their own lists"
+                        .to_owned(),
+            }
+            .into());
+        }
+        call.on_cluster()?;
+        let from = after.map(|id| [Credential::row(&id), vec![0]].concat()).unwrap_or_default();
+        let rows = Credential::list(
+            &*self.changes.control().view(),
+            Credential::PREFIX,
+            &from,
+            PAGE_ROWS_MAX,
+        )?;
+        let now_ms = self.ports.clock.unix_ms();
+        let is_wanted = |found: &v1::Credential| {
+            [0, found.r#type].contains(&request.r#type)
+                && caller.as_ref().is_none_or(|caller| caller.as_str() == found.caller)
+                && (request.include_expired
+                    || found.expires_unix_ms == 0
+                    || found.expires_unix_ms > now_ms)
+        };
+        let credentials: Vec<_> = rows.iter().map(shown).filter(is_wanted).take(size).collect();
+        let last = match credentials.len() == size {
+            true => credentials.last().map(|last| last.id.clone()),
+            false => rows.get(PAGE_ROWS_MAX - 1).map(|last| last.id.to_string()),
+        };
+        Ok(v1::ListCredentialsResponse {
+            credentials,
+            next_page_token: last.unwrap_or_default(),
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::GetCallerIdentity> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::GetCallerIdentity>,
+        _: &v1::GetCallerIdentityRequest,
+    ) -> Result<v1::GetCallerIdentityResponse, CallError> {
+        let ((proof, expires_ms), binding) = (call.credential(), call.binding());
+        let (credential_type, credential_id) = match proof {
+            Proof::Certificate(serial, _) => (CredentialType::Certificate, serial.to_string()),
+            Proof::Token(token) => (CredentialType::Token, token.id.to_string()),
+            Proof::Jwt(verified, _) => (CredentialType::Jwt, verified.issuer.to_string()),
+            Proof::AccessKey(id) => (CredentialType::AccessKey, id.to_string()),
+        };
+        let policies = binding.attached.policies.iter().map(|attached| Indexed {
+            scope: attached.scope,
+            target: Target::Caller(binding.caller.clone(), attached.name.clone()),
+        });
+        Ok(v1::GetCallerIdentityResponse {
+            caller: call.caller().to_string(),
+            credential_type: credential_type.into(),
+            credential_id,
+            expires_unix_ms: expires_ms.unwrap_or(0),
+            grants: binding.grants.iter().map(convert::grant).collect(),
+            policies: policies.map(|place| shown_target(&place)).collect(),
+            source_address: call
+                .draft()
+                .source()
+                .map(|address| address.to_string())
+                .unwrap_or_default(),
+            state_index: 0,
+        })
+    }
+}

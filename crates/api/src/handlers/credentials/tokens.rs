@@ -1,0 +1,96 @@
+//! Creates and revokes bearer tokens.
+
+use std::time::Duration;
+
+use twinkeep_core::credential::{Change, CredentialId, Details};
+use twinkeep_core::id::TokenId;
+use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::name::Description;
+use twinkeep_core::record::Digest;
+use twinkeep_crypto::random;
+use twinkeep_proto::v1;
+
+use super::Credentials;
+use crate::handlers::convert::durability;
+use crate::handlers::material::drawn;
+use crate::pipeline::bearer::{sha256, token_text};
+use crate::pipeline::change::Effect;
+use crate::pipeline::{Entered, Handle, Proof, operation as op};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::{CERTIFICATE_LIFE_MAX, check};
+
+impl Handle<op::CreateToken> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateToken>,
+        request: &v1::CreateTokenRequest,
+    ) -> Result<v1::CreateTokenResponse, CallError> {
+        let caller = field::parse("caller", &request.caller)?;
+        check("description", request.description.len(), 256, "shorten it")?;
+        let description =
+            field::parse_with("description", &request.description, Description::parse)?;
+        let lifetime_ms = match request.lifetime_s {
+            0 => DAY_MS,
+            seconds if seconds <= CERTIFICATE_LIFE_MAX.as_secs() => seconds * 1000,
+            number => {
+                return Err(Invalid::OutOfRange {
+                    field: "lifetime_s",
+                    number,
+                    range: "a token is valid for at most 397 days (34300800 s)",
+                }
+                .into());
+            }
+        };
+        // On the whole cluster: whoever creates tokens can become any caller.
+        call.on_cluster()?;
+        let id = TokenId::from_bytes(drawn()?);
+        let (token, created_ms) = (token_text(id, &random::bytes(32)?), self.ports.clock.unix_ms());
+        let details = Details {
+            caller,
+            sha256: Digest(sha256(&token)),
+            created_by: Some(call.caller().clone()),
+            created_ms,
+            expires_ms: created_ms.saturating_add(lifetime_ms),
+            description,
+            renewal_of: None,
+        };
+        let (mut recorded, reached) =
+            self.propose(call, Change::Add(CredentialId::Token(id), details)).await?;
+        // Its holder cannot ask a node to wait for a log index before it has authenticated.
+        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        Ok(v1::CreateTokenResponse {
+            token,
+            credential: recorded.pop(),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::RevokeToken> for Credentials {
+    async fn handle(
+        &self,
+        call: &Entered<op::RevokeToken>,
+        request: &v1::RevokeTokenRequest,
+    ) -> Result<v1::RevokeTokenResponse, CallError> {
+        let id = CredentialId::Token(field::parse("token_id", &request.token_id)?);
+        call.on_cluster()?;
+        if matches!(call.credential().0, Proof::Token(own) if own.id == id) {
+            return Err(CallError::OwnLockout(
+                "it revokes the token of this call; call with another credential",
+            ));
+        }
+        let (mut revoked, reached) =
+            self.propose(call, Change::Revoke { id, details: None, whole_chain: false }).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::RevokeTokenResponse {
+            credential: revoked.pop(),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! Encrypts and decrypts the values of secrets. Only their data keys reach the backend.
+
+use twinkeep_core::id::ValueId;
+use twinkeep_core::key::KeyUsage;
+use twinkeep_core::record::{KeyRecord, SealedBlob};
+use twinkeep_core::secret::{SecretName, Value};
+use twinkeep_crypto::{generate_data_key, secret_value};
+use twinkeep_envelope::Context;
+use twinkeep_envelope::ciphertext::Header;
+use zeroize::Zeroizing;
+
+use super::{Crypto, Version, Want};
+use crate::handlers::material::drawn;
+use crate::pipeline::Authorized;
+use crate::pipeline::operation::Operation;
+use crate::ports::error::CallError;
+use crate::ports::limits::Work;
+use crate::state::records::Cached;
+
+impl Crypto {
+    /// Encrypts a new value, and rechecks the key so that the caller can propose it.
+    pub(crate) async fn encrypt_secret<O: Operation>(
+        &self,
+        key: &Authorized<'_, O, Cached<KeyRecord>>,
+        name: &SecretName,
+        value: &[u8],
+    ) -> Result<Value, CallError> {
+        let id = ValueId::from_bytes(drawn()?);
+        let binding = Value::binding(key.resource().instance, name, id);
+        let ready = self
+            .ready(
+                key,
+                Want {
+                    usage: KeyUsage::EncryptDecrypt,
+                    version: Version::Primary,
+                    algorithm: 0,
+                    work: Work::Light,
+                },
+            )
+            .await?;
+        let context = Context::of_secret(&binding);
+        let data_key = generate_data_key(
+            &**ready.backend,
+            ready.call,
+            ready.handle(),
+            secret_value::KEY_BYTES,
+            &context,
+        )
+        .await?;
+        self.count(&ready)?;
+        let (data_key, ciphertext) = secret_value::encrypt(data_key, &binding, value)?;
+        key.call().recheck(Ok(Value {
+            id,
+            data_key: SealedBlob::from_envelope(data_key),
+            ciphertext: SealedBlob::from_envelope(ciphertext),
+        }))
+    }
+
+    pub(crate) async fn decrypt_secret<O: Operation>(
+        &self,
+        key: &Authorized<'_, O, Cached<KeyRecord>>,
+        name: &SecretName,
+        value: &Value,
+    ) -> Result<Zeroizing<Vec<u8>>, CallError> {
+        let (binding, wrapped) =
+            (Value::binding(key.resource().instance, name, value.id), value.data_key.as_bytes());
+        let version = Header::parse(wrapped)
+            .ok()
+            .and_then(|header| header.version().ok())
+            .ok_or(CallError::InvalidCiphertext)?;
+        let ready = self
+            .ready(
+                key,
+                Want {
+                    usage: KeyUsage::EncryptDecrypt,
+                    version: Version::OfCiphertext(version),
+                    algorithm: 0,
+                    work: Work::Private,
+                },
+            )
+            .await?;
+        let data_key = ready
+            .backend
+            .decrypt(
+                ready.call,
+                ready.handle(),
+                ready.algorithm,
+                wrapped,
+                &Context::of_secret(&binding),
+            )
+            .await?;
+        Ok(secret_value::decrypt(&data_key, &binding, value.ciphertext.as_bytes())?)
+    }
+}

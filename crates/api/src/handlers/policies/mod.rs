@@ -1,0 +1,210 @@
+//! Policies: `twinkeep.v1.PolicyService`.
+
+mod explain;
+mod list;
+
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::PolicyName;
+use twinkeep_core::policy::{Change, Indexed, Policy, Target};
+use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_core::secret::Secret;
+use twinkeep_proto::v1;
+
+use super::convert::durability;
+use crate::pipeline::change::{Changes, Effect};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::policy_document::{self, Kind};
+use crate::ports::reference::InstanceRef;
+use crate::ports::{Ports, Reached, field};
+
+/// `twinkeep.v1.PolicyService`.
+pub(crate) struct Policies {
+    changes: Changes,
+}
+
+impl Policies {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self { changes: Changes::new(ports) }
+    }
+
+    async fn set<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        token: Option<Token>,
+        place: &Indexed,
+        policy: Option<&Policy>,
+    ) -> Result<(Effect, Reached), CallError> {
+        self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        if let Target::Caller(caller, name) = &place.target
+            && caller == call.caller()
+        {
+            let (mut after, source) = (call.binding().clone(), call.draft().source());
+            after.set_policy(place.scope, name, policy.cloned());
+            if call.binding().can_manage_access(source) && !after.can_manage_access(source) {
+                return Err(CallError::OwnLockout(
+                    "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or IssueCallerCertificate from this address; have another admin set it",
+                ));
+            }
+        }
+        let command = || {
+            let view = self.changes.control().view();
+            let secret = if let Target::Secret(name) = &place.target {
+                Secret::load(&*view, &(place.scope, name.clone()))?
+            } else {
+                None
+            };
+            let (expected, origin) = (place.stored(&*view)?.1, secret.map(|secret| secret.origin));
+            Ok(Change { place: place.clone(), policy: policy.cloned(), expected, origin }.into())
+        };
+        let (_, reached) = self.changes.propose_on_latest(call, token, command).await?;
+        Ok((self.changes.everywhere_for_all_keys(call, reached).await?, reached))
+    }
+}
+
+/// Authorizes the operation on an instance, or without one on the cluster.
+fn scope<O: Operation>(
+    call: &Entered<O>,
+    instance: Option<InstanceRef>,
+) -> Result<InstanceId, CallError> {
+    match instance {
+        Some(instance) => Ok(call.on_instance(instance)?.resource().id),
+        None => call.on_cluster().map(|_| InstanceId::CLUSTER),
+    }
+}
+
+/// Resolves and authorizes a target. `default_name` names a caller's policy if the target does not.
+fn place<O: Operation>(
+    call: &Entered<O>,
+    target: Option<&v1::PolicyTarget>,
+    default_name: &str,
+) -> Result<Indexed, CallError> {
+    let v1::PolicyTarget { caller, name, key_id, secret_name, instance_id } =
+        target.cloned().unwrap_or_default();
+    let instance = field::optional("target.instance_id", &instance_id)?;
+    match (caller.as_str(), key_id.as_str(), secret_name.as_str()) {
+        (caller, "", "") if !caller.is_empty() => {
+            let name: Option<PolicyName> =
+                field::optional("target.name", if name.is_empty() { default_name } else { &name })?;
+            let name = name.ok_or(Invalid::Missing {
+                field: "target.name",
+                way_out: "give the caller's policy a name (--name)",
+            })?;
+            Ok(Indexed {
+                target: Target::Caller(field::parse("target.caller", caller)?, name),
+                scope: scope(call, instance)?,
+            })
+        }
+        ("", key, "") if !key.is_empty() && name.is_empty() && instance.is_none() => {
+            let key = call.on_key(field::key("target.key_id", key)?)?.resource().clone();
+            Ok(Indexed { scope: key.instance, target: Target::Key(key.id) })
+        }
+        ("", "", secret) if !secret.is_empty() && name.is_empty() => {
+            let secret = call
+                .on_secret(instance, &field::parse("target.secret_name", secret)?)?
+                .resource()
+                .clone();
+            Ok(Indexed { scope: secret.instance, target: Target::Secret(secret.name.clone()) })
+        }
+        _ => {
+            let problem = "give one of caller, key_id and secret_name; name goes only with caller, and instance_id not with key_id".to_owned();
+            Err(Invalid::Text { field: "target", problem }.into())
+        }
+    }
+}
+
+pub(super) fn shown_target(place: &Indexed) -> v1::PolicyTarget {
+    let instance_id =
+        if place.scope == InstanceId::CLUSTER { String::new() } else { place.scope.to_string() };
+    match &place.target {
+        Target::Caller(caller, name) => v1::PolicyTarget {
+            caller: caller.to_string(),
+            name: name.to_string(),
+            instance_id,
+            ..Default::default()
+        },
+        Target::Key(id) => v1::PolicyTarget { key_id: id.to_string(), ..Default::default() },
+        Target::Secret(name) => {
+            v1::PolicyTarget { secret_name: name.to_string(), instance_id, ..Default::default() }
+        }
+    }
+}
+
+fn shown(place: &Indexed, policy: &Policy) -> v1::Policy {
+    v1::Policy { target: Some(shown_target(place)), document: policy_document::render(policy) }
+}
+
+impl Handle<op::PutPolicy> for Policies {
+    async fn handle(
+        &self,
+        call: &Entered<op::PutPolicy>,
+        request: &v1::PutPolicyRequest,
+    ) -> Result<v1::PutPolicyResponse, CallError> {
+        let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
+        let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
+        let kind = match place.target {
+            Target::Caller(..) => Kind::Caller(place.scope),
+            Target::Key(_) => Kind::Key,
+            Target::Secret(_) => Kind::Secret,
+        };
+        let policy = match (
+            document.is_empty(),
+            template.is_empty() && resources.is_empty() && principals.is_empty(),
+        ) {
+            (false, true) => {
+                field::parse_with("document", document, |text| policy_document::parse(text, kind))?
+            }
+            (true, false) => field::parse_with("template", template, |name| {
+                policy_document::template(name, resources, principals, kind)
+            })?,
+            (true, true) => {
+                return Err(Invalid::Missing {
+                    field: "document",
+                    way_out: "give a policy in JSON, or a template",
+                }
+                .into());
+            }
+            (false, false) => {
+                return Err(Invalid::Both {
+                    one: "document",
+                    other: "template, resources or principals",
+                    way_out: "give one of them",
+                }
+                .into());
+            }
+        };
+        let token = self.changes.token::<op::PutPolicy>(request)?;
+        call.draft().tell(|about| about.document(&policy_document::render(&policy)));
+        let (Effect { effective_everywhere, pending_in }, reached) =
+            self.set(call, token, &place, Some(&policy)).await?;
+        Ok(v1::PutPolicyResponse {
+            policy: Some(shown(&place, &policy)),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DeletePolicy> for Policies {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeletePolicy>,
+        request: &v1::DeletePolicyRequest,
+    ) -> Result<v1::DeletePolicyResponse, CallError> {
+        let (place, token) = (
+            place(call, request.target.as_ref(), "")?,
+            self.changes.token::<op::DeletePolicy>(request)?,
+        );
+        let (Effect { effective_everywhere, pending_in }, reached) =
+            self.set(call, token, &place, None).await?;
+        Ok(v1::DeletePolicyResponse {
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

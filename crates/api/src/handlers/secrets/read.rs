@@ -1,0 +1,130 @@
+//! GetSecretValue, DescribeSecret, ListSecrets.
+
+use bytes::Bytes;
+use prost::Message as _;
+use twinkeep_core::policy::Subject;
+use twinkeep_core::secret::{Secret, SecretName, Stage};
+use twinkeep_proto::v1;
+
+use super::{Named, Secrets, shown, shown_version};
+use crate::pipeline::{Entered, Handle, operation as op};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::field;
+use crate::ports::limits::{PAGE_BYTES_MAX, check};
+
+/// Secrets read between two turns of other calls.
+const CHUNK: usize = 128;
+
+impl Handle<op::GetSecretValue> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::GetSecretValue>,
+        request: &v1::GetSecretValueRequest,
+    ) -> Result<v1::GetSecretValueResponse, CallError> {
+        let wanted = (
+            field::optional("version_id", &request.version_id)?,
+            field::optional("stage", &request.stage)?,
+        );
+        let authorized = Named::parse(&request.name, &request.instance_id)?.authorize(call)?;
+        let secret = authorized.resource();
+        secret.check_active()?;
+        let version = match wanted {
+            (Some(id), None) => secret.version(&id)?,
+            (None, stage) => secret.staged(&stage.unwrap_or_else(Stage::current))?,
+            (Some(_), Some(_)) => {
+                return Err(Invalid::Both {
+                    one: "version_id",
+                    other: "stage",
+                    way_out: "give one of them",
+                }
+                .into());
+            }
+        };
+        // A newer write may have deleted this version meanwhile.
+        let value =
+            call.records().secret_value(version.value)?.ok_or(CallError::ConcurrentChange)?;
+        let value =
+            self.crypto.decrypt_secret(&authorized.key(version.key)?, &secret.name, &value).await?;
+        Ok(v1::GetSecretValueResponse {
+            value: Bytes::from_owner(value),
+            name: secret.name.to_string(),
+            instance_id: secret.instance.to_string(),
+            version: Some(shown_version(secret, version)),
+            revision: secret.revision.get(),
+            state_age_ms: 0,
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::DescribeSecret> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::DescribeSecret>,
+        request: &v1::DescribeSecretRequest,
+    ) -> Result<v1::DescribeSecretResponse, CallError> {
+        let authorized = Named::parse(&request.name, &request.instance_id)?.authorize(call)?;
+        let secret = authorized.resource();
+        Ok(v1::DescribeSecretResponse {
+            secret: Some(shown(secret)),
+            versions: secret
+                .versions
+                .iter()
+                .map(|version| shown_version(secret, version))
+                .collect(),
+            state_index: 0,
+        })
+    }
+}
+
+impl Handle<op::ListSecrets> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::ListSecrets>,
+        request: &v1::ListSecretsRequest,
+    ) -> Result<v1::ListSecretsResponse, CallError> {
+        let (size, tags, prefix) = (
+            field::page_size(request.page_size)?,
+            field::tags(&request.tags)?,
+            request.name_prefix.as_str(),
+        );
+        check("name_prefix", prefix.len(), 192, "no name is longer")?;
+        let mut after: Option<SecretName> = field::optional("page_token", &request.page_token)?;
+        let instance =
+            call.instance_for_secrets(field::optional("instance_id", &request.instance_id)?)?.id;
+        let is_wanted = |secret: &&Secret| {
+            tags.iter().all(|(key, wanted)| {
+                secret
+                    .tags
+                    .get(key)
+                    .is_some_and(|value| wanted.as_str().is_empty() || value == wanted)
+            }) && call.allows(Subject::Secret(secret))
+        };
+        let (mut page, mut bytes) = (v1::ListSecretsResponse::default(), 0);
+        // A page ends only at a secret that it shows: a token that named a hidden one would reveal it.
+        loop {
+            let mut chunk = Secret::page(
+                &*self.changes.control().view(),
+                instance,
+                prefix,
+                after.as_ref(),
+                CHUNK,
+            )?;
+            for secret in chunk.iter().filter(is_wanted).map(shown) {
+                bytes += secret.encoded_len();
+                if let Some(last) = page
+                    .secrets
+                    .last()
+                    .filter(|_| page.secrets.len() == size || bytes > PAGE_BYTES_MAX)
+                {
+                    page.next_page_token = last.name.clone();
+                    return Ok(page);
+                }
+                page.secrets.push(secret);
+            }
+            let Some(last) = chunk.pop() else { return Ok(page) };
+            after = Some(last.name);
+            tokio::task::yield_now().await;
+        }
+    }
+}

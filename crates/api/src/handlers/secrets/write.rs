@@ -1,0 +1,354 @@
+//! The calls that change a secret.
+
+use std::time::Duration;
+
+use twinkeep_core::command::Command;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::Description;
+use twinkeep_core::outcome::Applied;
+use twinkeep_core::record::{ClusterVersion, KeyRecord, Token};
+use twinkeep_core::secret::{
+    CUSTOM_STAGES_MAX, Change, Create, Edit, NewVersion, Precondition, RECOVERY_DAYS, Secret,
+    SecretCount, Stage, VALUE_BYTES_MAX,
+};
+use twinkeep_core::tag::TAGS_MAX;
+use twinkeep_proto::v1;
+
+use super::{Named, Secrets, shown};
+use crate::handlers::convert::durability;
+use crate::pipeline::change::{Effect, strange};
+use crate::pipeline::message::Tokened;
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Authorized, Entered, Handle};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::limits::check;
+use crate::ports::reference::KeyRef;
+use crate::ports::{Reached, field};
+use crate::state::records::Cached;
+
+/// A secret as a change left it.
+type Written = (Box<Secret>, Reached);
+
+fn check_value(value: &[u8]) -> Result<(), CallError> {
+    if value.is_empty() {
+        return Err(
+            Invalid::Missing { field: "value", way_out: "a secret has at least one byte" }.into()
+        );
+    }
+    Ok(check(
+        "value",
+        value.len(),
+        VALUE_BYTES_MAX,
+        "encrypt larger data with `twinkeep encrypt`, and store it elsewhere",
+    )?)
+}
+
+fn precondition(version_id: &str, revision: u64) -> Result<Precondition, Invalid> {
+    Ok(Precondition {
+        current: field::optional("expected_version_id", version_id)?,
+        revision: field::revision(revision),
+    })
+}
+
+/// Authorizes a key that the caller has chosen, and checks that it can encrypt secrets.
+fn chosen_key<O: Operation>(
+    call: &Entered<O>,
+    instance: InstanceId,
+    key: KeyRef,
+) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
+    let key = call.on_key_for_secrets(instance, key)?;
+    let spec = key.resource().spec;
+    if spec.makes_envelopes() {
+        return Ok(key);
+    }
+    Err(Invalid::Text {
+        field: "key_id",
+        problem: format!("a key of spec {spec} cannot encrypt secrets; give an AES_256 key"),
+    }
+    .into())
+}
+
+impl Secrets {
+    /// Runs a write once for its idempotency token. Returns when every node that has a leader serves the result, so that another
+    /// process reads what this one wrote.
+    async fn once<
+        O: Operation<Request: Tokened>,
+        F: Future<Output = Result<(Applied, Reached), CallError>>,
+    >(
+        &self,
+        call: &Entered<O>,
+        request: &O::Request,
+        write: impl FnOnce(Option<Token>) -> F,
+    ) -> Result<Written, CallError> {
+        self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        let token = self.changes.token::<O>(request)?;
+        // The secret, its key or an earlier attempt may be newer than this node's state.
+        self.changes.control().catch_up(call.deadline()).await?;
+        let (applied, reached) = match self.changes.earlier(call, token.as_ref()).await? {
+            Some(earlier) => earlier.applied()?,
+            None => Box::pin(write(token)).await?,
+        };
+        let Applied::Secret(secret) = applied else { return Err(strange(applied)) };
+        call.draft().tell(|about| about.instance = Some(secret.instance));
+        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        Ok((secret, reached))
+    }
+
+    /// Proposes an edit. Each attempt is authorized on the revision that it names.
+    async fn edit<O: Operation>(
+        &self,
+        call: &Entered<O>,
+        token: Option<Token>,
+        named: &Named,
+        precondition: Precondition,
+        edit: Edit,
+    ) -> Result<(Applied, Reached), CallError> {
+        let command = || {
+            let secret = named.authorize(call)?.resource().clone();
+            call.records()
+                .instance(secret.instance)?
+                .iter()
+                .try_for_each(|instance| instance.check_kept())?;
+            let (instance, name, expected) =
+                (secret.instance, secret.name.clone(), (secret.origin, secret.revision));
+            Ok(Command::from(Change::Edit {
+                instance,
+                name,
+                expected,
+                precondition: precondition.clone(),
+                edit: edit.clone(),
+            }))
+        };
+        self.changes.propose_on_latest(call, token, command).await
+    }
+}
+
+impl Handle<op::CreateSecret> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::CreateSecret>,
+        request: &v1::CreateSecretRequest,
+    ) -> Result<v1::CreateSecretResponse, CallError> {
+        let Named { instance, name } = Named::parse(&request.name, &request.instance_id)?;
+        check_value(&request.value)?;
+        let (id, key) = (
+            field::optional("version_id", &request.version_id)?,
+            field::optional("key_id", &request.key_id)?,
+        );
+        let (description, tags) = (
+            field::parse_with("description", &request.description, Description::parse)?,
+            field::tags(&request.tags)?,
+        );
+        let create = |token| async move {
+            let owner = call.on_new_secret(instance, &name, &tags)?;
+            let instance = owner.resource().id;
+            let key = match key {
+                Some(key) => chosen_key(call, instance, key)?,
+                None => owner.default_key(self.keys.default_for_secrets(&owner).await?)?,
+            };
+            let value = self.crypto.encrypt_secret(&key, &name, &request.value).await?;
+            let version = NewVersion { id, key: key.resource().id, binary: request.binary, value };
+            let command = || {
+                let expected = SecretCount::of(&*self.changes.control().view(), instance)?.revision;
+                let (name, description, tags, version) =
+                    (name.clone(), description.clone(), tags.clone(), version.clone());
+                Ok(Change::Create(Create { instance, name, description, tags, version, expected })
+                    .into())
+            };
+            self.changes.propose_on_latest(call, token, command).await
+        };
+        let (secret, reached) = self.once(call, request, create).await?;
+        Ok(v1::CreateSecretResponse {
+            secret: Some(shown(&secret)),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::PutSecretValue> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::PutSecretValue>,
+        request: &v1::PutSecretValueRequest,
+    ) -> Result<v1::PutSecretValueResponse, CallError> {
+        let named = Named::parse(&request.name, &request.instance_id)?;
+        check_value(&request.value)?;
+        let (id, precondition) = (
+            field::optional("version_id", &request.version_id)?,
+            precondition(&request.expected_version_id, request.expected_revision)?,
+        );
+        let stages = Some(field::list("stages", &request.stages, CUSTOM_STAGES_MAX + 2)?)
+            .filter(|stages| !stages.is_empty());
+        let put = |token| async move {
+            // Not by the name alone: another instance's admin could create that secret and be sent the value.
+            let instance = call.instance_for_secrets(named.instance)?.id;
+            let named = Named { instance: Some(instance.into()), name: named.name };
+            let authorized = named.authorize(call)?;
+            let secret = authorized.resource();
+            secret.check_active()?;
+            let value = self
+                .crypto
+                .encrypt_secret(&authorized.key(secret.key)?, &secret.name, &request.value)
+                .await?;
+            let edit = Edit::Put(
+                NewVersion { id, key: secret.key, binary: request.binary, value },
+                stages.unwrap_or_else(|| vec![Stage::current()]),
+            );
+            self.edit(call, token, &named, precondition, edit).await
+        };
+        let (secret, reached) = self.once(call, request, put).await?;
+        Ok(v1::PutSecretValueResponse {
+            version_id: secret.versions.last().map(|new| new.id.to_string()).unwrap_or_default(),
+            secret: Some(shown(&secret)),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::UpdateSecret> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::UpdateSecret>,
+        request: &v1::UpdateSecretRequest,
+    ) -> Result<v1::UpdateSecretResponse, CallError> {
+        let named = Named::parse(&request.name, &request.instance_id)?;
+        let description = request
+            .description
+            .as_ref()
+            .map(|text| field::parse_with("description", text, Description::parse))
+            .transpose()?;
+        let (tags, untag) = (
+            field::tags(&request.tags)?,
+            field::list("remove_tag_keys", &request.remove_tag_keys, TAGS_MAX)?,
+        );
+        let key: Option<KeyRef> = field::optional("key_id", &request.key_id)?;
+        let update = |token| async move {
+            let instance = named.authorize(call)?.resource().instance;
+            let key = key
+                .map(|key| chosen_key(call, instance, key))
+                .transpose()?
+                .map(|key| key.resource().id);
+            self.edit(
+                call,
+                token,
+                &named,
+                Precondition::default(),
+                Edit::Update { description, key, tags, untag },
+            )
+            .await
+        };
+        let (secret, reached) = self.once(call, request, update).await?;
+        Ok(v1::UpdateSecretResponse {
+            secret: Some(shown(&secret)),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::UpdateSecretVersionStage> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::UpdateSecretVersionStage>,
+        request: &v1::UpdateSecretVersionStageRequest,
+    ) -> Result<v1::UpdateSecretVersionStageResponse, CallError> {
+        let named = Named::parse(&request.name, &request.instance_id)?;
+        let version = match (field::optional("version_id", &request.version_id)?, request.remove) {
+            (None, false) => {
+                return Err(Invalid::Missing {
+                    field: "version_id",
+                    way_out: "give the version that gets the stage, or set remove",
+                }
+                .into());
+            }
+            (Some(_), true) => {
+                return Err(Invalid::Both {
+                    one: "version_id",
+                    other: "remove",
+                    way_out: "give one of them",
+                }
+                .into());
+            }
+            (version, _) => version,
+        };
+        let (edit, precondition) = (
+            Edit::Stage(field::parse("stage", &request.stage)?, version),
+            precondition(&request.expected_version_id, request.expected_revision)?,
+        );
+        let (secret, reached) = self
+            .once(call, request, |token| self.edit(call, token, &named, precondition, edit))
+            .await?;
+        Ok(v1::UpdateSecretVersionStageResponse {
+            secret: Some(shown(&secret)),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::DeleteSecret> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::DeleteSecret>,
+        request: &v1::DeleteSecretRequest,
+    ) -> Result<v1::DeleteSecretResponse, CallError> {
+        let named = Named::parse(&request.name, &request.instance_id)?;
+        let edit = match (request.recovery_window_days, request.force) {
+            (0, true) => Edit::ForceDelete,
+            (0, false) => Edit::ScheduleDeletion(*RECOVERY_DAYS.end()),
+            (_, true) => {
+                return Err(Invalid::Both {
+                    one: "recovery_window_days",
+                    other: "force",
+                    way_out: "give one of them",
+                }
+                .into());
+            }
+            (days, false) if RECOVERY_DAYS.contains(&days) => Edit::ScheduleDeletion(days),
+            (days, false) => {
+                return Err(Invalid::OutOfRange {
+                    field: "recovery_window_days",
+                    number: days.into(),
+                    range: "give 7 to 30 days",
+                }
+                .into());
+            }
+        };
+        let (secret, reached) = self
+            .once(call, request, |token| {
+                self.edit(call, token, &named, Precondition::default(), edit)
+            })
+            .await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.changes.everywhere_for_all_keys(call, reached).await?;
+        Ok(v1::DeleteSecretResponse {
+            secret: Some(shown(&secret)),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::RestoreSecret> for Secrets {
+    async fn handle(
+        &self,
+        call: &Entered<op::RestoreSecret>,
+        request: &v1::RestoreSecretRequest,
+    ) -> Result<v1::RestoreSecretResponse, CallError> {
+        let named = Named::parse(&request.name, &request.instance_id)?;
+        let (secret, reached) = self
+            .once(call, request, |token| {
+                self.edit(call, token, &named, Precondition::default(), Edit::Restore)
+            })
+            .await?;
+        Ok(v1::RestoreSecretResponse {
+            secret: Some(shown(&secret)),
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}

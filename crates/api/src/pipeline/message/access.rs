@@ -1,0 +1,105 @@
+//! Messages of `PolicyService` and `CredentialService`.
+
+use twinkeep_core::credential::Serial;
+use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::name::{IssuerName, PolicyName};
+use twinkeep_core::policy::{Holder, Matched};
+use twinkeep_proto::v1;
+
+use super::{About, answer, request};
+
+impl About {
+    fn target(&mut self, target: Option<&v1::PolicyTarget>) {
+        let Some(target) = target else { return };
+        self.caller(&target.caller);
+        self.parsed::<PolicyName>("policy", &target.name);
+        self.key(&target.key_id);
+        self.secret(&target.secret_name, &target.instance_id);
+    }
+
+    /// Adds a policy's digest, and its text in pieces that each fit a resource. A record keeps the first 16 KiB.
+    pub(crate) fn document(&mut self, mut text: &str) {
+        self.detail(
+            "document-sha256",
+            crate::pipeline::bearer::sha256(text).map(|byte| format!("{byte:02x}")).concat(),
+        );
+        while !text.is_empty() {
+            let (piece, rest) = text.split_at(text.floor_char_boundary(240));
+            self.detail("document", piece);
+            text = rest;
+        }
+    }
+
+    /// Adds the statement that denied the call.
+    pub(crate) fn denied_by(&mut self, matched: Matched<'_>) {
+        let policy = match matched.holder {
+            Holder::Caller(attached) if attached.scope == InstanceId::CLUSTER => {
+                format!("cluster/{}", attached.name)
+            }
+            Holder::Caller(attached) => format!("instance/{}", attached.name),
+            Holder::Key => "key".to_owned(),
+            Holder::Secret => "secret".to_owned(),
+        };
+        self.detail("denied-by", format!("{policy}#{}", matched.number));
+    }
+
+    fn credentials<'a>(&mut self, credentials: impl IntoIterator<Item = &'a v1::Credential>) {
+        for credential in credentials.into_iter().take(16) {
+            let is_token = credential.r#type() == v1::CredentialType::Token;
+            self.detail(if is_token { "token-id" } else { "serial" }, &credential.id);
+            if !is_token {
+                self.word("credential", &credential.public_key_sha256);
+            }
+        }
+    }
+}
+
+request!(PutPolicyRequest, |m, a| {
+    a.target(m.target.as_ref());
+    a.word("template", &m.template);
+});
+answer!(PutPolicyResponse);
+request!(DeletePolicyRequest, |m, a| a.target(m.target.as_ref()));
+answer!(DeletePolicyResponse);
+request!(ListPoliciesRequest, |m, a| a.target(m.filter.as_ref()));
+answer!(ListPoliciesResponse);
+request!(ExplainAccessRequest, |m, a| {
+    a.caller(&m.caller);
+    a.key(&m.key_id);
+    a.secret(&m.secret_name, &m.instance_id);
+});
+answer!(ExplainAccessResponse);
+
+request!(ListCredentialsRequest, |m, a| a.caller(&m.caller));
+answer!(ListCredentialsResponse);
+request!(RevokeCertificateRequest, |m, a| a.parsed::<Serial>("named-serial", &m.serial));
+answer!(RevokeCertificateResponse, |m, a| {
+    m.certificates.first().iter().for_each(|named| a.caller(&named.caller));
+    a.credentials(&m.certificates);
+});
+request!(RenewCertificateRequest, |_m, _a| ());
+answer!(RenewCertificateResponse, |m, a| a.credentials(&m.certificate));
+request!(CreateTokenRequest, |m, a| a.caller(&m.caller));
+answer!(CreateTokenResponse, |m, a| {
+    a.credentials(&m.credential);
+    m.credential.iter().for_each(|token| a.detail("expires-unix-ms", token.expires_unix_ms));
+});
+request!(RevokeTokenRequest, |m, a| a.parsed::<TokenId>("token-id", &m.token_id));
+answer!(RevokeTokenResponse, |m, a| m.credential.iter().for_each(|token| a.caller(&token.caller)));
+request!(PutJwtIssuerRequest, |m, a| m
+    .issuer
+    .iter()
+    .for_each(|issuer| a.parsed::<IssuerName>("issuer", &issuer.name)));
+answer!(PutJwtIssuerResponse, |m, a| {
+    if let Some(issuer) = &m.issuer {
+        a.detail("iss", &issuer.issuer);
+        issuer.audiences.iter().for_each(|audience| a.detail("audience", audience));
+        issuer.rules.iter().for_each(|rule| a.detail("maps-to", &rule.caller));
+    }
+});
+request!(DeleteJwtIssuerRequest, |m, a| a.parsed::<IssuerName>("issuer", &m.name));
+answer!(DeleteJwtIssuerResponse);
+request!(ListJwtIssuersRequest, |_m, _a| ());
+answer!(ListJwtIssuersResponse);
+request!(GetCallerIdentityRequest, |_m, _a| ());
+answer!(GetCallerIdentityResponse);

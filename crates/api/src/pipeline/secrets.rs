@@ -1,0 +1,187 @@
+//! Finds and authorizes the secret of a call.
+
+use twinkeep_core::access::{Permission, Scope};
+use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::policy::{Request, Subject};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, Record as _};
+use twinkeep_core::secret::{Refusal, Secret, SecretName};
+use twinkeep_core::tag::Tags;
+
+use super::operation::Operation;
+use super::{Authorized, Entered};
+use crate::ports::error::{CallError, Invalid};
+use crate::ports::reference::{InstanceRef, KeyRef};
+use crate::state::records::Cached;
+
+impl<O: Operation> Entered<O> {
+    /// Authorizes the operation on a secret. A missing one is answered like a forbidden one, except to those who would be allowed
+    /// on a secret of that name.
+    pub(crate) fn on_secret(
+        &self,
+        instance: Option<InstanceRef>,
+        name: &SecretName,
+    ) -> Result<Authorized<'_, O, Cached<Secret>>, CallError> {
+        let instance = match instance.or(self.endpoint_instance().map(InstanceRef::Id)) {
+            Some(named) => Some(self.instance_id(named)?),
+            None => self.instance_of_secret(name)?,
+        };
+        if let Some(secret) =
+            instance.map(|instance| self.records().secret(instance, name)).transpose()?.flatten()
+        {
+            self.reach(secret.instance, &self.request(Subject::Secret(&secret)))?;
+            return Ok(self.authorized(secret));
+        }
+        let no_tags = Tags::new();
+        let would_allow = |instance| self.allows(Subject::NewSecret(instance, name, &no_tags));
+        let by_role = self.caller.binding.grants.iter().filter_map(|grant| {
+            if let Scope::Instance(id) = grant.scope { Some(id) } else { None }
+        });
+        let may_know = match instance {
+            Some(instance) => would_allow(instance),
+            None => by_role
+                .chain(self.caller.policy_scopes.iter().copied())
+                .chain([InstanceId::CLUSTER])
+                .any(would_allow),
+        };
+        Err(if may_know {
+            Refusal::Missing(name.clone()).into()
+        } else {
+            CallError::Denied(O::PERMISSION)
+        })
+    }
+
+    /// Finds the instance of a secret among the caller's. Other tenants' secrets neither show nor interfere.
+    fn instance_of_secret(&self, name: &SecretName) -> Result<Option<InstanceId>, CallError> {
+        let Some(index) = self.records().instances_with_secret(name)? else { return Ok(None) };
+        let mut own: Vec<_> = index
+            .instances
+            .iter()
+            .copied()
+            .filter(|instance| self.caller.reaches_secrets_of(*instance))
+            .collect();
+        if own.len() > 1 {
+            let is_allowed = |instance: &InstanceId| {
+                self.records()
+                    .secret(*instance, name)
+                    .map(|found| found.is_some_and(|secret| self.allows(Subject::Secret(&secret))))
+            };
+            own.retain(|instance| is_allowed(instance).unwrap_or(true));
+        }
+        if own.len() > 1 { Err(CallError::AmbiguousSecret(name.clone())) } else { Ok(own.pop()) }
+    }
+
+    /// Returns the instance whose secrets a call lists or adds to. Each secret still has to be authorized.
+    pub(crate) fn instance_for_secrets(
+        &self,
+        named: Option<InstanceRef>,
+    ) -> Result<Cached<InstanceRecord>, CallError> {
+        let id = match named.or(self.endpoint_instance().map(InstanceRef::Id)) {
+            Some(named) => self.instance_id(named)?,
+            None => {
+                let mut all = InstanceRecord::all(&*self.records().control().view())?;
+                all.retain(|instance| {
+                    !instance.is_released() && self.caller.reaches_secrets_of(instance.id)
+                });
+                let way_out = "give an instance's name or id (--instance); it can be omitted only if the caller has access to exactly one instance";
+                let [only] = &all[..] else {
+                    return Err(Invalid::Missing { field: "instance_id", way_out }.into());
+                };
+                only.id
+            }
+        };
+        let instance = self
+            .records()
+            .instance(id)?
+            .ok_or_else(|| self.missing("instance", id.to_string(), Permission::ListInstances))?;
+        let is_reached = self.endpoint_instance().is_none_or(|only| only == id)
+            && self.caller.reaches_secrets_of(id);
+        self.draft.tell(|about| about.reach(id, is_reached));
+        if is_reached { Ok(instance) } else { Err(CallError::Denied(O::PERMISSION)) }
+    }
+
+    /// Authorizes the creation of a secret.
+    pub(crate) fn on_new_secret(
+        &self,
+        instance: Option<InstanceRef>,
+        name: &SecretName,
+        tags: &Tags,
+    ) -> Result<Authorized<'_, O, Cached<InstanceRecord>>, CallError> {
+        let instance = self.instance_for_secrets(instance)?;
+        self.reach(instance.id, &self.request(Subject::NewSecret(instance.id, name, tags)))?;
+        self.check_source(&instance)?;
+        Ok(self.authorized(instance))
+    }
+
+    /// Authorizes the choice of a key for a secret of an instance, which takes Encrypt on that key.
+    pub(crate) fn on_key_for_secrets(
+        &self,
+        instance: InstanceId,
+        key: KeyRef,
+    ) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
+        let found = match key {
+            KeyRef::Id(id) => Some(id),
+            KeyRef::Alias(alias) => {
+                let mut found = None;
+                self.records().alias_targets(&alias, |owner, key| {
+                    found = found.or((owner == instance).then_some(key))
+                })?;
+                found
+            }
+        };
+        let key = found
+            .map(|id| self.records().key(id))
+            .transpose()?
+            .flatten()
+            .filter(|key| key.instance == instance);
+        let key = key.ok_or(CallError::Denied(Permission::Encrypt))?;
+        self.draft.tell(|about| about.resolved_key(key.id));
+        self.reach(
+            instance,
+            &Request { permission: Permission::Encrypt, ..self.request(Subject::Key(&key)) },
+        )?;
+        Ok(self.authorized(key))
+    }
+
+    fn stored_key(
+        &self,
+        instance: InstanceId,
+        id: KeyId,
+    ) -> Result<Authorized<'_, O, Cached<KeyRecord>>, CallError> {
+        let key = self
+            .records()
+            .key(id)?
+            .filter(|key| key.instance == instance)
+            .ok_or_else(|| CallError::Missing(id.to_string()))?;
+        self.draft.tell(|about| about.resolved_key(id));
+        Ok(self.authorized(key))
+    }
+
+    /// Tells whether the secret whose value the call returns is as the call found it.
+    pub(super) fn secret_unchanged(&self) -> Result<bool, CallError> {
+        if O::PERMISSION != Permission::GetSecretValue {
+            return Ok(true);
+        }
+        let Some(read) = self.read_secret.lock().clone() else { return Ok(false) };
+        self.rest_on(read.shown_at());
+        Ok(self.records().is_current(&read)
+            || self.records().secret(read.instance, &read.name)?.is_some_and(|now| *now == *read))
+    }
+}
+
+impl<'a, O: Operation> Authorized<'a, O, Cached<Secret>> {
+    /// Returns one of the secret's keys. Access to the secret includes this use of it.
+    pub(crate) fn key(&self, id: KeyId) -> Result<Authorized<'a, O, Cached<KeyRecord>>, CallError> {
+        *self.call().read_secret.lock() = Some(self.resource().clone());
+        self.call().stored_key(self.resource().instance, id)
+    }
+}
+
+impl<'a, O: Operation> Authorized<'a, O, Cached<InstanceRecord>> {
+    /// Returns the instance's default key for secrets. Creating a secret includes this use of it.
+    pub(crate) fn default_key(
+        &self,
+        id: KeyId,
+    ) -> Result<Authorized<'a, O, Cached<KeyRecord>>, CallError> {
+        self.call().stored_key(self.resource().id, id)
+    }
+}

@@ -1,0 +1,257 @@
+//! Verifies JSON Web Tokens and maps their claims to a caller. No I/O and no clock.
+//!
+//! Only asymmetric algorithms are accepted, and only with the issuer's configured keys: a token's own `jwk`, `jku` and `x5u` are
+//! never used.
+
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
+use serde_json::Value;
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{JwtIssuer, Rule};
+use twinkeep_core::name::CallerName;
+
+use crate::ports::error::Unauthenticated;
+
+/// Most bytes of a token.
+pub const TOKEN_BYTES_MAX: usize = 8192;
+/// Most bytes of a key set.
+pub const KEY_SET_BYTES_MAX: usize = 64 << 10;
+/// Most keys of a key set.
+const KEYS_MAX: usize = 32;
+/// How far the issuer's clock may be ahead.
+const CLOCK_SKEW_MS: u64 = 60_000;
+
+const fn invalid(why: &'static str) -> Unauthenticated {
+    Unauthenticated::Signature(why)
+}
+
+/// The answer to a token that no trusted key has signed.
+pub(crate) const UNTRUSTED: Unauthenticated =
+    invalid("the JWT is not signed by a trusted issuer; see `twinkeep access list-jwt-issuers`");
+
+/// An issuer's public signing keys.
+#[derive(Debug)]
+pub struct KeySet(Vec<Key>);
+
+#[derive(Debug)]
+struct Key {
+    id: Option<String>,
+    /// The only algorithm that it may be used with.
+    algorithm: Option<Algorithm>,
+    key: DecodingKey,
+}
+
+impl KeySet {
+    /// Parses a JSON Web Key Set. Keys for encryption and of unknown types are left out.
+    ///
+    /// # Errors
+    /// What is wrong with it, without any of its text.
+    pub fn parse(json: &[u8]) -> Result<Self, &'static str> {
+        if json.len() > KEY_SET_BYTES_MAX {
+            return Err("the key set is over the limit of 64 KiB");
+        }
+        let set: Option<Value> = serde_json::from_slice(json).ok();
+        let all = set
+            .as_ref()
+            .and_then(|set| set["keys"].as_array())
+            .ok_or("expected a JSON Web Key Set: {\"keys\": [...]}")?;
+        if all.iter().any(|key| key.get("d").or(key.get("k")).is_some()) {
+            return Err("the key set contains a private or symmetric key; give only public keys");
+        }
+        let read = |key: &Value| {
+            let jwk: Jwk = serde_json::from_value(key.clone())
+                .ok()
+                .filter(|_| key.get("use").is_none_or(|usage| usage == "sig"))?;
+            let algorithm =
+                key.get("alg").map(|name| serde_json::from_value(name.clone())).transpose().ok()?;
+            Some(Key { key: DecodingKey::from_jwk(&jwk).ok()?, id: jwk.common.key_id, algorithm })
+        };
+        let keys: Vec<_> = all.iter().filter_map(read).collect();
+        if (1..=KEYS_MAX).contains(&keys.len()) {
+            Ok(Self(keys))
+        } else {
+            Err("the key set must have 1 to 32 RSA, EC or Ed25519 signing keys")
+        }
+    }
+
+    /// Tells whether it has a key that could have signed the token.
+    #[must_use]
+    pub fn knows(&self, token: &Unverified<'_>) -> bool {
+        self.candidates(token).next().is_some()
+    }
+
+    fn candidates(&self, token: &Unverified<'_>) -> impl Iterator<Item = &DecodingKey> {
+        let fits = |key: &&Key| {
+            (token.key_id.is_none() || key.id.is_none() || key.id == token.key_id)
+                && key.algorithm.is_none_or(|only| only == token.algorithm)
+                && key.key.family() == token.algorithm.family()
+        };
+        self.0.iter().filter(fits).map(|key| &key.key)
+    }
+}
+
+/// A token whose signature has not been checked.
+pub struct Unverified<'a> {
+    text: &'a str,
+    algorithm: Algorithm,
+    key_id: Option<String>,
+    issuer: String,
+}
+
+/// What a valid token proves.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Claims {
+    /// The caller that it maps to.
+    pub caller: CallerName,
+    /// Its `sub` claim.
+    pub subject: String,
+    /// When it expires.
+    pub expires_ms: UnixMs,
+}
+
+impl<'a> Unverified<'a> {
+    /// Reads the header and the issuer.
+    ///
+    /// # Errors
+    /// [`Unauthenticated`].
+    pub fn parse(text: &'a str) -> Result<Self, Unauthenticated> {
+        if text.len() > TOKEN_BYTES_MAX {
+            return Err(invalid("the bearer token is over the limit of 8192 bytes"));
+        }
+        const MALFORMED: Unauthenticated = invalid(
+            "the bearer token is neither a Twinkeep token nor a JWT that is signed with RSA, ECDSA or Ed25519",
+        );
+        let header = jsonwebtoken::decode_header(text)
+            .ok()
+            .filter(|header| header.alg.family() != AlgorithmFamily::Hmac && header.crit.is_none());
+        let header = header.ok_or(MALFORMED)?;
+        let claims: Value =
+            jsonwebtoken::dangerous::insecure_decode_claims(text).map_err(|_| MALFORMED)?;
+        let issuer = claims["iss"].as_str().ok_or(UNTRUSTED)?.to_owned();
+        Ok(Self { text, algorithm: header.alg, key_id: header.kid, issuer })
+    }
+
+    /// Returns the issuer that it claims to be from.
+    #[must_use]
+    pub fn issuer(&self) -> &str {
+        &self.issuer
+    }
+
+    /// Checks the signature, then the claims.
+    ///
+    /// # Errors
+    /// [`Unauthenticated`].
+    pub fn verify(
+        &self,
+        issuer: &JwtIssuer,
+        keys: &KeySet,
+        now_ms: UnixMs,
+    ) -> Result<Claims, Unauthenticated> {
+        // The claims are checked below, by the node's clock.
+        let mut validation = Validation::new(self.algorithm);
+        validation.required_spec_claims.clear();
+        (validation.validate_exp, validation.validate_aud) = (false, false);
+        let signed = keys
+            .candidates(self)
+            .find_map(|key| jsonwebtoken::decode::<Value>(self.text, key, &validation).ok());
+        let claims = signed
+            .map(|token| token.claims)
+            .filter(|claims| claims["iss"] == *issuer.issuer)
+            .ok_or(UNTRUSTED)?;
+        let time_ms = |name| {
+            claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as u64)
+        };
+        let expires_ms =
+            time_ms("exp").ok_or(invalid("the JWT has no `exp` claim; tokens must expire"))?;
+        let is_early = |name| {
+            claims.get(name).is_some()
+                && time_ms(name).is_none_or(|at_ms| at_ms > now_ms.saturating_add(CLOCK_SKEW_MS))
+        };
+        if expires_ms <= now_ms || is_early("nbf") || is_early("iat") {
+            return Err(Unauthenticated::TokenExpired);
+        }
+        if !texts(claims.get("aud")).any(|audience| issuer.audiences.contains(&audience)) {
+            return Err(invalid(
+                "the JWT's `aud` claim has none of the issuer's audiences; request a token for one of them",
+            ));
+        }
+        let matches = |rule: &&Rule| {
+            rule.claims.iter().all(|(name, pattern)| {
+                texts(claim(&claims, name)).any(|text| pattern.matches(&text))
+            })
+        };
+        let rule = issuer
+            .rules
+            .iter()
+            .find(matches)
+            .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
+        let caller = expand(&rule.caller, |name| text(claim(&claims, name)?)).ok_or(invalid(
+            "the JWT's claims do not give a valid caller name: a claim of the rule is missing, is too long, or has a character that is not allowed there",
+        ))?;
+        Ok(Claims {
+            caller,
+            subject: claims["sub"].as_str().unwrap_or_default().to_owned(),
+            expires_ms,
+        })
+    }
+}
+
+impl std::fmt::Debug for Unverified<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Unverified").finish_non_exhaustive()
+    }
+}
+
+fn claim<'v>(claims: &'v Value, name: &str) -> Option<&'v Value> {
+    if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) }
+}
+
+fn text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns a claim's value, or the elements of its list.
+fn texts(value: Option<&Value>) -> impl Iterator<Item = String> {
+    value
+        .into_iter()
+        .flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
+        .filter_map(text)
+}
+
+/// Fills in a caller template. A value may not contain the character that follows it, or two identities could share one name.
+fn expand(template: &str, value_of: impl Fn(&str) -> Option<String>) -> Option<CallerName> {
+    let mut parts = template.split('{');
+    let mut name = parts.next()?.to_owned();
+    let mut parts = parts.peekable();
+    while let Some(part) = parts.next() {
+        let (claim, fixed) = part.split_once('}').filter(|(claim, _)| !claim.is_empty())?;
+        let value = value_of(claim).filter(|value| !value.is_empty())?;
+        let is_last = parts.peek().is_none();
+        if !is_last && fixed.chars().next().is_none_or(|separator| value.contains(separator)) {
+            return None;
+        }
+        name.extend([value.as_str(), fixed]);
+    }
+    name.parse().ok()
+}
+
+/// Checks a caller template. A fixed prefix keeps an issuer's tokens from naming any caller, such as an admin.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_template(template: &str) -> Result<(), &'static str> {
+    if template.split_once('{').is_some_and(|(prefix, _)| !prefix.ends_with(['.', '-', '_'])) {
+        return Err(
+            "start with a fixed prefix that ends in `.`, `-` or `_`, as in `oidc.{sub}`, so that no token can name another caller",
+        );
+    }
+    let is_valid = template.len() <= 512
+        && ["0", "1"]
+            .into_iter()
+            .any(|value| expand(template, |_| Some(value.to_owned())).is_some());
+    is_valid.then_some(()).ok_or("write a caller's name, of a-z, 0-9, `-`, `.` and `_`, with a fixed character between any two `{CLAIM}`")
+}

@@ -1,0 +1,98 @@
+//! A caller's binding, prepared for the checks of each call.
+
+use std::hash::BuildHasher as _;
+use std::net::IpAddr;
+
+use foldhash::fast::FixedState;
+use twinkeep_core::access::{Permission, PermissionSet, Resource, Rights, Scope};
+use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::policy::{Class, Decision, Effect, Matched, Request, Subject};
+use twinkeep_core::record::Binding;
+
+/// A caller with its roles and policies.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) name: CallerName,
+    pub(crate) rights: Rights,
+    /// The keys that its grants name.
+    pub(crate) keys: Vec<KeyId>,
+    /// Stands for the caller where callers share workers. Two callers may have the same.
+    pub(crate) share: u64,
+    pub(crate) binding: Binding,
+    /// Where a policy allows it something.
+    pub(crate) policy_scopes: Vec<InstanceId>,
+    /// What a policy may allow it somewhere.
+    by_policy: PermissionSet,
+}
+
+/// Everything else is derived from the binding.
+impl PartialEq for Caller {
+    fn eq(&self, other: &Self) -> bool {
+        self.binding == other.binding
+    }
+}
+
+impl Caller {
+    pub(crate) fn of(binding: Binding) -> Self {
+        let policy_scopes: Vec<_> = binding.attached.allowing_scopes().collect();
+        let is_implied = |permission: &Permission| match permission.class() {
+            Class::Basic => !policy_scopes.is_empty(),
+            Class::Key | Class::Secret => !binding.attached.shared.is_empty(),
+            Class::Administrative => false,
+        };
+        let implied: PermissionSet = Permission::ALL.iter().copied().filter(is_implied).collect();
+        let statements =
+            binding.attached.policies.iter().flat_map(|attached| attached.policy.compiled());
+        let allows = statements.filter(|(statement, _)| statement.effect == Effect::Allow);
+        Self {
+            name: binding.caller.clone(),
+            rights: Rights::of(&binding.grants),
+            keys: binding
+                .grants
+                .iter()
+                .filter_map(
+                    |grant| if let Scope::Key(key) = grant.scope { Some(key) } else { None },
+                )
+                .collect(),
+            share: FixedState::default().hash_one(binding.caller.as_str()),
+            by_policy: allows.fold(implied, |all, (_, permissions)| all.union(*permissions)),
+            policy_scopes,
+            binding,
+        }
+    }
+
+    /// Tells whether a role or policy may allow the action on some resource.
+    pub(crate) fn holds(&self, permission: Permission) -> bool {
+        self.rights.hold(permission)
+            || self.by_policy.contains(permission)
+            || permission == Permission::GetCallerIdentity
+    }
+
+    /// Returns the statement that denies an action as a whole. Those on keys and secrets are decided for each resource instead.
+    pub(crate) fn barred_by(
+        &self,
+        permission: Permission,
+        source: Option<IpAddr>,
+    ) -> Option<Matched<'_>> {
+        if permission.class().has_resource() || permission == Permission::GetCallerIdentity {
+            return None;
+        }
+        self.decide(&Request::new(permission, Subject::Cluster, source)).denied_by
+    }
+
+    pub(crate) fn decide<'a>(&'a self, request: &Request<'a>) -> Decision<'a> {
+        request.decide(&self.binding, &self.rights)
+    }
+
+    /// Tells whether a policy allows it something in the instance.
+    pub(crate) fn has_policy_in(&self, instance: InstanceId) -> bool {
+        self.policy_scopes.iter().any(|scope| [instance, InstanceId::CLUSTER].contains(scope))
+    }
+
+    /// Tells whether it may have anything to do with the instance's secrets.
+    pub(crate) fn reaches_secrets_of(&self, instance: InstanceId) -> bool {
+        self.has_policy_in(instance)
+            || self.rights.allow(Permission::DescribeSecret, Resource::Instance(instance))
+    }
+}

@@ -1,0 +1,165 @@
+//! Records and revokes certificates and tokens, and sets JWT issuers.
+
+use super::{Apply, Stop, following, needs_version, now_ms};
+use crate::credential::{
+    self, Change, Credential, CredentialId, Details, JwtIssuer, JwtIssuers, Serial,
+};
+use crate::id::Revision;
+use crate::name::{CallerName, IssuerName};
+use crate::outcome::{Applied, Refusal};
+use crate::record::{ClusterRecord, ClusterVersion, Record};
+use crate::state::{Fault, Write};
+
+/// Most expired records that one new credential removes.
+const PRUNED_MAX: usize = 16;
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn credential(
+        &mut self,
+        change: Change,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::SECRETS)?;
+        let changed = match change {
+            Change::Add(id, details) => {
+                if matches!(id, CredentialId::Token(_)) {
+                    self.check_credential_room(&details.caller)?;
+                }
+                vec![self.add_credential(id, details)?]
+            }
+            Change::Renew { new, old } => vec![self.renew(new, old)?],
+            Change::Revoke { id, details, whole_chain } => self.revoke(id, details, whole_chain)?,
+            Change::SetIssuer(name, issuer, expected) => {
+                return self.set_issuer(name, issuer, expected);
+            }
+        };
+        Ok(Applied::Credentials(changed))
+    }
+
+    /// A record that exists stays as it is, so a replay undoes no revocation.
+    fn add_credential(&mut self, id: CredentialId, details: Details) -> Result<Credential, Fault> {
+        if let Some(known) = Credential::load(self.state, &id)? {
+            return Ok(known);
+        }
+        let before_ms = now_ms(self.state)?.saturating_sub(Credential::EXPIRED_KEPT_MS);
+        for old in Credential::of_caller(self.state, &details.caller, 0, PRUNED_MAX)? {
+            if let Some(row) = old
+                .index_row()
+                .filter(|_| old.details.as_ref().is_some_and(|old| old.expires_ms < before_ms))
+            {
+                self.state.delete(Credential::TABLE, &row);
+                // A certificate's record stays: it leads to its renewals, and keeps it revoked if the clock is wrong.
+                if matches!(old.id, CredentialId::Token(_)) {
+                    self.state.delete(Credential::TABLE, &old.own_row());
+                }
+            }
+        }
+        let new = Credential { id, details: Some(details), revoked_ms: None };
+        self.save_credential(&new);
+        Ok(new)
+    }
+
+    fn save_credential(&mut self, credential: &Credential) {
+        credential.store(self.state);
+        if let Some(row) = credential.index_row() {
+            self.state.put(Credential::TABLE, &row, credential.own_row());
+        }
+    }
+
+    fn check_credential_room(&self, caller: &CallerName) -> Result<(), Stop> {
+        let unexpired = Credential::of_caller(self.state, caller, now_ms(self.state)?, usize::MAX)?;
+        if unexpired.iter().filter(|credential| credential.revoked_ms.is_none()).count()
+            >= Credential::PER_CALLER_MAX
+        {
+            let what = "valid certificates and tokens of one caller; revoke some, or wait until they expire";
+            return Err(Refusal::limit(what, Credential::PER_CALLER_MAX as u64).into());
+        }
+        Ok(())
+    }
+
+    fn renew(
+        &mut self,
+        (serial, details): (Serial, Details),
+        old: (Serial, Details),
+    ) -> Result<Credential, Stop> {
+        let old_id = CredentialId::Certificate(old.0);
+        if Credential::load(self.state, &old_id)?.is_some_and(|old| old.revoked_ms.is_some()) {
+            return Err(Refusal::from(credential::Refusal::Revoked(old.0)).into());
+        }
+        self.check_credential_room(&details.caller)?;
+        let since_ms = now_ms(self.state)?.saturating_sub(Credential::EXPIRED_KEPT_MS);
+        if Credential::of_caller(self.state, &details.caller, since_ms, Credential::RECENT_MAX)?
+            .len()
+            == Credential::RECENT_MAX
+        {
+            return Err(Refusal::limit(
+                "credentials of one caller that were valid in the last 7 days; renew less often",
+                Credential::RECENT_MAX as u64,
+            )
+            .into());
+        }
+        let first = self
+            .add_credential(old_id, old.1)?
+            .details
+            .and_then(|old| old.renewal_of)
+            .unwrap_or(old.0);
+        Ok(self.add_credential(
+            CredentialId::Certificate(serial),
+            Details { renewal_of: Some(first), ..details },
+        )?)
+    }
+
+    /// Returns the named credential first.
+    fn revoke(
+        &mut self,
+        id: CredentialId,
+        details: Option<Details>,
+        whole_chain: bool,
+    ) -> Result<Vec<Credential>, Stop> {
+        let named = match (Credential::load(self.state, &id)?, id) {
+            (Some(known), _) => Credential { details: known.details.or(details), ..known },
+            (None, CredentialId::Certificate(_)) => Credential { id, details, revoked_ms: None },
+            (None, CredentialId::Token(id)) => {
+                return Err(Refusal::from(credential::Refusal::NoToken(id)).into());
+            }
+        };
+        let mut revoked = match named.details.as_ref().filter(|_| whole_chain) {
+            Some(details) => Credential::of_caller(self.state, &details.caller, 0, usize::MAX)?,
+            None => Vec::new(),
+        };
+        revoked.retain(|other| other.id != id && other.chain() == named.chain());
+        revoked.insert(0, named);
+        let now = now_ms(self.state)?;
+        for credential in &mut revoked {
+            credential.revoked_ms.get_or_insert(now);
+            self.save_credential(credential);
+        }
+        Ok(revoked)
+    }
+
+    fn set_issuer(
+        &mut self,
+        name: IssuerName,
+        issuer: Option<JwtIssuer>,
+        expected: Option<Revision>,
+    ) -> Result<Applied, Stop> {
+        let before = JwtIssuers::load(self.state, &())?;
+        let found = before.as_ref().map(|all| all.revision);
+        if found != expected {
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
+        }
+        let revision = found.map_or(Ok(Revision::FIRST), following)?;
+        let mut issuers = before.map(|all| all.issuers).unwrap_or_default();
+        match issuer {
+            Some(issuer) => drop(issuers.insert(name, (issuer, revision))),
+            None => drop(
+                issuers.remove(&name).ok_or(Refusal::from(credential::Refusal::NoIssuer(name)))?,
+            ),
+        }
+        if issuers.len() > JwtIssuers::MAX {
+            return Err(Refusal::limit("JWT issuers in a cluster", JwtIssuers::MAX as u64).into());
+        }
+        JwtIssuers { issuers, revision }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+}

@@ -1,0 +1,211 @@
+//! Creates, changes and deletes secrets. Each command makes all its checks before it writes.
+
+use std::collections::BTreeMap;
+
+use super::{Apply, Stop, check_revision, following, needs_version, now_ms};
+use crate::id::{InstanceId, KeyId, Revision};
+use crate::key::KeyState;
+use crate::lifecycle::{self, DAY_MS, Erasure, Hold};
+use crate::name::CallerName;
+use crate::outcome::{Applied, Refusal};
+use crate::policy::{Indexed, Subject, Target};
+use crate::record::{ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record};
+use crate::secret::{
+    self, Change, Create, Edit, RECOVERY_DAYS, SECRETS_MAX, Secret, SecretCount, SecretDue,
+    SecretInstances, Stage, Value,
+};
+use crate::state::{Fault, Write};
+use crate::tag::TAGS_MAX;
+
+impl From<secret::Refusal> for Stop {
+    fn from(refusal: secret::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn secret(
+        &mut self,
+        change: Change,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::SECRETS)?;
+        let secret = match change {
+            Change::Create(new) => self.create_secret(new, actor.ok_or(Refusal::NoActor)?)?,
+            Change::Edit { instance, name, expected: (origin, revision), precondition, edit } => {
+                let secret = Secret::load(self.state, &(instance, name.clone()))?
+                    .ok_or(secret::Refusal::Missing(name))?;
+                if secret.origin != origin {
+                    return Err(Refusal::RevisionMismatch {
+                        expected: Some(revision),
+                        found: None,
+                    }
+                    .into());
+                }
+                check_revision(secret.revision, revision)?;
+                secret.check(&precondition)?;
+                self.edit_secret(secret, edit, actor)?
+            }
+        };
+        Ok(Applied::Secret(Box::new(secret)))
+    }
+
+    fn create_secret(&mut self, new: Create, created_by: CallerName) -> Result<Secret, Stop> {
+        let Create { instance, name, description, tags, version, expected } = new;
+        let owner =
+            InstanceRecord::load(self.state, &instance)?.ok_or(Refusal::NoInstance(instance))?;
+        owner.check_active()?;
+        if let Some(existing) = Secret::load(self.state, &(instance, name.clone()))? {
+            existing.check_active()?;
+            return Err(secret::Refusal::Exists(name).into());
+        }
+        let count = SecretCount::of(self.state, instance)?;
+        check_revision(count.revision, expected)?;
+        let max = owner.settings.terms.secrets.map_or(SECRETS_MAX, u64::from).min(SECRETS_MAX);
+        if count.secrets >= max {
+            let what = "secrets in this instance, including those scheduled for deletion; an admin can raise the quota with `twinkeep instance upgrade --secrets`";
+            return Err(Refusal::limit(what, max).into());
+        }
+        self.check_secret_key(instance, version.key)?;
+        let now = now_ms(self.state)?;
+        let mut secret = Secret {
+            instance,
+            name,
+            origin: version.value.id,
+            key: version.key,
+            description,
+            tags,
+            versions: Vec::new(),
+            stages: BTreeMap::new(),
+            versions_added: 0,
+            created_by: created_by.clone(),
+            created_ms: now,
+            updated_ms: now,
+            revision: Revision::FIRST,
+            deletion_ms: None,
+            policy: None,
+        };
+        secret.add_version(&version, vec![Stage::current()], (created_by, now))?;
+        version.value.store(self.state);
+        secret.store(self.state);
+        SecretCount { secrets: count.secrets + 1, ..count }.store(self.state);
+        self.index_secret(&secret, true)?;
+        Ok(secret)
+    }
+
+    fn edit_secret(
+        &mut self,
+        mut secret: Secret,
+        edit: Edit,
+        actor: Option<CallerName>,
+    ) -> Result<Secret, Stop> {
+        let (now, due_before) = (now_ms(self.state)?, SecretDue::of(&secret));
+        (secret.revision, secret.updated_ms) = (following(secret.revision)?, now);
+        match edit {
+            Edit::DeleteDue
+                if secret.deletion_ms.is_none_or(|at_ms| at_ms > now)
+                    || Hold::load(self.state, &())?.is_some() =>
+            {
+                return Err(lifecycle::Refusal::NotDue.into());
+            }
+            Edit::DeleteDue | Edit::ForceDelete => {
+                self.delete_secret(&secret)?;
+                self.end_needless_hold()?;
+                return Ok(Secret { deletion_ms: Some(now), ..secret });
+            }
+            Edit::Restore => secret.deletion_ms = None,
+            _ if secret.deletion_ms.is_some() => secret.check_active()?,
+            Edit::ScheduleDeletion(days) if !RECOVERY_DAYS.contains(&days) => {
+                return Err(Refusal::Malformed.into());
+            }
+            // The replicated clock can be behind, which must not shorten the window.
+            Edit::ScheduleDeletion(days) => {
+                secret.deletion_ms =
+                    Some(now.max(self.signed_ms).saturating_add(u64::from(days) * DAY_MS))
+            }
+            Edit::Put(_, stages) if stages.is_empty() => return Err(Refusal::Malformed.into()),
+            Edit::Put(version, stages) => {
+                self.check_secret_key(secret.instance, version.key)?;
+                if let Some(oldest) =
+                    secret.add_version(&version, stages, (actor.ok_or(Refusal::NoActor)?, now))?
+                {
+                    self.state.delete(Value::TABLE, &Value::row(&oldest.value));
+                }
+                version.value.store(self.state);
+            }
+            Edit::Stage(stage, version) => secret.set_stage(stage, version)?,
+            Edit::Update { description, key, tags, untag } => {
+                key.map_or(Ok(()), |key| self.check_secret_key(secret.instance, key))?;
+                let before = secret.clone();
+                secret.key = key.unwrap_or(secret.key);
+                secret.description = description.unwrap_or(secret.description);
+                secret.tags.retain(|name, _| !untag.contains(name));
+                secret.tags.extend(tags);
+                self.check_no_gain(
+                    actor.as_ref(),
+                    Subject::Secret(&before),
+                    Subject::Secret(&secret),
+                )?;
+                if secret.tags.len() > TAGS_MAX {
+                    return Err(Refusal::limit("tags on a secret", TAGS_MAX as u64).into());
+                }
+            }
+        }
+        secret.store(self.state);
+        if let Some(due) = due_before {
+            self.state.delete(SecretDue::TABLE, &due.own_row());
+            self.end_needless_hold()?;
+        }
+        SecretDue::of(&secret).iter().for_each(|due| due.store(self.state));
+        Ok(secret)
+    }
+
+    fn check_secret_key(&self, instance: InstanceId, id: KeyId) -> Result<(), Stop> {
+        let key = KeyRecord::load(self.state, &id)?
+            .filter(|key| key.instance == instance)
+            .ok_or(Refusal::NoKey(id))?;
+        if key.state == KeyState::Enabled {
+            Ok(())
+        } else {
+            Err(lifecycle::Refusal::State(id, key.state).into())
+        }
+    }
+
+    pub(super) fn delete_secret(&mut self, secret: &Secret) -> Result<(), Fault> {
+        for version in &secret.versions {
+            self.state.delete(Value::TABLE, &Value::row(&version.value));
+        }
+        if let Some(due) = SecretDue::of(secret) {
+            self.state.delete(SecretDue::TABLE, &due.own_row());
+        }
+        self.state.delete(Secret::TABLE, &secret.own_row());
+        self.drop_policy(
+            &Indexed { scope: secret.instance, target: Target::Secret(secret.name.clone()) },
+            secret.policy.as_deref(),
+        )?;
+        let count = SecretCount::of(self.state, secret.instance)?;
+        SecretCount {
+            secrets: count.secrets.saturating_sub(1),
+            revision: following(count.revision)?,
+            ..count
+        }
+        .store(self.state);
+        Erasure { index: self.index }.store(self.state);
+        self.index_secret(secret, false)
+    }
+
+    fn index_secret(&mut self, secret: &Secret, exists: bool) -> Result<(), Fault> {
+        let mut instances = SecretInstances::load(self.state, &secret.name)?
+            .map(|index| index.instances)
+            .unwrap_or_default();
+        instances.retain(|instance| *instance != secret.instance);
+        instances.extend(exists.then_some(secret.instance));
+        if instances.is_empty() {
+            self.state.delete(SecretInstances::TABLE, &SecretInstances::row(&secret.name));
+        } else {
+            SecretInstances { name: secret.name.clone(), instances }.store(self.state);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,340 @@
+//! Evaluates policies for one call.
+
+use std::net::IpAddr;
+
+use super::{
+    CallerPolicy, Class, Condition, Effect, Policy, ResourceKind, ResourcePattern, Statement, Test,
+    Values,
+};
+use crate::access::{Permission, Resource, Rights};
+use crate::id::InstanceId;
+use crate::record::{Binding, KeyRecord};
+use crate::secret::{Secret, SecretName};
+use crate::tag::Tags;
+
+/// What a call acts on.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// No key, secret or instance.
+    Cluster,
+    /// An instance's keys or secrets as a whole.
+    Instance(InstanceId),
+    /// A key.
+    Key(&'a KeyRecord),
+    /// A secret.
+    Secret(&'a Secret),
+    /// A secret that does not exist, with the tags that it would get.
+    NewSecret(InstanceId, &'a SecretName, &'a Tags),
+}
+
+impl<'a> Subject<'a> {
+    /// Returns it as roles see it.
+    #[must_use]
+    pub const fn resource(self) -> Resource {
+        match self {
+            Self::Cluster => Resource::Cluster,
+            Self::Instance(instance) | Self::NewSecret(instance, ..) => {
+                Resource::Instance(instance)
+            }
+            Self::Key(key) => Resource::Key(key.instance, key.id),
+            Self::Secret(secret) => Resource::Instance(secret.instance),
+        }
+    }
+
+    /// Returns its instance.
+    #[must_use]
+    pub const fn instance(self) -> Option<InstanceId> {
+        match self.resource() {
+            Resource::Cluster => None,
+            Resource::Instance(instance) | Resource::Key(instance, _) => Some(instance),
+        }
+    }
+
+    fn policy(self) -> Option<(Holder<'a>, &'a Policy)> {
+        match self {
+            Self::Key(key) => Some((Holder::Key, key.lifecycle.policy.as_deref()?)),
+            Self::Secret(secret) => Some((Holder::Secret, secret.policy.as_deref()?)),
+            _ => None,
+        }
+    }
+
+    fn tag(self, name: &str) -> Option<&'a str> {
+        let tags = match self {
+            Self::Key(key) => &key.lifecycle.tags,
+            Self::Secret(secret) => &secret.tags,
+            Self::NewSecret(.., tags) => tags,
+            Self::Cluster | Self::Instance(_) => return None,
+        };
+        tags.get(name).map(|value| value.as_str())
+    }
+}
+
+/// A call, as policies see it.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// Its action.
+    pub permission: Permission,
+    /// What it acts on.
+    pub subject: Subject<'a>,
+    /// Whether it decrypts with the key. A Deny of Decrypt then applies too, whatever the action.
+    pub decrypts: bool,
+    /// The pairs of its encryption context, in UTF-8.
+    pub context: &'a [(&'a [u8], &'a [u8])],
+    /// Its source address.
+    pub source: Option<IpAddr>,
+}
+
+/// What a policy is attached to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder<'a> {
+    /// The caller.
+    Caller(&'a CallerPolicy),
+    /// The key of the call.
+    Key,
+    /// The secret of the call.
+    Secret,
+}
+
+/// A statement that matches a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Matched<'a> {
+    /// Whose policy it is in.
+    pub holder: Holder<'a>,
+    /// Its position there, from 1.
+    pub number: usize,
+    /// The statement.
+    pub statement: &'a Statement,
+}
+
+/// What roles and policies say about a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Decision<'a> {
+    /// Whether a role allows it.
+    pub by_role: bool,
+    /// The first statement that allows it.
+    pub allowed_by: Option<Matched<'a>>,
+    /// The first statement that denies it.
+    pub denied_by: Option<Matched<'a>>,
+}
+
+impl Decision<'_> {
+    /// Tells whether a role or a statement allows the call, even if another denies it.
+    #[must_use]
+    pub const fn has_allow(&self) -> bool {
+        self.by_role || self.allowed_by.is_some()
+    }
+
+    /// Tells whether the call is allowed.
+    #[must_use]
+    pub const fn is_allowed(&self) -> bool {
+        self.has_allow() && self.denied_by.is_none()
+    }
+}
+
+impl<'a> Request<'a> {
+    /// Describes a call without encryption context.
+    #[must_use]
+    pub fn new(permission: Permission, subject: Subject<'a>, source: Option<IpAddr>) -> Self {
+        Self { permission, subject, decrypts: false, context: &[], source }
+    }
+
+    /// Decides the call of a caller. `rights` are those of the binding's grants.
+    #[must_use]
+    pub fn decide(&self, binding: &'a Binding, rights: &Rights) -> Decision<'a> {
+        let subject = self.subject;
+        let mut decision = Decision {
+            by_role: rights.allow(self.permission, subject.resource()),
+            ..Decision::default()
+        };
+        let has_resource = self.permission.class().has_resource();
+        // Other actions are denied as a whole, and not by an instance's admins.
+        let request = Request {
+            subject: if has_resource { self.subject } else { Subject::Cluster },
+            ..*self
+        };
+        for attached in &binding.attached.policies {
+            if attached.scope == InstanceId::CLUSTER
+                || Some(attached.scope) == request.subject.instance()
+            {
+                request.apply(Holder::Caller(attached), &attached.policy, |_| true, &mut decision);
+            }
+        }
+        if let Some((holder, policy)) = subject.policy().filter(|_| has_resource) {
+            let names_caller = |statement: &Statement| {
+                statement.principals.iter().any(|name| name.matches(binding.caller.as_str()))
+            };
+            request.apply(holder, policy, names_caller, &mut decision);
+        }
+        decision
+    }
+
+    fn apply<'p>(
+        &self,
+        holder: Holder<'p>,
+        policy: &'p Policy,
+        names_caller: impl Fn(&Statement) -> bool,
+        decision: &mut Decision<'p>,
+    ) {
+        for (index, (statement, permissions)) in policy.compiled().enumerate() {
+            let (first, is_implied) = match statement.effect {
+                Effect::Allow => (&mut decision.allowed_by, false),
+                Effect::Deny => (
+                    &mut decision.denied_by,
+                    self.decrypts && permissions.contains(Permission::Decrypt),
+                ),
+            };
+            if first.is_none()
+                && (is_implied || permissions.contains(self.permission))
+                && statement.resources.iter().any(|resource| self.is_on(resource))
+                && names_caller(statement)
+                && statement.conditions.iter().all(|condition| self.meets(condition))
+            {
+                *first = Some(Matched { holder, number: index + 1, statement });
+            }
+        }
+    }
+
+    fn is_on(&self, pattern: &ResourcePattern) -> bool {
+        let is_kind = match (&pattern.kind, self.subject) {
+            (ResourceKind::All, _) | (ResourceKind::Keys, Subject::Key(_)) => true,
+            (ResourceKind::Keys, Subject::Instance(_)) => self.permission.class() == Class::Key,
+            (ResourceKind::Key(id), Subject::Key(key)) => *id == key.id,
+            (ResourceKind::Alias(glob), Subject::Key(key)) => {
+                key.lifecycle.aliases.keys().any(|alias| glob.matches(alias.as_str()))
+            }
+            (
+                ResourceKind::Secret(glob),
+                Subject::Secret(Secret { name, .. }) | Subject::NewSecret(_, name, _),
+            ) => glob.matches(name.as_str()),
+            _ => false,
+        };
+        is_kind && (pattern.instance.is_none() || pattern.instance == self.subject.instance())
+    }
+
+    fn meets(&self, condition: &Condition) -> bool {
+        let is_among = |text: Option<&str>, values: &Values| {
+            text.is_some_and(|text| match values {
+                Values::Equals(texts) => texts.iter().any(|value| value == text),
+                Values::Like(globs) => globs.iter().any(|glob| glob.matches(text)),
+            })
+        };
+        condition.negated
+            != match &condition.test {
+                Test::Tag(name, values) => is_among(self.subject.tag(name), values),
+                Test::Context(name, values) => {
+                    let pair = self.context.iter().find(|(key, _)| *key == name.as_bytes());
+                    is_among(pair.and_then(|(_, value)| std::str::from_utf8(value).ok()), values)
+                }
+                Test::Source(ranges) => self
+                    .source
+                    .is_some_and(|address| ranges.iter().any(|range| range.contains(address))),
+            }
+    }
+}
+
+impl Binding {
+    /// What an admin needs to restore anyone's access.
+    const RECOVERY: [Permission; 4] = [
+        Permission::GrantRoles,
+        Permission::PutPolicy,
+        Permission::DeletePolicy,
+        Permission::IssueCallerCertificate,
+    ];
+
+    /// Tells whether the caller is a cluster-wide admin whom no policy keeps from managing access. Without a `source`, statements
+    /// that depend on the address are ignored.
+    #[must_use]
+    pub fn can_manage_access(&self, source: Option<IpAddr>) -> bool {
+        let denies = |permission| {
+            let request = Request::new(permission, Subject::Cluster, source);
+            let counts = |statement: &Statement| {
+                source.is_some()
+                    || !statement
+                        .conditions
+                        .iter()
+                        .any(|condition| matches!(condition.test, Test::Source(_)))
+            };
+            let mut decision = Decision::default();
+            for attached in self
+                .attached
+                .policies
+                .iter()
+                .filter(|attached| attached.scope == InstanceId::CLUSTER)
+            {
+                request.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);
+            }
+            decision.denied_by.is_some()
+        };
+        self.is_cluster_admin() && !Self::RECOVERY.into_iter().any(denies)
+    }
+}
+
+/// What a caller must not give itself by changing tags or aliases. Applied on every node, so it changes only with a cluster version.
+const USES: [Permission; 14] = {
+    use Permission as P;
+    [
+        P::Encrypt,
+        P::Decrypt,
+        P::ReEncrypt,
+        P::GenerateDataKey,
+        P::GenerateDataKeyWithoutPlaintext,
+        P::Sign,
+        P::GenerateMac,
+        P::VerifyMac,
+        P::GenerateDataKeyPair,
+        P::GenerateDataKeyPairWithoutPlaintext,
+        P::GenerateAndExportDataKey,
+        P::ExportDataKey,
+        P::GetSecretValue,
+        P::PutSecretValue,
+    ]
+};
+
+impl Binding {
+    /// Tells whether new tags or aliases would widen the caller's own use of a key or secret: an Allow starts to match, or a Deny
+    /// stops. Conditions on the call are assumed to hold. Admins are exempt, since they can change the policies.
+    #[must_use]
+    pub fn would_gain(&self, before: Subject<'_>, after: Subject<'_>) -> bool {
+        let (resource, class) = (
+            before.resource(),
+            if matches!(before, Subject::Key(_)) { Class::Key } else { Class::Secret },
+        );
+        let matches = |statement: &Statement, subject| {
+            let request = Request::new(Permission::Decrypt, subject, None);
+            statement.resources.iter().any(|pattern| request.is_on(pattern))
+                && statement.conditions.iter().all(|condition| {
+                    !matches!(condition.test, Test::Tag(..)) || request.meets(condition)
+                })
+        };
+        let own = self.attached.policies.iter().filter(|attached| {
+            [Some(InstanceId::CLUSTER), before.instance()].contains(&Some(attached.scope))
+        });
+        let names_caller = |statement: &Statement| {
+            statement.principals.iter().any(|name| name.matches(self.caller.as_str()))
+        };
+        let of_resource = before
+            .policy()
+            .into_iter()
+            .flat_map(|(_, policy)| policy.compiled())
+            .filter(|(statement, _)| names_caller(statement));
+        let mut statements = own.flat_map(|attached| attached.policy.compiled()).chain(of_resource);
+        !self.allows(Permission::PutPolicy, resource)
+            && statements.any(|(statement, permissions)| {
+                let mut uses = USES
+                    .into_iter()
+                    .filter(|used| used.class() == class && permissions.contains(*used));
+                match statement.effect {
+                    Effect::Allow => {
+                        !matches(statement, before)
+                            && matches(statement, after)
+                            && uses.any(|used| !self.allows(used, resource))
+                    }
+                    Effect::Deny => {
+                        matches(statement, before)
+                            && !matches(statement, after)
+                            && uses.next().is_some()
+                    }
+                }
+            })
+    }
+}

@@ -1,0 +1,272 @@
+//! Commands that change secrets, and the rules for versions and stages.
+
+use super::{
+    CUSTOM_STAGES_MAX, Secret, SecretName, Stage, VERSIONS_MAX, Value, Version, VersionId,
+};
+use crate::clock::UnixMs;
+use crate::command::Command;
+use crate::id::{InstanceId, KeyId, Revision, ValueId};
+use crate::name::{CallerName, Description};
+use crate::outcome;
+use crate::tag::{TagKey, Tags};
+
+/// A change to a secret. Numbers are stored and signed; they are not reused.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Change {
+    /// Creates one.
+    #[n(1)]
+    Create(#[n(0)] Create),
+    /// Changes one.
+    #[n(2)]
+    Edit {
+        /// Its instance.
+        #[n(0)]
+        instance: InstanceId,
+        /// Its name.
+        #[n(1)]
+        name: SecretName,
+        /// The origin and revision that the proposer saw.
+        #[n(2)]
+        expected: (ValueId, Revision),
+        /// What the caller requires.
+        #[n(3)]
+        precondition: Precondition,
+        /// The change.
+        #[n(4)]
+        edit: Edit,
+    },
+}
+
+/// A new secret.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Create {
+    /// Its instance.
+    #[n(0)]
+    pub instance: InstanceId,
+    /// Its name.
+    #[n(1)]
+    pub name: SecretName,
+    /// Its description.
+    #[n(2)]
+    pub description: Description,
+    /// Its tags.
+    #[n(3)]
+    pub tags: Tags,
+    /// Its first version.
+    #[n(4)]
+    pub version: NewVersion,
+    /// The revision of the instance's [`SecretCount`](super::SecretCount) that the proposer saw.
+    #[n(5)]
+    pub expected: Revision,
+}
+
+/// A new version.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct NewVersion {
+    /// `None` takes the next of `v1`, `v2`, …
+    #[n(0)]
+    pub id: Option<VersionId>,
+    /// The key that encrypts it.
+    #[n(1)]
+    pub key: KeyId,
+    /// Whether its writer marked it as binary.
+    #[n(2)]
+    pub binary: bool,
+    /// Its value.
+    #[n(3)]
+    pub value: Value,
+}
+
+/// Compare-and-set: what a secret must be for a change to apply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Precondition {
+    /// Its current version.
+    #[n(0)]
+    pub current: Option<VersionId>,
+    /// Its revision.
+    #[n(1)]
+    pub revision: Option<Revision>,
+}
+
+/// A change to an existing secret.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Edit {
+    /// Adds a version with at least one stage.
+    #[n(1)]
+    Put(#[n(0)] NewVersion, #[n(1)] Vec<Stage>),
+    /// Moves a stage to a version, or removes it.
+    #[n(2)]
+    Stage(#[n(0)] Stage, #[n(1)] Option<VersionId>),
+    /// Changes metadata.
+    #[n(3)]
+    Update {
+        /// A new description.
+        #[n(0)]
+        description: Option<Description>,
+        /// A new key for later versions.
+        #[n(1)]
+        key: Option<KeyId>,
+        /// Tags to set.
+        #[n(2)]
+        tags: Tags,
+        /// Tags to remove.
+        #[n(3)]
+        untag: Vec<TagKey>,
+    },
+    /// Schedules deletion after so many days.
+    #[n(4)]
+    ScheduleDeletion(#[n(0)] u32),
+    /// Cancels that.
+    #[n(5)]
+    Restore,
+    /// Deletes it at once.
+    #[n(6)]
+    ForceDelete,
+    /// Deletes it because its recovery window has ended.
+    #[n(7)]
+    DeleteDue,
+}
+
+impl Change {
+    pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
+        match self {
+            Self::Create(new) => {
+                ("create a secret", Some(format!("{}/{}", new.instance, new.name)))
+            }
+            Self::Edit { instance, name, .. } => {
+                ("change a secret", Some(format!("{instance}/{name}")))
+            }
+        }
+    }
+}
+
+impl From<Change> for Command {
+    fn from(change: Change) -> Self {
+        Self::Secret(Box::new(change))
+    }
+}
+
+/// Why a secret was not changed or read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
+pub enum Refusal {
+    /// No such secret.
+    #[error("secret {0} does not exist")]
+    #[n(1)]
+    Missing(#[n(0)] SecretName),
+    /// The name is taken.
+    #[error("secret {0} exists; add a version with `twinkeep secret put`, or choose another name")]
+    #[n(2)]
+    Exists(#[n(0)] SecretName),
+    /// It is in its recovery window.
+    #[error(
+        "secret {0} is scheduled for deletion; `twinkeep secret restore` brings it back, and `twinkeep secret delete --force` frees its name"
+    )]
+    #[n(3)]
+    PendingDeletion(#[n(0)] SecretName),
+    /// No such version.
+    #[error("secret {0} has no version {1}; see `twinkeep secret versions`")]
+    #[n(4)]
+    NoVersion(#[n(0)] SecretName, #[n(1)] VersionId),
+    /// No version has the stage.
+    #[error("no version of secret {0} has the stage {1}; see `twinkeep secret versions`")]
+    #[n(5)]
+    NoStage(#[n(0)] SecretName, #[n(1)] Stage),
+    /// The version id is taken.
+    #[error("secret {0} already has a version {1}, and versions never change; choose another id")]
+    #[n(6)]
+    VersionExists(#[n(0)] SecretName, #[n(1)] VersionId),
+    /// A precondition does not hold.
+    #[error(
+        "secret {0} has changed: its current version is {1} and its revision {2}; read it again before writing"
+    )]
+    #[n(7)]
+    Changed(#[n(0)] SecretName, #[n(1)] VersionId, #[n(2)] Revision),
+    /// A secret always has a current version.
+    #[error("stage: ACSCurrent cannot be removed; move it to another version")]
+    #[n(8)]
+    NeedsCurrent,
+}
+
+impl Secret {
+    pub(crate) fn check(&self, precondition: &Precondition) -> Result<(), Refusal> {
+        let current = &self.staged(&Stage::current())?.id;
+        if precondition.current.as_ref().is_none_or(|id| id == current)
+            && precondition.revision.is_none_or(|revision| revision == self.revision)
+        {
+            return Ok(());
+        }
+        Err(Refusal::Changed(self.name.clone(), current.clone(), self.revision))
+    }
+
+    /// Adds a version. Returns the one that had to make room.
+    pub(crate) fn add_version(
+        &mut self,
+        new: &NewVersion,
+        stages: Vec<Stage>,
+        (created_by, created_ms): (CallerName, UnixMs),
+    ) -> Result<Option<Version>, outcome::Refusal> {
+        self.versions_added = self.versions_added.saturating_add(1);
+        let id = match &new.id {
+            Some(id) if self.version(id).is_ok() => {
+                return Err(Refusal::VersionExists(self.name.clone(), id.clone()).into());
+            }
+            Some(id) => id.clone(),
+            None => loop {
+                let id = VersionId(format!("v{}", self.versions_added));
+                if self.version(&id).is_err() {
+                    break id;
+                }
+                self.versions_added = self.versions_added.wrapping_add(1);
+            },
+        };
+        self.versions.push(Version {
+            id: id.clone(),
+            value: new.value.id,
+            key: new.key,
+            binary: new.binary,
+            created_by,
+            created_ms,
+        });
+        for stage in stages {
+            self.set_stage(stage, Some(id.clone()))?;
+        }
+        let unstaged =
+            self.versions.iter().position(|version| self.stages_of(&version.id).next().is_none());
+        Ok(unstaged
+            .filter(|_| self.versions.len() > VERSIONS_MAX)
+            .map(|oldest| self.versions.remove(oldest)))
+    }
+
+    pub(crate) fn set_stage(
+        &mut self,
+        stage: Stage,
+        version: Option<VersionId>,
+    ) -> Result<(), outcome::Refusal> {
+        let Some(version) = version else {
+            if stage.is_current() {
+                return Err(Refusal::NeedsCurrent.into());
+            }
+            return self
+                .stages
+                .remove(&stage)
+                .map(drop)
+                .ok_or_else(|| Refusal::NoStage(self.name.clone(), stage).into());
+        };
+        self.version(&version)?;
+        let is_current = stage.is_current();
+        if let Some(before) = self
+            .stages
+            .insert(stage, version.clone())
+            .filter(|before| is_current && *before != version)
+        {
+            self.stages.insert(Stage::previous(), before);
+        }
+        if self.stages.keys().filter(|stage| stage.is_custom()).count() > CUSTOM_STAGES_MAX {
+            return Err(outcome::Refusal::limit(
+                "custom stages on a secret; remove one first",
+                CUSTOM_STAGES_MAX as u64,
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,125 @@
+//! Rows that find and count secrets.
+
+use super::{Secret, SecretName};
+use crate::clock::UnixMs;
+use crate::id::{InstanceId, Revision};
+use crate::record::Record;
+use crate::state::{Fault, Read, Table};
+
+/// The instances that have a secret of one name. Row of the cluster table: `secret-name/`, name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct SecretInstances {
+    /// The name.
+    #[n(0)]
+    pub name: SecretName,
+    /// The instances.
+    #[n(1)]
+    pub instances: Vec<InstanceId>,
+}
+
+impl Record for SecretInstances {
+    const TABLE: Table = Table::Cluster;
+    type Id = SecretName;
+
+    fn row(name: &SecretName) -> Vec<u8> {
+        [b"secret-name/", name.as_str().as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.name)
+    }
+}
+
+/// How many secrets an instance has. Row of the cluster table: `secret-count/`, instance id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct SecretCount {
+    /// The instance.
+    #[n(0)]
+    pub instance: InstanceId,
+    /// Its secrets, including those scheduled for deletion.
+    #[n(1)]
+    pub secrets: u64,
+    /// Counts deletions, so that a replayed command cannot bring a secret back.
+    #[n(2)]
+    pub revision: Revision,
+}
+
+impl SecretCount {
+    /// Reads the count of an instance.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of(state: &(impl Read + ?Sized), instance: InstanceId) -> Result<Self, Fault> {
+        Ok(Self::load(state, &instance)?.unwrap_or(Self {
+            instance,
+            secrets: 0,
+            revision: Revision::FIRST,
+        }))
+    }
+}
+
+impl Record for SecretCount {
+    const TABLE: Table = Table::Cluster;
+    type Id = InstanceId;
+
+    fn row(instance: &InstanceId) -> Vec<u8> {
+        [b"secret-count/".as_slice(), instance.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.instance)
+    }
+}
+
+/// A scheduled deletion. Row of the cluster table: `secret-due/`, time, instance id, name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct SecretDue {
+    /// When.
+    #[n(0)]
+    pub at_ms: UnixMs,
+    /// The secret's instance.
+    #[n(1)]
+    pub instance: InstanceId,
+    /// Its name.
+    #[n(2)]
+    pub name: SecretName,
+}
+
+impl SecretDue {
+    const PREFIX: &[u8] = b"secret-due/";
+
+    pub(crate) fn of(secret: &Secret) -> Option<Self> {
+        Some(Self {
+            at_ms: secret.deletion_ms?,
+            instance: secret.instance,
+            name: secret.name.clone(),
+        })
+    }
+
+    /// Reads the earliest ones.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn first(state: &(impl Read + ?Sized), limit: usize) -> Result<Vec<Self>, Fault> {
+        Self::list(state, Self::PREFIX, &[], limit)
+    }
+}
+
+impl Record for SecretDue {
+    const TABLE: Table = Table::Cluster;
+    type Id = Self;
+
+    fn row(due: &Self) -> Vec<u8> {
+        [
+            Self::PREFIX,
+            &due.at_ms.to_be_bytes(),
+            due.instance.as_bytes(),
+            due.name.as_str().as_bytes(),
+        ]
+        .concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(self)
+    }
+}

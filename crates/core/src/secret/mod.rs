@@ -1,0 +1,275 @@
+//! Secrets: named, versioned values, each encrypted under a key of its instance. Needs cluster version 13.
+
+mod change;
+mod index;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+pub use self::change::{Change, Create, Edit, NewVersion, Precondition, Refusal};
+pub use self::index::{SecretCount, SecretDue, SecretInstances};
+use crate::clock::UnixMs;
+use crate::external::checked_text;
+use crate::id::{InstanceId, KeyId, Revision, ValueId};
+use crate::name::{CallerName, Description};
+use crate::policy::Policy;
+use crate::record::{Record, SealedBlob};
+use crate::state::{Fault, Read, Table};
+use crate::tag::Tags;
+
+/// Most bytes of a value.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+/// Most versions of a secret. The oldest one without a stage is deleted to make room.
+pub const VERSIONS_MAX: usize = 10;
+/// Most stages of a secret besides the two built-in ones.
+pub const CUSTOM_STAGES_MAX: usize = 7;
+/// Most secrets of an instance, whatever its quota.
+pub const SECRETS_MAX: u64 = 250_000;
+/// Allowed recovery windows.
+pub const RECOVERY_DAYS: RangeInclusive<u32> = 7..=30;
+
+checked_text! {
+    /// Names a secret in its instance.
+    SecretName, secret_name
+}
+checked_text! {
+    /// Names a version of a secret.
+    VersionId, version_id
+}
+checked_text! {
+    /// A label that marks one version of a secret.
+    Stage, stage
+}
+
+fn is_word(text: &str, max: usize, symbols: &str) -> bool {
+    (1..=max).contains(&text.len())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c))
+}
+
+fn secret_name(text: &str) -> Result<String, &'static str> {
+    is_word(text, 192, "_/+=.@-")
+        .then(|| text.to_owned())
+        .ok_or("a secret's name has 1 to 192 letters, digits and `_ / + = . @ -`")
+}
+
+fn version_id(text: &str) -> Result<String, &'static str> {
+    is_word(text, 64, "_.-")
+        .then(|| text.to_owned())
+        .ok_or("a version id has 1 to 64 letters, digits and `_ . -`")
+}
+
+fn stage(text: &str) -> Result<String, &'static str> {
+    let built_in =
+        [Stage::CURRENT, Stage::PREVIOUS].into_iter().find(|name| name.eq_ignore_ascii_case(text));
+    is_word(text, 64, "_.-")
+        .then(|| built_in.unwrap_or(text).to_owned())
+        .ok_or("a stage has 1 to 64 letters, digits and `_ . -`")
+}
+
+impl Stage {
+    const CURRENT: &str = "ACSCurrent";
+    const PREVIOUS: &str = "ACSPrevious";
+
+    /// The stage that reads return by default.
+    #[must_use]
+    pub fn current() -> Self {
+        Self(Self::CURRENT.to_owned())
+    }
+
+    /// The stage of the version that was current before.
+    #[must_use]
+    pub fn previous() -> Self {
+        Self(Self::PREVIOUS.to_owned())
+    }
+
+    fn is_current(&self) -> bool {
+        self.0 == Self::CURRENT
+    }
+
+    fn is_custom(&self) -> bool {
+        !self.is_current() && self.0 != Self::PREVIOUS
+    }
+}
+
+/// A secret without its values. Row of the cluster table: `secret/`, instance id, name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Secret {
+    /// Its instance.
+    #[n(0)]
+    pub instance: InstanceId,
+    /// Its name.
+    #[n(1)]
+    pub name: SecretName,
+    /// The id of its first value, which tells it from an earlier secret with the same name.
+    #[n(2)]
+    pub origin: ValueId,
+    /// The key that encrypts new versions.
+    #[n(3)]
+    pub key: KeyId,
+    /// Its description.
+    #[n(4)]
+    pub description: Description,
+    /// Its tags.
+    #[n(5)]
+    pub tags: Tags,
+    /// Its versions, oldest first.
+    #[n(6)]
+    pub versions: Vec<Version>,
+    /// The version of each stage.
+    #[n(7)]
+    pub stages: BTreeMap<Stage, VersionId>,
+    /// How many versions it has ever had.
+    #[n(8)]
+    pub versions_added: u64,
+    /// Who created it.
+    #[n(9)]
+    pub created_by: CallerName,
+    /// When it was created.
+    #[n(10)]
+    pub created_ms: UnixMs,
+    /// When it last changed.
+    #[n(11)]
+    pub updated_ms: UnixMs,
+    /// Counts its changes.
+    #[n(12)]
+    pub revision: Revision,
+    /// When it is to be deleted.
+    #[n(13)]
+    pub deletion_ms: Option<UnixMs>,
+    /// Its policy.
+    #[n(14)]
+    pub policy: Option<Box<Policy>>,
+}
+
+/// One version of a secret.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Version {
+    /// Its id.
+    #[n(0)]
+    pub id: VersionId,
+    /// Where its value is.
+    #[n(1)]
+    pub value: ValueId,
+    /// The key that encrypts it.
+    #[n(2)]
+    pub key: KeyId,
+    /// Whether its writer marked it as binary.
+    #[n(3)]
+    pub binary: bool,
+    /// Who added it.
+    #[n(4)]
+    pub created_by: CallerName,
+    /// When it was added.
+    #[n(5)]
+    pub created_ms: UnixMs,
+}
+
+impl Secret {
+    fn prefix(instance: InstanceId) -> Vec<u8> {
+        [b"secret/".as_slice(), instance.as_bytes()].concat()
+    }
+
+    /// Reads up to `limit` secrets of an instance whose names have a prefix, ordered by name.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn page(
+        state: &(impl Read + ?Sized),
+        instance: InstanceId,
+        name_prefix: &str,
+        after: Option<&SecretName>,
+        limit: usize,
+    ) -> Result<Vec<Self>, Fault> {
+        let from = after.map(|name| [Self::row(&(instance, name.clone())), vec![0]].concat());
+        Self::list(
+            state,
+            &[Self::prefix(instance).as_slice(), name_prefix.as_bytes()].concat(),
+            &from.unwrap_or_default(),
+            limit,
+        )
+    }
+
+    /// Returns a version.
+    ///
+    /// # Errors
+    /// [`Refusal::NoVersion`].
+    pub fn version(&self, id: &VersionId) -> Result<&Version, Refusal> {
+        self.versions
+            .iter()
+            .find(|version| version.id == *id)
+            .ok_or_else(|| Refusal::NoVersion(self.name.clone(), id.clone()))
+    }
+
+    /// Returns the version of a stage.
+    ///
+    /// # Errors
+    /// [`Refusal::NoStage`].
+    pub fn staged(&self, stage: &Stage) -> Result<&Version, Refusal> {
+        self.version(
+            self.stages
+                .get(stage)
+                .ok_or_else(|| Refusal::NoStage(self.name.clone(), stage.clone()))?,
+        )
+    }
+
+    /// Returns the stages of a version.
+    pub fn stages_of(&self, version: &VersionId) -> impl Iterator<Item = &Stage> {
+        self.stages.iter().filter(move |(_, id)| *id == version).map(|(stage, _)| stage)
+    }
+
+    /// Fails if it is scheduled for deletion.
+    ///
+    /// # Errors
+    /// [`Refusal::PendingDeletion`].
+    pub fn check_active(&self) -> Result<(), Refusal> {
+        self.deletion_ms.map_or(Ok(()), |_| Err(Refusal::PendingDeletion(self.name.clone())))
+    }
+}
+
+impl Record for Secret {
+    const TABLE: Table = Table::Cluster;
+    type Id = (InstanceId, SecretName);
+
+    fn row((instance, name): &Self::Id) -> Vec<u8> {
+        [Self::prefix(*instance).as_slice(), name.as_str().as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&(self.instance, self.name.clone()))
+    }
+}
+
+/// The encrypted value of one version. It never changes. Row of the cluster table: `secret-value/`, id.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Value {
+    /// Its id, drawn by the proposer.
+    #[n(0)]
+    pub id: ValueId,
+    /// Its data key, as a ciphertext of the version's key.
+    #[n(1)]
+    pub data_key: SealedBlob,
+    /// The value under the data key.
+    #[n(2)]
+    pub ciphertext: SealedBlob,
+}
+
+impl Value {
+    /// Returns the bytes that bind a value to its secret.
+    #[must_use]
+    pub fn binding(instance: InstanceId, name: &SecretName, id: ValueId) -> Vec<u8> {
+        [instance.as_bytes().as_slice(), id.as_bytes(), name.as_str().as_bytes()].concat()
+    }
+}
+
+impl Record for Value {
+    const TABLE: Table = Table::Cluster;
+    type Id = ValueId;
+
+    fn row(id: &ValueId) -> Vec<u8> {
+        [b"secret-value/".as_slice(), id.as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.id)
+    }
+}

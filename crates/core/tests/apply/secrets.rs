@@ -1,0 +1,209 @@
+//! Secrets, policies and credentials: versions, replays, holds and release.
+
+use twinkeep_core::credential::{self, CredentialId, Serial};
+use twinkeep_core::id::ValueId;
+use twinkeep_core::instance;
+use twinkeep_core::lifecycle::{self, DAY_MS, Hold};
+use twinkeep_core::policy::{self, Indexed, Policy, Target};
+use twinkeep_core::record::{InstanceRecord, SealedBlob};
+use twinkeep_core::secret::{Change, Create, Edit, NewVersion, Secret, Stage, Value};
+use twinkeep_core::state::{Read as _, Table};
+
+use super::*;
+
+fn raised(to: ClusterVersion) -> Node {
+    let mut node = two_zones();
+    applied(&mut node, Command::RaiseVersion { to, expected: Revision::FIRST });
+    if InstanceRecord::load(&node.state, &INSTANCE).unwrap().is_none() {
+        succeeds(&mut node, create_instance("main", INSTANCE));
+    }
+    succeeds(&mut node, create_key(1));
+    node
+}
+
+fn succeeds(node: &mut Node, command: Command) {
+    let outcome = node.apply_one(command);
+    assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+}
+
+fn refusal(node: &mut Node, command: Command) -> Refusal {
+    let signed = node.signed_by(1, &node.key, vec![command]);
+    node.refused(&signed)
+}
+
+fn version(number: u8) -> NewVersion {
+    let blob = || SealedBlob::from_envelope(vec![number]);
+    NewVersion {
+        id: None,
+        key: KeyId::from_bytes([1; 16]),
+        binary: false,
+        value: Value {
+            id: ValueId::from_bytes([number; 16]),
+            data_key: blob(),
+            ciphertext: blob(),
+        },
+    }
+}
+
+fn create() -> Command {
+    Change::Create(Create {
+        instance: INSTANCE,
+        name: "db".parse().unwrap(),
+        description: Default::default(),
+        tags: Default::default(),
+        version: version(1),
+        expected: Revision::FIRST,
+    })
+    .into()
+}
+
+fn edit(node: &Node, edit: Edit) -> Command {
+    let Secret { name, origin, revision, .. } =
+        Secret::load(&node.state, &(INSTANCE, "db".parse().unwrap())).unwrap().unwrap();
+    Change::Edit {
+        instance: INSTANCE,
+        name,
+        expected: (origin, revision),
+        precondition: Default::default(),
+        edit,
+    }
+    .into()
+}
+
+fn attach(target: Target, expected: Option<Revision>) -> Command {
+    let statement = policy::Statement {
+        sid: String::new(),
+        effect: policy::Effect::Allow,
+        principals: vec![policy::Glob::new("guest")],
+        actions: vec![policy::Glob::new("*")],
+        resources: vec![policy::ResourcePattern::ALL],
+        conditions: Vec::new(),
+    };
+    policy::Change {
+        place: Indexed { scope: INSTANCE, target },
+        policy: Some(Policy::new(vec![statement])),
+        expected,
+        origin: Some(ValueId::from_bytes([1; 16])),
+    }
+    .into()
+}
+
+fn advance(node: &mut Node, by_ms: u64) {
+    node.wall_ms += by_ms;
+    succeeds(node, Command::Clock { unix_ms: node.wall_ms });
+}
+
+#[test]
+fn nothing_that_older_members_cannot_read_is_stored_before_version_13() {
+    let mut node = raised(ClusterVersion::EXTERNAL);
+    let revoke = credential::Change::Revoke {
+        id: CredentialId::Certificate(Serial([1; 16])),
+        details: None,
+        whole_chain: true,
+    };
+    for command in [
+        create(),
+        attach(Target::Key(KeyId::from_bytes([1; 16])), Some(Revision::FIRST)),
+        revoke.into(),
+    ] {
+        assert!(matches!(refusal(&mut node, command), Refusal::VersionTooLow { .. }));
+    }
+    let before = node.state.scan(Table::Cluster, &[], &[], usize::MAX).unwrap();
+    succeeds(
+        &mut node,
+        Command::SetBinding { caller: caller("app"), grants: Vec::new(), expected: None },
+    );
+    assert_eq!(node.state.scan(Table::Cluster, &[], &[], usize::MAX).unwrap(), before);
+}
+
+#[test]
+fn replay_brings_back_neither_an_old_value_nor_a_deleted_secret() {
+    let mut node = raised(ClusterVersion::SECRETS);
+    succeeds(&mut node, create());
+    let put = edit(&node, Edit::Put(version(2), vec![Stage::current()]));
+    succeeds(&mut node, put.clone());
+    assert!(matches!(refusal(&mut node, put), Refusal::RevisionMismatch { .. }));
+    let delete = edit(&node, Edit::ForceDelete);
+    succeeds(&mut node, delete);
+    assert!(matches!(refusal(&mut node, create()), Refusal::RevisionMismatch { .. }));
+}
+
+#[test]
+fn deletion_waits_for_its_window_and_after_a_clock_step_for_an_operator() {
+    let mut node = raised(ClusterVersion::SECRETS);
+    succeeds(&mut node, create());
+    let schedule = edit(&node, Edit::ScheduleDeletion(7));
+    succeeds(&mut node, schedule);
+    let delete = edit(&node, Edit::DeleteDue);
+    assert_eq!(refusal(&mut node, delete.clone()), lifecycle::Refusal::NotDue.into());
+    advance(&mut node, 8 * DAY_MS);
+    assert_eq!(refusal(&mut node, delete.clone()), lifecycle::Refusal::NotDue.into());
+    let hold = Hold::load(&node.state, &()).unwrap().unwrap();
+    succeeds(&mut node, lifecycle::Change::ConfirmDeletions(hold.id).into());
+    succeeds(&mut node, delete);
+}
+
+#[test]
+fn release_of_an_instance_deletes_its_secrets_and_policies() {
+    let mut node = raised(ClusterVersion::SECRETS);
+    succeeds(&mut node, create());
+    succeeds(&mut node, attach(Target::Caller(caller("guest"), "p".parse().unwrap()), None));
+    for target in [Target::Key(KeyId::from_bytes([1; 16])), Target::Secret("db".parse().unwrap())] {
+        succeeds(&mut node, attach(target, Some(Revision::FIRST)));
+    }
+    let guest =
+        |node: &Node| Binding::load(&node.state, &caller("guest")).unwrap().unwrap().attached;
+    assert_eq!(guest(&node).shared[&INSTANCE], 2);
+    let record = |node: &Node| InstanceRecord::load(&node.state, &INSTANCE).unwrap().unwrap();
+    let change = |node: &mut Node, edit| {
+        let expected = record(node).revision;
+        succeeds(node, instance::Change::Edit { instance: INSTANCE, edit, expected }.into());
+    };
+    change(&mut node, instance::Edit::ScheduleRelease(7));
+    (0..8).for_each(|_| advance(&mut node, DAY_MS));
+    while !record(&node).is_released() {
+        change(&mut node, instance::Edit::ContinueRelease);
+    }
+    for prefix in ["secret/", "secret-value/", "secret-name/", "policy/"] {
+        assert_eq!(
+            node.state.scan(Table::Cluster, prefix.as_bytes(), &[], 9).unwrap(),
+            [],
+            "{prefix}"
+        );
+    }
+    assert_eq!(guest(&node), Default::default());
+}
+
+#[test]
+fn long_expired_certificate_still_leads_to_its_renewals() {
+    let mut node = raised(ClusterVersion::SECRETS);
+    let certificate = |node: &Node, number| {
+        let (sha256, expires_ms) = (Digest([0; 32]), node.wall_ms + DAY_MS);
+        let details = credential::Details {
+            caller: caller("app"),
+            sha256,
+            created_by: None,
+            created_ms: 0,
+            expires_ms,
+            description: Default::default(),
+            renewal_of: None,
+        };
+        (Serial([number; 16]), details)
+    };
+    for number in 1..12 {
+        let renew = credential::Change::Renew {
+            old: certificate(&node, number),
+            new: certificate(&node, number + 1),
+        };
+        succeeds(&mut node, renew.into());
+        advance(&mut node, DAY_MS);
+    }
+    let id = |number| CredentialId::Certificate(Serial([number; 16]));
+    succeeds(
+        &mut node,
+        credential::Change::Revoke { id: id(2), details: None, whole_chain: true }.into(),
+    );
+    assert!(
+        credential::Credential::load(&node.state, &id(12)).unwrap().unwrap().revoked_ms.is_some()
+    );
+}

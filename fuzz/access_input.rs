@@ -1,0 +1,17 @@
+//! Policy documents, JWTs, key sets and caller templates.
+
+#![no_main]
+
+use twinkeep_api::ports::jwt::{KeySet, Unverified, check_template};
+use twinkeep_api::ports::policy_document::{Kind, parse, render};
+use twinkeep_core::id::InstanceId;
+
+libfuzzer_sys::fuzz_target!(|text: &str| {
+    for kind in [Kind::Caller(InstanceId::CLUSTER), Kind::Key, Kind::Secret] {
+        match parse(text, kind) {
+            Ok(policy) => assert!(parse(&render(&policy), kind).is_ok()),
+            Err(problem) => assert!(!problem.contains(char::is_control)),
+        }
+    }
+    let _ = (Unverified::parse(text), KeySet::parse(text.as_bytes()), check_template(text));
+});

@@ -1,0 +1,118 @@
+//! Access that is taken away while a zone is cut off from the other nodes, but not from callers.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use twinkeep_client::{Client, v1};
+use twinkeep_tests::network::{Fault, among_clients};
+use twinkeep_tests::{Cluster, create_fail_closed, eventually};
+
+const TAKE_AWAY: [&str; 3] = [
+    "revoke-certificate callers/by-certificate.pem",
+    "revoke-token $(twinkeep access list-tokens by-token --output json | jq -r .credentials[0].id)",
+    "put-policy --caller by-deny --file deny.json",
+];
+
+/// Counts the calls that succeed: Encrypt on the client's open stream, and a read of the secret.
+async fn served(clients: &[Client], key_id: &str) -> usize {
+    let mut served = 0;
+    for client in
+        clients.iter().map(|client| client.any_state().with_deadline(Duration::from_secs(1)))
+    {
+        served += usize::from(
+            client
+                .encrypt(v1::EncryptRequest { key_id: key_id.to_owned(), ..Default::default() })
+                .await
+                .is_ok(),
+        );
+        served += usize::from(
+            client
+                .get_secret_value(v1::GetSecretValueRequest {
+                    name: "db".to_owned(),
+                    ..Default::default()
+                })
+                .await
+                .is_ok(),
+        );
+    }
+    served
+}
+
+#[test]
+fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let Some(network) = network else { return Ok(()) };
+        let cluster = Cluster::start_with(&[
+            "--topology",
+            "1+1+1",
+            "--freshness-lease-ms",
+            "1000",
+            "--namespaces",
+            network.beginning(),
+        ])
+        .await?;
+        let key_id = create_fail_closed(&cluster.client("app")?, cluster.new_key()?).await?;
+        cluster.succeeds(&format!(
+            r#"twinkeep secret create db --random --key {key_id}; admin='twinkeep --as admin access'
+               for caller in by-certificate by-token by-deny; do
+                   $admin issue-certificate $caller --out callers
+                   for template in encrypt-only secret-reader; do $admin put-policy --caller $caller --template $template; done
+               done
+               $admin create-token by-token -o token
+               echo '{{"Statement": [{{"Effect": "Deny", "Action": "*", "Resource": "*"}}]}}' >deny.json"#
+        ))?;
+        let mut clients = Vec::new();
+        for node in cluster.data_nodes() {
+            let address = node.client_address.to_string();
+            let with_token = Client::builder()
+                .endpoint(&address)
+                .root_file(cluster.path("callers/endpoint-root.pem"))
+                .token_file(cluster.path("token"))
+                .build()?;
+            clients.extend([
+                cluster.client_at("by-certificate", node)?,
+                cluster.client_at("by-deny", node)?,
+            ]);
+            clients.extend(with_token.at(&address));
+        }
+        ensure!(served(&clients, &key_id).await == 12);
+
+        let through = cluster.node("a1")?.client_address;
+        let take_away = |command: &str, filter: &str| {
+            cluster.succeeds(&format!("twinkeep() {{ command twinkeep --as admin --endpoint {through} --timeout 30 \"$@\"; }}; twinkeep access {command} --output json | jq -e '{filter}'"))
+        };
+        network.inject(Fault::Isolated("b"))?;
+        for command in TAKE_AWAY {
+            // Keys with a grace period may still be used there, and the response has to say so.
+            eventually(|| {
+                take_away(
+                    command,
+                    r#".effective_everywhere == false and .pending_in[0].zone == "b""#,
+                )
+            })?;
+        }
+        ensure!(
+            served(&clients, &key_id).await == 0,
+            "a fail-closed key was used behind the partition"
+        );
+
+        network.heal()?;
+        for command in TAKE_AWAY {
+            eventually(|| take_away(command, ".effective_everywhere"))?;
+        }
+        ensure!(
+            served(&clients, &key_id).await == 0,
+            "old access was honored after it was gone everywhere"
+        );
+        let app = [cluster.client_at("app", cluster.node("b1")?)?];
+        tokio::task::block_in_place(|| {
+            eventually(|| {
+                ensure!(
+                    tokio::runtime::Handle::current().block_on(served(&app, &key_id)) == 2,
+                    "zone b serves nobody"
+                );
+                Ok(())
+            })
+        })
+    })
+}
