@@ -221,6 +221,17 @@ async fn read_depends_on_the_key_the_lease_and_an_unchanged_secret() {
 }
 
 #[tokio::test]
+async fn secret_that_is_still_on_its_way_to_this_node_is_waited_for() {
+    let node = start().await;
+    let stored =
+        Secret::load(&*node.control.view(), &(MAIN, "db".parse().unwrap())).unwrap().unwrap();
+    node.control.before_lease(move |control| {
+        control.write(|state| Secret { name: "new".parse().unwrap(), ..stored }.store(state))
+    });
+    node.ok("app", "DescribeSecret", json!({"name": "new", "instanceId": "main"})).await;
+}
+
+#[tokio::test]
 async fn own_key_needs_encrypt_the_same_instance_and_an_aes_spec() {
     let node = start().await;
     let (own, signing) =

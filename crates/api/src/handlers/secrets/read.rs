@@ -1,19 +1,46 @@
 //! GetSecretValue, DescribeSecret, ListSecrets.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
+use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Subject;
-use twinkeep_core::secret::{Secret, SecretName, Stage};
+use twinkeep_core::secret::{self, Secret, SecretName, Stage};
 use twinkeep_proto::v1;
 
 use super::{Named, Secrets, shown, shown_version};
-use crate::pipeline::{Entered, Handle, operation as op};
+use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::{Authorized, Entered, Handle};
 use crate::ports::error::{CallError, Invalid};
-use crate::ports::field;
 use crate::ports::limits::{PAGE_BYTES_MAX, check};
+use crate::ports::{Freshness, field};
+use crate::state::records::Cached;
 
 /// Secrets read between two turns of other calls.
 const CHUNK: usize = 128;
+
+/// How long a read waits to learn whether a missing secret is new.
+const CATCH_UP_MAX: Duration = Duration::from_millis(500);
+
+impl Secrets {
+    /// Authorizes a read. A secret that was just created through another node may not have arrived yet.
+    async fn find<'a, O: Operation>(
+        &self,
+        call: &'a Entered<O>,
+        named: &Named,
+    ) -> Result<Authorized<'a, O, Cached<Secret>>, CallError> {
+        let control = self.changes.control();
+        match named.authorize(call) {
+            Err(CallError::Refused(Refusal::Secret(secret::Refusal::Missing(_))))
+                if control.freshness() == Freshness::Fresh => {}
+            found => return found,
+        }
+        // Without a leader, this node's state is the best answer.
+        drop(control.catch_up(call.patience(CATCH_UP_MAX)).await);
+        named.authorize(call)
+    }
+}
 
 impl Handle<op::GetSecretValue> for Secrets {
     async fn handle(
@@ -25,7 +52,8 @@ impl Handle<op::GetSecretValue> for Secrets {
             field::optional("version_id", &request.version_id)?,
             field::optional("stage", &request.stage)?,
         );
-        let authorized = Named::parse(&request.name, &request.instance_id)?.authorize(call)?;
+        let authorized =
+            self.find(call, &Named::parse(&request.name, &request.instance_id)?).await?;
         let secret = authorized.resource();
         secret.check_active()?;
         let version = match wanted {
@@ -63,7 +91,8 @@ impl Handle<op::DescribeSecret> for Secrets {
         call: &Entered<op::DescribeSecret>,
         request: &v1::DescribeSecretRequest,
     ) -> Result<v1::DescribeSecretResponse, CallError> {
-        let authorized = Named::parse(&request.name, &request.instance_id)?.authorize(call)?;
+        let authorized =
+            self.find(call, &Named::parse(&request.name, &request.instance_id)?).await?;
         let secret = authorized.resource();
         Ok(v1::DescribeSecretResponse {
             secret: Some(shown(secret)),

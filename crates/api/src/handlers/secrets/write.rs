@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use twinkeep_core::access::Permission;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::Description;
@@ -90,7 +91,10 @@ impl Secrets {
         };
         let Applied::Secret(secret) = applied else { return Err(strange(applied)) };
         call.draft().tell(|about| about.instance = Some(secret.instance));
-        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        // The barrier flushes every node's store. A new secret does without: a node that misses it catches up.
+        if O::PERMISSION != Permission::CreateSecret {
+            self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        }
         Ok((secret, reached))
     }
 
