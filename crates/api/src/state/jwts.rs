@@ -88,6 +88,10 @@ pub(crate) struct Jwts {
 
 impl Jwts {
     pub(crate) fn new(guard: Arc<Guard>, clock: Arc<dyn Clock>) -> Self {
+        // Registered at zero, so that an alert sees the first failure as an increase.
+        for outcome in ["done", "failed"] {
+            counter!(JWKS_FETCHES_TOTAL, "outcome" => outcome).increment(0);
+        }
         Self {
             guard,
             clock,
