@@ -86,7 +86,7 @@ fn issuer(wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallError> {
             .into());
         }
     };
-    // Written anew, so that a private key in the same file is not stored.
+    // Re-encoded, so that a private key in the same file is not stored.
     let ca_pem = match wire.ca_certificate_pem.as_str() {
         "" => String::new(),
         given => {
