@@ -65,7 +65,8 @@ pub fn apply_entry(
 ) -> Result<Vec<Outcome>, Fault> {
     let refused = |refusal| Ok(vec![Outcome::Refused(refusal)]);
     let Ok(signed) = SignedBatch::from_bytes(payload) else { return refused(Refusal::Malformed) };
-    if !is_believed(state, &signed, trust, verifier)? {
+    let cluster = ClusterRecord::load(state, &())?;
+    if !is_believed(state, cluster.as_ref(), &signed, trust, verifier)? {
         return refused(Refusal::Unsigned);
     }
     let Ok(batch) = Batch::from_bytes(&signed.batch) else { return refused(Refusal::Malformed) };
@@ -75,8 +76,9 @@ pub fn apply_entry(
     }
     let signed_ms = batch.not_after_ms.saturating_sub(Batch::LIFE_MS);
     let mut outcomes = Vec::with_capacity(batch.commands.len());
+    let mut apply = Apply { state, index, signed_ms, verifier, cached_cluster: cluster };
     for proposal in batch.commands {
-        outcomes.push(Apply { state, index, signed_ms, verifier }.proposal(proposal)?);
+        outcomes.push(apply.proposal(proposal)?);
     }
     Ok(outcomes)
 }
@@ -97,11 +99,12 @@ const CLOCK_ROW: &[u8] = b"clock";
 /// only the key that this node was told of at its own start counts.
 fn is_believed(
     state: &impl Read,
+    cluster: Option<&ClusterRecord>,
     signed: &SignedBatch,
     trust: &Trust,
     verifier: &dyn SignatureVerifier,
 ) -> Result<bool, Fault> {
-    let Some(cluster) = ClusterRecord::load(state, &())? else {
+    let Some(cluster) = cluster else {
         return Ok(signed.is_signed_by(&trust.genesis_key, trust.cluster, verifier));
     };
     let Some(key) = cluster.command_key(signed.epoch) else { return Ok(false) };
@@ -146,6 +149,9 @@ struct Apply<'a, S> {
     /// When the batch was signed, by its signer's clock.
     signed_ms: UnixMs,
     verifier: &'a dyn SignatureVerifier,
+    /// The decoded cluster record. Every command takes it; only a command that cannot change the
+    /// record may put it back.
+    cached_cluster: Option<ClusterRecord>,
 }
 
 impl<S: Write> Apply<'_, S> {
@@ -175,7 +181,10 @@ impl<S: Write> Apply<'_, S> {
 
     fn command(&mut self, Proposal { actor, command, .. }: Proposal) -> Done {
         // Without a cluster record there is nothing to change and nobody to ask.
-        let begun = ClusterRecord::load(self.state, &())?;
+        let begun = match self.cached_cluster.take() {
+            None => ClusterRecord::load(self.state, &())?,
+            cached => cached,
+        };
         match (command, begun) {
             (Command::Genesis(genesis), None) => self.genesis(*genesis),
             (Command::Genesis(_), Some(_)) => refuse(Refusal::AlreadyBegun),
@@ -191,7 +200,9 @@ impl<S: Write> Apply<'_, S> {
                 self.create_instance(*new, crate::instance::Settings::default(), actor, &cluster)
             }
             (Command::CreateKey(new), Some(cluster)) => {
-                self.create_key(*new, None, actor, &cluster)
+                let done = self.create_key(*new, None, actor, &cluster);
+                self.cached_cluster = Some(cluster);
+                done
             }
             (Command::MoveKey { key, event, expected }, Some(_)) => {
                 self.move_key(&key, event, expected)

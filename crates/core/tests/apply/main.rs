@@ -395,6 +395,18 @@ fn garbage_is_a_refusal_and_never_a_panic() {
 }
 
 #[test]
+fn command_sees_a_cluster_change_earlier_in_its_batch() {
+    let to = ClusterVersion::ZONE_GUARANTEES;
+    let marker = Command::ZoneDurable { upto: 1, judged_under: None };
+    let raise = Command::RaiseVersion { to, expected: Revision::FIRST };
+    let outcomes =
+        Node::begun().apply(vec![marker.clone(), create_key(1), raise, create_key(2), marker]);
+    let too_low = Refusal::VersionTooLow { present: ClusterVersion(1), needed: to };
+    assert_eq!(outcomes[0], Outcome::Refused(too_low));
+    assert_eq!(outcomes[4], Outcome::Applied(Applied::Cluster));
+}
+
+#[test]
 fn one_refused_command_leaves_the_others_of_its_batch_alone() {
     let mut node = Node::begun();
     let outcomes =
