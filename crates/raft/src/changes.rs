@@ -8,6 +8,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use twinkeep_core::instance::KeyCount;
 use twinkeep_core::replication::is_marker;
 use twinkeep_core::state::{RowMark, Table};
 
@@ -77,7 +78,7 @@ pub(crate) struct Touched {
     pub(crate) rows: Vec<RowMark>,
     /// Whether it changes who belongs to the cluster.
     pub(crate) roster: bool,
-    /// Whether it changes what the cluster is and promises, but for the marker.
+    /// Whether it changes what the cluster is and promises, but for the marker and key counts.
     pub(crate) cluster: bool,
     /// Whether it moves the marker that key versions wait for.
     pub(crate) marker: bool,
@@ -91,14 +92,28 @@ impl Touched {
         self.roster |= table == Table::Nodes;
         let is_marker = is_marker(table, key);
         self.marker |= is_marker;
-        self.cluster |= table == Table::Cluster && !is_marker;
+        self.cluster |= table == Table::Cluster && !is_marker && !key.starts_with(KeyCount::PREFIX);
         self.versions |= table == Table::KeyVersions;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_core::id::InstanceId;
+    use twinkeep_core::record::{ClusterRecord, Record as _};
+
     use super::*;
+
+    #[test]
+    fn key_count_invalidates_only_its_own_row() {
+        let mut touched = Touched::default();
+        let row = KeyCount::row(&InstanceId::CLUSTER);
+        touched.touch(KeyCount::TABLE, &row);
+        assert_eq!(touched.rows, [RowMark::of(KeyCount::TABLE, &row)]);
+        assert!(!touched.cluster);
+        touched.touch(ClusterRecord::TABLE, &ClusterRecord::row(&()));
+        assert!(touched.cluster);
+    }
 
     #[test]
     fn place_of_a_changed_row_moves_and_nearly_all_others_stay() {

@@ -87,7 +87,7 @@ impl StateMachine {
             if touched.cluster {
                 self.state.view(|state| self.replication.refresh(state, Some(last.index)))?;
             } else if touched.marker {
-                self.replication.marked(self.state.view(|state| marker(state))?, last.index);
+                self.replication.marked(marker(&self.state.latest())?, last.index);
             }
             if let Some((first, last)) = created {
                 self.replication.await_marker(first, last);

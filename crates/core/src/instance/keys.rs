@@ -21,6 +21,9 @@ pub struct KeyCount {
 }
 
 impl KeyCount {
+    /// Prefix of these rows in the cluster table.
+    pub const PREFIX: &'static [u8] = b"key-count/";
+
     /// Reads the row, or else all keys of the instance.
     ///
     /// # Errors
@@ -51,7 +54,7 @@ impl Record for KeyCount {
     type Id = InstanceId;
 
     fn row(instance: &InstanceId) -> Vec<u8> {
-        [b"key-count/".as_slice(), instance.as_bytes()].concat()
+        [Self::PREFIX, instance.as_bytes()].concat()
     }
 
     fn own_row(&self) -> Vec<u8> {

@@ -71,8 +71,7 @@ impl Shared {
 
     /// Returns the replicated clock, or zero if it cannot be read.
     pub(super) fn replicated_ms(&self) -> UnixMs {
-        let replicated = self.state.view(|state| now_ms(state));
-        replicated
+        now_ms(&self.state.latest())
             .inspect_err(|error| tracing::error!(%error, "the replicated clock cannot be read"))
             .unwrap_or(0)
     }
