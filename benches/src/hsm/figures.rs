@@ -6,8 +6,6 @@ use twinkeep_report::{Report, Target};
 use crate::load::sample::{count, mean, median, median_interval};
 use crate::system::weather::STEAL_MAX;
 
-const RATIO_MIN: f64 = 0.8;
-
 /// One turn of each way.
 pub(super) struct Round {
     /// Calls a second through backend and agent.
@@ -26,7 +24,7 @@ pub(super) struct Round {
     pub(super) steal: f64,
 }
 
-pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
+pub(super) fn add(report: &mut Report, what: &str, target: Target, tries: &[Vec<Round>]) {
     let rounds: Vec<_> = tries.iter().map(|tries| least_stolen(tries)).collect();
     let spoiled = rounds.iter().filter(|one| one.steal > STEAL_MAX).count();
     let unrepeated = median(tries.iter().map(|tries| tries[0].cluster / tries[0].raw).collect());
@@ -38,8 +36,8 @@ pub(super) fn add(report: &mut Report, what: &str, tries: &[Vec<Round>]) {
     let to_best = median(of(|one| one.cluster / one.raw_best));
     for (name, value, unit, target) in [
         ("raw cryptoki", median(of(|one| one.raw)), "/s", Target::None),
-        ("backend and agent to that", median(agent), "×", Target::AtLeast(RATIO_MIN)),
-        ("whole cluster to that", median(cluster), "×", Target::AtLeast(RATIO_MIN)),
+        ("backend and agent to that", median(agent), "×", target),
+        ("whole cluster to that", median(cluster), "×", target),
         ("its 95 % interval, from", low, "×", Target::None),
         ("its 95 % interval, to", high, "×", Target::None),
         ("the same, of all rounds together", of_sums, "×", Target::None),
@@ -75,6 +73,30 @@ fn least_stolen(tries: &[Round]) -> &Round {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_token_on_its_own_core_is_judged() {
+        let verdicts = crate::hsm::PLACEMENTS.map(|placement| {
+            let round = Round {
+                agent: 0.79,
+                raw: 1.0,
+                raw_alone: 1.0,
+                raw_best: 1.0,
+                cluster: 0.79,
+                service_cores: 0.5,
+                steal: 0.0,
+            };
+            let mut report = Report::new();
+            add(&mut report, "AES", placement.target, &[vec![round]]);
+            let missed = report
+                .figures()
+                .iter()
+                .filter(|figure| figure.value().is_finite() && !figure.holds())
+                .count();
+            (placement.name, missed)
+        });
+        assert_eq!(verdicts, [("token on its own core", 2), ("all on two cores", 0)]);
+    }
 
     #[test]
     fn steal_alone_chooses_the_try_that_counts() {

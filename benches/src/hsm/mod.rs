@@ -42,13 +42,25 @@ struct Placement {
     token: &'static [usize],
     /// Of the client and all five nodes.
     others: &'static [usize],
+    /// For the ratios to raw cryptoki.
+    target: Target,
 }
 
 const PLACEMENTS: [Placement; 2] = [
     // As with an HSM, which has a processor of its own.
-    Placement { name: "token on its own core", token: &[SERVER], others: &[LOAD] },
+    Placement {
+        name: "token on its own core",
+        token: &[SERVER],
+        others: &[LOAD],
+        target: Target::AtLeast(0.8),
+    },
     // Here the token loses whatever client and nodes use.
-    Placement { name: "all on two cores", token: &[SERVER, LOAD], others: &[SERVER, LOAD] },
+    Placement {
+        name: "all on two cores",
+        token: &[SERVER, LOAD],
+        others: &[SERVER, LOAD],
+        target: Target::None,
+    },
 ];
 
 const OPERATIONS: [(&str, KeySpec); 2] =
@@ -173,7 +185,7 @@ async fn measure(options: &HsmOptions) -> anyhow::Result<Report> {
         for _ in 0..options.rounds {
             rounds.push(bench.tries(placement, &keys).await?);
         }
-        figures::add(&mut report, &name, &rounds);
+        figures::add(&mut report, &name, placement.target, &rounds);
     }
     Ok(report)
 }
