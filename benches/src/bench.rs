@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
 use rustix::process::Pid;
 use tempfile::TempDir;
 use twinkeep_report::{Report, Target};
@@ -30,6 +29,8 @@ pub(crate) struct Bench {
     pub(crate) folder: TempDir,
     /// What was found.
     pub(crate) report: Report,
+    /// The nodes of the current cell's second cluster.
+    second_cluster: Vec<Pid>,
     quick: bool,
     profiles: Option<PathBuf>,
 }
@@ -57,15 +58,33 @@ impl Bench {
         let report = Report::new();
         println!("{} at {}", report.machine(), report.commit());
         let (quick, profiles) = (options.quick, options.profiles.clone());
-        Ok(Self { nodes, leader, follower, echo, folder, report, quick, profiles })
+        Ok(Self {
+            nodes,
+            leader,
+            follower,
+            echo,
+            folder,
+            report,
+            second_cluster: Vec::new(),
+            quick,
+            profiles,
+        })
     }
 
     /// Runs one cell.
     pub(crate) async fn run_cell(&mut self, cell: &Cell) -> anyhow::Result<()> {
         println!("\n== {}: {}", cell.name, cell.what);
+        self.second_cluster.clear();
         // The cell before may have moved the lead.
         (self.leader, self.follower) = self.nodes.leader_and_follower().await?;
-        (cell.run)(self).await.with_context(|| format!("cell {}", cell.name))
+        (cell.run)(self).await
+    }
+
+    /// Starts a cluster for the current cell. Like those of the first cluster, its nodes do not count as other processes.
+    pub(crate) fn start_second_cluster(&mut self) -> anyhow::Result<Nodes> {
+        let nodes = self.nodes.start_beside()?;
+        self.second_cluster = nodes.processes()?;
+        Ok(nodes)
     }
 
     /// Tells whether only the way through the code counts.
@@ -104,6 +123,7 @@ impl Bench {
     pub(crate) fn processes(&self) -> anyhow::Result<Vec<Pid>> {
         let mut processes = self.nodes.processes()?;
         processes.push(self.echo.server().process);
+        processes.extend(&self.second_cluster);
         Ok(processes)
     }
 

@@ -1,11 +1,15 @@
 //! The run: goes through the cells, prints and writes what they found.
 
-use std::path::PathBuf;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use futures::FutureExt as _;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
-use twinkeep_report::Report;
+use tokio::time::timeout;
+use twinkeep_report::{Report, Target};
 
 use crate::bench::Bench;
 use crate::cells::{self, Cell};
@@ -35,7 +39,7 @@ pub struct Options {
 /// Runs the benchmarks.
 ///
 /// # Errors
-/// When something cannot be started or answers wrongly. A missed target is none: it is printed.
+/// When a cell fails; the other cells still run and are reported. A missed target is only printed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let chosen: Vec<_> = cells::ALL
         .iter()
@@ -50,30 +54,74 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     cores::check()?;
     cores::pin_self(&[cores::LOAD])?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let report = runtime.block_on(async {
+    let mut report = Report::new();
+    let measured = runtime.block_on(async {
         // Being told to stop ends what was started, as the end of the run does.
         tokio::select! {
-            report = measure(options, &chosen) => report,
+            measured = measure(options, &chosen, &mut report) => measured,
             () = told_to_stop() => bail!("told to stop before the end"),
         }
-    })?;
+    });
+    if report.figures().is_empty() {
+        return measured;
+    }
     println!("\n{report}");
     let missed = report.figures().iter().filter(|figure| !figure.holds()).count();
     if missed > 0 {
         println!("{missed} of {} figures fall short of their targets", report.figures().len());
     }
-    let written = report.write(&options.reports, "bench").context("cannot write the report")?;
-    let picture = picture::write(&report, &options.reports).context("cannot write the picture")?;
-    println!("written to {} and {}", written.display(), picture.display());
+    let [json, picture] = save(&report, &options.reports)?;
+    println!("written to {} and {}", json.display(), picture.display());
+    measured
+}
+
+fn save(report: &Report, folder: &Path) -> anyhow::Result<[PathBuf; 2]> {
+    Ok([
+        report.write(folder, "bench").context("cannot write the report")?,
+        picture::write(report, folder).context("cannot write the picture")?,
+    ])
+}
+
+/// Runs the cells, and saves the report after each.
+async fn measure(options: &Options, chosen: &[&Cell], report: &mut Report) -> anyhow::Result<()> {
+    let (mut reusable, mut failed) = (None, Vec::new());
+    for cell in chosen {
+        let mut bench = match reusable.take() {
+            Some(bench) => bench,
+            None => Bench::start(options).await?,
+        };
+        let (began, earlier) = (Instant::now(), bench.report.figures().len());
+        let outcome = contain(cell.time_limit(), bench.run_cell(cell)).await;
+        for figure in &bench.report.figures()[earlier..] {
+            report.add(figure.name(), figure.value(), figure.unit(), figure.target());
+        }
+        println!("{} took {} s", cell.name, began.elapsed().as_secs());
+        match outcome {
+            Ok(()) => reusable = Some(bench),
+            // A node may be down or audit delivery still on, so the next cell gets a new cluster.
+            Err(error) => {
+                eprintln!("cell {} FAILED: {error:#}", cell.name);
+                report.add(format!("cell {} failed", cell.name), 1.0, "", Target::AtMost(0.0));
+                failed.push(cell.name);
+                cores::pin_self(&[cores::LOAD])?;
+            }
+        }
+        save(report, &options.reports)?;
+    }
+    ensure!(failed.is_empty(), "failed cells: {}", failed.join(", "));
     Ok(())
 }
 
-async fn measure(options: &Options, chosen: &[&Cell]) -> anyhow::Result<Report> {
-    let mut bench = Bench::start(options).await?;
-    for cell in chosen {
-        bench.run_cell(cell).await?;
+/// Turns a cell's panic or hang into an error.
+async fn contain(
+    limit: Duration,
+    cell: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    match timeout(limit, AssertUnwindSafe(cell).catch_unwind()).await {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(_)) => bail!("panicked"),
+        Err(_) => bail!("not finished after {} s", limit.as_secs()),
     }
-    Ok(bench.report)
 }
 
 /// Waits for SIGTERM or SIGINT.
@@ -88,5 +136,18 @@ pub(crate) async fn told_to_stop() {
         }
         // Without handlers the signals end the process by themselves.
         _ => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_or_hang_of_a_cell_becomes_an_error() {
+        let panicked = contain(Duration::MAX, async { panic!("in a cell") }).await;
+        assert_eq!(panicked.unwrap_err().to_string(), "panicked");
+        let hung = contain(Duration::ZERO, std::future::pending()).await;
+        assert_eq!(hung.unwrap_err().to_string(), "not finished after 0 s");
     }
 }

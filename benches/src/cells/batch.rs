@@ -23,8 +23,9 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let key_id = bench.nodes.cluster().first_key()?;
     let request = requests::encrypt_batch(&key_id, SIZE, ITEMS as usize);
     let server = bench.nodes.server(&bench.follower, APP)?;
-    let Pair { ours, echo } =
+    let Pair { mut ours, echo } =
         pair::<v1::EncryptBatchResponse>(bench, server, ENCRYPT_BATCH, &request, IN_FLIGHT).await?;
+    ours.call.refusal = Some(requests::batch_refusal);
     let (mut batches, mut seals) = (Vec::new(), Vec::new());
     for _ in 0..bench.rounds(Effort::Gate) {
         batches.push(bench.measure(&ours, Effort::Gate).await?.rate * f64::from(ITEMS));

@@ -17,7 +17,7 @@ const CURL: &str = "curl --silent --fail --noproxy '*' --cookie cookies --cookie
 const LOADS: usize = 101;
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let nodes = bench.nodes.start_beside()?;
+    let nodes = bench.start_second_cluster()?;
     let (cluster, [few, many]) =
         (nodes.cluster(), if bench.is_quick() { [60, 200] } else { [1000, 100_000] });
     let mut command = Command::new(program("twinkeep")?);

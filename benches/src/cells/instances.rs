@@ -39,8 +39,8 @@ struct Site {
 }
 
 impl Site {
-    async fn start(bench: &Bench) -> anyhow::Result<Self> {
-        let nodes = bench.nodes.start_beside()?;
+    async fn start(bench: &mut Bench) -> anyhow::Result<Self> {
+        let nodes = bench.start_second_cluster()?;
         let (admin, (_, node)) =
             (nodes.cluster().client("admin")?, nodes.leader_and_follower().await?);
         for (zone, cidr) in [("a", "127.0.16.0/20"), ("b", "127.0.32.0/20")] {

@@ -1,6 +1,6 @@
 //! Encrypt spread over many keys beside few, and a node's memory and restart time with a million keys.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,9 +17,12 @@ use crate::subject::{Load, Subject};
 use crate::system::cores;
 use crate::system::process::resident_bytes;
 
+/// After a bulk load, a follower may have to install a snapshot.
+const CATCH_UP_MAX: Duration = Duration::from_secs(300);
+
 pub(super) async fn spread(bench: &mut Bench) -> anyhow::Result<()> {
     let [few, many] = if bench.is_quick() { [20, 200] } else { [1000, 100_000] };
-    let nodes = bench.nodes.start_beside()?;
+    let nodes = bench.start_second_cluster()?;
     let keys = create(&nodes, many).await?;
     let server = nodes.server(&nodes.leader_and_follower().await?.1, APP)?;
     use_each(&server, &keys).await?;
@@ -42,7 +45,7 @@ pub(super) async fn spread(bench: &mut Bench) -> anyhow::Result<()> {
 
 pub(super) async fn million(bench: &mut Bench) -> anyhow::Result<()> {
     let count = if bench.is_quick() { 200 } else { 1_000_000 };
-    let nodes = bench.nodes.start_beside()?;
+    let nodes = bench.start_second_cluster()?;
     let keys = create(&nodes, count).await?;
     let (_, follower) = nodes.leader_and_follower().await?;
     let server = nodes.server(&follower, APP)?;
@@ -71,12 +74,26 @@ async fn create(nodes: &Nodes, count: usize) -> anyhow::Result<Vec<String>> {
     let (client, request) =
         (cluster.client(APP)?.with_deadline(Duration::from_secs(60)), cluster.new_key()?);
     pin(&[cores::SERVER, cores::LOAD])?;
-    let created =
-        stream::iter(0..count).map(|_| client.create_key(request.clone())).buffer_unordered(128);
+    let began = Instant::now();
+    let progress = |number: &usize| {
+        if (number + 1).is_multiple_of(100_000) {
+            println!("{} keys after {} s", number + 1, began.elapsed().as_secs());
+        }
+    };
+    let created = stream::iter(0..count)
+        .inspect(progress)
+        .map(|_| client.create_key(request.clone()))
+        .buffer_unordered(128);
     let ids = created
         .map(|response| anyhow::Ok(response?.key.context("the response has no key")?.key_id));
     let ids = ids.try_collect().await?;
-    cluster.until_caught_up().await?;
+    let loaded = Instant::now();
+    while let Err(error) = cluster.until_caught_up().await {
+        if loaded.elapsed() > CATCH_UP_MAX {
+            return Err(error);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     pin(&[cores::LOAD])?;
     Ok(ids)
 }

@@ -24,6 +24,8 @@ mod unary;
 mod variants;
 mod vault;
 
+use std::time::Duration;
+
 use futures::future::LocalBoxFuture;
 
 use crate::bench::Bench;
@@ -36,6 +38,13 @@ pub(crate) struct Cell {
     pub(crate) what: &'static str,
     /// Measures, and adds figures to the report.
     pub(crate) run: for<'a> fn(&'a mut Bench) -> LocalBoxFuture<'a, anyhow::Result<()>>,
+}
+
+impl Cell {
+    /// Returns the time after which the cell is considered stuck.
+    pub(crate) fn time_limit(&self) -> Duration {
+        Duration::from_mins(if self.name == "million" { 90 } else { 20 })
+    }
 }
 
 /// Names each cell with its module's function.
@@ -70,7 +79,7 @@ cells! {
     "secrets" "reading one of 100,000 secrets, and the cost of policies and JWTs, on a second cluster" secrets::run;
     "console" "the console's key list with 100,000 keys beside 1,000, on a second cluster" console::run;
     "key-count" "Encrypt over 100,000 keys beside 1,000, on a second cluster" key_count::spread;
-    "million" "memory and restart with 1,000,000 keys, on a second cluster" key_count::million;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
+    "million" "memory and restart with 1,000,000 keys, on a second cluster" key_count::million;
 }

@@ -27,7 +27,7 @@ const LOAD: Load = Load::Unary(64);
 const VALUE_BYTES: usize = 32;
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let nodes = bench.nodes.start_beside()?;
+    let nodes = bench.start_second_cluster()?;
     let (cluster, count) = (nodes.cluster(), if bench.is_quick() { 200 } else { 100_000 });
     let client = cluster.client(APP)?.with_deadline(std::time::Duration::from_secs(60));
     let create = |number| {
@@ -66,7 +66,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         )
     };
     let [decrypt, one, all] = bench
-        .compare("Decrypt, GetSecretValue", Effort::Gate, [&decrypt, &get(1), &get(count)])
+        .compare("Decrypt, GetSecretValue", Effort::Sweep, [&decrypt, &get(1), &get(count)])
         .await?;
     bench.report.add(
         "reading one secret, to Decrypt",

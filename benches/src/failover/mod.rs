@@ -37,8 +37,8 @@ use site::Site;
 const NAME: &str = "bench-failover";
 /// What was chosen; runs with other choices are not put together.
 const PARAMETERS: &str = "1000 calls/s in two zones, one writer, event of 2 s; form 3";
-/// Runs in a row that cannot be carried out before it gives up.
-const BROKEN_MAX: u32 = 3;
+/// Consecutive failed runs of one kind after which its remaining runs are skipped.
+const BROKEN_MAX: usize = 3;
 
 /// What is measured, and how often.
 #[derive(Debug, clap::Args)]
@@ -125,8 +125,11 @@ async fn measure(
     let FailoverOptions { reports, log_filter, .. } = options;
     let mut stage = Stage::Empty;
     let messages = reports.join("bench-failover.messages");
-    let mut broken_in_a_row = 0;
+    let (mut broken, mut skipped) = (Vec::new(), Vec::new());
     for (place, step) in steps.iter().enumerate() {
+        if skipped.contains(&step.kind.name()) {
+            continue;
+        }
         let began = Instant::now();
         let result = match carry_out(&mut stage, network, *step, log_filter).await {
             Ok(outcome) => outcome,
@@ -137,8 +140,10 @@ async fn measure(
                 Outcome::Broken(format!("{error:#}"))
             }
         };
-        let is_broken = matches!(result, Outcome::Broken(_));
-        broken_in_a_row = if is_broken { broken_in_a_row + 1 } else { 0 };
+        match result {
+            Outcome::Broken(_) => broken.push(step.kind),
+            _ => broken.retain(|kind| *kind != step.kind),
+        }
         let told = summary::told(&result);
         let (Step { kind, number }, took_s) = (*step, began.elapsed().as_secs_f64());
         ledger.add(Record { kind, number, ended_unix_ms: unix_ms(), took_s, result })?;
@@ -147,8 +152,11 @@ async fn measure(
             keep_messages(&stage, &messages)?;
         }
         println!("{:>4}/{} {kind} #{number}: {told}; {left} left", place + 1, steps.len());
-        ensure!(broken_in_a_row < BROKEN_MAX, "{BROKEN_MAX} runs in a row could not be finished");
+        if broken.iter().filter(|other| **other == kind).count() == BROKEN_MAX {
+            skipped.push(kind.name());
+        }
     }
+    ensure!(skipped.is_empty(), "{BROKEN_MAX} runs in a row failed: {}", skipped.join(", "));
     Ok(())
 }
 
