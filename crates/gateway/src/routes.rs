@@ -85,10 +85,12 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             false => not_found(request.into_body()).await.into_response(),
         }
     };
-    router.fallback(fallback).method_not_allowed_fallback(refuse(
+    router = router.fallback(fallback).method_not_allowed_fallback(refuse(
         StatusCode::METHOD_NOT_ALLOWED,
         "calls use POST, and the other paths GET",
-    ))
+    ));
+    // Without this, axum builds a service from the handler for every request.
+    router.with_state(())
 }
 
 struct Route {

@@ -9,8 +9,8 @@ use futures::StreamExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
@@ -37,10 +37,10 @@ pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationTok
 async fn serve_connection(connection: TlsConnection, router: Router, stop: CancellationToken) {
     let info = connection.connect_info();
     let peer = Arc::new(Peer::from(&info));
-    let requested = Arc::new(Notify::new());
-    let on_request = Arc::clone(&requested);
+    let last_request = Arc::new(Mutex::new(Instant::now()));
+    let on_request = Arc::clone(&last_request);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
-        on_request.notify_one();
+        *on_request.lock() = Instant::now();
         request.extensions_mut().insert(Arc::clone(&peer));
         request.extensions_mut().insert(info.clone());
         router.clone().oneshot(request)
@@ -58,16 +58,39 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX as u32);
     let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
-    let idle = async { while timeout(IDLE_TIMEOUT, requested.notified()).await.is_ok() {} };
     let ended = tokio::select! {
         biased;
         ended = serving.as_mut() => ended,
-        _ = stop.run_until_cancelled(idle) => {
+        _ = stop.run_until_cancelled(until_idle(&last_request)) => {
             serving.as_mut().graceful_shutdown();
             timeout(IDLE_TIMEOUT, serving).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTPS connection failed");
+    }
+}
+
+/// Waits until the last request is [`IDLE_TIMEOUT`] old. Requests neither wake this future nor reset its timer.
+async fn until_idle(last_request: &Mutex<Instant>) {
+    let deadline = || *last_request.lock() + IDLE_TIMEOUT;
+    while Instant::now() < deadline() {
+        sleep_until(deadline()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_time_counts_from_the_last_request() {
+        let opened = Instant::now();
+        let last_request = Mutex::new(opened);
+        tokio::join!(until_idle(&last_request), async {
+            tokio::time::sleep(Duration::from_secs(45)).await;
+            *last_request.lock() = Instant::now();
+        });
+        assert_eq!(opened.elapsed().as_secs(), 45 + IDLE_TIMEOUT.as_secs());
     }
 }
