@@ -1,7 +1,7 @@
 //! Callers: `twinkeep.v1.AccessService`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use twinkeep_core::access::{Grant, Resource, Role, Scope};
 use twinkeep_core::command::Command;
@@ -17,9 +17,7 @@ use crate::pipeline::operation::{self as op, Operation};
 use crate::pipeline::{Entered, Handle};
 use crate::ports::error::{CallError, Invalid};
 use crate::ports::field;
-use crate::ports::limits::{
-    CERTIFICATE_LIFE_DEFAULT, CERTIFICATE_LIFE_MAX, CHANGE_ATTEMPTS_MAX, CSR_BYTES_MAX, check,
-};
+use crate::ports::limits::{CERTIFICATE_LIFE_DEFAULT, CERTIFICATE_LIFE_MAX, CSR_BYTES_MAX, check};
 use crate::ports::reference::{InstanceRef, KeyRef};
 use crate::ports::wire::Wire as _;
 use crate::ports::{CallerIssuer, Ports, Reached};
@@ -154,7 +152,6 @@ impl Access {
             self.reach(call, grant.scope)?;
         }
         let explicit = field::revision(change.expected_revision);
-        let mut attempt = 1;
         loop {
             let held = Binding::load(&*self.changes.control().view(), &change.caller)?;
             let expected = held.as_ref().map(|held| held.revision);
@@ -169,9 +166,8 @@ impl Access {
             let command = Command::SetBinding { caller, grants, expected };
             match self.changes.propose(call, change.token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if explicit.is_none() && attempt < CHANGE_ATTEMPTS_MAX =>
+                    if explicit.is_none() && Instant::now() < call.deadline() =>
                 {
-                    attempt += 1;
                     call.draft().retried();
                     self.changes.caught_up(call, reached).await?;
                 }

@@ -93,8 +93,6 @@ pub const CALLER_SEARCHES_MAX: u32 = 8;
 
 /// How often a call is worked on again because what it rested on changed meanwhile.
 pub const RECHECK_ATTEMPTS_MAX: usize = 3;
-/// How often a change without an expected revision is proposed again because another came first.
-pub const CHANGE_ATTEMPTS_MAX: usize = 5;
 
 /// Records of each kind that are kept decoded. Keys, their versions and aliases have a memory budget instead.
 pub const RECORDS_CACHED_MAX: usize = 16_384;

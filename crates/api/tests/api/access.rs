@@ -103,7 +103,13 @@ async fn admin_does_not_give_up_the_role_to_a_name_that_may_be_nobody() {
 #[tokio::test]
 async fn grant_race_loses_no_grant() {
     let node = TestNode::start().await;
-    node.control.before_next(|control| control.bind("app", &[on_instance(Role::KeyUser, MAIN)]));
+    node.control.before_each(
+        10,
+        Box::new(|control| {
+            control.bind("app", &[]);
+            control.bind("app", &[on_instance(Role::KeyUser, MAIN)]);
+        }),
+    );
     let given = node.access("admin").grant_roles(give("app", vec![grant(v1::Role::Auditor)])).await;
     assert_eq!(given.unwrap().into_inner().binding.unwrap().grants.len(), 2);
 }

@@ -3,6 +3,7 @@
 use tonic::Status;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
+use twinkeep_core::key::KeyEvent;
 use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _, RecordKind, SealedRecord};
 use twinkeep_proto::v1::{self, KeySpec, KeyUsage};
 
@@ -182,4 +183,28 @@ async fn empty_instance_beside_100_000_keys_takes_one_page() {
     assert_eq!((empty.keys.len(), empty.next_page_token.as_str()), (0, ""));
     let full = list(&node, of("main")).await.unwrap();
     assert!(full.keys.len() == 100 && !full.next_page_token.is_empty());
+}
+
+#[tokio::test]
+async fn key_edits_without_a_revision_survive_many_conflicts() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let conflict_ten_times = || {
+        let key_id = key_id.clone();
+        node.control.before_each(
+            10,
+            Box::new(move |control| {
+                control.move_key(&key_id, KeyEvent::Disable);
+                control.move_key(&key_id, KeyEvent::Enable);
+            }),
+        );
+    };
+    conflict_ten_times();
+    assert_eq!(create(&node, "key-admin", "alias/db", &key_id).await, "OK");
+    assert_eq!(encrypt(&node, "key-user", "alias/db").await, key_id);
+
+    conflict_ten_times();
+    let request = v1::RotateKeyRequest { key_id, ..Default::default() };
+    let rotated = node.keys("key-admin").rotate_key(request).await.unwrap().into_inner();
+    assert_eq!(rotated.key.unwrap().revision, 43, "creation, 40 state changes and 2 edits");
 }

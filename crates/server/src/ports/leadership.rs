@@ -16,8 +16,6 @@ use twinkeep_core::topology::{NodeRole, Standing};
 
 use super::cluster::Cluster;
 
-/// How often it is tried again when others change the same.
-const ATTEMPTS_MAX: usize = 5;
 /// How often it is looked where the lead is.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// The longest that a drain waits for the lead to go; it goes later by itself.
@@ -63,17 +61,15 @@ impl Cluster {
         change: &LeadershipChange,
         deadline: Instant,
     ) -> Result<Reached, ClusterError> {
-        let mut attempts = 0;
         loop {
             let (from, expected) =
                 Leadership::read(&self.state.latest()).map_err(ControlError::Fault)?;
             let command = Command::SetLeadership { to: changed(from, change)?, expected };
             let proposal = Proposal { actor: Some(actor.clone()), token: None, command };
             let Committed { outcome, reached } = self.control.propose(proposal, deadline).await?;
-            attempts += 1;
             match outcome {
                 Outcome::Applied(_) => return Ok(reached),
-                Outcome::Refused(Refusal::RevisionMismatch { .. }) if attempts < ATTEMPTS_MAX => {
+                Outcome::Refused(Refusal::RevisionMismatch { .. }) if Instant::now() < deadline => {
                     self.control.wait_applied(reached.index, deadline).await?;
                 }
                 Outcome::Refused(refusal) => return Err(refusal.into()),

@@ -1,12 +1,16 @@
 //! SetTimingProfile.
 
+use std::time::Instant;
+
 use twinkeep_core::command::Command;
+use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_proto::v1;
 
 use super::Cluster;
 use crate::handlers::convert;
+use crate::pipeline::change::Done;
 use crate::pipeline::operation as op;
 use crate::pipeline::{Entered, Handle};
 use crate::ports::error::{CallError, Invalid};
@@ -25,18 +29,29 @@ impl Handle<op::SetTimingProfile> for Cluster {
         self.changes.still_allowed(call).await?;
         let control = self.changes.control();
         control.catch_up(call.deadline()).await?;
-        let cluster = self.changes.cluster_from(ClusterVersion::TIMING_PROFILES)?;
-        let from = cluster.timing_profile();
-        let reached = if from == to {
-            control.acknowledged(call.deadline()).await?
-        } else {
+        let (from, reached) = loop {
+            let cluster = self.changes.cluster_from(ClusterVersion::TIMING_PROFILES)?;
+            let from = cluster.timing_profile();
+            if from == to {
+                break (from, control.acknowledged(call.deadline()).await?);
+            }
             if !request.force {
                 self.check_timing(&cluster, to)?;
             }
             let command = Command::SetTimingProfile { to, expected: cluster.revision };
-            let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
-            tracing::warn!(%from, %to, "the timing profile has changed; restart each node");
-            reached
+            match self.changes.propose(call, None, command).await? {
+                Done::Refused(Refusal::RevisionMismatch { .. }, reached)
+                    if Instant::now() < call.deadline() =>
+                {
+                    call.draft().retried();
+                    self.changes.caught_up(call, reached).await?;
+                }
+                done => {
+                    let (_, reached) = done.applied()?;
+                    tracing::warn!(%from, %to, "the timing profile has changed; restart each node");
+                    break (from, reached);
+                }
+            }
         };
         Ok(v1::SetTimingProfileResponse {
             previous_profile: from.to_string(),

@@ -1,5 +1,7 @@
 //! EnableKey, DisableKey, UpdateKeyDescription.
 
+use std::time::Instant;
+
 use twinkeep_core::command::Command;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::{KeyId, Revision};
@@ -18,7 +20,6 @@ use crate::pipeline::{Entered, Handle};
 use crate::ports::Reached;
 use crate::ports::error::CallError;
 use crate::ports::field;
-use crate::ports::limits::CHANGE_ATTEMPTS_MAX;
 
 impl Handle<op::EnableKey> for Keys {
     async fn handle(
@@ -128,15 +129,13 @@ impl Keys {
         token: Option<Token>,
         command: impl Fn(Revision) -> Command + Send + Sync,
     ) -> Result<Done, CallError> {
-        let mut attempt = 1;
         loop {
             let found = call.on_key(key)?.resource().revision;
             let command = command(expected.unwrap_or(found));
             match self.changes.propose(call, token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if expected.is_none() && attempt < CHANGE_ATTEMPTS_MAX =>
+                    if expected.is_none() && Instant::now() < call.deadline() =>
                 {
-                    attempt += 1;
                     call.draft().retried();
                     self.changes.caught_up(call, reached).await?;
                 }

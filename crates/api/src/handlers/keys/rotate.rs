@@ -19,7 +19,7 @@ use crate::handlers::objects::{ObjectFactory, Pending, next_version};
 use crate::pipeline::change::Done;
 use crate::pipeline::{Actor, Entered, Handle, operation as op};
 use crate::ports::error::CallError;
-use crate::ports::limits::{CHANGE_ATTEMPTS_MAX, KEY_VERSIONS_MAX};
+use crate::ports::limits::KEY_VERSIONS_MAX;
 use crate::ports::{Ports, field};
 use crate::state::open_keys::template;
 use crate::state::records::Records;
@@ -40,7 +40,6 @@ impl Handle<op::RotateKey> for Keys {
         // The checks below must not refuse by old state.
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.cluster_from(ClusterVersion::ROTATION)?;
-        let mut attempt = 1;
         let (applied, reached) = loop {
             let done = match self.changes.earlier(call, token.as_ref()).await? {
                 Some(earlier) => earlier,
@@ -48,9 +47,8 @@ impl Handle<op::RotateKey> for Keys {
             };
             match done {
                 Done::Refused(Refusal::RevisionMismatch { .. }, _)
-                    if expected.is_none() && attempt < CHANGE_ATTEMPTS_MAX =>
+                    if expected.is_none() && Instant::now() < call.deadline() =>
                 {
-                    attempt += 1;
                     call.draft().retried();
                 }
                 done => break done.applied()?,

@@ -169,6 +169,16 @@ impl MemoryControl {
         *self.before_next.lock() = Some(Box::new(hook));
     }
 
+    /// Runs a change right before each of the next `count` proposals.
+    pub(crate) fn before_each(&self, count: usize, hook: Box<dyn Fn(&Self) + Send>) {
+        if count > 0 {
+            self.before_next(move |control| {
+                hook(control);
+                control.before_each(count - 1, hook);
+            });
+        }
+    }
+
     /// Runs a change right before the lease is read the next time.
     pub(crate) fn before_lease(&self, hook: impl FnOnce(&Self) + Send + 'static) {
         *self.before_lease.lock() = Some(Box::new(hook));
