@@ -2,8 +2,14 @@
 //!
 //! A sealed node is alive and can be unsealed; it serves no call that needs a key.
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
 use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_check_response};
+use tonic_health::server::{HealthReporter, HealthService};
 use twinkeep_proto::v1::access_point_service_server::SERVICE_NAME as ACCESS_POINT;
 use twinkeep_proto::v1::access_service_server::SERVICE_NAME as ACCESS;
 use twinkeep_proto::v1::audit_service_server::SERVICE_NAME as AUDIT;
@@ -72,5 +78,65 @@ pub async fn report(reporter: &HealthReporter, condition: Condition) {
         };
         let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status(*service, status).await;
+    }
+}
+
+/// Creates the health service. Its `Watch` streams close when `stop` is cancelled, because a graceful shutdown waits for
+/// every open stream.
+#[must_use]
+pub fn service(stop: CancellationToken) -> (HealthReporter, HealthServer<impl Health>) {
+    let reporter = HealthReporter::new();
+    let inner = HealthService::from_health_reporter(reporter.clone());
+    (reporter, HealthServer::new(StoppableHealth { inner, stop }))
+}
+
+struct StoppableHealth {
+    inner: HealthService,
+    stop: CancellationToken,
+}
+
+#[async_trait::async_trait]
+impl Health for StoppableHealth {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        self.inner.check(request).await
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let updates = self.inner.watch(request).await?.into_inner();
+        let updates = updates.take_until(self.stop.clone().cancelled_owned());
+        // The stop can overtake the node's last report.
+        let status = health_check_response::ServingStatus::NotServing.into();
+        let last = stream::iter([Ok(HealthCheckResponse { status })]);
+        Ok(Response::new(updates.chain(last).boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tonic_health::pb::health_check_response::ServingStatus::{NotServing, Serving};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn watch_reports_not_serving_and_closes_at_shutdown() {
+        let inner = HealthService::from_health_reporter(HealthReporter::new());
+        let health = StoppableHealth { inner, stop: CancellationToken::new() };
+        let request = Request::new(HealthCheckRequest::default());
+        let mut updates = health.watch(request).await.unwrap().into_inner();
+        let mut poll = || Some(updates.next().now_or_never()?.map(|item| item.unwrap().status()));
+        assert_eq!(poll(), Some(Some(Serving)));
+        assert_eq!(poll(), None, "the stream stays open");
+        health.stop.cancel();
+        assert_eq!(poll(), Some(Some(NotServing)));
+        assert_eq!(poll(), Some(None), "the stream is closed");
     }
 }

@@ -294,7 +294,7 @@ async fn serve_callers(
     if assembly.host.has_threads() {
         operations.start_delivery(assembly.me.node).context("cannot start audit delivery")?;
     }
-    let (reporter, health) = tonic_health::server::health_reporter();
+    let (reporter, health) = health::service(stop.clone());
     tokio::spawn(hsms.follow(reporter.clone(), leaving.clone()));
     tokio::spawn(operations.background(assembly.me.node));
     let watched = (Arc::clone(assembly), Arc::clone(&audit), Arc::clone(&operations));
