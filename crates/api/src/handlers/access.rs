@@ -82,6 +82,11 @@ impl Handle<op::GrantRoles> for Access {
         request: &v1::GrantRolesRequest,
     ) -> Result<v1::GrantRolesResponse, CallError> {
         let grants = grants(call, &request.grants)?;
+        if grants.iter().any(|grant| grant.role == Role::Unsealer && grant.scope != Scope::Cluster)
+        {
+            let problem = "UNSEALER applies to the whole cluster; omit the instance or key";
+            return Err(Invalid::Text { field: "grants", problem: problem.to_owned() }.into());
+        }
         let add = |held: Vec<Grant>| held.into_iter().chain(grants.iter().copied()).collect();
         let change = Change {
             caller: field::parse("caller", &request.caller)?,

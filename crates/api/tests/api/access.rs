@@ -224,3 +224,28 @@ async fn certificate_is_issued_for_the_name_and_time_asked_for() {
     assert_eq!(rubbish.code(), Code::InvalidArgument);
     assert!(rubbish.message().starts_with("csr_pem: "), "{}", rubbish.message());
 }
+
+#[tokio::test]
+async fn unsealer_is_granted_only_on_the_cluster() {
+    let node = TestNode::start().await;
+    let mut access = node.access("admin");
+    let key_id = node.key(v1::KeySpec::Aes256).await.key_id;
+    let unsealer = grant(v1::Role::Unsealer);
+    let scoped = v1::Grant { instance_id: MAIN.to_string(), ..unsealer.clone() };
+    for narrow in [scoped.clone(), v1::Grant { key_id, ..unsealer.clone() }] {
+        let status = access.grant_roles(give("ann", vec![narrow])).await.unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument);
+        assert!(status.message().contains("UNSEALER applies to the whole cluster"), "{status}");
+    }
+
+    // A stored grant with a scope can still be replaced.
+    node.bind("ann", &[on_instance(Role::Unsealer, MAIN)]);
+    access.grant_roles(give("ann", vec![unsealer.clone()])).await.unwrap();
+    let request = v1::RevokeRolesRequest {
+        caller: "ann".to_owned(),
+        grants: vec![scoped],
+        ..Default::default()
+    };
+    let left = access.revoke_roles(request).await.unwrap().into_inner();
+    assert_eq!(left.binding.unwrap().grants, [unsealer]);
+}
