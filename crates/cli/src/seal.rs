@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use futures::future::join_all;
@@ -13,10 +14,17 @@ use twinkeep_pki::input::{self, secret_line};
 use twinkeep_proto::local::v1::{self as local, unseal_request};
 use zeroize::Zeroizing;
 
+use crate::cluster::named_address;
 use crate::context::Context;
 use crate::exit::Advice;
 use crate::init;
 use crate::output::{Show, columns, plain, said, show};
+
+/// How long a sealed node has to report its id.
+const IDENTIFY_LIMIT: Duration = Duration::from_secs(2);
+
+/// An address and the result of calling it.
+type CallResult = (String, Result<String, twinkeep_client::Error>);
 
 /// Unseals.
 #[derive(Debug, clap::Args)]
@@ -79,7 +87,7 @@ impl Unseal {
                 false => "unsealed".to_owned(),
             })
         };
-        let unsealed = each(context, &client, &nodes, call).await;
+        let unsealed = report(context, each(&client, &nodes, call).await?);
         advise(unsealed, nobody_listens, NOBODY_LISTENS)
     }
 }
@@ -136,27 +144,82 @@ impl Seal {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, configured) = context.connect()?;
         let mut nodes = if self.all { configured } else { self.nodes };
-        let mut listed = Ok(());
-        if self.all {
-            // The configured nodes are sealed even if the others cannot be found.
-            listed = data_nodes(&client).await.map(|members| {
-                let others: Vec<_> =
-                    members.into_iter().filter(|address| !nodes.contains(address)).collect();
-                nodes.extend(others);
-            });
+        let listed = if self.all { data_nodes(&client).await } else { Ok(Vec::new()) };
+        // The configured nodes are sealed even if the others cannot be found.
+        let members = listed.as_deref().unwrap_or_default();
+        for (_, place) in members {
+            if !nodes.contains(&place.client_address) {
+                nodes.push(place.client_address.clone());
+            }
         }
-        let call = async |node: Client| {
-            node.seal(v1::SealRequest::default()).await?;
-            Ok("sealed".to_owned())
-        };
-        let sealed = each(context, &client, &nodes, call).await;
-        advise(sealed, is_unreached, MAY_GO_ON)?;
-        listed.context("the members could not be listed, so nodes that are not configured may still be unsealed")
+        let mut results = each(&client, &nodes, seal_node).await?;
+        let names: Vec<_> = members
+            .iter()
+            .filter(|(_, place)| {
+                results.iter().any(|(at, result)| *at == place.client_address && result.is_err())
+            })
+            .filter_map(|(_, place)| named_address(place))
+            .filter(|name| !nodes.contains(name))
+            .collect();
+        let by_name = each(&client, &names, seal_node).await.unwrap_or_default();
+        results.extend(by_name.into_iter().filter(|(_, result)| result.is_ok()));
+        // Nodes are identified afterwards, so that a slow node cannot delay sealing the others.
+        if self.all && results.len() > members.len() {
+            let ids = join_all(results.iter().map(|result| sealed_id(&client, result))).await;
+            results = one_per_node(results, &ids, members);
+        }
+        advise(report(context, results), is_unreached, MAY_GO_ON)?;
+        listed.map(drop).context("the members could not be listed, so nodes that are not configured may still be unsealed")
     }
 }
 
-/// Returns the client addresses of all data nodes.
-async fn data_nodes(client: &Client) -> Result<Vec<String>, twinkeep_client::Error> {
+async fn seal_node(node: Client) -> Result<String, twinkeep_client::Error> {
+    node.seal(v1::SealRequest::default()).await?;
+    Ok("sealed".to_owned())
+}
+
+/// Returns the id of the node that a call sealed, if the node confirms that it is sealed.
+async fn sealed_id(client: &Client, (address, result): &CallResult) -> Option<u64> {
+    result.as_ref().ok()?;
+    let node = client.at(address)?.any_state().with_deadline(IDENTIFY_LIMIT);
+    let status = node.get_status(v1::GetStatusRequest::default()).await.ok()?;
+    status.sealed.then_some(status.node_id)
+}
+
+/// Merges the results of nodes that were called at several addresses. `sealed` has the [`sealed_id`] of each result.
+fn one_per_node(
+    results: Vec<CallResult>,
+    sealed: &[Option<u64>],
+    members: &[(u64, v1::Placement)],
+) -> Vec<CallResult> {
+    let owner = |address: &str| {
+        let member = members.iter().find(|(_, place)| {
+            place.client_address == address || named_address(place).as_deref() == Some(address)
+        });
+        member.map(|(id, _)| *id)
+    };
+    // If a node responds at another member's address, a failure could belong to any node.
+    let is_outdated = results
+        .iter()
+        .zip(sealed)
+        .any(|((address, _), id)| owner(address).zip(*id).is_some_and(|(owner, id)| owner != id));
+    if is_outdated {
+        return results;
+    }
+    let (mut shown, mut merged) = (Vec::new(), Vec::new());
+    for ((address, result), id) in results.into_iter().zip(sealed) {
+        let id = if result.is_ok() { *id } else { owner(&address) };
+        let is_redundant = shown.contains(&id) || (result.is_err() && sealed.contains(&id));
+        if id.is_none() || !is_redundant {
+            shown.push(id);
+            merged.push((address, result));
+        }
+    }
+    merged
+}
+
+/// Returns the id and placement of each data node.
+async fn data_nodes(client: &Client) -> Result<Vec<(u64, v1::Placement)>, twinkeep_client::Error> {
     let members = client.list_members(v1::ListMembersRequest::default()).await?.members;
     let is_data = |member: &v1::Member| {
         member.role() == v1::NodeRole::Data && member.standing() != v1::Standing::Removed
@@ -164,7 +227,7 @@ async fn data_nodes(client: &Client) -> Result<Vec<String>, twinkeep_client::Err
     Ok(members
         .into_iter()
         .filter(is_data)
-        .filter_map(|member| Some(member.placement?.client_address))
+        .filter_map(|member| Some((member.node_id, member.placement?)))
         .collect())
 }
 
@@ -183,20 +246,23 @@ fn is_unavailable(error: &twinkeep_client::Error) -> bool {
     matches!(error, Error::Unavailable { .. } | Error::DeadlineExceeded { .. })
 }
 
-/// Calls each node and shows what came of it; fails if one failed.
+/// Calls all nodes in parallel.
 async fn each(
-    context: &Context,
     client: &Client,
     nodes: &[String],
     call: impl AsyncFn(Client) -> Result<String, twinkeep_client::Error>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<CallResult>> {
     let client = client.any_state();
     let calls = nodes.iter().map(async |address| {
         let node =
             client.at(address).with_context(|| format!("`{address}` is not a valid address"))?;
         anyhow::Ok((address.clone(), call(node).await))
     });
-    let results: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
+    join_all(calls).await.into_iter().collect()
+}
+
+/// Prints the results, and fails if any call failed.
+fn report(context: &Context, results: Vec<CallResult>) -> anyhow::Result<()> {
     let mut failed = None;
     let mut shown = Vec::new();
     for (node, result) in results {
@@ -319,6 +385,29 @@ mod tests {
         assert_eq!(*secret_line(&b"tkshare1abc\r\nmore"[..]).unwrap(), "tkshare1abc");
         assert_eq!(*secret_line(&b"pass phrase"[..]).unwrap(), "pass phrase");
         assert!(secret_line(&[b'x'; input::LINE_BYTES_MAX + 1][..]).is_err());
+    }
+
+    #[test]
+    fn each_node_is_listed_once_and_no_unsealed_node_is_hidden() {
+        let members = [1, 2].map(|id| {
+            let (client_address, peer_host) = (format!("10.0.0.{id}:7"), format!("n{id}"));
+            (id, v1::Placement { client_address, peer_host, ..Default::default() })
+        });
+        let listed = |sealed: [Option<u64>; 4]| -> Vec<String> {
+            let addresses = ["n1:7", "10.0.0.1:7", "10.0.0.2:7", "n2:7"].map(str::to_owned);
+            let error = || twinkeep_client::Error::Denied(String::new());
+            let results = sealed.map(|id| id.map(|_| String::new()).ok_or_else(error));
+            let merged =
+                one_per_node(addresses.into_iter().zip(results).collect(), &sealed, &members);
+            merged.into_iter().map(|(address, _)| address).collect()
+        };
+        assert_eq!(listed([Some(1), Some(1), None, Some(2)]), ["n1:7", "n2:7"], "node 2 moved");
+        assert_eq!(
+            listed([Some(1), Some(1), None, None]),
+            ["n1:7", "10.0.0.2:7"],
+            "node 2 is down"
+        );
+        assert_eq!(listed([Some(2), Some(2), None, None]).len(), 4, "exchanged addresses");
     }
 
     fn refused(message: &str) -> anyhow::Error {

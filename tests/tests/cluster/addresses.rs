@@ -185,7 +185,23 @@ async fn all_nodes_move_at_once_and_an_earlier_pass_still_joins() -> anyhow::Res
     cluster.succeeds(&format!("{ADMIN} cluster remove 6 --yes"))?;
     set_dns(&cluster, "a3", "127.0.1.53")?;
     cluster.restart_after(&a3.1, "")?;
-    until_logged(&cluster, "a3", "this node was removed")
+    until_logged(&cluster, "a3", "this node was removed")?;
+
+    // A node that moves while sealed has no certificate for its new IP address.
+    cluster.succeeds(&format!("{ADMIN} seal b2.kms.test:7100"))?;
+    cluster.kill([cluster.node("b2")?])?;
+    set_dns(&cluster, "b2", "127.0.2.62")?;
+    restart(&cluster, "b2")?;
+    until_member(&cluster, "127.0.2.62:7101 (b2.kms.test)")?;
+    eventually(|| {
+        let report = cluster.shell(&format!("{ADMIN} doctor"))?.out;
+        ensure!(report.contains("is sealed by an operator"), "{report}");
+        Ok(())
+    })?;
+    let table =
+        cluster.succeeds(&format!("{ADMIN} --endpoint a1.kms.test:7100 seal --all --yes"))?;
+    ensure!(table.matches("sealed").count() == 4 && table.contains("b2.kms.test"), "{table}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,7 +26,7 @@ use crate::output::show;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
 use status::Status;
-pub(crate) use status::by_leader;
+pub(crate) use status::{by_leader, named_address};
 pub(crate) use zones::Zones;
 
 /// Shows and changes the cluster.

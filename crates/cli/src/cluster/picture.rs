@@ -224,6 +224,7 @@ pub(super) mod tests {
             reachable: Some(own.is_some() || role == "WITNESS"),
             entries_behind: own.map(|(_, applied)| 42 - applied),
             own: own.map(|(sealed, applied_index)| Own {
+                address: String::new(),
                 sealed,
                 sealed_by_operator: false,
                 auto_unseal: Vec::new(),

@@ -3,6 +3,7 @@
 //! Only the leader hears from everybody. Whoever answers first is asked for the leader, and the leader is
 //! asked then, unless the call is bound to one node. What the node that answered cannot know is unknown.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -81,6 +82,9 @@ pub(super) struct Node {
 /// What a node says of itself.
 #[derive(Debug, Serialize)]
 pub(super) struct Own {
+    /// The address at which the node responded.
+    #[serde(skip)]
+    pub(super) address: String,
     pub(super) sealed: bool,
     pub(super) sealed_by_operator: bool,
     pub(super) auto_unseal: Vec<String>,
@@ -95,10 +99,20 @@ pub(super) struct Own {
 impl Status {
     /// Asks the cluster; a client that is bound to one node shows what that node knows.
     pub(super) async fn of(client: &Client, pinned: bool) -> Result<Self, twinkeep_client::Error> {
+        Self::with_endpoints(client, pinned, &[]).await
+    }
+
+    /// As [`Self::of`], and also looks for unreachable nodes at the host names in `endpoints`.
+    pub(super) async fn with_endpoints(
+        client: &Client,
+        pinned: bool,
+        endpoints: &[String],
+    ) -> Result<Self, twinkeep_client::Error> {
         let client = client.any_state();
         let seen = by_leader(&client, pinned).await?;
         let members = seen.members.iter().filter(|member| !removed(member));
-        let nodes = join_all(members.map(|member| Node::of(&client, member, &seen))).await;
+        let nodes =
+            join_all(members.map(|member| Node::of(&client, member, &seen, endpoints))).await;
         let zones = by_zone(nodes);
         let replication = seen.replication.as_ref().map(Replication::of);
         Ok(Self {
@@ -181,6 +195,13 @@ pub(super) fn heard(member: &v1::Member, seen: &v1::GetStatusResponse) -> Option
     leads.then_some(false)
 }
 
+/// Returns a member's host name with its client port. A node that moved while sealed is reachable only by name, because its
+/// certificate lacks the new IP address.
+pub(crate) fn named_address(place: &v1::Placement) -> Option<String> {
+    let (_, port) = place.client_address.rsplit_once(':')?;
+    (!place.peer_host.is_empty()).then(|| format!("{}:{port}", place.peer_host))
+}
+
 fn removed(member: &v1::Member) -> bool {
     member.standing == i32::from(v1::Standing::Removed)
 }
@@ -208,10 +229,11 @@ impl Node {
         client: &Client,
         member: &v1::Member,
         seen: &v1::GetStatusResponse,
+        endpoints: &[String],
     ) -> (v1::Placement, Self) {
         let place = member.placement.clone().unwrap_or_default();
         let data = member.role == i32::from(v1::NodeRole::Data);
-        let own = if data { Own::of(client, member).await } else { None };
+        let own = if data { Own::of(client, member, endpoints).await } else { None };
         let at = match &own {
             Some(own) => Some(own.applied_index),
             None => Some(member.matched_index).filter(|&index| index > 0),
@@ -246,8 +268,21 @@ impl Own {
         !self.sealed && !self.disk_unconfirmed
     }
 
-    async fn of(client: &Client, member: &v1::Member) -> Option<Self> {
-        let node = client.at(&member.placement.as_ref()?.client_address)?.with_deadline(NODE_LIMIT);
+    async fn of(client: &Client, member: &v1::Member, endpoints: &[String]) -> Option<Self> {
+        let place = member.placement.as_ref()?;
+        if let Some(own) = Self::at(client, member, place.client_address.clone()).await {
+            return Some(own);
+        }
+        let mut names = endpoints.to_vec();
+        names.retain(|address| address.parse::<SocketAddr>().is_err());
+        names.extend(named_address(place).filter(|name| !endpoints.contains(name)));
+        let responses =
+            join_all(names.into_iter().map(|name| Self::at(client, member, name))).await;
+        responses.into_iter().flatten().next()
+    }
+
+    async fn at(client: &Client, member: &v1::Member, address: String) -> Option<Self> {
+        let node = client.at(&address)?.with_deadline(NODE_LIMIT);
         // A node that does not answer is shown as silent: that is what the picture is for.
         let status = node.get_status(v1::GetStatusRequest::default()).await.ok()?;
         if status.node_id != member.node_id {
@@ -256,6 +291,7 @@ impl Own {
         }
         let seal = status.seal.unwrap_or_default();
         Some(Self {
+            address,
             sealed: status.sealed,
             sealed_by_operator: seal.sealed_by_operator,
             auto_unseal: seal.auto_unseal,

@@ -79,7 +79,8 @@ async fn diagnosed(client: &Client, node: &Seen) -> Option<v1::DiagnoseResponse>
     if node.is_witness() {
         return None;
     }
-    let client = client.at(&node.client_address)?.any_state().with_deadline(NODE_LIMIT);
+    let address = node.own.as_ref().map_or(&node.client_address, |own| &own.address);
+    let client = client.at(address)?.any_state().with_deadline(NODE_LIMIT);
     match client.diagnose(v1::DiagnoseRequest::default()).await {
         Ok(answer) => Some(answer),
         Err(error) => {

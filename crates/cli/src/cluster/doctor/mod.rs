@@ -37,8 +37,8 @@ impl Doctor {
         if context.pinned().is_some() {
             bail!("`doctor` queries every node; omit `--endpoint`, or pass several");
         }
-        let client = context.client()?;
-        let status = Status::of(&client, false).await?;
+        let (client, endpoints) = context.connect()?;
+        let status = Status::with_endpoints(&client, false, &endpoints).await?;
         let (facts, _) =
             gather::facts(&client, &status, context.certificate_file()?.as_deref()).await?;
         let report = Report::of(&facts);
