@@ -1,6 +1,7 @@
 //! The table of promises (docs/results.md, "Zone loss"), each with its figure of a drill.
 
 use twinkeep_client::v1::ReplicationMode;
+use twinkeep_core::timing::TimingProfile;
 use twinkeep_report::{Report, Target};
 
 use super::keys::Disabled;
@@ -12,6 +13,8 @@ const CALLS_P999_MS: f64 = 60.0;
 /// Longest time without control writes when the leader's zone is lost, and when the other one is, in milliseconds.
 const LEADER_MAX_MS: f64 = 1000.0;
 const OTHER_MAX_MS: f64 = 1100.0;
+/// The same for either zone with the wide-area timing profile.
+const WIDE_AREA_MAX_MS: f64 = 4000.0;
 /// 99 % of the disables, healthy, in milliseconds.
 const DISABLE_P99_MS: f64 = 50.0;
 
@@ -32,6 +35,10 @@ pub(super) fn promises(story: &Story, lost: usize, disabled: &Disabled) -> Vec<P
     let (writes_again, again_max) = match story.led_there {
         true => ("control writes again after the leader's zone was lost", LEADER_MAX_MS),
         false => ("control writes again after the other zone was lost", OTHER_MAX_MS),
+    };
+    let again_max = match story.timing_profile {
+        TimingProfile::Default => again_max,
+        TimingProfile::WideArea => WIDE_AREA_MAX_MS,
     };
     let disable = percentile_ms(disabled.took.iter().copied(), 990);
     let promise = |short, name, value, unit, at_most| Promise { short, name, value, unit, at_most };
@@ -143,6 +150,18 @@ mod tests {
         assert_eq!(missed(&story(), 0, &pending), Some(4));
         let used = Disabled { used_after: 1, ..disabled(&[5]) };
         assert_eq!(missed(&story(), 0, &used), Some(5));
+    }
+
+    #[test]
+    fn write_target_follows_the_timing_profile() {
+        let targets = |timing_profile| {
+            [true, false].map(|led_there| {
+                let story = Story { led_there, timing_profile, ..story() };
+                promises(&story, 0, &disabled(&[5]))[2].at_most.to_string()
+            })
+        };
+        assert_eq!(targets(TimingProfile::Default), ["1000", "1100"]);
+        assert_eq!(targets(TimingProfile::WideArea), ["4000", "4000"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use twinkeep_client::v1::ReplicationMode;
+use twinkeep_core::timing::TimingProfile;
 
 use super::watch::Sight;
 use crate::dev::load::{self, Call, Write};
@@ -23,6 +24,7 @@ pub(super) struct Story {
     pub(super) leader: String,
     /// Whether it stood in that zone.
     pub(super) led_there: bool,
+    pub(super) timing_profile: TimingProfile,
     /// Calls a second that were due.
     pub(super) rate: u32,
     /// When all of the load was there.
@@ -172,6 +174,7 @@ pub(super) mod tests {
             how,
             leader,
             led_there: true,
+            timing_profile: TimingProfile::Default,
             rate: 1000,
             began,
             lost: (lost, lost + MS),

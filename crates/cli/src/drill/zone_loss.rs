@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use tokio::time::{sleep, sleep_until};
 use twinkeep_client::Client;
+use twinkeep_core::timing::TimingProfile;
 
 use super::keys::{self, DESCRIPTION, Disabled};
 use super::story::Story;
@@ -187,12 +188,16 @@ struct Plan {
     rate: u32,
     leader: String,
     led_there: bool,
+    timing_profile: TimingProfile,
 }
 
 impl<'l> Stage<'l> {
     /// Begins to call.
     async fn open(layout: &'l Layout, drill: &ZoneLoss, leader: &DevNode) -> anyhow::Result<Self> {
         let (zone, stays) = drill.zone.zones(&leader.zone);
+        let admin = up::client(layout, up::ADMIN)?;
+        let status =
+            cluster::by_leader(&admin, false).await.context("cannot read the timing profile")?;
         let plan = Plan {
             zone,
             how: drill.how,
@@ -200,6 +205,7 @@ impl<'l> Stage<'l> {
             rate: drill.rate,
             leader: leader.name.clone(),
             led_there: zone == leader.zone,
+            timing_profile: status.timing_profile.parse().unwrap_or_default(),
         };
         let instance_id = std::fs::read_to_string(layout.path("first-instance"))
             .context("the cluster has no first instance")?;
@@ -335,6 +341,7 @@ impl<'l> Stage<'l> {
             how,
             leader: leader.clone(),
             led_there,
+            timing_profile: self.plan.timing_profile,
             rate,
             began: self.began,
             lost: self.moments.context("nothing was lost")?,
