@@ -59,7 +59,7 @@ pub(crate) struct Config {
     /// The audit log.
     #[serde(default)]
     pub(crate) audit: AuditConfig,
-    /// The allow-list for audit buckets; see docs/audit.md. SIGHUP reloads this section.
+    /// The allow-list for audit and snapshot buckets, external key managers and JWT key servers; see docs/audit.md. SIGHUP reloads this section.
     #[serde(default)]
     pub(crate) outbound: outbound::OutboundConfig,
     /// Snapshots of the replicated state.
