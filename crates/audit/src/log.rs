@@ -261,6 +261,11 @@ impl Log {
         self.permit()?.append(&call)
     }
 
+    /// Says whether more records follow immediately. The next sync then waits up to 2 ms for them; later syncs are not affected.
+    pub fn expect_more(&self, more: bool) {
+        self.shared.queue.expect_more(more);
+    }
+
     /// Follows the log from a record on; with zero or one from the first.
     #[must_use]
     pub fn tail(&self, from_sequence: u64) -> Tail {

@@ -7,7 +7,7 @@
 //! thread, which thousands of records share then. Once an answer waits, they gather for a small share of the time
 //! that its call has taken already ([`AWAITED_SHARE`]), and only while other calls are under way whose records
 //! could still come: a call alone never waits for more than its own sync, and a crowd, whose calls have stood
-//! in line for a while, shares one.
+//! in line for a while, shares one. So do the calls of a stream that has more to read ([`Queue::expect_more`]).
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -87,6 +87,8 @@ struct State {
     awaited_by: Option<Instant>,
     /// Places promised to calls that are under way.
     promised: usize,
+    /// Whether calls that have no place yet are about to start. Reset by each commit.
+    expects_more: bool,
     outage: Option<Outage>,
     /// Set when the log is to end; says whether it was closed.
     ending: Option<bool>,
@@ -101,7 +103,7 @@ impl State {
 
     /// Tells whether an answer waits for what is pending and no record can join it any more.
     fn is_complete(&self) -> bool {
-        self.awaited_by.is_some() && self.promised == 0
+        self.awaited_by.is_some() && self.promised == 0 && !self.expects_more
     }
 
     /// Returns until when records gather that the writer has waited for since `began`.
@@ -110,7 +112,8 @@ impl State {
             return began;
         }
         let all = began + GATHER;
-        self.awaited_by.map_or(all, |awaited_by| awaited_by.min(all))
+        let earliest = if self.expects_more { began + AWAITED_MAX } else { began };
+        self.awaited_by.map_or(all, |awaited_by| awaited_by.clamp(earliest, all))
     }
 
     /// Gives the writer all that is pending.
@@ -119,6 +122,7 @@ impl State {
         self.in_commit = batch.len();
         self.in_commit_since = batch.front().map(|first| first.queued_at);
         self.awaited_by = None;
+        self.expects_more = false;
     }
 
     fn refuse_if_out(&self) -> Result<(), AppendError> {
@@ -152,6 +156,7 @@ impl Queue {
             gathering: false,
             awaited_by: None,
             promised: 0,
+            expects_more: false,
             outage: None,
             ending: None,
             ended: false,
@@ -240,6 +245,17 @@ impl Queue {
             state.awaited_by = Some(by);
         }
         let wakes = state.gathering && (is_sooner || state.is_complete());
+        drop(state);
+        if wakes {
+            self.work.notify_one();
+        }
+    }
+
+    /// Lets the next commit wait up to [`AWAITED_MAX`] for further records, or ends that wait.
+    pub(crate) fn expect_more(&self, more: bool) {
+        let mut state = self.state.lock();
+        let has_ended = std::mem::replace(&mut state.expects_more, more) && !more;
+        let wakes = has_ended && state.gathering && state.awaited_by.is_some();
         drop(state);
         if wakes {
             self.work.notify_one();
@@ -433,6 +449,22 @@ mod tests {
         queue.await_record(quick, Duration::ZERO);
         assert_eq!(gathers(&queue), Duration::ZERO);
         queue.await_record(slow, Duration::from_secs(10));
+        assert_eq!(gathers(&queue), Duration::ZERO);
+    }
+
+    #[test]
+    fn expected_records_delay_one_commit_at_most() {
+        let queue = queue();
+        queue.expect_more(true);
+        queue.await_record(push(&queue), Duration::ZERO);
+        assert_eq!(gathers(&queue), AWAITED_MAX);
+        queue.expect_more(false);
+        assert_eq!(gathers(&queue), Duration::ZERO);
+
+        // A stream whose caller stops reading never withdraws its announcement.
+        queue.expect_more(true);
+        assert_eq!(queue.take(&mut VecDeque::new()), Work::Commit);
+        queue.await_record(push(&queue), Duration::ZERO);
         assert_eq!(gathers(&queue), Duration::ZERO);
     }
 

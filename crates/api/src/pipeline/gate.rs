@@ -439,6 +439,10 @@ impl Gate {
         draft.answered(&self.refusals, Some(&error), 0).await.err().unwrap_or(error)
     }
 
+    pub(super) fn audit(&self) -> &Log {
+        &self.audit
+    }
+
     /// Writes the records of refusals that were only counted.
     pub(crate) fn flush_refusals(&self) {
         self.refusals.flush(&self.audit, self.clock.unix_ms());

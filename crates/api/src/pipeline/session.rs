@@ -63,6 +63,11 @@ impl Session {
         calling.map(move |(id, result)| (id, result.map_err(|error| failed(id, error))))
     }
 
+    /// Tells the audit log whether more calls of this stream follow immediately, so that they can share a sync.
+    pub(crate) fn expect_more(&self, more: bool) {
+        self.gate.audit().expect_more(more);
+    }
+
     /// Returns how long the caller's credential is still valid.
     ///
     /// # Errors

@@ -39,6 +39,8 @@ pub(crate) struct Driver {
     held: Option<CryptoStreamRequest>,
     _counted: Present,
     turn: Option<Instant>,
+    /// Whether the last turn ran out of time while calls were open.
+    has_backlog: bool,
     look: Pin<Box<Sleep>>,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
     ending: Option<Ending>,
@@ -67,6 +69,7 @@ impl Driver {
             open: Open::default(),
             held: None,
             turn: None,
+            has_backlog: false,
             look: Box::pin(sleep(left.min(CERTIFICATE_LOOK))),
             stop: Box::pin(stop.cancelled_owned()),
             ending: None,
@@ -181,6 +184,7 @@ impl Driver {
                 return Poll::Pending;
             }
             if began.elapsed() >= STREAM_TURN {
+                self.has_backlog = self.open.len() > 0;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -211,9 +215,15 @@ impl Stream for Driver {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
+        let had_backlog = std::mem::take(&mut this.has_backlog);
         let polled = this.advance(context);
         if polled.is_pending() {
             this.turn = None;
+            if had_backlog || this.has_backlog {
+                this.shared.session.expect_more(this.has_backlog);
+            }
+        } else {
+            this.has_backlog = had_backlog;
         }
         polled
     }
