@@ -49,12 +49,19 @@ pub(crate) fn hex_into(out: &mut String, bytes: &[u8]) {
     }
 }
 
-fn nibble(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
+/// The value of each hex digit, and 0xff for other bytes. Branching on the digits of random ids defeats branch prediction.
+const NIBBLES: [u8; 256] = {
+    let mut table = [0xff; 256];
+    let mut value = 0;
+    while value < 16 {
+        table[DIGITS[value as usize] as usize] = value;
+        value += 1;
     }
+    table
+};
+
+fn nibble(digit: u8) -> Option<u8> {
+    Some(NIBBLES[usize::from(digit)]).filter(|value| *value < 16)
 }
 
 /// Reads exactly `N` bytes as lower-case hex digits.
@@ -293,4 +300,17 @@ counter! {
 counter! {
     /// Counts the changes of one record; a command names the revision it expects to find.
     Revision, NonZeroU64, u64, "a revision"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lower_case_hex_digits_have_a_value() {
+        for byte in 0..=u8::MAX {
+            let expected = char::from(byte).to_digit(16).filter(|_| !byte.is_ascii_uppercase());
+            assert_eq!(nibble(byte).map(u32::from), expected, "{byte}");
+        }
+    }
 }

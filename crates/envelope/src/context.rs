@@ -15,6 +15,12 @@ use ring::digest;
 
 use crate::frame::BindingHash;
 
+/// SHA-256 of the encoded form of no context.
+const HASH_OF_NONE: BindingHash = [
+    0x6e, 0x34, 0x0b, 0x9c, 0xff, 0xb3, 0x7a, 0x98, 0x9c, 0xa5, 0x44, 0xe6, 0xbb, 0x78, 0x0a, 0x2c,
+    0x78, 0x90, 0x1d, 0x3f, 0xb3, 0x37, 0x38, 0x76, 0x85, 0x11, 0xa3, 0x06, 0x17, 0xaf, 0xa0, 0x1d,
+];
+
 /// Why a context is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidContext {
@@ -116,6 +122,9 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn hash(&self) -> BindingHash {
+        if matches!(self.0, Form::Absent) {
+            return HASH_OF_NONE;
+        }
         let mut digest = digest::Context::new(&digest::SHA256);
         self.encode(|bytes| digest.update(bytes));
         digest.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes")
@@ -178,6 +187,7 @@ mod tests {
         assert_eq!(Context::from_pairs([]).unwrap(), Context::NONE);
         assert_eq!(Context::from_raw(&[]).unwrap(), Context::NONE);
         assert_eq!(encoded(&Context::NONE), [0]);
+        assert_eq!(Context::NONE.hash(), digest::digest(&digest::SHA256, &[0]).as_ref());
         assert_eq!(encoded(&Context::EMPTY_MAP), [1, 0, 0]);
     }
 

@@ -102,7 +102,9 @@ impl OpenKeys {
 
     /// Tells whether an open key is still good.
     pub(crate) fn still_good(&self, key: &KeyRecord, opened: &Opened) -> Result<bool, CallError> {
-        Ok(self.recheck(key, opened.clone())?.is_some())
+        let is_unchanged =
+            self.vault.generation() == Some(opened.generation) && opened.row.holds(&*self.control);
+        Ok(is_unchanged || self.recheck(key, opened.clone())?.is_some())
     }
 
     /// Forgets all open keys, after the vault was sealed.
