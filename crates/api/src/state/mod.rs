@@ -5,7 +5,7 @@ mod cache;
 pub(crate) mod caller;
 pub(crate) mod client_key;
 pub(crate) mod jwts;
-mod keyed_locks;
+pub(crate) mod keyed_locks;
 pub(crate) mod open_keys;
 pub(crate) mod page;
 pub(crate) mod peers;

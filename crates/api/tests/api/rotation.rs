@@ -1,6 +1,9 @@
 //! RotateKey on software keys.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
+use futures::future::try_join_all;
 use tonic::{Code, Status};
 use twinkeep_proto::v1::{self, KeySpec};
 
@@ -93,4 +96,26 @@ async fn only_enabled_aes_keys_are_rotated() {
             refused.message()
         );
     }
+}
+
+#[tokio::test]
+async fn parallel_changes_of_one_key_average_two_proposals_at_most() {
+    let node = &TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    node.control.is_slow.store(true, Ordering::Relaxed);
+    let take_count = || node.control.proposals.swap(0, Ordering::Relaxed);
+    take_count();
+
+    let mut versions = try_join_all((0..12).map(|_| rotate(node, of(&key_id)))).await.unwrap();
+    versions.sort_unstable();
+    assert_eq!(versions, (2..14).collect::<Vec<u32>>());
+    assert!(take_count() < 24);
+
+    let edits = (0..12).map(|number| {
+        let (key_id, description) = (key_id.clone(), format!("edit {number}"));
+        let request = v1::UpdateKeyDescriptionRequest { key_id, description, ..Default::default() };
+        async move { node.keys("key-admin").update_key_description(request).await }
+    });
+    try_join_all(edits).await.unwrap();
+    assert!(take_count() < 24);
 }

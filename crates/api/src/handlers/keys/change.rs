@@ -1,7 +1,5 @@
 //! EnableKey, DisableKey, UpdateKeyDescription.
 
-use std::time::Instant;
-
 use twinkeep_core::command::Command;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::{KeyId, Revision};
@@ -129,12 +127,13 @@ impl Keys {
         token: Option<Token>,
         command: impl Fn(Revision) -> Command + Send + Sync,
     ) -> Result<Done, CallError> {
+        let mut guard = None;
         loop {
             let found = call.on_key(key)?.resource().revision;
             let command = command(expected.unwrap_or(found));
             match self.changes.propose(call, token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if expected.is_none() && Instant::now() < call.deadline() =>
+                    if expected.is_none() && self.may_retry(call, key, &mut guard).await =>
                 {
                     call.draft().retried();
                     self.changes.caught_up(call, reached).await?;

@@ -40,6 +40,7 @@ impl Handle<op::RotateKey> for Keys {
         // The checks below must not refuse by old state.
         self.changes.control().catch_up(call.deadline()).await?;
         self.changes.cluster_from(ClusterVersion::ROTATION)?;
+        let mut guard = None;
         let (applied, reached) = loop {
             let done = match self.changes.earlier(call, token.as_ref()).await? {
                 Some(earlier) => earlier,
@@ -47,7 +48,7 @@ impl Handle<op::RotateKey> for Keys {
             };
             match done {
                 Done::Refused(Refusal::RevisionMismatch { .. }, _)
-                    if expected.is_none() && Instant::now() < call.deadline() =>
+                    if expected.is_none() && self.may_retry(call, id, &mut guard).await =>
                 {
                     call.draft().retried();
                 }

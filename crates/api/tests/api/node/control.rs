@@ -66,6 +66,8 @@ pub(crate) struct MemoryControl {
     before_lease: Mutex<Option<Hook>>,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
+    /// Delays each proposal, so that parallel calls conflict.
+    pub(crate) is_slow: AtomicBool,
     /// While this is set nobody says where a change is in force: DisableKey has made it then, and waits.
     pub(crate) hides_effect: AtomicBool,
     pub(crate) is_disk_confirmed: AtomicBool,
@@ -83,6 +85,7 @@ impl MemoryControl {
             before_next: Mutex::default(),
             before_lease: Mutex::default(),
             proposals: AtomicU64::new(0),
+            is_slow: AtomicBool::new(false),
             hides_effect: AtomicBool::new(false),
             is_disk_confirmed: AtomicBool::new(true),
         };
@@ -333,6 +336,9 @@ impl ControlPlane for MemoryControl {
             return Err(ControlError::NoLeader);
         }
         self.proposals.fetch_add(1, Ordering::Relaxed);
+        if self.is_slow.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         self.run_once(&self.before_next);
         Ok(self.commit(proposal))
     }
