@@ -102,9 +102,11 @@ impl OpenKeys {
 
     /// Tells whether an open key is still good.
     pub(crate) fn still_good(&self, key: &KeyRecord, opened: &Opened) -> Result<bool, CallError> {
-        let is_unchanged =
-            self.vault.generation() == Some(opened.generation) && opened.row.holds(&*self.control);
-        Ok(is_unchanged || self.recheck(key, opened.clone())?.is_some())
+        Ok(self.is_unchanged(opened) || self.recheck(key, opened.clone())?.is_some())
+    }
+
+    fn is_unchanged(&self, opened: &Opened) -> bool {
+        self.vault.generation() == Some(opened.generation) && opened.row.holds(&*self.control)
     }
 
     /// Forgets all open keys, after the vault was sealed.
@@ -172,9 +174,10 @@ impl OpenKeys {
 
     /// Keeps an open key, unless the vault was sealed meanwhile: whoever seals forgets all open keys
     /// after the vault's generation has moved, so either they see this one or it is taken out here.
+    /// The same applies to deleted material and [`Self::forget_erased`].
     fn keep(&self, opened: &Opened) {
         self.open.insert(opened.id, opened.clone());
-        if self.vault.generation() != Some(opened.generation) {
+        if !self.is_unchanged(opened) {
             self.open.remove(&opened.id);
         }
     }

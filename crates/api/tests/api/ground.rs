@@ -143,3 +143,17 @@ async fn open_key_is_kept_and_opened_again_only_after_sealing() {
     crypto.encrypt(encrypt(&key_id)).await.unwrap();
     assert_eq!(opened(), before + 2);
 }
+
+/// The change could be a deletion, whose sweep of the cache has already run. On this node, any command marks all rows as changed.
+#[tokio::test]
+async fn key_whose_row_changes_while_it_is_opened_is_not_cached() {
+    let node = TestNode::start().await;
+    let key_id = node.key(KeySpec::Aes256).await.key_id;
+    let (control, key) = (Arc::clone(&node.control), key_id.clone());
+    node.vault.after_opening(move || control.move_key(&key, KeyEvent::Disable));
+    node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap_err();
+    node.control.move_key(&key_id, KeyEvent::Enable);
+    let before = node.vault.opened.load(Ordering::Relaxed);
+    node.crypto("key-user").encrypt(encrypt(&key_id)).await.unwrap();
+    assert_eq!(node.vault.opened.load(Ordering::Relaxed), before + 1);
+}
