@@ -1,7 +1,7 @@
 //! Callers: `twinkeep.v1.AccessService`.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twinkeep_core::access::{Grant, Resource, Role, Scope};
 use twinkeep_core::command::Command;
@@ -157,6 +157,7 @@ impl Access {
             self.reach(call, grant.scope)?;
         }
         let explicit = field::revision(change.expected_revision);
+        let mut guard = None;
         loop {
             let held = Binding::load(&*self.changes.control().view(), &change.caller)?;
             let expected = held.as_ref().map(|held| held.revision);
@@ -171,7 +172,7 @@ impl Access {
             let command = Command::SetBinding { caller, grants, expected };
             match self.changes.propose(call, change.token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if explicit.is_none() && Instant::now() < call.deadline() =>
+                    if explicit.is_none() && call.may_retry(&mut guard).await =>
                 {
                     call.draft().retried();
                     self.changes.caught_up(call, reached).await?;

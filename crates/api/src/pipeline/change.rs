@@ -195,6 +195,7 @@ impl Changes {
     ) -> Result<(Applied, Reached), CallError> {
         // The command must not be refused by old state while it is built.
         self.control.catch_up(call.deadline()).await?;
+        let mut guard = None;
         loop {
             let done = match self.earlier(call, token.as_ref()).await? {
                 Some(earlier) => earlier,
@@ -206,7 +207,7 @@ impl Changes {
             let (Done::Applied(_, reached) | Done::Refused(_, reached)) = done;
             self.caught_up(call, reached).await?;
             if !matches!(done, Done::Refused(Refusal::RevisionMismatch { .. }, _))
-                || Instant::now() >= call.deadline()
+                || !call.may_retry(&mut guard).await
             {
                 return done.applied();
             }

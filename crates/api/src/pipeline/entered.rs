@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::time::timeout_at;
 use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{InstanceId, KeyId};
@@ -24,9 +25,10 @@ use crate::pipeline::operation::Operation;
 use crate::ports::error::{CallError, OverLimit};
 use crate::ports::limits::BATCH_COST_MAX;
 use crate::ports::reference::{AliasRef, InstanceRef, KeyRef};
-use crate::state::Caches;
 use crate::state::caller::Caller;
+use crate::state::keyed_locks::KeyedGuard;
 use crate::state::records::{Cached, Records};
+use crate::state::{Caches, RetryQueue};
 
 /// A call of operation `O` whose caller is known and holds the permission *somewhere*. It becomes an
 /// [`Authorized`] for each resource that it is to touch.
@@ -346,6 +348,19 @@ impl<O: Operation> Entered<O> {
 
     pub(crate) fn deadline(&self) -> Instant {
         self.deadline
+    }
+
+    /// Waits until a change may be retried after a conflict; returns `false` at the deadline. A caller's calls retry one at a time:
+    /// otherwise n parallel calls make n²/2 proposals and, for rotations, as many HSM objects.
+    pub(crate) async fn may_retry<'a>(
+        &'a self,
+        guard: &mut Option<KeyedGuard<'a, RetryQueue>>,
+    ) -> bool {
+        if guard.is_none() {
+            let lock = self.caches.retries.take((self.caller().clone(), O::METHOD.index));
+            *guard = timeout_at(self.deadline.into(), lock).await.ok();
+        }
+        guard.is_some() && Instant::now() < self.deadline
     }
 
     /// Returns until when the call may wait for something that is about to happen, `longest` after it entered.

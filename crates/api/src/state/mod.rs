@@ -20,12 +20,16 @@ use self::records::Records;
 use self::usage::UsedKeys;
 use crate::ports::Ports;
 
+/// A caller and the index of an RPC, so that neither another tenant nor DisableKey queues behind slow rotations.
+pub(crate) type RetryQueue = (twinkeep_core::name::CallerName, usize);
+
 /// Shared by all calls of a node.
 pub(crate) struct Caches {
     pub(crate) records: Records,
     pub(crate) open_keys: OpenKeys,
     pub(crate) jwts: jwts::Jwts,
     pub(crate) usage: UsedKeys,
+    pub(crate) retries: keyed_locks::KeyedLocks<RetryQueue>,
     pub(crate) quotas: quota::Quotas,
     pub(crate) peers: peers::Peers,
     pub(crate) delivery: Arc<twinkeep_delivery::Delivery>,
@@ -39,6 +43,7 @@ impl Caches {
             open_keys: OpenKeys::new(ports, budget.open_keys),
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
             delivery: Arc::clone(&ports.delivery),
+            retries: keyed_locks::KeyedLocks::default(),
             usage: UsedKeys::default(),
             quotas: quota::Quotas::default(),
             peers: peers::Peers::new(ports.cluster.status().node),

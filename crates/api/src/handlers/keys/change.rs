@@ -133,7 +133,7 @@ impl Keys {
             let command = command(expected.unwrap_or(found));
             match self.changes.propose(call, token.clone(), command).await? {
                 Done::Refused(Refusal::RevisionMismatch { .. }, reached)
-                    if expected.is_none() && self.may_retry(call, key, &mut guard).await =>
+                    if expected.is_none() && call.may_retry(&mut guard).await =>
                 {
                     call.draft().retried();
                     self.changes.caught_up(call, reached).await?;

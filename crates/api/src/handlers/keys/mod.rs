@@ -9,9 +9,6 @@ mod lifecycle;
 mod list;
 mod rotate;
 
-use std::time::Instant;
-
-use tokio::time::timeout_at;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::lifecycle::LastUsed;
@@ -27,36 +24,16 @@ use crate::pipeline::{Entered, Handle};
 use crate::ports::Ports;
 use crate::ports::error::CallError;
 use crate::ports::field;
-use crate::state::keyed_locks::{KeyedGuard, KeyedLocks};
-
-/// A key and an RPC name, so that DisableKey never queues behind slow rotations.
-type RetryQueue = (KeyId, String);
 
 /// `twinkeep.v1.KeyService`.
 pub(crate) struct Keys {
     changes: Changes,
     ports: Ports,
-    retries: KeyedLocks<RetryQueue>,
 }
 
 impl Keys {
     pub(crate) fn new(ports: &Ports) -> Self {
-        Self { changes: Changes::new(ports), ports: ports.clone(), retries: KeyedLocks::default() }
-    }
-
-    /// Waits until a call may retry after a conflict; returns `false` at its deadline. Calls retry one at a time: otherwise n
-    /// parallel calls make n²/2 proposals and, for rotations, as many HSM objects.
-    async fn may_retry<'a, O: Operation>(
-        &'a self,
-        call: &Entered<O>,
-        key: KeyId,
-        guard: &mut Option<KeyedGuard<'a, RetryQueue>>,
-    ) -> bool {
-        if guard.is_none() {
-            let lock = self.retries.take((key, O::METHOD.name.to_owned()));
-            *guard = timeout_at(call.deadline().into(), lock).await.ok();
-        }
-        guard.is_some() && Instant::now() < call.deadline()
+        Self { changes: Changes::new(ports), ports: ports.clone() }
     }
 
     fn last_used_ms(&self, key: KeyId) -> Result<UnixMs, CallError> {

@@ -48,7 +48,7 @@ impl Handle<op::RotateKey> for Keys {
             };
             match done {
                 Done::Refused(Refusal::RevisionMismatch { .. }, _)
-                    if expected.is_none() && self.may_retry(call, id, &mut guard).await =>
+                    if expected.is_none() && call.may_retry(&mut guard).await =>
                 {
                     call.draft().retried();
                 }
