@@ -19,6 +19,7 @@ use twinkeep_pki::OrderFile;
 use twinkeep_pki::input;
 use twinkeep_pki::order::requested_key;
 
+use crate::idempotent;
 use crate::output::{Format, Sink, document, time};
 
 /// Longest life of an order, in seconds: a minute below what the cluster takes, since clocks differ.
@@ -203,7 +204,7 @@ pub(crate) async fn admit(
         approvals: approvals.collect(),
         ..Default::default()
     };
-    Ok(client.admit_node(request).await?)
+    Ok(idempotent::send(|| client.admit_node(request.clone())).await?)
 }
 
 /// Tells whether the cluster has a node in a zone.

@@ -29,6 +29,7 @@ use crate::admission::{self, LIFETIME_S};
 use crate::cluster::by_leader;
 use crate::context::Context;
 use crate::exit::Usage;
+use crate::idempotent;
 use crate::offline::beside;
 use crate::output::said;
 
@@ -151,7 +152,8 @@ impl Heal {
         // First, since it is what checks the approvals: without them nothing is taken away.
         let admitted = admission::admit(client, &order, &approvals).await?;
         if let Some(node_id) = old.map(|old| old.node_id) {
-            client.remove_node(v1::RemoveNodeRequest { node_id, ..Default::default() }).await?;
+            let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
+            idempotent::send(|| client.remove_node(request)).await?;
             eprintln!("node {node_id} was removed");
         }
         let aside = self.twinkeepd("heal-switch", &admitted.pass)?;

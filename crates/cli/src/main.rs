@@ -42,6 +42,7 @@ mod exit;
 mod file;
 mod heal;
 mod hsm;
+mod idempotent;
 mod init;
 mod instance;
 mod interrupt;

@@ -22,6 +22,7 @@ use twinkeep_client::{Client, v1};
 use crate::admission::{Admit, Order};
 use crate::context::Context;
 use crate::exit::Usage;
+use crate::idempotent;
 use crate::output::show;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
@@ -112,7 +113,8 @@ impl Online {
             Self::Admit(admit) => admit.run(&client, format).await,
             Self::Promote { nodes: node_ids } => {
                 let request = v1::PromoteNodesRequest { node_ids, ..Default::default() };
-                let members = client.promote_nodes(request).await?.members;
+                let members =
+                    idempotent::send(|| client.promote_nodes(request.clone())).await?.members;
                 warn_of_halves(&members);
                 show(format, &Members::after(&members, &client, pinned).await)
             }
@@ -130,7 +132,7 @@ impl Online {
                     crate::audit::flush_before_removal(context, &client, member).await?;
                 }
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
-                let members = client.remove_node(request).await?.members;
+                let members = idempotent::send(|| client.remove_node(request)).await?.members;
                 eprintln!("{}", farewell(node_id, &before));
                 warn_of_halves(&members);
                 show(format, &Members::after(&members, &client, pinned).await)

@@ -7,6 +7,7 @@ use twinkeep_client::v1;
 
 use super::status::{Status, Zone};
 use crate::context::Context;
+use crate::idempotent;
 use crate::output::{Show, columns, show, time};
 
 /// Shows the zones and says which of them leads.
@@ -51,16 +52,19 @@ impl Zones {
             }
             Self::Drain { zone } => {
                 let request = v1::DrainZoneRequest { zone: zone.clone(), ..Default::default() };
-                show(format, &Drained::of(zone, client.drain_zone(request).await?))
+                let response = idempotent::send(|| client.drain_zone(request.clone())).await?;
+                show(format, &Drained::of(zone, response))
             }
             Self::Undrain { zone } => {
                 let request = v1::UndrainZoneRequest { zone, ..Default::default() };
-                show(format, &Leadership::of(client.undrain_zone(request).await?.leadership))
+                let response = idempotent::send(|| client.undrain_zone(request.clone())).await?;
+                show(format, &Leadership::of(response.leadership))
             }
             Self::Prefer { zone } => {
                 let zone = if zone == "none" { String::new() } else { zone };
                 let request = v1::PreferZoneRequest { zone, ..Default::default() };
-                show(format, &Leadership::of(client.prefer_zone(request).await?.leadership))
+                let response = idempotent::send(|| client.prefer_zone(request.clone())).await?;
+                show(format, &Leadership::of(response.leadership))
             }
         }
     }
