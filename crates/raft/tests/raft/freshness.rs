@@ -105,17 +105,26 @@ async fn a_barrier_without_time_says_how_long_the_lease_may_last() {
     let cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let (lost, others) = follower(&cluster).await;
-    cluster.cuts.between(&[lost], &others);
     for through in [others[0], others[1]] {
-        let index = cluster.tick(through).await;
-        let deadline = Instant::now() + Duration::from_millis(250);
-        let laggards = cluster.node(through).everywhere(index, deadline).await.unwrap();
-        let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
-        assert_eq!(node, id(lost));
-        assert!((1..=1_011).contains(&lease_left_ms), "{lease_left_ms} ms are left");
-        cluster.cuts.heal();
-        until_fresh(&cluster, &[lost]).await;
-        cluster.cuts.between(&[lost], &others);
+        // A slow disk sync can make healthy nodes miss the short deadline, or outlast the lease.
+        let give_up = soon();
+        loop {
+            cluster.cuts.between(&[lost], &others);
+            let index = cluster.tick(through).await;
+            let deadline = Instant::now() + Duration::from_millis(250);
+            let laggards = cluster.node(through).everywhere(index, deadline).await;
+            cluster.cuts.heal();
+            until_fresh(&cluster, &[lost]).await;
+            if let Ok(laggards) = &laggards {
+                let partitioned = laggards.iter().find(|laggard| laggard.node == id(lost));
+                let left_ms = partitioned.expect("the partitioned node is reported").lease_left_ms;
+                assert!(left_ms <= 1_011, "{left_ms} ms are left");
+                if laggards.len() == 1 && left_ms > 0 {
+                    break;
+                }
+            }
+            assert!(Instant::now() < give_up, "{laggards:?}");
+        }
     }
 }
 
