@@ -13,6 +13,7 @@ from support import ScriptedNode, eventually, refuses, responds, silent
 
 import twinkeep
 from twinkeep import _node, _pool, _router, errors
+from twinkeep._schema import message_class
 from twinkeep.types import GenerateRandomRequest
 
 # The standard check value of CRC-32C.
@@ -101,6 +102,18 @@ def test_refusal_is_retried_by_its_code(scripted, method, code, error, count, un
     with pytest.raises(error) as raised:
         getattr(kms, method)("k")
     assert (sum(attempts(kms)), raised.value.outcome_unknown) == (count, unknown)
+
+
+@pytest.mark.parametrize(("reason", "count"), [("CONCURRENT_CHANGE", 3), ("REVISION_MISMATCH", 1)])
+def test_aborted_write_is_retried_by_its_reason(scripted, reason, count):
+    info = message_class("standard.ErrorInfo")(reason=reason).SerializeToString()
+    status = message_class("standard.Status")()
+    status.details.add(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info)
+    aborts = refuses("ABORTED", ("grpc-status-details-bin", status.SerializeToString()))
+    kms, *_ = scripted(aborts, aborts)
+    with pytest.raises(errors.Aborted, match=reason):
+        kms.rotate_key("k")
+    assert sum(attempts(kms)) == count
 
 
 def test_throttled_call_waits_unless_the_delay_exceeds_its_timeout(scripted):

@@ -7,7 +7,8 @@
 //! | sent, connection broke           | next node¹                 | next node       | fails, outcome unknown |
 //! | `UNAVAILABLE`                    | next node¹                 | leader or next node | fails, outcome unknown³ |
 //! | `RESOURCE_EXHAUSTED` with a time | later, next node¹          | fails           | fails    |
-//! | `ABORTED`, `INTERNAL`            | next node¹                 | fails           | fails    |
+//! | `ABORTED`: `CONCURRENT_CHANGE`   | next node¹                 | next node, 10 attempts | fails |
+//! | other `ABORTED`, `INTERNAL`      | next node¹                 | fails           | fails    |
 //! | checksum mismatch, `DATA_LOSS`   | next node¹                 | next node       | next node² |
 //! | any other refusal                | fails                      | fails           | fails    |
 //!

@@ -60,6 +60,11 @@ pub(crate) fn status(code: Code, reason: ErrorReason, message: &str) -> Status {
     Status::with_error_details(code, message, details)
 }
 
+pub(crate) fn is_concurrent_change(status: &Status) -> bool {
+    let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
+    info.and_then(|info| known(&info.reason)) == Some(ErrorReason::ConcurrentChange)
+}
+
 /// Ends a message with the reason of its status, if it has one.
 pub(crate) fn append(message: String, status: &Status) -> String {
     match status

@@ -167,6 +167,8 @@ class Call:
         elif isinstance(error, errors.ResourceExhausted) and error.retry_after:
             self._throttled_until = now + error.retry_after
             self._is_final = self._throttled_until >= self._deadline or not self._may_retry()
+        elif error.reason == "CONCURRENT_CHANGE" and self._is_write and self._may_retry():
+            self._is_final = False
         elif isinstance(error, _RETRIED_WRITES if self._is_write else _RETRIED_READS):
             self._is_final = not (self._is_write or self._may_retry())
         else:

@@ -11,7 +11,11 @@ use super::{ATTEMPTS_MAX, After, Cause, Ended, Race, checked};
 use crate::error::{local, never_sent, not_done, retry_after};
 use crate::message::{Answer, Unserved};
 use crate::node::Node;
+use crate::reason::is_concurrent_change;
 use crate::refusal::{Refusal, Refuser};
+
+/// Terraform applies ten changes at a time, and each may change the caller's own access.
+const CONFLICT_ATTEMPTS_MAX: u32 = 10;
 
 impl<A: Answer> Race<'_, A> {
     pub(super) fn judge(&mut self, ended: Ended<A>) -> Result<A, After> {
@@ -118,6 +122,10 @@ impl<A: Answer> Race<'_, A> {
                 None => After::Fail,
             },
             Code::DataLoss => self.again_if(!self.maybe_done || safety.repeats()),
+            // For example, the caller was granted another role. A new attempt is authorized again.
+            Code::Aborted if safety.writes() && is_concurrent_change(status) => {
+                self.again_if(safety.repeats() && self.attempts < CONFLICT_ATTEMPTS_MAX)
+            }
             Code::Aborted => self.again_if(!safety.writes()),
             Code::Internal | Code::Unknown | Code::Cancelled => {
                 self.maybe_done |= safety.writes();

@@ -371,6 +371,32 @@ async fn hint_is_followed_at_once_even_after_all_nodes_were_tried() {
     assert_eq!(seen.last().unwrap().node, "b2:1");
 }
 
+#[tokio::test(start_paused = true)]
+async fn idempotent_write_is_retried_after_a_concurrent_change() {
+    use twinkeep_proto::v1::ErrorReason::{ConcurrentChange, RevisionMismatch};
+
+    for (safety, reason, conflicts, expected) in [
+        (Safety::Repeatable, ConcurrentChange, 5, (6, None)),
+        (Safety::Laborious, ConcurrentChange, 1, (2, None)),
+        (Safety::Repeatable, ConcurrentChange, 99, (10, Some(ConcurrentChange))),
+        (Safety::Repeatable, RevisionMismatch, 1, (1, Some(RevisionMismatch))),
+        (Safety::Once, ConcurrentChange, 1, (1, Some(ConcurrentChange))),
+    ] {
+        let (sim, attempts) = (Sim::new(|_, _| Fate::Silence), Arc::new(Mutex::new(0)));
+        let count = Arc::clone(&attempts);
+        let send = move |_: &Arc<Node>, _: Duration| {
+            *count.lock() += 1;
+            let conflict = crate::reason::status(Code::Aborted, reason, "conflict");
+            let result = if *count.lock() > conflicts { Ok(Told(0, 0)) } else { Err(conflict) };
+            std::future::ready(result).boxed()
+        };
+        let terms = Terms { safety, limit: 10_000 * MS, only: None };
+        let result =
+            call(&sim.shared, &terms, Instant::now(), Begun::Nothing, &send, &|_| Ok(())).await;
+        assert_eq!((*attempts.lock(), result.err().map(|error| error.reason().unwrap())), expected);
+    }
+}
+
 /// Removing the leader is such a change: whoever else is asked only says where to go.
 #[tokio::test(start_paused = true)]
 async fn change_that_must_happen_once_follows_the_hint_of_a_node_that_has_not_begun_it() {
