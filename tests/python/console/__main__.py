@@ -1,5 +1,6 @@
 """Use the console in Chromium against a real cluster: python tests/python/console PATH_TO_TWINKEEP."""
 
+import os
 import sys
 import time
 
@@ -30,10 +31,18 @@ STEPS = [
     overview.zone_loss_is_shown_and_survived,
     guards.team_members_act_as_themselves,
 ]
+# `make test` runs only these.
+QUICK_STEPS = [
+    guards.link_works_once,
+    resources.key_is_rotated_tried_and_deleted,
+    resources.secret_is_hidden_until_revealed,
+    guards.foreign_requests_change_nothing,
+    overview.zone_loss_is_shown_and_survived,
+]
 
 with started(sys.argv[1]) as (cluster, browser):
     user = User(browser)
-    for step in STEPS:
+    for step in QUICK_STEPS if os.environ.get("TWINKEEP_TEST_TIER") == "quick" else STEPS:
         began = time.monotonic()
         step(cluster, user)
         assert not user.errors, user.errors
