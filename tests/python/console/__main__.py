@@ -34,10 +34,13 @@ STEPS = [
 # `make test` runs only these.
 QUICK_STEPS = [
     guards.link_works_once,
+    instances.networks_are_recorded,
+    instances.software_instance_is_enabled_upgraded_and_renewed,
     resources.key_is_rotated_tried_and_deleted,
     resources.secret_is_hidden_until_revealed,
     guards.foreign_requests_change_nothing,
     overview.zone_loss_is_shown_and_survived,
+    guards.team_members_act_as_themselves,
 ]
 
 with started(sys.argv[1]) as (cluster, browser):

@@ -58,7 +58,7 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.follow("=db/../password+1")
     user.press("Reveal value")
     user.sees("hunter2")
-    user.open("instances/view?instance=signing")
+    user.open("instances/view?instance=payments")
     user.sees("0 of 2", user.card("Network"))
     user.open("audit")
     user.sees("Records may be missing")
