@@ -271,6 +271,11 @@ impl ClusterControl for Cluster {
             // Asked again because the answer was lost: it is as it was to be.
             let outcome = Outcome::Applied(Applied::Nodes(Vec::new()));
             let reached = self.control.acknowledged(deadline).await?;
+            if node != self.me {
+                // Raft may still count the node, if the first call ended early.
+                let followed = self.node().membership_followed(deadline.into()).await;
+                followed.map_err(|_| ControlError::Unknown)?;
+            }
             return Ok(Committed { outcome, reached });
         }
         removal::check(self.node(), self.me, node).await?;
