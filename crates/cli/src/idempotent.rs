@@ -24,7 +24,10 @@ where
         match call().await {
             Ok(response) => return Ok(response),
             Err(error) if error.is_retryable() => {}
-            Err(_) => break,
+            Err(error) => {
+                eprintln!("a retry failed: {error}");
+                break;
+            }
         }
     }
     Err(first)

@@ -119,6 +119,7 @@ pub(crate) async fn call<A: Answer>(
         lately: Vec::new(),
         attempts: 0,
         hsms_away: 0,
+        conflicts: 0,
         has_begun: false,
         hedges: 0,
         hedge_at: began,
@@ -189,6 +190,8 @@ struct Race<'a, A> {
     attempts: u32,
     /// Those of them that met a node without its HSM. A change may have spent any number of others waiting for a leader.
     hsms_away: u32,
+    /// Attempts of a write that failed with `CONCURRENT_CHANGE`.
+    conflicts: u32,
     has_begun: bool,
     hedges: u32,
     /// When the attempts that are open have been silent for so long that another one is made.

@@ -124,7 +124,8 @@ impl<A: Answer> Race<'_, A> {
             Code::DataLoss => self.again_if(!self.maybe_done || safety.repeats()),
             // For example, the caller was granted another role. A new attempt is authorized again.
             Code::Aborted if safety.writes() && is_concurrent_change(status) => {
-                self.again_if(safety.repeats() && self.attempts < CONFLICT_ATTEMPTS_MAX)
+                self.conflicts += 1;
+                self.again_if(safety.repeats() && self.conflicts < CONFLICT_ATTEMPTS_MAX)
             }
             Code::Aborted => self.again_if(!safety.writes()),
             Code::Internal | Code::Unknown | Code::Cancelled => {
