@@ -105,7 +105,9 @@ fn soon() -> Call {
     Call::within(Duration::from_secs(120))
 }
 
-/// Makes a test of each case for a function `async fn() -> &'static Subject`.
+/// Makes a test that runs every case for a function `async fn() -> &'static Subject`.
+///
+/// nextest starts a process for each test, so separate tests would each generate all RSA keys again.
 #[macro_export]
 macro_rules! conformance_tests {
     ($subject:path) => {
@@ -137,11 +139,13 @@ macro_rules! conformance_tests {
         }
     };
     ($subject:path: $($case:ident)+) => {
-        $(
-            #[tokio::test]
-            async fn $case() {
-                $crate::conformance::$case($subject().await).await;
-            }
-        )+
+        #[tokio::test]
+        async fn backend_passes_every_conformance_case() {
+            let subject = $subject().await;
+            $(
+                println!("case {}", stringify!($case));
+                Box::pin($crate::conformance::$case(subject)).await;
+            )+
+        }
     };
 }
