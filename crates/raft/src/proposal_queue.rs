@@ -1,15 +1,14 @@
 //! The proposal queue: concurrent control writes of one node share signatures, entries and syncs.
 //!
 //! Commands wait while a batch is under way and go out together in the next one, as many as fit.
-//! An idle queue proposes a single command at once; under load, a small batch waits briefly for more.
-//! Signing needs an unsealed data node; a sealed one refuses before anything is proposed.
+//! There is no timer: an idle queue proposes a single command at once. Signing needs an unsealed data
+//! node; a sealed one refuses before anything is proposed.
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
 use twinkeep_core::clock::{Clock, UnixMs};
@@ -27,8 +26,6 @@ use crate::transport::Me;
 pub const WAITING_MAX: usize = 4_096;
 /// Batches under way at one time: one is being written while the next one travels.
 const IN_FLIGHT_MAX: usize = 4;
-/// Longest time from a command's arrival that its batch waits for more commands.
-const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Bytes of commands in one batch, below the limit of a batch by what frames them.
 const COMMAND_BYTES_MAX: usize = Batch::BYTES_MAX - 4_096;
 
@@ -93,7 +90,6 @@ pub enum QueueError {
 struct Waiting {
     proposal: Proposal,
     len: usize,
-    arrived: Instant,
     deadline: Instant,
     span: Span,
     answer: oneshot::Sender<Result<Decided, QueueError>>,
@@ -148,8 +144,7 @@ impl ProposalQueue {
             return Err(QueueError::TooLarge { len, max: COMMAND_BYTES_MAX });
         }
         let (answer, decided) = oneshot::channel();
-        let (arrived, span) = (Instant::now(), trace::current());
-        let waiting = Waiting { proposal, len, arrived, deadline, span, answer };
+        let waiting = Waiting { proposal, len, deadline, span: trace::current(), answer };
         match timeout_at(deadline, self.waiting.send(waiting)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => return Err(QueueError::Busy),
@@ -172,8 +167,7 @@ struct Drain<P> {
 impl<P: Proposer> Drain<P> {
     async fn run(self, mut queue: mpsc::Receiver<Waiting>) {
         let turns = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        let commands_in_flight = watch::Sender::new(0_usize);
-        let mut held_over: Option<Waiting> = None;
+        let mut held_over = None;
         loop {
             let turn = Arc::clone(&turns).acquire_owned().await;
             let turn = turn.expect("the semaphore is never closed");
@@ -184,18 +178,13 @@ impl<P: Proposer> Drain<P> {
                     None => return,
                 },
             };
-            let ready = 1 + queue.len();
-            delay_small_batch(ready, first.arrived, &commands_in_flight).await;
             let (batch, rest) = gather(first, &mut queue);
             held_over = rest;
             let proposer = Arc::clone(&self.proposer);
             if let Some((bytes, batch, deadline)) = self.sign(batch) {
                 let span = trace::batch(batch.iter().map(|waiting| &waiting.span));
-                commands_in_flight.send_modify(|count| *count += batch.len());
-                let commands_in_flight = commands_in_flight.clone();
                 let work = async move {
                     let result = proposer.propose(bytes, deadline).await;
-                    commands_in_flight.send_modify(|count| *count -= batch.len());
                     distribute(batch, result);
                     drop(turn);
                 };
@@ -219,18 +208,6 @@ impl<P: Proposer> Drain<P> {
                 None
             }
         }
-    }
-}
-
-/// Waits while more commands are in flight than are `ready`, up to [`BATCH_DELAY_MAX`].
-///
-/// One durability marker completes several batches at once. Without the delay, the next commands
-/// would each take a free slot alone, and the rest of the burst would wait for two replication rounds.
-async fn delay_small_batch(ready: usize, arrived: Instant, in_flight: &watch::Sender<usize>) {
-    let until = arrived + BATCH_DELAY_MAX;
-    if ready < Batch::COMMANDS_MAX && Instant::now() < until {
-        let mut in_flight = in_flight.subscribe();
-        let _ = timeout_at(until, in_flight.wait_for(|count| *count <= ready)).await;
     }
 }
 
