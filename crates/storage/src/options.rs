@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, InfoLogger, LogLevel, Options,
-    properties,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, InfoLogger, LogLevel,
+    LruCacheOptions, Options, properties,
 };
 
 use crate::metrics::Usage;
@@ -21,8 +21,16 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 const STATE_OPEN_FILES_MAX: i32 = 256;
 /// Bytes of the block cache that all databases of the process share.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
+/// Four shards of 16 MiB. A block larger than its shard is read from disk on every lookup, and the default shards
+/// of 1 MiB are smaller than the Bloom filter of a file with a million rows.
+const BLOCK_CACHE_SHARD_BITS: i32 = 2;
 
-static BLOCK_CACHE: LazyLock<Cache> = LazyLock::new(|| Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+static BLOCK_CACHE: LazyLock<Cache> = LazyLock::new(|| {
+    let mut options = LruCacheOptions::default();
+    options.set_capacity(BLOCK_CACHE_BYTES);
+    options.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
+    Cache::new_lru_cache_opts(&options)
+});
 
 /// Returns the options that both databases share.
 pub(crate) fn common() -> Options {
@@ -97,5 +105,37 @@ fn tell(level: LogLevel, message: &str) {
         LogLevel::Error | LogLevel::Fatal => tracing::error!(message, "rocksdb"),
         LogLevel::Warn => tracing::warn!(message, "rocksdb"),
         _ => tracing::debug!(message, "rocksdb"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::SstFileWriter;
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    use super::*;
+
+    #[test]
+    fn repeated_lookup_in_a_file_of_a_million_rows_reads_nothing_from_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let (options, file) = (state(), folder.path().join("rows.sst"));
+        let mut writer = SstFileWriter::create(&options);
+        writer.open(&file).unwrap();
+        for row in 0..1_000_000_u32 {
+            writer.put(row.to_be_bytes(), b"value").unwrap();
+        }
+        writer.finish().unwrap();
+        let db = DB::open(&options, folder.path().join("db")).unwrap();
+        db.ingest_external_file(vec![file]).unwrap();
+
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let bytes_read = || {
+            let mut counters = PerfContext::default();
+            counters.reset();
+            assert_eq!(db.get(500_000_u32.to_be_bytes()).unwrap().unwrap(), b"value");
+            counters.metric(PerfMetric::BlockReadByte)
+        };
+        assert!(bytes_read() > 0);
+        assert_eq!(bytes_read(), 0);
     }
 }
