@@ -49,7 +49,10 @@ pub(super) async fn million(bench: &mut Bench) -> anyhow::Result<()> {
     let keys = create(&nodes, count).await?;
     let (_, follower) = nodes.leader_and_follower().await?;
     let server = nodes.server(&follower, APP)?;
+    let began = Instant::now();
     use_each(&server, &keys).await?;
+    let rate = count as f64 / began.elapsed().as_secs_f64();
+    bench.show(format!("first Encrypt with each of {count} keys"), rate, "/s");
     let memory = resident_mib(&server)?;
     bench.report.add(
         format!("memory after using each of {count} keys"),
