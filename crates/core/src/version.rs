@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::TENANTS;
+    pub const NEWEST: Self = Self::SCALING;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -59,6 +59,9 @@ impl ClusterVersion {
     /// Adds tenant isolation: default instances, and assignments of shared resources. Also protects
     /// the keys that secrets use.
     pub const TENANTS: Self = Self(15);
+    /// Keeps the cost of a write independent of the cluster's size: erasure by key range, one row
+    /// per access point, and rate limits for control calls.
+    pub const SCALING: Self = Self(16);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
