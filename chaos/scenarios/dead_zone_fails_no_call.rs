@@ -3,16 +3,13 @@
 //! Promise: where nothing else goes wrong, no call through the client library fails. Nothing that was acknowledged is lost.
 
 use crate::machine::MachineFault;
-use crate::plan::Place;
-use crate::router::{Effect, Link};
+use crate::router::Effect;
 use crate::run::Runner;
 use crate::testbed::FaultSpec;
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     let zone = runner.zone();
-    runner.begin(format!("{zone} without power"));
-    // First, so that no connection is closed in good order.
-    runner.hold([FaultSpec::Link(Link::between(Place::Zone(zone), zone.world(), Effect::Drop))])?;
-    runner
-        .inject_until_end(zone.nodes().map(|node| FaultSpec::Machine(node, MachineFault::PowerCut)))
+    // The network goes first, so that no connection is closed cleanly.
+    let power_cuts = zone.nodes().map(|node| FaultSpec::Machine(node, MachineFault::PowerCut));
+    runner.lose_zone(format!("{zone} without power"), zone, Effect::Drop, power_cuts)
 }

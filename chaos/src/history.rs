@@ -12,6 +12,7 @@ use std::time::Instant;
 use anyhow::Context;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use twinkeep_tests::writes::Resumed;
 
 use crate::plan::{Node, Zone};
 use crate::tenant::events as tenant;
@@ -32,6 +33,7 @@ pub(crate) enum Event {
     Call(Call),
     Fault(Fault),
     Round(Round),
+    ZoneLoss(ZoneLoss),
     Lead(Lead),
     Ended(Ended),
     Promise(Promise),
@@ -163,6 +165,13 @@ pub(crate) struct Round {
     pub(crate) is_zone_loss_alone: bool,
 }
 
+/// One write of each kind, sent just after a zone was lost while nothing else was wrong.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ZoneLoss {
+    pub(crate) at: Micros,
+    pub(crate) writes: Vec<Resumed>,
+}
+
 /// Who says that it leads, from a time on.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Lead {
@@ -233,6 +242,7 @@ pub(crate) struct History {
     /// In the order in which they began.
     pub(crate) faults: Vec<Fault>,
     pub(crate) rounds: Vec<Round>,
+    pub(crate) zone_losses: Vec<ZoneLoss>,
     pub(crate) leads: Vec<Lead>,
     pub(crate) ends: Vec<Ended>,
     pub(crate) promises: Vec<Promise>,
@@ -265,6 +275,7 @@ impl History {
             Event::Call(call) => self.calls.push(call),
             Event::Fault(fault) => self.faults.push(fault),
             Event::Round(round) => self.rounds.push(round),
+            Event::ZoneLoss(loss) => self.zone_losses.push(loss),
             Event::Lead(lead) => self.leads.push(lead),
             Event::Ended(ended) => self.ends.push(ended),
             Event::Promise(promise) => self.promises.push(promise),

@@ -8,6 +8,7 @@ mod process;
 mod programs;
 pub mod prometheus;
 mod shell;
+pub mod writes;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use twinkeep_client::Client;
 use twinkeep_client::v1;
 use twinkeep_tests::network::{Fault, Network};
+use twinkeep_tests::writes::Writer;
 use twinkeep_tests::{Cluster, Node};
 
 use super::load::crypto::encrypt;
@@ -19,6 +20,8 @@ use crate::servers::health::HealthMonitor;
 
 /// The caller with every role.
 const APP: &str = "app";
+/// The freshness lease that `dev up` sets by default.
+pub(crate) const LEASE_MS: u32 = 5000;
 /// Longest wait for a node to end by itself.
 const EXIT_MAX: Duration = Duration::from_secs(30);
 /// Keys that are looked at together.
@@ -55,6 +58,8 @@ impl<'n> Deployment<'n> {
         let cluster =
             Cluster::start_with(&["--namespaces", network.beginning(), "--log-filter", log_filter])
                 .await?;
+        // Only an admin creates tokens.
+        cluster.twinkeep(&["--as", "admin", "access", "grant", APP, "--role", "ADMIN"])?;
         let views = HealthMonitor::of(&cluster)?;
         Ok(Self { network, cluster, views })
     }
@@ -62,6 +67,11 @@ impl<'n> Deployment<'n> {
     /// Returns a client of an application in a zone, as anybody would make it.
     pub(crate) fn client_in(&self, zone: &str) -> anyhow::Result<Client> {
         self.cluster.client_in(APP, zone)
+    }
+
+    /// Returns a writer of each kind, which share a client in a zone.
+    pub(crate) async fn writers_in(&self, zone: &str) -> anyhow::Result<Vec<Writer>> {
+        Writer::of_each_kind(&self.client_in(zone)?, &self.cluster.first_instance()?).await
     }
 
     /// Returns a client that knows one node and stays with it, whatever state that has.

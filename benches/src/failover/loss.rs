@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use tokio::time::{Instant, sleep, sleep_until};
 use twinkeep_tests::unix_ms;
+use twinkeep_tests::writes::time_each;
 
 use super::deployment::{Deployment, Injected, LossMode, other_than};
 use super::load::writer::{Write, Writer};
@@ -46,6 +47,7 @@ pub(crate) async fn run(
     // write through, and the witness has to be left with some.
     let is_lost_too = number % 2 == 1 || kind == Kind::WitnessNewest;
     let writer_zone = if is_lost_too { lost.clone() } else { other_than(&lost).to_owned() };
+    let writers = deployment.writers_in(&writer_zone).await?;
     let (applications, mut writer) = Load::start(deployment, &writer_zone).await?.split();
     sleep(WARM_UP).await;
     let alone = match kind {
@@ -55,6 +57,7 @@ pub(crate) async fn run(
     let disk = StallWatcher::of(&deployment.folder())?;
     let fault_unix_ms = unix_ms();
     let injected = deployment.lose(&lost, way)?;
+    let timing = tokio::spawn(time_each(writers, injected.began.into_std(), RECOVERY_MAX));
     let processes = deployment.processes_outside((way == LossMode::Killed).then_some(&*lost));
     let before = Reading::take(&processes)?;
     writer.until_acknowledged(injected.ended, RECOVERY_MAX).await;
@@ -62,6 +65,8 @@ pub(crate) async fn run(
     let noise = Noise::between(&before, &Reading::take(&processes)?);
     let disk_still_ms = disk.map(|disk| ms(disk.longest_stall()));
     let done = writer.stop().await?;
+    // The zone stays lost until the revocation has waited out its lease.
+    let resumed = timing.await?;
     let dropped_packets = deployment.restore(&lost, way)?;
     ensure!(way == LossMode::Killed || dropped_packets > 0, "the filters have dropped nothing");
     deployment.until_healthy().await?;
@@ -85,6 +90,7 @@ pub(crate) async fn run(
         injection_ms: ms(injected.ended - injected.began),
         writes_again_ms: first(&done, injected, DECIDED_MAX),
         sent_after_ms: first(&done, injected, Duration::MAX),
+        resumed,
         dropped_packets,
         with_the_witness_alone,
         calls,

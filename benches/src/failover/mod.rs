@@ -36,7 +36,7 @@ use records::{Kind, Outcome, Record};
 /// Name of the report and of the runs' file.
 const NAME: &str = "bench-failover";
 /// What was chosen; runs with other choices are not put together.
-const PARAMETERS: &str = "1000 calls/s in two zones, one writer, event of 2 s; form 3";
+const PARAMETERS: &str = "1000 calls/s in two zones, each kind of write, event of 2 s; form 4";
 /// Consecutive failed runs of one kind after which its remaining runs are skipped.
 const BROKEN_MAX: usize = 3;
 

@@ -1,8 +1,10 @@
 //! What the runs' file holds: one line for each run.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use twinkeep_tests::writes::{Resumed, WriteKind};
 
 use super::load::latencies::Latencies;
 
@@ -176,6 +178,9 @@ pub(crate) struct LossRun {
     pub(crate) writes_again_ms: Option<f64>,
     /// The same to that of the first write that was sent after the fault.
     pub(crate) sent_after_ms: Option<f64>,
+    /// One write of each kind, sent just after the fault.
+    #[serde(default)]
+    pub(crate) resumed: Vec<Resumed>,
     /// Packets that the filters dropped, of both directions.
     pub(crate) dropped_packets: u64,
     /// Writes that the leader's zone made with the witness alone before it was killed.
@@ -217,6 +222,9 @@ pub(crate) struct Restart {
     /// The same while it came back.
     #[serde(default)]
     pub(crate) return_still_ms: Option<f64>,
+    /// Each kind of write's longest wait for an acknowledgement, from the stop to the return, in milliseconds.
+    #[serde(default)]
+    pub(crate) waits_ms: BTreeMap<WriteKind, f64>,
 }
 
 impl Restart {
@@ -239,6 +247,9 @@ pub(crate) struct RollingRun {
     pub(crate) restarts: Vec<Restart>,
     /// The median time between two acknowledged writes, in milliseconds.
     pub(crate) usual_gap_ms: f64,
+    /// The errors that the writers of each kind received.
+    #[serde(default)]
+    pub(crate) write_errors: Vec<String>,
     /// Longest time in which the disk finished nothing although it had something to do, in milliseconds; `None` where the
     /// kernel does not count.
     #[serde(default)]

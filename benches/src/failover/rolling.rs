@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 use twinkeep_tests::Node;
 
 use super::deployment::Deployment;
+use super::load::kinds::{self, KindWriters, Wait};
 use super::load::writer::Write;
 use super::load::{self, Load, ms};
 use super::records::{Restart, RollingRun};
@@ -32,6 +33,7 @@ struct RestartTimes {
 pub(crate) async fn run(deployment: &Deployment<'_>, number: u32) -> anyhow::Result<RollingRun> {
     deployment.until_healthy().await?;
     let writer_zone = if number % 2 == 1 { "a" } else { "b" };
+    let kind_writers = KindWriters::start(deployment.writers_in(writer_zone).await?);
     let (applications, writer) = Load::start(deployment, writer_zone).await?.split();
     let disk = StallWatcher::of(&deployment.folder())?;
     let began = Instant::now();
@@ -44,13 +46,15 @@ pub(crate) async fn run(deployment: &Deployment<'_>, number: u32) -> anyhow::Res
     let lasted = began.elapsed();
     let disk_still_ms = disk.map(|disk| ms(disk.longest_stall()));
     let done = writer.stop().await?;
+    let waits = kind_writers.stop().await?;
     let calls = load::calls(&load::stop(applications).await?, began, lasted);
     let mut writes = load::writes(&done, began);
     writes.lost = deployment.lost(&done).await?;
     let responses = acknowledgements(&done);
     let usual = usual_gap(&responses);
-    let restarts = restarts.into_iter().map(|times| evaluate(times, &responses)).collect();
-    Ok(RollingRun { restarts, usual_gap_ms: ms(usual), disk_still_ms, calls, writes })
+    let restarts = restarts.into_iter().map(|times| evaluate(times, &responses, &waits)).collect();
+    let write_errors = waits.into_iter().flat_map(|wait| wait.errors).collect();
+    Ok(RollingRun { restarts, usual_gap_ms: ms(usual), write_errors, disk_still_ms, calls, writes })
 }
 
 async fn restart(deployment: &Deployment<'_>, node: &Node) -> anyhow::Result<RestartTimes> {
@@ -70,7 +74,7 @@ async fn restart(deployment: &Deployment<'_>, node: &Node) -> anyhow::Result<Res
     Ok(RestartTimes { node: node.clone(), led, summary_line, gone, started, back, still })
 }
 
-fn evaluate(times: RestartTimes, responses: &[Instant]) -> Restart {
+fn evaluate(times: RestartTimes, responses: &[Instant], waits: &[Wait]) -> Restart {
     let RestartTimes { node, led, summary_line, gone, started, back, still } = times;
     let [stop_still_ms, return_still_ms] = still.map(|still| still.map(ms));
     let gap = |from, to| ms(longest_gap(responses, from, to));
@@ -83,6 +87,7 @@ fn evaluate(times: RestartTimes, responses: &[Instant]) -> Restart {
         return_gap_ms: gap(started, back),
         stop_still_ms,
         return_still_ms,
+        waits_ms: kinds::longest_ms(waits, summary_line, back),
     }
 }
 

@@ -1,7 +1,9 @@
 //! What all runs together say: the figures of the report.
 
 use twinkeep_report::{Report, Target};
+use twinkeep_tests::writes::WriteKind;
 
+use super::deployment::LEASE_MS;
 use super::load::latencies::Latencies;
 use super::records::{
     Calls, DisableRun, EtcdRun, Kind, LossRun, Outcome, Record, RollingRun, Writes,
@@ -20,6 +22,8 @@ const CALLS_P999_MS: f64 = 60.0;
 const DISK_STALL_MS: f64 = 50.0;
 /// Longest time without control writes when a node is restarted, in milliseconds.
 const GAP_MAX_MS: f64 = 50.0;
+/// Longest wait of any kind of write when a node is restarted, in milliseconds.
+const WAIT_MAX_MS: f64 = 100.0;
 
 /// Adds up all runs.
 pub(crate) fn report(ledger: &Ledger<Record>) -> Report {
@@ -63,6 +67,14 @@ fn losses(report: &mut Report, kind: Kind, runs: &[&LossRun]) {
     times(report, &format!("{kind}: control writes again"), &again, [p50, p99, None, max]);
     let what = format!("{kind}: a write sent after it is acknowledged");
     times(report, &what, &sent_after, [None, p99, None, max]);
+    for write in WriteKind::ALL {
+        let resumed = runs.iter().flat_map(|run| &run.resumed).filter(|one| one.kind == write);
+        let took = Sorted::of(resumed.map(|one| one.took_ms.clone().ok()));
+        let what = format!("{kind}: {write} acknowledged");
+        let target = Target::AtMost(write.resume_target_ms(LEASE_MS));
+        report.add(format!("{what}, p50"), took.at(500), "ms", Target::None);
+        report.add(format!("{what}, max"), took.at(1000), "ms", target);
+    }
     calls(report, &kind.to_string(), runs.iter().map(|run| &run.calls));
     writes(report, kind, runs.iter().map(|run| &run.writes));
     let taken = Sorted::of(runs.iter().map(|run| Some(100.0 * (run.steal + run.foreign))));
@@ -101,6 +113,14 @@ fn rolling(report: &mut Report, runs: &[&RollingRun]) {
         let name = format!("{kind}: write gap, {when}, less the disk's own standstill, max");
         report.add(name, sorted.at(1000), "ms", Target::AtMost(GAP_MAX_MS));
     }
+    for write in WriteKind::ALL {
+        let waits = Sorted::of(restarts().map(|restart| restart.waits_ms.get(&write).copied()));
+        let what = format!("{kind}: longest wait of {write}");
+        report.add(format!("{what}, p50"), waits.at(500), "ms", Target::None);
+        report.add(format!("{what}, max"), waits.at(1000), "ms", Target::AtMost(WAIT_MAX_MS));
+    }
+    let errors = count(runs.iter().map(|run| run.write_errors.len()).sum());
+    report.add(format!("{kind}: failed writes of any kind"), errors, "calls", Target::AtMost(0.0));
     let usual = Sorted::of(runs.iter().map(|run| Some(run.usual_gap_ms)));
     let name = format!("{kind}: usual time between two writes");
     report.add(name, usual.at(500), "ms", Target::None);

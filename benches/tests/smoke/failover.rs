@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
+use twinkeep_tests::writes::WriteKind;
 
 /// How the program ends where namespaces cannot be made.
 const SKIPPED: i32 = 77;
@@ -62,6 +63,9 @@ fn slow_lost_zone_costs_no_call_and_no_acknowledged_key() -> anyhow::Result<()> 
         ensure!(list("/calls/failures") == Some(&[]), "{said}\n{loss}");
         ensure!(list("/writes/lost") == Some(&[]), "{said}\n{loss}");
         ensure!(loss["writes-again-ms"].is_number(), "no writes again: {said}\n{loss}");
+        let resumed = list("/resumed").unwrap_or_default();
+        let acknowledged = resumed.iter().filter(|write| write["took-ms"]["Ok"].is_number());
+        ensure!(acknowledged.count() == WriteKind::ALL.len(), "{said}\n{loss}");
         let sent = loss["calls"]["sent"].as_u64().context("no number of calls")?;
         let keys = loss["writes"]["acknowledged"].as_u64().context("no number of keys")?;
         ensure!(sent >= 1000 && keys >= 10, "{said}\n{loss}");

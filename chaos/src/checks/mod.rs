@@ -14,6 +14,7 @@ mod idempotent;
 mod linearizable;
 mod monotonic;
 mod promises;
+mod resumed;
 mod revoked;
 mod tenant;
 #[cfg(test)]
@@ -60,6 +61,7 @@ pub(crate) fn check_history(history: &History) -> Vec<Verdict> {
         tenant::lifecycle::instances,
         tenant::audited::check,
         available::check,
+        resumed::check,
         whole::check,
         ends::check,
         promises::check,

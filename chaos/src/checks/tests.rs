@@ -1,9 +1,11 @@
 //! A small history that keeps every rule, and for each rule a change of it that breaks that one.
 
+use twinkeep_tests::writes::{Resumed, WriteKind};
+
 use super::*;
 use crate::history::{
     Call, CallKind, Caller, Captured, Ended, Listed, ObservedKey, Opened, Outcome, Promise, Round,
-    is_enabled_at,
+    ZoneLoss, is_enabled_at,
 };
 use crate::plan::{Node, Zone};
 
@@ -58,6 +60,10 @@ fn good() -> History {
     History {
         calls: calls.into_iter().zip(0..).map(call).collect(),
         rounds: vec![Round { began: 0, mended: 50, whole: Ok(60), is_zone_loss_alone: true }],
+        zone_losses: vec![ZoneLoss {
+            at: 0,
+            writes: vec![Resumed { kind: WriteKind::TagKey, took_ms: Ok(600.0) }],
+        }],
         ends: vec![Ended {
             at: 9,
             node: Node::W,
@@ -224,6 +230,13 @@ fn failed_call_counts_only_when_a_lost_zone_is_the_only_fault() {
     };
     assert_eq!(broken_by(|history| failed(history, true)), ["available"]);
     assert!(broken_by(|history| failed(history, false)).is_empty());
+}
+
+#[test]
+fn write_that_never_resumes_is_a_violation_and_a_late_one_is_not() {
+    let broken = |took_ms| broken_by(|history| history.zone_losses[0].writes[0].took_ms = took_ms);
+    assert_eq!(broken(Err("TagKey failed".into())), ["resumed"]);
+    assert!(broken(Ok(5000.0)).is_empty());
 }
 
 #[test]

@@ -10,10 +10,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use twinkeep_report::{Report, Target};
+use twinkeep_tests::writes::WriteKind;
 
 use crate::checks::{self, Verdict};
 use crate::history::{Begun, Call, Caller, History, Micros, SECOND};
 use crate::tenant::events::{Change, Response};
+use crate::testbed::FRESHNESS_LEASE_MS;
 
 /// How many violations of one rule are printed.
 const SHOWN_MAX: usize = 5;
@@ -109,11 +111,26 @@ fn figures(history: &History, verdicts: &[Verdict]) -> Report {
         reads(|response| matches!(response, Response::Used { is_stale: true, .. })),
         "calls",
     );
+    add_resume_times(&mut report, history);
     for verdict in verdicts {
         let name = format!("{}: violations in {} {}", verdict.name, verdict.cases, verdict.unit);
         report.add(name, verdict.violations.len() as f64, "", Target::AtMost(0.0));
     }
     report
+}
+
+/// Adds the longest time from a zone loss to the acknowledgement of each kind of write.
+fn add_resume_times(report: &mut Report, history: &History) {
+    for kind in WriteKind::ALL {
+        let writes = history.zone_losses.iter().flat_map(|loss| &loss.writes);
+        let times = writes
+            .filter(|write| write.kind == kind)
+            .map(|write| write.took_ms.clone().unwrap_or(f64::INFINITY));
+        if let Some(longest) = times.reduce(f64::max) {
+            let target = Target::AtMost(kind.resume_target_ms(FRESHNESS_LEASE_MS));
+            report.add(format!("{kind} after a zone loss, longest"), longest, "ms", target);
+        }
+    }
 }
 
 /// Returns for how long two faults or more were going on.
@@ -147,8 +164,10 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_tests::writes::Resumed;
+
     use super::*;
-    use crate::history::{Event, Fault, Recorder};
+    use crate::history::{Event, Fault, Recorder, ZoneLoss};
 
     fn fault(began: Micros, ended: Micros) -> Fault {
         Fault {
@@ -164,6 +183,18 @@ mod tests {
     fn overlap_counts_time_with_several_faults_once() {
         let faults = vec![fault(0, 10), fault(2, 12), fault(4, 6), fault(20, 30)];
         assert_eq!(overlapped(&History { faults, ..History::default() }), 8);
+    }
+
+    #[test]
+    fn each_kind_of_write_is_compared_with_its_own_target() {
+        use WriteKind::{CreateKey, DisableKey, TagKey};
+        let writes = [(CreateKey, 600.0), (TagKey, 600.0), (TagKey, 2600.0), (DisableKey, 2600.0)]
+            .map(|(kind, took_ms)| Resumed { kind, took_ms: Ok(took_ms) });
+        let zone_losses = vec![ZoneLoss { at: 0, writes: writes.into() }];
+        let mut report = Report::new();
+        add_resume_times(&mut report, &History { zone_losses, ..History::default() });
+        let holds: Vec<_> = report.figures().iter().map(twinkeep_report::Figure::holds).collect();
+        assert_eq!(holds, [true, false, true]);
     }
 
     #[test]

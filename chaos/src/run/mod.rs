@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::Context;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
+use twinkeep_client::Client;
 
 pub(crate) use self::runner::Runner;
 use self::schedule::Schedule;
@@ -42,6 +43,8 @@ struct SharedRun {
     plan: Plan,
     experiment: Experiment,
     runtime: Handle,
+    /// Sends the timed writes of a zone loss. `None` if the tenant workload does not run.
+    tenant_client: Option<Client>,
     /// The nodes that have been given a reason to end in this round, with words of which they have to say some.
     may_exit: Mutex<Vec<(Node, &'static [&'static str])>>,
 }
@@ -61,6 +64,7 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
         plan,
         experiment,
         runtime: runtime.handle().clone(),
+        tenant_client: tenant.as_ref().map(|tenant| tenant.client.clone()),
         may_exit: Mutex::default(),
     };
 

@@ -12,12 +12,15 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
+use twinkeep_tests::writes::{Writer, time_each};
 
 use super::SharedRun;
 use super::schedule::Part;
-use crate::history::{Fault, Micros};
+use crate::history::{Event, Fault, Micros, ZoneLoss};
 use crate::machine::{DATA, Request};
-use crate::plan::{Node, Plan, Zone};
+use crate::plan::{Node, Place, Plan, Zone};
+use crate::router::{Effect, Link};
+use crate::tenant::TENANT;
 use crate::testbed::{self, FaultId, FaultSpec, until};
 
 /// Longest time that a node may go on with a disk that it must not go on with, once it hears its peers.
@@ -27,6 +30,8 @@ const ADVANCE_ENTRIES: u64 = 20;
 /// How long one `twinkeep heal` waits for the new node, and how long it is typed again.
 const HEAL_WAIT: Duration = Duration::from_secs(10);
 const HEAL_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for a write after a zone loss. An earlier round's fast clock can keep a revocation pending for a minute.
+const RESUME_MAX: Duration = Duration::from_secs(90);
 
 /// One scenario that is being played.
 pub(crate) struct Runner<'a> {
@@ -135,6 +140,34 @@ impl<'a> Runner<'a> {
     ) -> anyhow::Result<()> {
         self.hold(specs)?;
         self.wait(Duration::MAX);
+        Ok(())
+    }
+
+    /// Begins the scenario, cuts a zone off, and then holds further faults for all the time that is left.
+    ///
+    /// If the round has no other fault, it also times one write of each kind. The zone stays lost until they are acknowledged.
+    pub(crate) fn lose_zone(
+        &mut self,
+        what: String,
+        zone: Zone,
+        effect: Effect,
+        further: impl IntoIterator<Item = FaultSpec>,
+    ) -> anyhow::Result<()> {
+        // A zone loss that is first in its round runs alone.
+        let client = self.stage.tenant_client.as_ref().filter(|_| self.others.is_some());
+        let writers = client.map(|client| {
+            until(RESUME_MAX, || self.block_on(Writer::of_each_kind(client, TENANT)))
+        });
+        let writers = writers.transpose()?;
+        self.begin(what);
+        let fault = Instant::now();
+        self.hold([FaultSpec::Link(Link::between(Place::Zone(zone), zone.world(), effect))])?;
+        let timing = writers.map(|writers| self.spawn(time_each(writers, fault, RESUME_MAX)));
+        self.inject_until_end(further)?;
+        if let Some(timing) = timing {
+            let loss = ZoneLoss { at: self.began, writes: self.block_on(timing)? };
+            self.stage.experiment.history.add(&Event::ZoneLoss(loss));
+        }
         Ok(())
     }
 

@@ -31,7 +31,7 @@ use crate::plan::{Node, Plan, Zone};
 use crate::testbed::{self, until};
 
 /// The name of the caller, and of the instance with the keys and the secret.
-const TENANT: &str = "tenant";
+pub(crate) const TENANT: &str = "tenant";
 /// The instance that is upgraded and released.
 const RELEASED: &str = "released";
 const SECRET: &str = "password";
@@ -40,6 +40,8 @@ const HEALTHY_MAX: Duration = Duration::from_secs(30);
 
 /// The running workload. Its methods block.
 pub(crate) struct Tenant {
+    /// The tenant's client of all data nodes, which the workload uses only for its setup.
+    pub(crate) client: Client,
     shared: Arc<Shared>,
     nodes: Vec<(Node, Client)>,
     runtime: Handle,
@@ -95,7 +97,7 @@ impl Tenant {
             tasks.spawn(reader::run(Arc::clone(&shared), random, client.clone(), node));
             nodes.push((node, client.with_deadline(HEALTHY_MAX)));
         }
-        let tenant = Self { shared, nodes, runtime: runtime.clone(), tasks };
+        let tenant = Self { client, shared, nodes, runtime: runtime.clone(), tasks };
         tenant.note_members()?;
         Ok(tenant)
     }
@@ -114,7 +116,7 @@ impl Tenant {
 
     /// Stops the workload. If the cluster is healthy, records the final state of each node and the audit trail.
     pub(crate) fn finish(self, is_healthy: bool) -> anyhow::Result<()> {
-        let Self { shared, nodes, runtime, tasks } = self;
+        let Self { shared, nodes, runtime, tasks, .. } = self;
         let wait = if is_healthy { HEALTHY_MAX } else { Duration::ZERO };
         shared.deadline.get_or_init(|| Instant::now() + wait);
         runtime.block_on(tasks.join_all());

@@ -1,6 +1,7 @@
 //! What is done to a cluster while it loses something: crypto calls and control writes, through the client library.
 
 pub(crate) mod crypto;
+pub(crate) mod kinds;
 pub(crate) mod latencies;
 pub(crate) mod writer;
 
