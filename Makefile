@@ -12,7 +12,7 @@ PROGRAMS := -p twinkeep-cli -p twinkeep-server -p twinkeep-pkcs11 -p twinkeep-fe
 SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS='$(CURDIR)/reports' \
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
-.PHONY: help build programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners flamegraphs \
+.PHONY: help build programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
 	test test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix docs screenshots package test-package
 
 help: ## Lists the commands
@@ -62,7 +62,7 @@ bench: build ## Benchmarks a cluster against baselines; writes reports/bench.jso
 	@scripts/setup bench
 	@$(BIN)/twinkeep-bench $(BENCH)
 
-bench-failover: build ## Measures 100 zone losses of each kind, as root (an hour, resumable); RUNS=n for fewer
+bench-failover: build ## Measures 100 zone losses of each kind, as root (over an hour, resumable); RUNS=n for fewer
 	@scripts/setup bench
 	@$(BIN)/twinkeep-failover --runs $(RUNS) $(BENCH)
 
@@ -73,6 +73,9 @@ bench-hsm: build ## Benchmarks SoftHSM keys against the token's own rate (7 to 2
 bench-learners: build ## Measures throughput with 0, 2 and 4 serving learners, as root (40 minutes, resumable)
 	@scripts/setup bench
 	@$(BIN)/twinkeep-learners $(BENCH)
+
+bench-scale: build ## Measures write rates, costs in a large cluster and a busy neighbor; writes reports/bench-scale.json
+	@$(BIN)/twinkeep-bench scale $(BENCH)
 
 flamegraphs: build ## Writes a flame graph of each benchmark to docs/img (needs perf and root)
 	@scripts/setup bench

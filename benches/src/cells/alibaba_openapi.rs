@@ -1,5 +1,6 @@
 //! Encrypt over Alibaba's OpenAPI, compared with unary gRPC. Each request has its own nonce and ACS3 signature.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use http::{Request, Uri};
 use twinkeep_client::v1;
 use twinkeep_report::Target;
+use twinkeep_tests::Cluster;
 
 use super::requests;
 use super::unary::gate_pair;
@@ -24,6 +26,7 @@ const SIGNED: &str = "host;x-acs-action;x-acs-date;x-acs-signature-nonce;x-acs-v
 #[derive(Debug)]
 struct Signer {
     uri: Uri,
+    action: &'static str,
     access_key_id: String,
     secret: hmac::Key,
     nonce: AtomicU64,
@@ -41,7 +44,8 @@ impl Heads for Signer {
         let host = self.uri.authority().context("no host")?.as_str();
         let mut request = Request::post(self.uri.clone());
         let mut canonical = format!("POST\n/\n{}\n", self.uri.query().context("no query")?);
-        for (name, value) in SIGNED.split(';').zip([host, "Encrypt", &date, &nonce, "2016-01-20"]) {
+        for (name, value) in SIGNED.split(';').zip([host, self.action, &date, &nonce, "2016-01-20"])
+        {
             canonical.extend([name, ":", value, "\n"]);
             request = request.header(name, value);
         }
@@ -55,24 +59,35 @@ impl Heads for Signer {
     }
 }
 
-pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let grpc = gate_pair(bench).await?.ours;
-    let cluster = bench.nodes.cluster();
+/// Returns a call that `app` signs with a new AccessKey. The query must be sorted and percent-encoded.
+pub(crate) async fn signed(
+    cluster: &Cluster,
+    address: SocketAddr,
+    action: &'static str,
+    query: &str,
+) -> anyhow::Result<Call> {
     let request = v1::CreateAccessKeyRequest { caller: "app".to_owned(), ..Default::default() };
     let created = cluster.client("admin")?.create_access_key(request).await?;
     cluster.until_caught_up().await?;
-
-    let key_id = cluster.first_key()?;
-    let plaintext = STANDARD.encode(requests::encrypt(&key_id, 1024).plaintext);
-    let plaintext = plaintext.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
-    let address = bench.follower.https_address.context("the node has no HTTPS listener")?;
     let signer = Signer {
-        uri: format!("https://{address}/?KeyId={key_id}&Plaintext={plaintext}").parse()?,
+        uri: format!("https://{address}/?{query}").parse()?,
+        action,
         access_key_id: created.access_key.context("no AccessKey")?.access_key_id,
         secret: hmac::Key::new(hmac::HMAC_SHA256, created.secret_access_key.as_bytes()),
         nonce: AtomicU64::new(0),
     };
-    let call = Call { heads: Some(Arc::new(signer)), ..Call::same("/", Bytes::new()) };
+    Ok(Call { heads: Some(Arc::new(signer)), ..Call::same("/", Bytes::new()) })
+}
+
+pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let grpc = gate_pair(bench).await?.ours;
+    let cluster = bench.nodes.cluster();
+    let key_id = cluster.first_key()?;
+    let plaintext = STANDARD.encode(requests::encrypt(&key_id, 1024).plaintext);
+    let plaintext = plaintext.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    let address = bench.follower.https_address.context("the node has no HTTPS listener")?;
+    let query = format!("KeyId={key_id}&Plaintext={plaintext}");
+    let call = signed(cluster, address, "Encrypt", &query).await?;
     let mut openapi = Subject { call, ..grpc.clone() };
     openapi.server.address = address;
 

@@ -70,13 +70,11 @@ fn resident_mib(server: &Server) -> anyhow::Result<f64> {
 }
 
 /// Creates keys, with the nodes on both cores, and returns their IDs.
-async fn create(nodes: &Nodes, count: usize) -> anyhow::Result<Vec<String>> {
-    let pin =
-        |to: &[usize]| nodes.processes()?.into_iter().try_for_each(|node| cores::pin(node, to));
+pub(crate) async fn create(nodes: &Nodes, count: usize) -> anyhow::Result<Vec<String>> {
     let cluster = nodes.cluster();
     let (client, request) =
         (cluster.client(APP)?.with_deadline(Duration::from_secs(60)), cluster.new_key()?);
-    pin(&[cores::SERVER, cores::LOAD])?;
+    nodes.pin(&[cores::SERVER, cores::LOAD])?;
     let began = Instant::now();
     let progress = |number: &usize| {
         if (number + 1).is_multiple_of(100_000) {
@@ -97,7 +95,7 @@ async fn create(nodes: &Nodes, count: usize) -> anyhow::Result<Vec<String>> {
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    pin(&[cores::LOAD])?;
+    nodes.pin(&[cores::LOAD])?;
     Ok(ids)
 }
 

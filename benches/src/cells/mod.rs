@@ -1,6 +1,6 @@
 //! What is compared with what.
 
-mod alibaba_openapi;
+pub(crate) mod alibaba_openapi;
 mod audit;
 mod batch;
 mod console;
@@ -12,7 +12,7 @@ mod front_ends;
 mod hotpath;
 mod instance_api;
 mod instances;
-mod key_count;
+pub(crate) mod key_count;
 mod library;
 mod overload;
 mod peers;

@@ -16,6 +16,7 @@ use twinkeep_tests::{Cluster, Node};
 
 use super::{Server, certificates};
 use crate::load::wire::Connection;
+use crate::system::cores;
 
 /// The caller with every role.
 pub(crate) const APP: &str = "app";
@@ -35,7 +36,12 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts a fresh cluster, with a second caller.
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let nodes = Self { cluster: Cluster::start().await? };
+        Self::start_with(&[]).await
+    }
+
+    /// As [`Self::start`], with further arguments for `twinkeep dev up`.
+    pub(crate) async fn start_with(arguments: &[&str]) -> anyhow::Result<Self> {
+        let nodes = Self { cluster: Cluster::start_with(arguments).await? };
         let folder = nodes.callers().display().to_string();
         let access = |arguments: &[&str]| {
             nodes.cluster.twinkeep(&[&["--as", "admin", "access"], arguments].concat())
@@ -57,6 +63,11 @@ impl Nodes {
     /// Returns the processes of all nodes.
     pub(crate) fn processes(&self) -> anyhow::Result<Vec<Pid>> {
         self.cluster.nodes().iter().map(|node| self.process(node)).collect()
+    }
+
+    /// Moves all nodes to some cores.
+    pub(crate) fn pin(&self, to: &[usize]) -> anyhow::Result<()> {
+        self.processes()?.into_iter().try_for_each(|node| cores::pin(node, to))
     }
 
     fn process(&self, node: &Node) -> anyhow::Result<Pid> {

@@ -3,3 +3,4 @@
 mod failover;
 mod learners;
 mod quick;
+mod scale;
