@@ -67,6 +67,15 @@ pub const OVERLOADED_RETRY: Duration = Duration::from_millis(250);
 /// Retry delay for a caller that has too many open calls.
 pub const BUSY_RETRY: Duration = Duration::from_millis(20);
 
+/// How many seconds of its rate a caller or instance may use at once, so that a Terraform run or an
+/// import of some thousand resources is not slowed down.
+pub const RATE_BURST: Duration = Duration::from_secs(30);
+/// Shortest retry delay for a call over a rate limit. Unused rate accumulates meanwhile, so the
+/// delay costs no throughput, and waiting clients do not load the node with retries.
+pub const RATE_LIMITED_RETRY_MIN: Duration = Duration::from_millis(250);
+/// Most callers, or instances, that a node tracks for one rate limit.
+pub const RATE_BUCKETS_MAX: usize = 65_536;
+
 /// Entries of a page where the caller names no number.
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 /// Most entries of a page.

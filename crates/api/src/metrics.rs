@@ -27,6 +27,8 @@ pub const CACHE_MISSES_TOTAL: &str = "twinkeep_api_cache_misses_total";
 pub const CACHE_EVICTIONS_TOTAL: &str = "twinkeep_api_cache_evictions_total";
 /// Entries of a cache.
 pub const CACHE_ENTRIES: &str = "twinkeep_api_cache_entries";
+/// Control calls that a rate limit refused.
+pub const RATE_LIMITED_TOTAL: &str = "twinkeep_api_rate_limited_total";
 /// Open crypto streams.
 pub const OPEN_STREAMS: &str = "twinkeep_api_open_streams";
 /// Messages of crypto streams that were taken in and not answered yet.
@@ -108,6 +110,11 @@ pub fn describe() {
         INSTANCE_EXPIRY_MIN_SECONDS,
         "Time until the earliest expiry of an instance without auto-renewal; negative once \
          expired, and capped at one year"
+    );
+    describe_counter!(
+        RATE_LIMITED_TOTAL,
+        "Control calls refused by a rate limit, by `limit`: `caller-writes`, `caller-reads`, \
+         `instance-writes` or `instance-reads`"
     );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Crypto stream messages in flight");

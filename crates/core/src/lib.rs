@@ -57,6 +57,7 @@ pub mod network;
 pub mod outcome;
 mod pattern;
 pub mod policy;
+pub mod rate_limit;
 pub mod record;
 pub mod recovery;
 pub mod replication;

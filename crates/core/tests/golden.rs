@@ -540,6 +540,17 @@ fn timing_profile_keeps_its_bytes() {
 }
 
 #[test]
+fn rate_limits_keep_their_bytes() {
+    use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
+    let set = |expected| Command::SetRateLimits { to: RateLimits::INITIAL, expected };
+    check("set-rate-limits", &vec![set(None), set(Some(Revision::FIRST))]);
+    check(
+        "rate-limits",
+        &RateLimitsRecord { limits: RateLimits::INITIAL, revision: Revision::FIRST },
+    );
+}
+
+#[test]
 fn admin_order_is_signed_as_documented() {
     let order = twinkeep_core::admin_recovery::AdminOrder {
         cluster: ClusterId::from_bytes([0x10; 16]),

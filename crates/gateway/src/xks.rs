@@ -54,7 +54,7 @@ impl From<Failure> for Error {
                 );
             }
             (R::KeyDestroyed | R::NotFound, _) => ErrorName::KeyNotFound,
-            (R::Throttled, _) => ErrorName::Throttling,
+            (R::Throttled | R::RateLimited, _) => ErrorName::Throttling,
             (R::RequestTooLarge, _) => ErrorName::UnsupportedOperation,
             (_, tonic::Code::Unauthenticated) => ErrorName::AuthenticationFailed,
             (_, tonic::Code::PermissionDenied) => ErrorName::AccessDenied,

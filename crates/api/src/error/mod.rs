@@ -157,6 +157,18 @@ pub enum CallError {
         /// When the quota has room again.
         retry_after: Duration,
     },
+    /// The caller or instance exceeds a rate limit of control calls.
+    #[error(
+        "the rate limit {limit} of {per_s} per second is exceeded; retry later, or have a cluster admin run `twinkeep cluster rate-limits --{limit} RATE`"
+    )]
+    RateLimited {
+        /// The limit, such as `caller-writes`.
+        limit: &'static str,
+        /// Its calls per second.
+        per_s: u32,
+        /// When the limit has room again.
+        retry_after: Duration,
+    },
     /// A full backlog stops the use of keys.
     #[error(
         "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep audit status` shows why \

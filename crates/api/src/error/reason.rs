@@ -87,7 +87,9 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::HsmRejected
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
-        R::RequestTooLarge | R::QuotaExceeded | R::Throttled => Code::ResourceExhausted,
+        R::RequestTooLarge | R::QuotaExceeded | R::Throttled | R::RateLimited => {
+            Code::ResourceExhausted
+        }
         R::NoLeader
         | R::OutcomeUnknown
         | R::Sealed
@@ -124,6 +126,7 @@ impl Coded for CallError {
             | Self::TooManyStreams
             | Self::TooManySearches
             | Self::Throttled { .. } => R::Throttled,
+            Self::RateLimited { .. } => R::RateLimited,
             Self::AuditBacklogFull(_) => R::AuditBacklogFull,
             Self::NotAssigned(_) => R::NotAssigned,
             Self::HsmUserInUse { .. } => R::InUse,

@@ -15,14 +15,21 @@ const ERROR_DOMAIN: &str = "twinkeep";
 
 /// Returns a status with the code of `reason`, and the reason as a `google.rpc.ErrorInfo` detail.
 pub(crate) fn with_reason(reason: ErrorReason, message: impl Into<String>) -> Status {
+    Status::with_error_details(code_of(reason), message, details(reason))
+}
+
+fn details(reason: ErrorReason) -> ErrorDetails {
     let name = reason.as_str_name().trim_start_matches("ERROR_REASON_");
-    let details = ErrorDetails::with_error_info(name, ERROR_DOMAIN, []);
-    Status::with_error_details(code_of(reason), message, details)
+    ErrorDetails::with_error_info(name, ERROR_DOMAIN, [])
 }
 
 /// Returns the status of a failure, with its metadata.
 pub(crate) fn status(failure: Failure) -> Status {
-    let mut status = with_reason(failure.reason, failure.message);
+    let mut details = details(failure.reason);
+    if failure.retry_after.is_some() {
+        details.set_retry_info(failure.retry_after);
+    }
+    let mut status = Status::with_error_details(code_of(failure.reason), failure.message, details);
     let headers = status.metadata_mut();
     headers.insert(metadata::REQUEST_ID, id_value(failure.request));
     if let Some(leader) = failure.leader {

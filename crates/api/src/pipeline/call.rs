@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -52,6 +52,8 @@ pub(crate) struct AdmittedCall {
     pub(super) dependencies: Mutex<Vec<KeyDependency>>,
     /// The instance whose QPS quota has counted the call.
     pub(super) counted_in: Mutex<Option<InstanceId>>,
+    /// Whether an instance's rate limit for control calls has counted the call.
+    pub(super) is_rate_counted: AtomicBool,
     pub(super) deadline: Instant,
     /// When the call, or the batch that contains it, was admitted.
     pub(super) admitted_at: Instant,
@@ -114,6 +116,7 @@ impl AdmittedCall {
             caches: Arc::clone(&self.caches),
             dependencies: Mutex::default(),
             counted_in: Mutex::default(),
+            is_rate_counted: AtomicBool::new(false),
             deadline: self.deadline,
             admitted_at: self.admitted_at,
             state_index: self.state_index,
@@ -237,7 +240,8 @@ impl AdmittedCall {
         self.audit_record.peer.instance
     }
 
-    /// Authorizes a resource of an instance, and notes both in the audit record.
+    /// Authorizes a resource of an instance, notes both in the audit record, and counts a control
+    /// call against the instance's rate limit.
     pub(super) fn reach(
         &self,
         instance: InstanceId,
@@ -245,7 +249,7 @@ impl AdmittedCall {
     ) -> Result<(), CallError> {
         let verdict = self.require(request);
         self.audit_record.annotate(|fields| fields.reach(instance, verdict.is_ok()));
-        verdict
+        verdict.and_then(|()| self.count_for_instance(instance))
     }
 
     fn require(&self, request: &Request<'_>) -> Result<(), CallError> {

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::stream::BoxStream;
@@ -27,6 +27,7 @@ use super::names::annotate_refused;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
 use super::permits::{CallerPermits, Permit};
 use super::principal::{Peer, Principal};
+use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
 use super::session::Session;
 use super::trace;
@@ -324,6 +325,7 @@ impl Gate {
             caches: Arc::clone(&self.caches),
             dependencies: Mutex::default(),
             counted_in: Mutex::default(),
+            is_rate_counted: AtomicBool::new(false),
             deadline,
             admitted_at: Instant::now(),
             state_index,
@@ -379,6 +381,8 @@ impl Gate {
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();
         let caller = self.caches.records.caller(name)?;
+        // Before the permission, because a denied write costs a synced audit record.
+        count_for_caller(&self.caches, operation, &caller, &*self.clock)?;
         if !caller.holds(operation.permission) {
             return Err(CallError::Denied(operation.permission));
         }

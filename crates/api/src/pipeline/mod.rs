@@ -1,9 +1,10 @@
 //! The steps of every call, whichever front end carried it.
 //!
 //! [`Gate`] runs them in this order: audit permit, authentication, the caller's limit of open
-//! calls, the wait for `min_state_index`, the permission in any scope, the handler, the freshness
-//! recheck, the audit record. A handler gets an [`AdmittedCall`] and must authorize each resource
-//! that it touches. A caller without the permission learns nothing about its request.
+//! calls, the wait for `min_state_index`, the caller's rate limit, the permission in any scope, the
+//! handler, the freshness recheck, the audit record. A handler gets an [`AdmittedCall`] and must
+//! authorize each resource that it touches. A caller without the permission learns nothing about
+//! its request.
 
 mod admission;
 mod attempt;
@@ -22,6 +23,7 @@ mod names;
 pub(crate) mod operation;
 mod permits;
 mod principal;
+mod rate_limit;
 pub(crate) mod recheck;
 mod refusals;
 mod secrets;

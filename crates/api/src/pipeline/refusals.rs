@@ -29,6 +29,7 @@ pub(super) const fn is_countable(reason: R) -> bool {
             | R::InvalidCredential
             | R::CredentialExpired
             | R::Throttled
+            | R::RateLimited
             | R::AuditBacklogFull
             | R::Sealed
     )

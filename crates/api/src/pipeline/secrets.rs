@@ -100,7 +100,14 @@ impl AdmittedCall {
         let is_reached = self.endpoint_instance().is_none_or(|only| only == id)
             && self.caller.reaches_secrets_of(id);
         self.audit_record.annotate(|fields| fields.reach(id, is_reached));
-        if is_reached { Ok(instance) } else { Err(CallError::Denied(self.operation.permission)) }
+        if !is_reached {
+            return Err(CallError::Denied(self.operation.permission));
+        }
+        // Other calls are counted when their secret is authorized.
+        if self.operation.permission == Permission::ListSecrets {
+            self.count_for_instance(id)?;
+        }
+        Ok(instance)
     }
 
     /// Tells whether a role or policy may allow ListSecrets on some secret.

@@ -10,6 +10,7 @@ pub(crate) mod open_keys;
 pub(crate) mod page;
 pub(crate) mod peers;
 pub(crate) mod quota;
+pub(crate) mod rate_limiter;
 pub(crate) mod records;
 pub(crate) mod usage;
 
@@ -32,6 +33,7 @@ pub(crate) struct Caches {
     pub(crate) usage: UsedKeys,
     pub(crate) retries: keyed_locks::KeyedLocks<RetryQueue>,
     pub(crate) quotas: quota::Quotas,
+    pub(crate) rate_limiter: rate_limiter::RateLimiter,
     pub(crate) peers: peers::Peers,
     pub(crate) delivery: Arc<twinkeep_delivery::Delivery>,
 }
@@ -47,6 +49,7 @@ impl Caches {
             retries: keyed_locks::KeyedLocks::default(),
             usage: UsedKeys::default(),
             quotas: quota::Quotas::default(),
+            rate_limiter: rate_limiter::RateLimiter::default(),
             peers: peers::Peers::new(ports.cluster.status().node),
         }
     }

@@ -21,6 +21,7 @@ use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::name::{CallerName, InstanceName};
 use twinkeep_core::network::Network;
+use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{
     Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, KeyVersionRecord, Record,
 };
@@ -42,6 +43,7 @@ const CACHED_VALUE_BYTES_MAX: usize = 2048;
 pub(crate) struct Records {
     control: Arc<dyn ControlPlane>,
     cluster_version: Cache<ClusterRecord, ClusterVersion>,
+    rate_limits: Cache<RateLimitsRecord, RateLimits>,
     keys: Cache<KeyRecord, KeyRecord>,
     versions: Cache<KeyVersionRecord, KeyVersionRecord>,
     instances: Cache<InstanceRecord, InstanceRecord>,
@@ -126,6 +128,7 @@ impl Records {
         Self {
             control,
             cluster_version: Bounded::new("cluster_version", 1),
+            rate_limits: Bounded::new("rate_limits", 1),
             keys: Bounded::with_budget("keys", budget.keys, |key: &Cached<KeyRecord>| {
                 budget::key_bytes(key)
             }),
@@ -158,6 +161,13 @@ impl Records {
         let version =
             self.fetch(&self.cluster_version, &(), |cluster: ClusterRecord| cluster.version)?;
         Ok(version.map_or(ClusterVersion::FIRST, |version| *version))
+    }
+
+    pub(crate) fn rate_limits(&self) -> Result<RateLimits, Fault> {
+        let or_none = |record: Option<RateLimitsRecord>| {
+            Some(record.map(|record| record.limits).unwrap_or_default())
+        };
+        Ok(*self.fetch_row(&self.rate_limits, &(), or_none)?.expect("every row gives limits"))
     }
 
     pub(crate) fn key(&self, id: KeyId) -> Result<Option<Cached<KeyRecord>>, Fault> {

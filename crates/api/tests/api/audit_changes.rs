@@ -225,6 +225,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "RaiseClusterVersion" RaiseClusterVersionRequest { to: 7_u32 } => "from-version/1 to-version/7";
         "SetClusterClock" SetClusterClockRequest {} => "from-unix-ms/1* to-unix-ms/1*";
         "SetTimingProfile" SetTimingProfileRequest { profile: "wide-area" } => "force/false from-profile/default to-profile/wide-area";
+        "SetRateLimits" SetRateLimitsRequest { instance_writes_per_s: 500_u32, caller_reads_per_s: 0_u32 } => "instance-writes-per-s/500 caller-reads-per-s/0";
         "AssignHsm" AssignHsmRequest { instance_id: main.clone(), zones: vec![site.clone()], user: "kmsuser" }
             => format!("{main} zone/a endpoint/hsm-a hsm-user/kmsuser");
         "ConnectHsm" ConnectHsmRequest { instance_id: main.clone(), zones: vec![site], user: "kmsuser", password: "canary" }

@@ -39,6 +39,7 @@ mod page_tokens;
 mod permissions;
 mod policies;
 mod policy_model;
+mod rate_limits;
 mod reasons;
 mod recheck;
 mod rotation;

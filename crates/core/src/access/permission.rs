@@ -187,6 +187,7 @@ impl Permission {
             Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::DisableSnapshotSchedule => (Administer, &[Operator], UNGATED),
             Self::SetTimingProfile => (Administer, &[Operator], UNGATED),
+            Self::SetRateLimits => (Administer, &[Admin], ClusterVersion::SCALING),
         }
     }
 

@@ -8,6 +8,7 @@ use crate::id::Revision;
 use crate::idempotency::TokenRecord;
 use crate::lifecycle::{DAY_MS, Hold, HoldCause};
 use crate::outcome::{Applied, Refusal};
+use crate::rate_limit::{RateLimits, RateLimitsRecord};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation};
 use crate::replication::set_usable_up_to;
 use crate::state::{Fault, Table, Write};
@@ -41,6 +42,10 @@ impl<S: Write> Apply<'_, S> {
         genesis.admin.store(self.state);
         if genesis.cluster.version >= ClusterVersion::AUDIT {
             audit::Settings { retention: audit::Retention::INITIAL, revision: Revision::FIRST }
+                .store(self.state);
+        }
+        if genesis.cluster.version >= ClusterVersion::SCALING {
+            RateLimitsRecord { limits: RateLimits::INITIAL, revision: Revision::FIRST }
                 .store(self.state);
         }
         Ok(Ok(Applied::Cluster))
@@ -124,6 +129,24 @@ impl<S: Write> Apply<'_, S> {
         }
         let revision = super::next_revision(cluster.revision)?;
         ClusterRecord { timing: to.stored(), revision, ..cluster }.store(self.state);
+        Ok(Ok(Applied::Cluster))
+    }
+
+    pub(super) fn set_rate_limits(
+        &mut self,
+        limits: RateLimits,
+        expected: Option<Revision>,
+        cluster: &ClusterRecord,
+    ) -> Done {
+        if let Err(refusal) = super::needs_version(cluster, ClusterVersion::SCALING) {
+            return refuse(refusal);
+        }
+        let found = RateLimitsRecord::load(self.state, &())?.map(|record| record.revision);
+        if found != expected {
+            return refuse(Refusal::RevisionMismatch { expected, found });
+        }
+        let revision = found.map_or(Ok(Revision::FIRST), super::next_revision)?;
+        RateLimitsRecord { limits, revision }.store(self.state);
         Ok(Ok(Applied::Cluster))
     }
 

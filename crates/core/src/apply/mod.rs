@@ -187,6 +187,9 @@ impl<S: Write> Apply<'_, S> {
             (Command::SetTimingProfile { to, expected }, Some(cluster)) => {
                 self.set_timing_profile(to, expected, cluster)
             }
+            (Command::SetRateLimits { to, expected }, Some(cluster)) => {
+                self.set_rate_limits(to, expected, &cluster)
+            }
             (Command::SetClock { unix_ms, expected_ms }, Some(cluster)) => {
                 self.set_clock(unix_ms, expected_ms, &cluster)
             }

@@ -258,6 +258,16 @@ pub enum Command {
     /// A change to a caller's roles or default instances.
     #[n(36)]
     Binding(#[n(0)] Box<BindingChange>),
+    /// Sets the rate limits of control calls.
+    #[n(40)]
+    SetRateLimits {
+        /// The limits.
+        #[n(0)]
+        to: crate::rate_limit::RateLimits,
+        /// The revision that the proposer saw; `None` if the limits were never set.
+        #[n(1)]
+        expected: Option<Revision>,
+    },
 }
 
 impl Command {
@@ -302,6 +312,7 @@ impl Command {
             Self::MoveNodes { .. } => V::ADDRESSES,
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
+            Self::SetRateLimits { .. } => V::SCALING,
         }
     }
 
@@ -333,6 +344,7 @@ impl Command {
             }
             Self::RaiseVersion { to, .. } => ("raise the version", Some(to.0.to_string())),
             Self::SetTimingProfile { to, .. } => ("set the timing profile", Some(to.to_string())),
+            Self::SetRateLimits { .. } => ("set the rate limits", None),
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),
             Self::SetReplicationMode { to, .. } => ("set the mode", Some(to.to_string())),
             Self::SetLeadership { .. } => ("say where the lead belongs", None),

@@ -43,6 +43,7 @@ fn imports_point_to_lower_layers() {
         "lifecycle",
         "network",
         "policy",
+        "rate_limit",
         "replication",
         "secret",
         "tenancy",

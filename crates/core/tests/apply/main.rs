@@ -10,6 +10,7 @@ mod external;
 mod hsm;
 mod layers;
 mod leadership;
+mod rate_limits;
 mod recovery;
 mod replication;
 mod secrets;

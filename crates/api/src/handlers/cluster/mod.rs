@@ -4,6 +4,7 @@ mod clock;
 mod deletions;
 mod diagnose;
 mod members;
+mod rate_limits;
 mod seal;
 mod snapshot;
 mod snapshot_schedule;

@@ -42,6 +42,7 @@ impl Handle<op::GetStatus> for Cluster {
             disk_unconfirmed: !control.is_disk_confirmed(),
             cluster_version: record.version.0,
             timing_profile: record.timing_profile().to_string(),
+            rate_limits: super::rate_limits::current(&*view)?,
             cluster_time_unix_ms: now_ms(&*view)?,
             software_version: node.software_version.to_owned(),
             members: self.members()?,

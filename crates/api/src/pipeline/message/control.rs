@@ -228,6 +228,13 @@ response!(SetTimingProfileResponse, |m, a| {
     a.detail("from-profile", &m.previous_profile);
     a.detail("to-profile", &m.profile);
 });
+request!(SetRateLimitsRequest, |m, a| {
+    m.instance_writes_per_s.iter().for_each(|rate| a.detail("instance-writes-per-s", rate));
+    m.instance_reads_per_s.iter().for_each(|rate| a.detail("instance-reads-per-s", rate));
+    m.caller_writes_per_s.iter().for_each(|rate| a.detail("caller-writes-per-s", rate));
+    m.caller_reads_per_s.iter().for_each(|rate| a.detail("caller-reads-per-s", rate));
+});
+response!(SetRateLimitsResponse);
 request!(ConfirmKeyDeletionsRequest, |m, a| a.detail("hold", m.hold_id));
 response!(ConfirmKeyDeletionsResponse);
 request!(SaveSnapshotRequest, |_m, _a| ());

@@ -13,8 +13,8 @@ mod json;
 mod vault;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -351,11 +351,17 @@ pub(crate) fn reason_of<T>(result: &Result<T, Status>) -> String {
 pub(crate) struct TestClock {
     began: Instant,
     offset_ms: AtomicU64,
+    stopped_at: OnceLock<Duration>,
 }
 
 impl TestClock {
     fn new() -> Self {
-        Self { began: Instant::now(), offset_ms: AtomicU64::new(0) }
+        Self { began: Instant::now(), offset_ms: AtomicU64::new(0), stopped_at: OnceLock::new() }
+    }
+
+    /// From now on, the monotonic time also moves only by [`Self::advance`].
+    pub(crate) fn stop(&self) {
+        self.stopped_at.get_or_init(|| self.began.elapsed());
     }
 
     pub(crate) fn advance(&self, by: Duration) {
@@ -370,7 +376,10 @@ impl Clock for TestClock {
     }
 
     fn elapsed(&self) -> Duration {
-        self.began.elapsed()
+        match self.stopped_at.get() {
+            Some(at) => *at + Duration::from_millis(self.offset_ms.load(Ordering::Relaxed)),
+            None => self.began.elapsed(),
+        }
     }
 }
 

@@ -103,7 +103,7 @@ impl From<Failure> for Error {
             (R::KeyDisabled | R::ExternalKeyDisabled, _) => Code::Disabled,
             (R::KeyPendingDeletion | R::SecretPendingDeletion, _) => Code::PendingDeletion,
             (R::KeyPendingImport, _) => Code::PendingImport,
-            (R::Throttled, _) => Code::Throttling,
+            (R::Throttled | R::RateLimited, _) => Code::Throttling,
             (_, Grpc::InvalidArgument | Grpc::ResourceExhausted) => Code::InvalidParameter,
             (_, Grpc::Unauthenticated) => Code::Unauthorized,
             (_, Grpc::PermissionDenied) => Code::NoPermission,

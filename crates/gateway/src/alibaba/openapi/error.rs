@@ -91,7 +91,7 @@ impl Code {
                 Self(403, "Forbidden.KmsServiceNotEnabled")
             }
             (R::InstanceExpired, _) => Self(403, "Forbidden.InDebtOverdue"),
-            (R::Throttled, _) => Self(429, "Rejected.Throttling"),
+            (R::Throttled | R::RateLimited, _) => Self(429, "Rejected.Throttling"),
             (R::RequestTooLarge | R::NetworkConflict, _) | (_, Grpc::InvalidArgument) => {
                 Self::INVALID
             }

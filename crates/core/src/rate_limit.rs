@@ -1,0 +1,53 @@
+//! The rate limits of control calls. They are replicated, and each node enforces them on its own.
+
+use crate::id::Revision;
+use crate::record::Record;
+use crate::state::Table;
+
+/// Control calls per second that a node accepts; 0 for no limit. The default limits nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct RateLimits {
+    /// Changes to the keys and secrets of one instance.
+    #[n(0)]
+    pub instance_writes: u32,
+    /// Reads of their metadata.
+    #[n(1)]
+    pub instance_reads: u32,
+    /// Changes by one caller.
+    #[n(2)]
+    pub caller_writes: u32,
+    /// Reads by one caller.
+    #[n(3)]
+    pub caller_reads: u32,
+}
+
+impl RateLimits {
+    /// The limits of a new cluster. `apply` stores them, so other values need a new cluster
+    /// version. A caller gets half of an instance's rate, and so cannot exhaust the instance alone.
+    pub const INITIAL: Self =
+        Self { instance_writes: 200, instance_reads: 2000, caller_writes: 100, caller_reads: 1000 };
+}
+
+/// The stored limits. An upgraded cluster has no such record until an admin sets them.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct RateLimitsRecord {
+    /// The limits.
+    #[n(0)]
+    pub limits: RateLimits,
+    /// Counts changes of this record.
+    #[n(1)]
+    pub revision: Revision,
+}
+
+impl Record for RateLimitsRecord {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"rate-limits".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
