@@ -158,6 +158,23 @@ def test_throttled_call_waits_unless_the_delay_exceeds_its_timeout(scripted):
     assert raised.value.retry_after == 90
 
 
+def test_rate_limited_write_is_retried_until_it_is_admitted(scripted):
+    info = message_class("standard.ErrorInfo")(reason="RATE_LIMITED").SerializeToString()
+    status = message_class("standard.Status")()
+    status.details.add(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info)
+    details = ("grpc-status-details-bin", status.SerializeToString())
+    limited = refuses("RESOURCE_EXHAUSTED", details, ("grpc-retry-pushback-ms", "5"))
+    admitted = responds()
+    kms, node = scripted(limited)
+    node.respond = lambda *call: (limited if len(node.requests) < 8 else admitted)(*call)
+    kms.rotate_key("k")
+    assert len(node.requests) == 8
+    node.respond = refuses("RESOURCE_EXHAUSTED", details, ("grpc-retry-pushback-ms", "90000"))
+    with pytest.raises(errors.ResourceExhausted) as raised:
+        kms.rotate_key("k")
+    assert (raised.value.retry_after, raised.value.outcome_unknown) == (90, False)
+
+
 def test_empty_budget_stops_retries(scripted, monkeypatch):
     monkeypatch.setattr(_router, "BUDGET_MAX", 3)
     kms, node = scripted(refuses("INTERNAL"))

@@ -6,7 +6,8 @@
 //! | never sent: certificate refused   | next node⁴          | next node⁴          | next node⁴ |
 //! | sent, then the connection broke   | next node¹          | next node           | unknown    |
 //! | `UNAVAILABLE`                     | next node¹          | leader or next node | unknown³   |
-//! | `RESOURCE_EXHAUSTED` with a delay | wait, next node¹    | fails               | fails      |
+//! | `RATE_LIMITED`                    | wait, retry⁵        | wait, retry⁵        | same⁵      |
+//! | other `RESOURCE_EXHAUSTED`, delay | wait, next node¹    | fails               | fails      |
 //! | `ABORTED`: `CONCURRENT_CHANGE`    | next node¹          | next node, 10 tries | fails      |
 //! | other `ABORTED`, `INTERNAL`       | next node¹          | fails               | fails      |
 //! | checksum mismatch, `DATA_LOSS`    | next node¹          | next node           | next node² |
@@ -24,6 +25,7 @@
 //! 4. The call fails once this has happened on every node, because waiting does not fix a
 //!    certificate. If nodes refuse the caller's certificate, the call also fails when the remaining
 //!    nodes are unreachable: they belong to the same cluster and would refuse it too.
+//! 5. After the node's delay, as often as the deadline allows, even if the call is pinned.
 //!
 //! A batch response whose items have retryable errors is retried in the same way. If no node serves
 //! every item, the response with the fewest failed items is returned.

@@ -63,8 +63,15 @@ pub(crate) fn status(code: Code, reason: ErrorReason, message: &str) -> Status {
 }
 
 pub(crate) fn is_concurrent_change(status: &Status) -> bool {
-    let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
-    info.and_then(|info| known(&info.reason)) == Some(ErrorReason::ConcurrentChange)
+    of_status(status) == Some(ErrorReason::ConcurrentChange)
+}
+
+pub(crate) fn is_rate_limited(status: &Status) -> bool {
+    of_status(status) == Some(ErrorReason::RateLimited)
+}
+
+fn of_status(status: &Status) -> Option<ErrorReason> {
+    known(&status.get_details_error_info().filter(|info| info.domain == DOMAIN)?.reason)
 }
 
 /// Ends a message with the reason of its status, if it has one.

@@ -27,6 +27,8 @@ PAUSE_MIN_S = 0.02
 PAUSE_MAX_S = 0.2
 # How long a refused write waits for its other attempts if its outcome is already unknown.
 SETTLE_S = 0.3
+# A rate-limited call is retried only with this much time left: a write that times out has an unknown outcome.
+RATE_LIMITED_TIME_LEFT_MIN_S = 0.25
 _RETRIED_WRITES = (errors.Unavailable, errors.DataLoss)
 _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
 
@@ -167,6 +169,11 @@ class Call:
             self._is_final = bool(self._tls_failures) and self._tls_failures.issuperset(self._pool.nodes)
         elif isinstance(error, errors.DeadlineExceeded):
             self._is_final = True
+        elif error.reason == "RATE_LIMITED" and error.retry_after:
+            # The node sets the pace, so these retries are limited only by the deadline.
+            self._throttled_until = now + error.retry_after * random.uniform(1, 1.5)
+            self._is_final = self._throttled_until + RATE_LIMITED_TIME_LEFT_MIN_S >= self._deadline
+            self._round = [tried for tried in self._round if tried is not node]
         elif isinstance(error, errors.ResourceExhausted) and error.retry_after:
             self._throttled_until = now + error.retry_after
             self._is_final = self._throttled_until >= self._deadline or not self._may_retry()

@@ -10,13 +10,17 @@ use twinkeep_proto::metadata;
 
 use super::{ATTEMPTS_MAX, CallState, Cause, FinishedAttempt, NextStep, checked};
 use crate::error::{is_transport_error, never_sent, not_done, retry_after};
+use crate::jitter::jitter;
 use crate::message::{ResponseMessage, Unserved};
 use crate::node::Node;
-use crate::reason::is_concurrent_change;
+use crate::reason::{is_concurrent_change, is_rate_limited};
 use crate::refusal::{Refusal, Refuser};
 
 /// Terraform applies ten changes at a time, and each may change the caller's own access.
 const CONFLICT_ATTEMPTS_MAX: u32 = 10;
+/// A rate-limited call is retried only with this much time left: a write that runs into its
+/// deadline has an unknown outcome.
+const RATE_LIMITED_TIME_LEFT_MIN: Duration = Duration::from_millis(250);
 
 impl<A: ResponseMessage> CallState<'_, A> {
     pub(super) fn on_result(&mut self, finished: FinishedAttempt<A>) -> Result<A, NextStep> {
@@ -125,6 +129,9 @@ impl<A: ResponseMessage> CallState<'_, A> {
                 self.on_unavailable(node, status);
                 self.retry_if(safety.repeats() || !unknown)
             }
+            Code::ResourceExhausted if is_rate_limited(status) => {
+                self.on_rate_limited(node, retry_after(status))
+            }
             Code::ResourceExhausted if !safety.writes() => match retry_after(status) {
                 Some(after) => self.retry_after_delay(after),
                 None => NextStep::Fail,
@@ -205,6 +212,18 @@ impl<A: ResponseMessage> CallState<'_, A> {
         }
         if self.options.safety.crypto() {
             node.failed();
+        }
+    }
+
+    /// Waits out a rate limit until the deadline. The node changed nothing, so every kind of call
+    /// is retried, and the node sets the pace, so no attempt or token is counted.
+    fn on_rate_limited(&mut self, node: &Arc<Node>, after: Option<Duration>) -> NextStep {
+        node.succeeded();
+        self.attempts = self.attempts.saturating_sub(1);
+        self.avoid.tried.retain(|tried| !Arc::ptr_eq(tried, node));
+        match after.map(|after| Instant::now() + after + jitter(after / 2)) {
+            Some(at) if at + RATE_LIMITED_TIME_LEFT_MIN < self.deadline => NextStep::RetryAt(at),
+            _ => NextStep::Wait,
         }
     }
 

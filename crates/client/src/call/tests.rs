@@ -37,6 +37,8 @@ enum Behavior {
     /// Fails at once, like a node whose HSM is unavailable.
     Degraded,
     Hang,
+    /// Fails at once with `RATE_LIMITED` and a delay of 250 ms.
+    RateLimited,
     /// The connection cannot be established.
     Unreachable(Duration),
     /// The connection broke.
@@ -167,6 +169,11 @@ async fn play(behavior: Behavior) -> Result<FakeResponse, Status> {
         Behavior::Unserved(items) => Ok(FakeResponse(items, 0)),
         Behavior::Stale => Ok(FakeResponse(0, 6_500)),
         Behavior::Degraded => Err(with_retry_after(Status::unavailable("no HSM"), 100)),
+        Behavior::RateLimited => {
+            let reason = twinkeep_proto::v1::ErrorReason::RateLimited;
+            let status = crate::reason::status(Code::ResourceExhausted, reason, "too fast");
+            Err(with_retry_after(status, 250))
+        }
         Behavior::RespondAt(at, after) => {
             sleep_until(at.max(Instant::now() + after)).await;
             Ok(FakeResponse(0, 0))
@@ -251,6 +258,28 @@ async fn unresponsive_zone_delays_a_few_calls_by_ten_milliseconds() {
     let activity = ["a1:1", "a2:1"].map(|name| sim.node(name).activity(Instant::now()));
     assert!(activity.iter().all(|node| node.ejections == 1 && !node.is_ejected), "{activity:?}");
     assert!(sim.shared.budget.left() > 1400, "{}", sim.shared.budget.left());
+}
+
+#[tokio::test(start_paused = true)]
+async fn rate_limited_call_of_any_kind_waits_until_it_is_admitted() {
+    for safety in [Safety::Read, Safety::Repeatable, Safety::Once] {
+        let admitted = Instant::now() + 3000 * MS;
+        let sim = Sim::new(move |_, now| match now < admitted {
+            true => Behavior::RateLimited,
+            false => Behavior::Respond(MS),
+        });
+        let (attempts, result) = sim.call_within(safety, 10_000 * MS).await;
+        assert!(result.is_ok() && attempts.len() > 8, "{safety:?}: {result:?} {attempts:?}");
+        assert!(attempts.windows(2).all(|two| two[1].at - two[0].at >= 250 * MS), "{attempts:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_that_stays_rate_limited_fails_before_its_deadline_as_not_done() {
+    let (sim, started) = (Sim::new(|_, _| Behavior::RateLimited), Instant::now());
+    let error = sim.call(Safety::Once).await.unwrap_err();
+    assert_eq!((error.retry_after(), error.outcome()), (Some(250 * MS), Outcome::NotDone));
+    assert!((9000 * MS..10_000 * MS).contains(&started.elapsed()), "{:?}", started.elapsed());
 }
 
 /// Zone a is partitioned. It keeps serving from stale state, including keys disabled since.
@@ -673,6 +702,7 @@ fn may_have_acted(behavior: &Behavior) -> bool {
         | Behavior::Hang
         | Behavior::Breaks(_) => true,
         Behavior::Degraded
+        | Behavior::RateLimited
         | Behavior::Unreachable(_)
         | Behavior::FailsNotDone(..)
         | Behavior::Hints(..) => false,
