@@ -98,6 +98,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("RaiseClusterVersion", Command("cluster raise-version")),
     ("SetClusterClock", Command("cluster set-clock")),
     ("SetTimingProfile", Command("cluster set-timing")),
+    ("SetRateLimits", Command("cluster rate-limits")),
     ("SaveSnapshot", Command("cluster snapshot save")),
     ("SetSnapshotSchedule", Command("cluster snapshot schedule set")),
     ("GetSnapshotSchedule", Command("cluster snapshot schedule show")),

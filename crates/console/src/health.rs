@@ -13,6 +13,8 @@ pub struct Health {
     pub cluster_version: u32,
     /// The name of the timing profile.
     pub timing_profile: String,
+    /// The rate limits of control calls, as text.
+    pub rate_limits: String,
     /// The zones, including the witness's.
     pub zones: Vec<Zone>,
     /// What each further loss would cause.

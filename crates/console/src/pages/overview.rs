@@ -114,6 +114,7 @@ fn summary(health: &Health, region: &str) -> Card {
             ("Region ID", region),
             ("Cluster version", health.cluster_version.to_string()),
             ("Timing profile", health.timing_profile.clone()),
+            ("Rate limits", health.rate_limits.clone()),
         ]],
     )
 }

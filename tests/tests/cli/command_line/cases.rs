@@ -234,6 +234,7 @@ pub(crate) const CASES: &[Case] = &[
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
     one("cluster set-timing", "default").refuses("wan", 2, "wide-area"),
+    one("cluster rate-limits", "--as admin --defaults --caller-writes 150").refuses("--caller-writes 0", 2, "unlimited"),
     other("cluster snapshot save").refuses("{message}", 1, "already exists"),
     one("cluster snapshot schedule set", "--bucket file://{buckets}/backups").refuses("--keep 0", 2, "unlimited"),
     one("cluster snapshot schedule show", "").refuses(AWAY, 5, LOOK),

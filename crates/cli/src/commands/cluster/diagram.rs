@@ -262,6 +262,7 @@ pub(super) mod tests {
             replication: None,
             leadership: Default::default(),
             snapshot_schedule: None,
+            rate_limits: None,
             asked_node_id: 1,
             leader_node_id: 1,
             term: 3,

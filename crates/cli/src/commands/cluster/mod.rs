@@ -9,6 +9,7 @@ mod doctor;
 mod health;
 mod hsm_seal;
 mod members;
+mod rate_limits;
 mod replication;
 mod snapshot;
 mod status;
@@ -70,6 +71,8 @@ pub(crate) enum Online {
     SetClock(clock::SetClock),
     /// Change the timing profile. Each node adopts it at its next start.
     SetTiming(timing::SetTiming),
+    /// Show or set how many control calls per second each node accepts for an instance and from a caller.
+    RateLimits(rate_limits::RateLimits),
     ConfirmDeletions(deletions::ConfirmDeletions),
     /// Enable or disable auto-unseal with an HSM.
     #[command(subcommand)]
@@ -123,6 +126,7 @@ impl Online {
             Self::HsmSeal(seal) => seal.run(context, &client).await,
             Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetTiming(set) => set.run(&client, format).await,
+            Self::RateLimits(limits) => limits.run(&client, pinned, format).await,
             Self::SetClock(set) => set.run(&client, format).await,
             Self::RaiseVersion(raise) => raise.run(&client, format).await,
             Self::Remove { node: node_id, skip_audit_flush, .. } => {

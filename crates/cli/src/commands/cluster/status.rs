@@ -12,6 +12,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::timing::TimingProfile;
 
 use super::health::Health;
+use super::rate_limits::RateLimitsView;
 use super::replication::Replication;
 use super::snapshot::ScheduleView;
 use super::zones::Leadership;
@@ -37,6 +38,9 @@ pub(super) struct Status {
     pub(super) leadership: Leadership,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) snapshot_schedule: Option<ScheduleView>,
+    /// Absent in an upgraded cluster until they are set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rate_limits: Option<RateLimitsView>,
     /// The responding node.
     pub(super) asked_node_id: u64,
     /// The leader; 0 if the responding node knows none.
@@ -123,6 +127,7 @@ impl Status {
             replication,
             leadership: Leadership::of(seen.leadership),
             snapshot_schedule: seen.snapshot_schedule.map(ScheduleView::of),
+            rate_limits: seen.rate_limits.map(RateLimitsView::of),
             cluster_time: time(seen.cluster_time_unix_ms),
             zones,
             cluster_id: seen.cluster_id,

@@ -67,6 +67,7 @@ pub(super) async fn facts(
         majority_zone: any.map(|any| any.majority_zone.clone()).filter(|zone| !zone.is_empty()),
         cluster_version: status.cluster_version,
         snapshot_schedule: status.snapshot_schedule.clone(),
+        has_rate_limits: status.rate_limits.is_some(),
         timing_profile: status.timing_profile.parse().unwrap_or_default(),
         operators: any.map(|any| any.operators),
         approvals_min: any.map_or(0, |any| any.approvals_min),

@@ -19,6 +19,8 @@ pub(super) struct Facts {
     pub(super) majority_zone: Option<String>,
     pub(super) cluster_version: u32,
     pub(super) snapshot_schedule: Option<crate::commands::cluster::snapshot::ScheduleView>,
+    /// Whether rate limits were ever set, even to `unlimited`.
+    pub(super) has_rate_limits: bool,
     pub(super) timing_profile: TimingProfile,
     /// Operators of the cluster; `None` if no node said.
     pub(super) operators: Option<u32>,

@@ -40,6 +40,7 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
             .map_or("", |one| one.mode),
         cluster_version: status.cluster_version,
         timing_profile: status.timing_profile.clone(),
+        rate_limits: status.rate_limits.unwrap_or_default().to_string(),
         zones: zones.collect(),
         losses: losses.collect(),
         findings: findings.collect(),

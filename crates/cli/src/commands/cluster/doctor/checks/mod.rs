@@ -5,6 +5,7 @@ mod backups;
 mod callers;
 mod external;
 mod hsms;
+mod rate_limits;
 mod settings;
 mod timing;
 
@@ -84,6 +85,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(secret_keys(facts));
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
+    all.extend(rate_limits::finding(facts));
     all.extend(timing::findings(facts));
     all.extend(settings::findings(facts));
     all.extend(versions(facts));

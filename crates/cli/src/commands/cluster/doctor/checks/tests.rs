@@ -93,6 +93,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         majority_zone: None,
         cluster_version: 2,
         snapshot_schedule: None,
+        has_rate_limits: true,
         timing_profile: TimingProfile::Default,
         operators: Some(3),
         approvals_min: 2,
