@@ -166,6 +166,12 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Turns the rate limits off, for a load that writes as fast as the cluster allows.
+    pub fn without_rate_limits(self) -> anyhow::Result<Self> {
+        self.twinkeep(&["--as", "admin", "cluster", "rate-limits", "--off"])?;
+        Ok(self)
+    }
+
     /// Runs `twinkeep`, and the nodes that it starts, from this directory from now on.
     pub fn use_programs(&mut self, programs: &Path) {
         self.programs = Some(programs.to_owned());

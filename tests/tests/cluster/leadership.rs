@@ -157,7 +157,7 @@ fn zone_of(list: &serde_json::Value, zone: &str) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result<()> {
-    let cluster = Cluster::start().await?;
+    let cluster = Cluster::start().await?.without_rate_limits()?;
     let admin = cluster.client("admin")?;
     until_in_sync(&admin).await?;
     let leads = leader(&admin, &cluster).await?.context("nobody leads")?.zone;
@@ -240,7 +240,8 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write()
 -> anyhow::Result<()> {
-    let cluster = Cluster::start_with(&["--fail-back-after-ms", "2000"]).await?;
+    let cluster =
+        Cluster::start_with(&["--fail-back-after-ms", "2000"]).await?.without_rate_limits()?;
     let admin = cluster.client("admin")?;
     until_in_sync(&admin).await?;
     let leads = leader(&admin, &cluster).await?.context("nobody leads")?.zone;

@@ -85,7 +85,7 @@ impl Round {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_keys_versions_and_ciphertexts_survive_kill_9() -> anyhow::Result<()> {
-    let cluster = Cluster::start().await?;
+    let cluster = Cluster::start().await?.without_rate_limits()?;
     let mut all = Acknowledged::default();
     let mut fewest = usize::MAX;
     for round in 0..rounds() {

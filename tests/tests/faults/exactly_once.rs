@@ -71,7 +71,7 @@ async fn all_keys(client: &Client) -> anyhow::Result<BTreeSet<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Result<()> {
-    let cluster = Cluster::start().await?;
+    let cluster = Cluster::start().await?.without_rate_limits()?;
     let (admin, app) = (cluster.client("admin")?, cluster.client("app")?);
     let request = cluster.new_key()?;
     let before = all_keys(&app).await?;

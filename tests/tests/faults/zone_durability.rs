@@ -77,7 +77,7 @@ async fn create(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_reported_durable_in_every_zone_is_on_a_disk_of_each() -> anyhow::Result<()> {
-    let cluster = Cluster::start().await?;
+    let cluster = Cluster::start().await?.without_rate_limits()?;
     cluster.until_mode(ReplicationMode::Sync).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let nodes: Vec<_> = cluster.data_nodes().collect();
