@@ -57,7 +57,8 @@ impl<'n> Deployment<'n> {
     pub(crate) async fn start(network: &'n Network, log_filter: &str) -> anyhow::Result<Self> {
         let cluster =
             Cluster::start_with(&["--namespaces", network.beginning(), "--log-filter", log_filter])
-                .await?;
+                .await?
+                .without_rate_limits()?;
         // Only an admin creates tokens.
         cluster.twinkeep(&["--as", "admin", "access", "grant", APP, "--role", "ADMIN"])?;
         let views = HealthMonitor::of(&cluster)?;

@@ -61,7 +61,7 @@ impl Deployment {
     pub(crate) async fn start(groups: &Cgroups, disk: Option<&Path>) -> anyhow::Result<Self> {
         let folder = |disk| tempfile::Builder::new().prefix("twinkeep-learners-").tempdir_in(disk);
         let disk = disk.map(folder).transpose().context("--learners-disk")?;
-        let cluster = Cluster::start().await?;
+        let cluster = Cluster::start().await?.without_rate_limits()?;
         let ids = ids(&cluster).await?;
         let members = cluster.nodes().iter().map(|node| {
             let id = *ids.get(&node.peer_address.to_string()).context("a node is no member")?;

@@ -41,7 +41,7 @@ impl Nodes {
 
     /// As [`Self::start`], with further arguments for `twinkeep dev up`.
     pub(crate) async fn start_with(arguments: &[&str]) -> anyhow::Result<Self> {
-        let nodes = Self { cluster: Cluster::start_with(arguments).await? };
+        let nodes = Self { cluster: Cluster::start_with(arguments).await?.without_rate_limits()? };
         let folder = nodes.callers().display().to_string();
         let access = |arguments: &[&str]| {
             nodes.cluster.twinkeep(&[&["--as", "admin", "access"], arguments].concat())
@@ -53,7 +53,7 @@ impl Nodes {
 
     /// Starts a second cluster while this one runs.
     pub(crate) fn start_second(&self) -> anyhow::Result<Self> {
-        Ok(Self { cluster: self.cluster.start_beside()? })
+        Ok(Self { cluster: self.cluster.start_beside()?.without_rate_limits()? })
     }
 
     fn callers(&self) -> PathBuf {
