@@ -9,7 +9,7 @@
 //! | `pipeline`  | principal, limits, authorization, freshness recheck, audit record               |
 //! | `state`     | caches of records and open keys, paging                                         |
 //! | [`ports`]   | traits for Raft, the keyring and key backends, which the server implements      |
-//! | [`parse`]   | request fields, JWTs and policy documents                                       |
+//! | [`parse`]   | request fields, page tokens, JWTs and policy documents                          |
 //! | `error`     | [`CallError`], its stable reason and status code, and [`Failure`]               |
 //! | [`metrics`] | metric names and handles                                                        |
 //! | [`limits`]  | sizes, counts and timeouts                                                      |

@@ -80,7 +80,8 @@ pub const RATE_BUCKETS_MAX: usize = 65_536;
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 /// Most entries of a page.
 pub const PAGE_SIZE_MAX: usize = 1000;
-/// Most visible rows that one page scans. With filters, a page may therefore be short.
+/// Most visible entries that one page scans, and most hidden ones. A page may therefore be short or
+/// empty.
 pub const PAGE_ROWS_MAX: usize = 2000;
 /// A page of secrets or policies ends once it has this many bytes.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;

@@ -9,6 +9,7 @@
 //! | `twinkeep-audit-v1` | epoch key | cluster id 16, epoch u32 | Ed25519 seed, audit manifests |
 //! | `twinkeep-join-v1` | epoch key | TLS exporter 32 | proof of possession |
 //! | `twinkeep-request-v1` | epoch key | cluster id 16 | HMAC-SHA-256 key for request digests |
+//! | `twinkeep-page-v1` | epoch key | cluster id 16 | key of encrypted page tokens |
 //! | `twinkeep-transfer-v1` | hybrid secret | cluster 16, node u64, exporter 32 | wraps root key |
 //! | `twinkeep-saved-v1` | root key | snapshot header 80 | data key of a saved snapshot |
 //! | `twinkeep-operator-v1` | age identity | none | Ed25519 seed of an operator's approvals |
@@ -22,6 +23,7 @@ pub(crate) const COMMAND: &str = "twinkeep-command-v1";
 pub(crate) const AUDIT: &str = "twinkeep-audit-v1";
 pub(crate) const JOIN: &str = "twinkeep-join-v1";
 pub(crate) const REQUEST: &str = "twinkeep-request-v1";
+pub(crate) const PAGE: &str = "twinkeep-page-v1";
 pub(crate) const TRANSFER: &str = "twinkeep-transfer-v1";
 pub(crate) const SAVED: &str = "twinkeep-saved-v1";
 pub(crate) const OPERATOR: &str = "twinkeep-operator-v1";

@@ -63,6 +63,12 @@ impl Keyring {
         let tag = hmac::sign(&key, request);
         Digest(tag.as_ref().try_into().expect("HMAC-SHA-256 gives 32 bytes"))
     }
+
+    /// Derives the key that encrypts page tokens. It changes with the epoch.
+    #[must_use]
+    pub fn page_token_key(&self) -> OpenKey {
+        derive(self.current_key(), label::PAGE, self.cluster.as_bytes())
+    }
 }
 
 /// Signs with the command key of the signer's epoch.

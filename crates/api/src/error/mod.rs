@@ -66,6 +66,12 @@ pub enum CallError {
     /// A field of the request is wrong.
     #[error(transparent)]
     Invalid(#[from] Invalid),
+    /// An encrypted page token cannot be decrypted.
+    #[error(
+        "page_token is damaged, belongs to another caller or list, or predates a rotation of the \
+         cluster's keys; start the list again with an empty page_token"
+    )]
+    InvalidPageToken,
     /// A field of the request is over its limit.
     #[error(transparent)]
     OverLimit(#[from] OverLimit),

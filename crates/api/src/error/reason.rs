@@ -39,6 +39,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         R::Unspecified => Code::Unknown,
         R::InvalidField
         | R::InvalidCiphertext
+        | R::InvalidPageToken
         | R::WrongKeyUsage
         | R::TokenReused
         | R::IncorrectKeyMaterial
@@ -118,6 +119,7 @@ impl Coded for CallError {
                 R::PermissionDenied
             }
             Self::Invalid(_) => R::InvalidField,
+            Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
             Self::OverLimit(_) => R::RequestTooLarge,

@@ -23,7 +23,7 @@ use crate::pipeline::change::{Changes, Done, Effect, unexpected_outcome};
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{CallerIssuer, Ports, Reached};
-use crate::state::page;
+use crate::state::page::{self, Row};
 
 /// `twinkeep.v1.AccessService`.
 pub(crate) struct Access {
@@ -322,16 +322,17 @@ impl Handle<op::ListRoleBindings> for Access {
         request: &v1::ListRoleBindingsRequest,
     ) -> Result<v1::ListRoleBindingsResponse, CallError> {
         let size = field::page_size(request.page_size)?;
-        let after = match request.page_token.as_str() {
-            "" => None,
-            text => Some(field::parse::<CallerName>("page_token", text)?),
-        };
+        let after: Option<CallerName> = field::optional("page_token", &request.page_token)?;
         call.on_cluster()?;
-        let view = self.changes.control().view();
-        let token = |binding: &Binding| binding.caller.to_string();
-        let page = page::read(&*view, after.as_ref(), size, |_| true, token)?;
+        let chunk = |after: Option<CallerName>, limit: usize| -> Result<Vec<_>, CallError> {
+            let view = self.changes.control().view();
+            let bindings = page::records_after::<Binding>(&*view, &[], after.as_ref(), limit)?;
+            let row = |one: &Binding| (one.caller.clone(), Row::Shown(convert::binding(one)));
+            Ok(bindings.iter().map(row).collect())
+        };
+        let page = page::scan(after, size, None, |_| 0, chunk).await?;
         Ok(v1::ListRoleBindingsResponse {
-            bindings: page.shown.iter().map(convert::binding).collect(),
+            bindings: page.shown,
             next_page_token: page.next_token,
             state_index: 0,
         })

@@ -1,8 +1,10 @@
-//! Parses and validates input: request fields, JWTs and policy documents. Nothing here does I/O.
+//! Parses and validates input: request fields, page tokens, JWTs and policy documents. Nothing here
+//! does I/O.
 
 pub(crate) mod checksum;
 pub(crate) mod field;
 pub mod jwt;
+pub mod page_token;
 pub mod policy_document;
 pub(crate) mod reference;
 pub(crate) mod wire;

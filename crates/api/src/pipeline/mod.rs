@@ -21,6 +21,7 @@ pub(crate) mod message;
 mod meter;
 mod names;
 pub(crate) mod operation;
+mod paging;
 mod permits;
 mod principal;
 mod rate_limit;

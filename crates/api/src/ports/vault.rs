@@ -5,7 +5,7 @@ use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::{DestinationId, InstanceId, KeyId, KeyVersionNumber};
 use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
 use twinkeep_core::state::Read;
-use twinkeep_envelope::SecretBytes;
+use twinkeep_envelope::{OpenKey, SecretBytes};
 
 use crate::error::VaultError;
 
@@ -120,4 +120,10 @@ pub trait Vault: Signer + Send + Sync {
     /// # Errors
     /// [`VaultError`].
     fn request_digest(&self, state: &dyn Read, request: &[u8]) -> Result<Digest, VaultError>;
+
+    /// Returns the key of encrypted page tokens (`twinkeep-page-v1`), the same on every node.
+    ///
+    /// # Errors
+    /// [`VaultError`].
+    fn page_token_key(&self) -> Result<OpenKey, VaultError>;
 }

@@ -1,22 +1,29 @@
 //! Pagination: where the next page starts, and how many rows one call scans.
 //!
-//! A page token is the id of an entry that the caller may see, so it reveals nothing. It grants
-//! nothing either: every page is authorized separately. Hidden entries do not count against any
-//! limit, because the end of a page would then show where they are.
+//! A page token is the id of an entry that the caller may see. If a page finds only hidden entries,
+//! the token is the last one's id, [encrypted](page_token). A token grants nothing: every page is
+//! authorized separately.
+
+use std::fmt::Display;
+use std::str::FromStr;
 
 use twinkeep_core::record::Record;
-use twinkeep_core::state::Read;
+use twinkeep_core::state::{Fault, Read};
+use twinkeep_crypto::random;
+use twinkeep_envelope::Context;
 
-use crate::error::CallError;
-use crate::limits::PAGE_ROWS_MAX;
+use crate::error::{CallError, VaultError};
+use crate::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
+use crate::parse::{field, page_token};
+use crate::ports::Vault;
 
-/// Rows read at a time.
-pub(crate) const CHUNK_ROWS: usize = 128;
+/// Most rows that are read before other calls get to run.
+const CHUNK_ROWS: usize = 128;
 
 /// One page.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page<R> {
-    /// The page's records.
+    /// The page's entries.
     pub(crate) shown: Vec<R>,
     /// The token of the next page; empty if there is none.
     pub(crate) next_token: String,
@@ -32,124 +39,169 @@ pub(crate) enum Row<R> {
     Shown(R),
 }
 
-/// Reads a page of a small table: up to `size` of the `visible` rows after `after`. `token` writes
-/// a row's id.
-pub(crate) fn read<R: Record>(
-    view: &dyn Read,
-    after: Option<&R::Id>,
-    size: usize,
-    visible: impl Fn(&R) -> bool,
-    token: impl Fn(&R) -> String,
-) -> Result<Page<R>, CallError> {
-    let mut from = after.map(|id| successor(R::row(id))).unwrap_or_default();
-    let mut shown = Vec::new();
-    loop {
-        let rows = R::list(view, &[], &from, CHUNK_ROWS)?;
-        let Some(last) = rows.last() else { return Ok(Page { shown, next_token: String::new() }) };
-        from = successor(last.own_row());
-        for row in rows.into_iter().filter(&visible) {
-            if shown.len() == size {
-                let next_token = shown.last().map(&token).unwrap_or_default();
-                return Ok(Page { shown, next_token });
-            }
-            shown.push(row);
+/// The page tokens of one caller in a list that may hide entries.
+pub(crate) struct Tokens<'a> {
+    pub(crate) vault: &'a dyn Vault,
+    /// Names the RPC, the instance and the caller. An encrypted token is valid only for them.
+    pub(crate) list: String,
+    /// Whether all nodes accept encrypted tokens. Until then, hidden rows never end a page.
+    pub(crate) may_encrypt: bool,
+}
+
+impl Tokens<'_> {
+    /// Returns the id after which a page starts.
+    pub(crate) fn read<Id: FromStr<Err: Display>>(
+        &self,
+        token: &str,
+    ) -> Result<Option<Id>, CallError> {
+        if !page_token::is_encrypted(token) {
+            return Ok(field::optional("page_token", token)?);
         }
+        let id = page_token::decrypt(&self.vault.page_token_key()?, &self.context(), token);
+        id.and_then(|id| id.parse().ok()).map(Some).ok_or(CallError::InvalidPageToken)
+    }
+
+    fn encrypt(&self, id: &str) -> Result<String, VaultError> {
+        page_token::encrypt(&self.vault.page_token_key()?, &self.context(), id)
+            .map_err(|error| VaultError::Failed(error.into()))
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context::from_raw(self.list.as_bytes()).expect("three names are shorter than a context")
     }
 }
 
-/// Reads a page of a list that may be long, and yields to other calls between chunks. `chunk`
-/// returns the next entries after an id, and none at the end.
+/// Reads a page of up to `size` entries, and yields to other calls between chunks.
+///
+/// `chunk` returns a number of rows after an id, and fewer only at the end of the list. `bytes`
+/// counts an entry against [`PAGE_BYTES_MAX`]. A list that hides nothing needs no `tokens`.
 pub(crate) async fn scan<Id: Clone + ToString, R>(
     mut after: Option<Id>,
     size: usize,
-    chunk: impl Fn(Option<Id>) -> Result<Vec<(Id, Row<R>)>, CallError>,
+    tokens: Option<&Tokens<'_>>,
+    bytes: fn(&R) -> usize,
+    chunk: impl Fn(Option<Id>, usize) -> Result<Vec<(Id, Row<R>)>, CallError>,
 ) -> Result<Page<R>, CallError> {
-    let (mut shown, mut visible, mut next_token) = (Vec::new(), 0, String::new());
+    let tokens = tokens.filter(|tokens| tokens.may_encrypt);
+    let hidden_max = hidden_rows_max()?;
+    let mut page = Page { shown: Vec::new(), next_token: String::new() };
+    let (mut visible, mut hidden, mut page_bytes) = (0, 0, 0);
+    // One more row tells whether there is a next page.
+    let mut limit = CHUNK_ROWS.min(size + 1);
     loop {
-        let rows = chunk(after)?;
-        after = rows.last().map(|(id, _)| id.clone());
-        if after.is_none() {
-            return Ok(Page { shown, next_token: String::new() });
-        }
+        let rows = chunk(after, limit)?;
+        after = rows.last().filter(|_| rows.len() == limit).map(|(id, _)| id.clone());
         for (id, row) in rows {
             match row {
-                Row::Hidden => continue,
-                _ if shown.len() == size || visible == PAGE_ROWS_MAX => {
-                    return Ok(Page { shown, next_token });
+                Row::Hidden => {
+                    hidden += 1;
+                    match tokens.filter(|_| hidden == hidden_max) {
+                        None => continue,
+                        Some(_) if visible > 0 => {}
+                        Some(tokens) => page.next_token = tokens.encrypt(&id.to_string())?,
+                    }
+                    return Ok(page);
                 }
+                _ if visible == PAGE_ROWS_MAX => return Ok(page),
                 Row::Excluded => {}
-                Row::Shown(entry) => shown.push(entry),
+                Row::Shown(entry) => {
+                    page_bytes += bytes(&entry);
+                    let is_too_large = page_bytes > PAGE_BYTES_MAX && !page.shown.is_empty();
+                    if page.shown.len() == size || is_too_large {
+                        return Ok(page);
+                    }
+                    page.shown.push(entry);
+                }
             }
-            (visible, next_token) = (visible + 1, id.to_string());
+            (visible, page.next_token) = (visible + 1, id.to_string());
         }
+        if after.is_none() {
+            page.next_token.clear();
+            return Ok(page);
+        }
+        limit = CHUNK_ROWS;
         tokio::task::yield_now().await;
     }
 }
 
-/// Returns the smallest row that is behind a row.
-fn successor(mut row: Vec<u8>) -> Vec<u8> {
-    row.push(0);
-    row
+/// Samples how many hidden rows end a page: half of [`PAGE_ROWS_MAX`] to all of it.
+///
+/// A caller can start a page at any name. With a fixed limit, a binary search for the start at
+/// which the page's end moves would reveal a hidden name. The sum of two samples makes the extreme
+/// values rare too.
+fn hidden_rows_max() -> Result<usize, CallError> {
+    let mut bytes = [0; 4];
+    random::fill(&mut bytes)?;
+    let sample = |pair: [u8; 2]| usize::from(u16::from_be_bytes(pair)) % (PAGE_ROWS_MAX / 4 + 1);
+    Ok(PAGE_ROWS_MAX / 2 + sample([bytes[0], bytes[1]]) + sample([bytes[2], bytes[3]]))
+}
+
+/// Reads up to `limit` records whose rows start with `prefix`, after the one with an id.
+pub(crate) fn records_after<R: Record>(
+    view: &dyn Read,
+    prefix: &[u8],
+    after: Option<&R::Id>,
+    limit: usize,
+) -> Result<Vec<R>, Fault> {
+    let from = after.map(|id| [R::row(id), vec![0]].concat());
+    R::list(view, prefix, &from.unwrap_or_default(), limit)
 }
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::name::CallerName;
-    use twinkeep_core::record::Binding;
-    use twinkeep_testkit::memory::Memory;
+    use std::collections::BTreeSet;
 
     use super::*;
 
-    fn filled(count: usize) -> Memory {
-        let mut map = Memory::default();
-        for i in 0..count {
-            let caller = CallerName::parse(&format!("c{i:05}")).unwrap();
-            Binding::empty(caller).store(&mut map);
-        }
-        map
-    }
-
-    fn all_pages(map: &Memory, size: usize, wanted: impl Fn(&Binding) -> bool) -> Vec<Vec<String>> {
-        let mut pages = Vec::new();
-        let mut after = None;
+    /// Returns all pages of a list with the ids below `count`.
+    async fn pages(
+        count: usize,
+        size: usize,
+        bytes: fn(&usize) -> usize,
+        row: fn(usize) -> Row<usize>,
+    ) -> Vec<Vec<usize>> {
+        let chunk = |after: Option<usize>, limit: usize| -> Result<Vec<_>, CallError> {
+            let ids = after.map_or(0, |id| id + 1)..count;
+            Ok(ids.take(limit).map(|id| (id, row(id))).collect())
+        };
+        let (mut pages, mut after) = (Vec::new(), None);
         loop {
-            let name = |binding: &Binding| binding.caller.to_string();
-            let page = read(map, after.as_ref(), size, &wanted, name).unwrap();
-            pages.push(page.shown.iter().map(name).collect());
+            let page = scan(after, size, None, bytes, chunk).await.unwrap();
+            pages.push(page.shown);
             if page.next_token.is_empty() {
                 return pages;
             }
-            after = Some(CallerName::parse(&page.next_token).unwrap());
+            after = Some(page.next_token.parse().unwrap());
         }
-    }
-
-    #[test]
-    fn pages_show_every_row_once_in_order_and_end_without_an_empty_one() {
-        for (count, size, pages) in [(0, 10, 1), (10, 10, 1), (11, 10, 2), (300, 100, 3), (5, 1, 5)]
-        {
-            let found = all_pages(&filled(count), size, |_| true);
-            assert_eq!(found.len(), pages, "{count} by {size}");
-            let names: Vec<_> = found.concat();
-            let expected: Vec<_> = (0..count).map(|i| format!("c{i:05}")).collect();
-            assert_eq!(names, expected);
-        }
-    }
-
-    #[test]
-    fn page_never_ends_at_a_hidden_row() {
-        let last = format!("c{PAGE_ROWS_MAX:05}");
-        let found = all_pages(&filled(PAGE_ROWS_MAX + 2), 1, |b| b.caller.as_str() == last);
-        assert_eq!(found, [vec![last.clone()]]);
     }
 
     #[tokio::test]
-    async fn filtered_scan_ends_after_a_bounded_number_of_visible_rows() {
-        let chunk = |after: Option<usize>| -> Result<Vec<(usize, Row<()>)>, CallError> {
-            let row =
-                |id: usize| (id, if id.is_multiple_of(2) { Row::Excluded } else { Row::Hidden });
-            Ok((after.map_or(0, |id| id + 1)..).take(CHUNK_ROWS).map(row).collect())
-        };
-        let next_token = (2 * (PAGE_ROWS_MAX - 1)).to_string();
-        assert_eq!(scan(None, 10, chunk).await.unwrap(), Page { shown: Vec::new(), next_token });
+    async fn pages_show_every_row_once_in_order_and_end_without_an_empty_one() {
+        for (count, size, expected) in
+            [(0, 10, 1), (10, 10, 1), (11, 10, 2), (300, 100, 3), (5, 1, 5), (256, 1000, 1)]
+        {
+            let found = pages(count, size, |_| 0, Row::Shown).await;
+            assert_eq!(found.len(), expected, "{count} by {size}");
+            assert_eq!(found.concat(), (0..count).collect::<Vec<_>>());
+        }
+    }
+
+    #[tokio::test]
+    async fn page_ends_before_it_is_too_large_but_has_at_least_one_entry() {
+        let bytes = |id: &usize| if *id == 2 { 2 * PAGE_BYTES_MAX } else { PAGE_BYTES_MAX / 2 };
+        assert_eq!(pages(4, 10, bytes, Row::Shown).await, [vec![0, 1], vec![2], vec![3]]);
+    }
+
+    #[tokio::test]
+    async fn filtered_page_ends_after_a_bounded_number_of_visible_rows() {
+        let row = |id: usize| if id == PAGE_ROWS_MAX { Row::Shown(id) } else { Row::Excluded };
+        assert_eq!(pages(PAGE_ROWS_MAX + 2, 1, |_| 0, row).await, [vec![], vec![PAGE_ROWS_MAX]]);
+    }
+
+    #[test]
+    fn limit_of_hidden_rows_varies_within_its_range() {
+        let limits: BTreeSet<_> = (0..100).map(|_| hidden_rows_max().unwrap()).collect();
+        assert!(limits.len() > 10);
+        assert!(limits.iter().all(|limit| (PAGE_ROWS_MAX / 2..=PAGE_ROWS_MAX).contains(limit)));
     }
 }

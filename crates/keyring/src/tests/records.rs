@@ -160,6 +160,14 @@ fn ca_keys_cannot_be_swapped() {
 }
 
 #[test]
+fn page_token_key_survives_a_restart_and_differs_between_keyrings() {
+    let (cluster, other) = (Cluster::new(), Cluster::new());
+    let reopened = Keyring::open(&cluster.state, &cluster.seal_key(), arena()).unwrap();
+    assert!(cluster.keyring().page_token_key().same_as(&reopened.page_token_key()));
+    assert!(!other.keyring().page_token_key().same_as(&reopened.page_token_key()));
+}
+
+#[test]
 fn request_digests_depend_on_request_and_keyring() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let digest = cluster.keyring().request_digest(b"create");

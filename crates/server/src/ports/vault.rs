@@ -12,7 +12,7 @@ use twinkeep_core::id::{
 };
 use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
 use twinkeep_core::state::Read;
-use twinkeep_envelope::SecretBytes;
+use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};
 use twinkeep_raft::CommandSigner;
 
@@ -143,6 +143,10 @@ impl Vault for NodeVault {
 
     fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {
         Ok(self.keyring()?.request_digest(request))
+    }
+
+    fn page_token_key(&self) -> Result<OpenKey, VaultError> {
+        Ok(self.keyring()?.page_token_key())
     }
 }
 

@@ -8,19 +8,19 @@ use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::{PolicyLocation, Target};
-use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1::{self, CredentialType};
 
 pub(super) use self::certificates::record_issued;
 use super::convert;
 use super::policies::shown_target;
 use crate::error::{CallError, Invalid};
-use crate::limits::PAGE_ROWS_MAX;
 use crate::parse::field;
 use crate::pipeline::change::{Changes, unexpected_outcome};
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle, Proof};
 use crate::ports::{Ports, Reached};
+use crate::state::page::{self, Row};
 
 /// `twinkeep.v1.CredentialService`.
 pub(crate) struct Credentials {
@@ -108,13 +108,6 @@ impl Handle<op::ListCredentials> for Credentials {
             .into());
         }
         call.on_cluster()?;
-        let from = after.map(|id| [Credential::row(&id), vec![0]].concat()).unwrap_or_default();
-        let rows = Credential::list(
-            &*self.changes.control().view(),
-            Credential::PREFIX,
-            &from,
-            PAGE_ROWS_MAX,
-        )?;
         let now_ms = self.ports.clock.unix_ms();
         let is_wanted = |found: &v1::Credential| {
             [0, found.r#type].contains(&request.r#type)
@@ -123,14 +116,24 @@ impl Handle<op::ListCredentials> for Credentials {
                     || found.expires_unix_ms == 0
                     || found.expires_unix_ms > now_ms)
         };
-        let credentials: Vec<_> = rows.iter().map(shown).filter(is_wanted).take(size).collect();
-        let last = match credentials.len() == size {
-            true => credentials.last().map(|last| last.id.clone()),
-            false => rows.get(PAGE_ROWS_MAX - 1).map(|last| last.id.to_string()),
+        let row = |credential: &Credential| {
+            let wanted = Some(shown(credential)).filter(is_wanted);
+            (credential.id, wanted.map_or(Row::Excluded, Row::Shown))
         };
+        let chunk = |after: Option<CredentialId>, limit: usize| -> Result<Vec<_>, CallError> {
+            let view = self.changes.control().view();
+            let credentials = page::records_after::<Credential>(
+                &*view,
+                Credential::PREFIX,
+                after.as_ref(),
+                limit,
+            )?;
+            Ok(credentials.iter().map(row).collect())
+        };
+        let page = page::scan(after, size, None, |_| 0, chunk).await?;
         Ok(v1::ListCredentialsResponse {
-            credentials,
-            next_page_token: last.unwrap_or_default(),
+            credentials: page.shown,
+            next_page_token: page.next_token,
             state_index: 0,
         })
     }

@@ -3,13 +3,13 @@
 mod describe;
 mod enable;
 mod health;
+mod list;
 mod terms;
 mod update;
 mod warnings;
 
 use std::sync::Arc;
 
-use twinkeep_core::access::Resource;
 use twinkeep_core::command::{Command, CreateInstance};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::InstanceId;
@@ -33,7 +33,7 @@ use crate::pipeline::change::{Changes, unexpected_outcome};
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{Ports, Reached};
-use crate::state::{Caches, page};
+use crate::state::Caches;
 
 /// `twinkeep.v1.InstanceService`.
 pub(crate) struct Instances {
@@ -112,33 +112,6 @@ impl Handle<op::CreateInstance> for Instances {
             instance: Some(self.shown(&instance)),
             durability,
             state_index: reached.index,
-        })
-    }
-}
-
-impl Handle<op::ListInstances> for Instances {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::ListInstancesRequest,
-    ) -> Result<v1::ListInstancesResponse, CallError> {
-        let size = field::page_size(request.page_size)?;
-        let after = match request.page_token.as_str() {
-            "" => None,
-            text => Some(field::parse::<InstanceId>("page_token", text)?),
-        };
-        // Each instance is authorized separately, so the list has only those that the caller may
-        // see.
-        let seen = |instance: &InstanceRecord| {
-            !instance.is_released() && call.sees(Resource::Instance(instance.id))
-        };
-        let view = self.changes.control().view();
-        let token = |instance: &InstanceRecord| instance.id.to_string();
-        let page = page::read(&*view, after.as_ref(), size, seen, token)?;
-        Ok(v1::ListInstancesResponse {
-            instances: page.shown.iter().map(|instance| self.shown(instance)).collect(),
-            next_page_token: page.next_token,
-            state_index: 0,
         })
     }
 }

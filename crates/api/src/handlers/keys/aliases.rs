@@ -101,10 +101,6 @@ impl Handle<op::ListAliases> for Keys {
         request: &v1::ListAliasesRequest,
     ) -> Result<v1::ListAliasesResponse, CallError> {
         let size = field::page_size(request.page_size)?;
-        let after = match request.page_token.as_str() {
-            "" => None,
-            text => Some(field::parse::<AliasName>("page_token", text)?),
-        };
         let (instance, of_key) = match (request.instance_id.as_str(), request.key_id.as_str()) {
             (instance, "") => {
                 (call.on_instance(instances::named_or_only(call, instance)?)?.resource().id, None)
@@ -118,25 +114,24 @@ impl Handle<op::ListAliases> for Keys {
                 return Err(Invalid::Both { one: "instance_id", other: "key_id", hint }.into());
             }
         };
-        let chunk = |after: Option<AliasName>| -> Result<Vec<_>, CallError> {
+        let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let after: Option<AliasName> = tokens.read(&request.page_token)?;
+        let chunk = |after: Option<AliasName>, limit: usize| -> Result<Vec<_>, CallError> {
             let entries: Vec<InstanceAlias> = match &of_key {
                 Some(key) => {
                     let names = key.lifecycle.aliases.keys();
                     names
                         .filter(|name| Some(*name) > after.as_ref())
+                        .take(limit)
                         .map(|name| InstanceAlias { instance, name: name.clone(), key: key.id })
                         .collect()
                 }
-                None => {
-                    let from =
-                        after.map(|name| [InstanceAlias::row(&(instance, name)), vec![0]].concat());
-                    InstanceAlias::list(
-                        &*self.ports.control.view(),
-                        &InstanceAlias::prefix(instance),
-                        &from.unwrap_or_default(),
-                        page::CHUNK_ROWS,
-                    )?
-                }
+                None => page::records_after::<InstanceAlias>(
+                    &*self.ports.control.view(),
+                    &InstanceAlias::prefix(instance),
+                    after.map(|name| (instance, name)).as_ref(),
+                    limit,
+                )?,
             };
             let mut rows = Vec::with_capacity(entries.len());
             for InstanceAlias { name, key, .. } in entries {
@@ -146,7 +141,7 @@ impl Handle<op::ListAliases> for Keys {
             }
             Ok(rows)
         };
-        let page = page::scan(after, size, chunk).await?;
+        let page = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
         Ok(v1::ListAliasesResponse {
             aliases: page.shown,
             next_page_token: page.next_token,

@@ -16,7 +16,7 @@ use crate::parse::field;
 use crate::parse::wire::Wire as _;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
-use crate::state::page::{self, Row};
+use crate::state::page::{self, Page, Row};
 
 const SEARCH_BYTES_MAX: usize = 256;
 
@@ -71,15 +71,13 @@ impl Handle<op::ListKeys> for Keys {
     ) -> Result<v1::ListKeysResponse, CallError> {
         let filter = Filter::of(request)?;
         let size = field::page_size(request.page_size)?;
-        let after = match request.page_token.as_str() {
-            "" => None,
-            text => Some(field::parse::<KeyId>("page_token", text)?),
-        };
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?.resource().id;
-        let chunk = |after: Option<KeyId>| -> Result<Vec<(KeyId, Row<KeyRecord>)>, CallError> {
+        let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let after: Option<KeyId> = tokens.read(&request.page_token)?;
+        let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut rows) = (self.changes.control().view(), Vec::new());
-            for id in keys_of(&*view, instance, after, page::CHUNK_ROWS)? {
+            for id in keys_of(&*view, instance, after, limit)? {
                 let key = KeyRecord::load(&*view, &id)?;
                 let row = match key.filter(|key| call.allows(Subject::Key(key))) {
                     Some(key) if filter.takes(&key) => Row::Shown(key),
@@ -90,7 +88,7 @@ impl Handle<op::ListKeys> for Keys {
             }
             Ok(rows)
         };
-        let page = page::scan(after, size, chunk).await?;
+        let page: Page<KeyRecord> = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
         Ok(v1::ListKeysResponse {
             keys: page.shown.iter().map(|key| shown(call, key)).collect::<Result<_, _>>()?,
             next_page_token: page.next_token,

@@ -11,12 +11,13 @@ use twinkeep_proto::v1;
 use super::Keys;
 use crate::error::CallError;
 use crate::handlers::convert::held_key;
+use crate::limits::PAGE_ROWS_MAX;
 use crate::pipeline::AdmittedCall;
 
 /// Most secrets that a response names.
 const NAMES_MAX: usize = 20;
-/// Secrets that are read before other calls get to run.
-const CHUNK: usize = 128;
+/// Secrets that are read before other calls get to run. It divides [`PAGE_ROWS_MAX`].
+const CHUNK: usize = 125;
 /// Most entries of a task that are examined for the metric and for Diagnose.
 const DUE_MAX: usize = 1000;
 /// How long before its expiry Diagnose reports key material that secrets use.
@@ -24,7 +25,8 @@ const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
 
 impl Keys {
     /// Counts the secrets of a key that the call is authorized for, and names the first ones that
-    /// the caller may list. Reads the instance's secrets only until it has those names.
+    /// the caller may list. Reads the instance's secrets only until it has those names, and no more
+    /// than a page of a list does.
     pub(super) async fn secrets_of(
         &self,
         call: &AdmittedCall,
@@ -42,8 +44,10 @@ impl Keys {
             _ => None,
         };
         let names_max = if call.may_list_secrets() { NAMES_MAX } else { 0 };
-        let (mut found, mut names, mut after) = (0, Vec::new(), None);
-        while count.is_none_or(|count| found < count && names.len() < names_max) {
+        let (mut read, mut found, mut names, mut after) = (0, 0, Vec::new(), None);
+        while count
+            .is_none_or(|count| found < count && names.len() < names_max && read < PAGE_ROWS_MAX)
+        {
             let mut chunk =
                 Secret::page(&*control.view(), key.instance, "", after.as_ref(), CHUNK)?;
             for secret in chunk.iter().filter(|secret| secret.keys().contains(&id)) {
@@ -52,6 +56,7 @@ impl Keys {
                     names.push(secret.name.to_string());
                 }
             }
+            read += chunk.len();
             let Some(last) = chunk.pop() else { break };
             after = Some(last.name);
             tokio::task::yield_now().await;

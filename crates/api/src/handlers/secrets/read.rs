@@ -12,15 +12,13 @@ use twinkeep_proto::v1;
 
 use super::{Named, Secrets, shown, shown_version};
 use crate::error::{CallError, Invalid};
-use crate::limits::{PAGE_BYTES_MAX, check};
+use crate::limits::check;
 use crate::parse::field;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Authorized, Handle};
 use crate::ports::Freshness;
+use crate::state::page::{self, Row};
 use crate::state::records::Cached;
-
-/// Secrets read between two turns of other calls.
-const CHUNK: usize = 128;
 
 /// How long a read waits to learn whether a missing secret is new.
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);
@@ -121,7 +119,6 @@ impl Handle<op::ListSecrets> for Secrets {
             request.name_prefix.as_str(),
         );
         check("name_prefix", prefix.len(), 192, "no name is longer")?;
-        let mut after: Option<SecretName> = field::optional("page_token", &request.page_token)?;
         let instance =
             call.instance_for_secrets(field::optional("instance_id", &request.instance_id)?)?.id;
         let key: Option<KeyId> = field::optional("key_id", &request.key_id)?;
@@ -132,41 +129,34 @@ impl Handle<op::ListSecrets> for Secrets {
             let problem = "the instance has no such key; give the key's instance (--instance)";
             return Err(Invalid::Text { field: "key_id", problem: problem.to_owned() }.into());
         }
-        let is_wanted = |secret: &&Secret| {
+        let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let after: Option<SecretName> = tokens.read(&request.page_token)?;
+        let is_wanted = |secret: &Secret| {
             tags.iter().all(|(key, wanted)| {
                 secret
                     .tags
                     .get(key)
                     .is_some_and(|value| wanted.as_str().is_empty() || value == wanted)
             }) && key.is_none_or(|key| secret.keys().contains(&key))
-                && call.allows(Subject::Secret(secret))
         };
-        let (mut page, mut bytes) = (v1::ListSecretsResponse::default(), 0);
-        // A page ends only at a secret that it shows: a token that named a hidden one would reveal
-        // it.
-        loop {
-            let mut chunk = Secret::page(
-                &*self.changes.control().view(),
-                instance,
-                prefix,
-                after.as_ref(),
-                CHUNK,
-            )?;
-            for secret in chunk.iter().filter(is_wanted).map(shown) {
-                bytes += secret.encoded_len();
-                if let Some(last) = page
-                    .secrets
-                    .last()
-                    .filter(|_| page.secrets.len() == size || bytes > PAGE_BYTES_MAX)
-                {
-                    page.next_page_token = last.name.clone();
-                    return Ok(page);
-                }
-                page.secrets.push(secret);
-            }
-            let Some(last) = chunk.pop() else { return Ok(page) };
-            after = Some(last.name);
-            tokio::task::yield_now().await;
-        }
+        let row = |secret: Secret| {
+            let row = match call.allows(Subject::Secret(&secret)) {
+                true if is_wanted(&secret) => Row::Shown(shown(&secret)),
+                true => Row::Excluded,
+                false => Row::Hidden,
+            };
+            (secret.name, row)
+        };
+        let chunk = |after: Option<SecretName>, limit: usize| -> Result<Vec<_>, CallError> {
+            let view = self.changes.control().view();
+            let secrets = Secret::page(&*view, instance, prefix, after.as_ref(), limit)?;
+            Ok(secrets.into_iter().map(row).collect())
+        };
+        let page = page::scan(after, size, Some(&tokens), v1::Secret::encoded_len, chunk).await?;
+        Ok(v1::ListSecretsResponse {
+            secrets: page.shown,
+            next_page_token: page.next_token,
+            state_index: 0,
+        })
     }
 }

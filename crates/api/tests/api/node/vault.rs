@@ -224,4 +224,8 @@ impl Vault for TestVault {
         digest[..4].copy_from_slice(&crc32c::crc32c(request).to_be_bytes());
         Ok(Digest(digest))
     }
+
+    fn page_token_key(&self) -> Result<OpenKey, VaultError> {
+        self.key()
+    }
 }

@@ -45,7 +45,7 @@ impl Secrets {
         let names = plain(&self.names.join(", "));
         match self.count.saturating_sub(self.names.len() as u64) {
             0 => names,
-            more if self.names.is_empty() => format!("{more} that you may not list"),
+            more if self.names.is_empty() => format!("{more} not shown"),
             more => format!("{names} and {more} more"),
         }
     }
