@@ -51,6 +51,7 @@ pub mod instance;
 pub mod key;
 pub mod leadership;
 pub mod lifecycle;
+pub mod list;
 pub mod machine;
 pub mod name;
 pub mod network;

@@ -10,6 +10,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use twinkeep_core::instance::KeyCount;
+use twinkeep_core::list::List;
 use twinkeep_core::replication::is_marker;
 use twinkeep_core::state::{RowMark, Table};
 
@@ -97,6 +98,11 @@ impl Touched {
         self.marker |= is_marker;
         self.cluster |= table == Table::Cluster && !is_marker && !key.starts_with(KeyCount::PREFIX);
         self.versions |= table == Table::KeyVersions;
+    }
+
+    /// Adds the list that a write changes, if any. `value` is `None` for a deletion.
+    pub(crate) fn touch_list(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        self.rows.extend(List::changed_by(table, key, value).map(List::mark));
     }
 }
 

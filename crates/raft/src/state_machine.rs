@@ -259,11 +259,13 @@ impl<W: Read> Read for TrackingTransaction<W> {
 impl<W: Write> Write for TrackingTransaction<W> {
     fn put(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
         self.touched.touch(table, key);
+        self.touched.touch_list(table, key, Some(&value));
         self.inner.put(table, key, value);
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) {
         self.touched.touch(table, key);
+        self.touched.touch_list(table, key, None);
         self.inner.delete(table, key);
     }
 }

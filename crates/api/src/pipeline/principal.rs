@@ -42,6 +42,14 @@ pub struct Signed {
     pub(crate) caller: CallerName,
 }
 
+impl Signed {
+    /// Returns the caller that owns the AccessKey.
+    #[must_use]
+    pub const fn caller(&self) -> &CallerName {
+        &self.caller
+    }
+}
+
 /// Proof that a request was signed with a client key.
 #[derive(Clone)]
 pub struct ClientSigned(pub(crate) Cached<ParsedClientKey>);

@@ -173,8 +173,15 @@ pub struct Version {
 }
 
 impl Secret {
+    const PREFIX: &[u8] = b"secret/";
+
     fn prefix(instance: InstanceId) -> Vec<u8> {
-        [b"secret/".as_slice(), instance.as_bytes()].concat()
+        [Self::PREFIX, instance.as_bytes()].concat()
+    }
+
+    /// Returns the instance in a row of the cluster table, if that is the row of a secret.
+    pub(crate) fn instance_of_row(row: &[u8]) -> Option<InstanceId> {
+        Some(InstanceId::from_bytes(*row.strip_prefix(Self::PREFIX)?.first_chunk()?))
     }
 
     /// Reads up to `limit` secrets of an instance whose names have a prefix, ordered by name.

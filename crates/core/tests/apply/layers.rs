@@ -41,6 +41,7 @@ fn imports_point_to_lower_layers() {
         "instance",
         "leadership",
         "lifecycle",
+        "list",
         "network",
         "policy",
         "rate_limit",

@@ -1,5 +1,6 @@
-//! Numbered pages and filters. A page reports `TotalCount`, so each list reads all entries and
-//! keeps only those of its page.
+//! Numbered pages, filters, and the instances that a list covers.
+
+use std::ops::Range;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use super::params::{Params, invalid};
 use super::session::Session;
 
 const FILTERS_MAX: usize = 10;
-const RPC_PAGE_SIZE: u32 = 1000;
+pub(super) const RPC_PAGE_SIZE: u32 = 1000;
 /// The roles that allow ListInstances.
 const LISTING_ROLES: [v1::Role; 4] =
     [v1::Role::Admin, v1::Role::Operator, v1::Role::KeyAdmin, v1::Role::Auditor];
@@ -50,6 +51,18 @@ impl Page {
         self
     }
 
+    /// Returns which of the rows that are still to be added belong on the page.
+    pub(super) const fn window(&self) -> Range<usize> {
+        let end = self.number * self.size;
+        (end - self.size).saturating_sub(self.total)..end.saturating_sub(self.total)
+    }
+
+    /// Adds `count` rows, given those in the [window](Self::window).
+    pub(super) fn extend(&mut self, count: usize, shown: Vec<Value>) {
+        self.total += count;
+        self.entries.extend(shown);
+    }
+
     pub(super) fn next_number(&self) -> Option<usize> {
         (self.total > self.number * self.size).then_some(self.number + 1)
     }
@@ -57,6 +70,15 @@ impl Page {
     pub(super) fn reply(self, outer: &str, inner: &str) -> Value {
         json!({ "PageNumber": self.number, "PageSize": self.size, "TotalCount": self.total, outer: { inner: self.entries } })
     }
+}
+
+/// The part of a list that a request asks for.
+#[derive(Default)]
+pub(super) struct Selection {
+    /// `None` for those of [`Session::scope`].
+    pub(super) instances: Option<Vec<String>>,
+    /// Describes how entries become rows; `None` if each entry is one row.
+    pub(super) filter: Option<String>,
 }
 
 /// A filter's name, and whether an entry matches a value.
@@ -96,50 +118,19 @@ impl<T> Filters<T> {
         self.0.iter().all(|((_, matches), values)| values.iter().any(|value| matches(entry, value)))
     }
 
-    /// Returns the instances that a filter names.
-    pub(super) fn instances(&self) -> Option<Vec<String>> {
-        self.0
-            .iter()
-            .find(|((name, _), _)| *name == "DKMSInstanceId")
-            .map(|(_, values)| values.clone())
+    pub(super) fn selection(&self) -> Selection {
+        let given: Vec<_> = self.0.iter().map(|((name, _), values)| (*name, values)).collect();
+        let named = given.iter().find(|(name, _)| *name == "DKMSInstanceId");
+        // Reading only the named instances applies that filter.
+        let is_filtered = given.len() > usize::from(named.is_some());
+        Selection {
+            instances: named.map(|(_, values)| values.to_vec()),
+            filter: is_filtered.then(|| format!("{given:?}")),
+        }
     }
 }
 
-/// Defines a method that visits a list's entries in the given instances, or else in those of
-/// `Session::scope`.
-macro_rules! visitor {
-    ($name:ident, $request:ident, $field:ident, $entry:ty) => {
-        pub(super) async fn $name(
-            &self,
-            instances: Option<Vec<String>>,
-            mut visit: impl FnMut($entry),
-        ) -> Result<(), Error> {
-            let (mut denial, mut is_allowed) = (None, false);
-            for instance in self.scope(instances).await? {
-                let mut next = Some(String::new());
-                while let Some(page_token) = next.take() {
-                    let (instance_id, page_size) = (instance.clone(), RPC_PAGE_SIZE);
-                    match rpc!(self, $request { instance_id, page_token, page_size }) {
-                        Ok(page) => {
-                            is_allowed = true;
-                            page.$field.into_iter().for_each(&mut visit);
-                            next = Some(page.next_page_token).filter(|token| !token.is_empty());
-                        }
-                        Err(error) if error.code == Code::DENIED => denial = Some(error),
-                        Err(error) => return Err(error),
-                    }
-                }
-            }
-            denial.filter(|_| !is_allowed).map_or(Ok(()), Err)
-        }
-    };
-}
-
 impl Session<'_> {
-    visitor!(each_key, ListKeysRequest, keys, v1::Key);
-    visitor!(each_alias, ListAliasesRequest, aliases, v1::Alias);
-    visitor!(each_secret, ListSecretsRequest, secrets, v1::Secret);
-
     pub(super) async fn instances(&self) -> Result<Vec<v1::Instance>, Error> {
         let (mut all, mut next) = (Vec::new(), Some(String::new()));
         while let Some(page_token) = next {
@@ -163,7 +154,7 @@ impl Session<'_> {
 
     /// Returns the instances to list: the named ones, the caller's defaults, or all that it sees.
     /// An empty id lets the RPC choose the endpoint's instance, or the only one.
-    async fn scope(&self, named: Option<Vec<String>>) -> Result<Vec<String>, Error> {
+    pub(super) async fn scope(&self, named: Option<Vec<String>>) -> Result<Vec<String>, Error> {
         if let Some(mut named) = named {
             named.sort();
             named.dedup();

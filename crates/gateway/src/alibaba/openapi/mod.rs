@@ -15,9 +15,11 @@ macro_rules! rpc {
 
 mod actions;
 mod body;
+mod cursors;
 mod error;
 mod listing;
 mod nonces;
+mod paging;
 mod params;
 mod session;
 mod signature;
@@ -38,6 +40,7 @@ use twinkeep_pki::ConnectInfo;
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, UNSUPPORTED};
 use self::body::BodyReader;
+use self::cursors::Cursors;
 use self::error::{Code, Refusal, Reply};
 use self::nonces::{CLOCK_SKEW_MAX_S, Nonces};
 use self::params::Params;
@@ -66,6 +69,7 @@ pub fn is_signed(head: &Parts, body: &[u8], secret: &[u8]) -> bool {
 pub(super) struct OpenApi {
     nonces: Nonces,
     bodies: BodyReader,
+    cursors: Cursors,
     is_enabled: AtomicBool,
 }
 
@@ -74,6 +78,7 @@ impl OpenApi {
         Self {
             nonces: Nonces::new(NONCES_MAX),
             bodies: BodyReader::new(),
+            cursors: Cursors::default(),
             is_enabled: AtomicBool::new(false),
         }
     }
@@ -117,7 +122,7 @@ impl OpenApi {
         let verified =
             Claim::of(head, &params, body).and_then(|claim| self.authenticate(operations, &claim));
         let principal = verified.clone().unwrap_or_else(|(_, why)| Principal::Rejected(why));
-        let session = Session::new(operations, peer_as(principal, head), action);
+        let session = Session::new(operations, &self.cursors, peer_as(principal, head), action);
         match verified {
             Ok(_) => {}
             Err((Code::UNAVAILABLE, why)) => return Err(Code::UNAVAILABLE.with(why)),

@@ -15,11 +15,13 @@ use twinkeep_api::{Operations, Peer, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_xks::messages::printable;
 
+use super::cursors::Cursors;
 use super::error::{Code, Error, Refusal, Reply};
 use super::params::Params;
 use crate::client::{LocalClient, rpc_named};
 
-/// Most RPCs of one action. A list needs one for each instance and for each 1,000 entries.
+/// Most RPCs of one action. Counting a list takes one for each instance and for each 1,000
+/// entries.
 const CALLS_MAX: usize = 2000;
 
 /// Decides when the node catches up with the leader.
@@ -48,6 +50,7 @@ pub struct Action {
 
 pub(super) struct Session<'a> {
     pub(super) client: LocalClient<'a>,
+    pub(super) cursors: &'a Cursors,
     action: &'static Action,
     /// The id of the action's main RPC, or else of its first.
     request: Mutex<Option<RequestId>>,
@@ -56,10 +59,16 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(operations: &'a Operations, peer: Peer, action: &'static Action) -> Self {
+    pub(super) fn new(
+        operations: &'a Operations,
+        cursors: &'a Cursors,
+        peer: Peer,
+        action: &'static Action,
+    ) -> Self {
         Self {
             client: LocalClient::new(operations, Arc::new(peer))
                 .with_details([("alibaba-action", action.name.to_owned())]),
+            cursors,
             action,
             request: Mutex::default(),
             calls: AtomicUsize::new(0),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use twinkeep_proto::v1;
 
-use super::{Error, Page, Params, Reply, Session};
+use super::{Error, Page, Params, Reply, Selection, Session, fill};
 use crate::alibaba::arn::key_reference;
 
 fn name(params: &Params<'_>) -> Result<String, Error> {
@@ -33,7 +33,8 @@ pub(super) async fn delete(session: &Session<'_>, params: &Params<'_>) -> Reply 
 
 pub(super) async fn list(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let mut page = Page::of(params, 10)?;
-    session.each_alias(None, |alias| page.add(|| show(session, &alias))).await?;
+    let rows = |alias: &v1::Alias| vec![show(session, alias)];
+    fill(session, &mut page, Selection::default(), rows).await?;
     Ok(page.reply("Aliases", "Alias"))
 }
 

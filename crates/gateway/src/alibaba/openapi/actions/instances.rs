@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use twinkeep_proto::v1::{self, InstanceState};
 
 use super::values::{revoked, time};
-use super::{Error, Filters, Page, Params, Property, Reply, Session, invalid};
+use super::{Error, Filters, Page, Params, Property, Reply, Session, fill, invalid};
 
 const RELEASE_DAYS: u32 = 30;
 /// Stands for a quota without a limit.
@@ -117,16 +117,14 @@ pub(super) async fn get(session: &Session<'_>, params: &Params<'_>) -> Reply {
 }
 
 pub(super) async fn list(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    let (page, filters) = (Page::of(params, 20)?, Filters::of(params, FILTERS)?);
-    let all = session.instances().await?;
-    let ids = all
-        .iter()
-        .filter(|instance| filters.accept(instance))
-        .map(|instance| &instance.instance_id);
-    let page = page.with(
-        ids,
-        |id| json!({ "KmsInstanceId": id, "KmsInstanceArn": session.arn(id, "keystore", id) }),
-    );
+    let (mut page, filters) = (Page::of(params, 20)?, Filters::of(params, FILTERS)?);
+    let rows = |instance: &v1::Instance| {
+        let id = &instance.instance_id;
+        let row =
+            || json!({ "KmsInstanceId": id, "KmsInstanceArn": session.arn(id, "keystore", id) });
+        Vec::from_iter(filters.accept(instance).then(row))
+    };
+    fill(session, &mut page, filters.selection(), rows).await?;
     Ok(page.reply("KmsInstances", "KmsInstance"))
 }
 

@@ -8,7 +8,7 @@ use super::key_metadata::{
     DAY_S, FILTERS, SPECS, USAGES, load, protection_level, show, show_version,
 };
 use super::values::revoked;
-use super::{Code, Error, Filters, Page, Params, Reply, Session, invalid, missing};
+use super::{Code, Error, Filters, Page, Params, Reply, Session, fill, invalid, missing};
 use crate::alibaba::arn::{key_reference, split_arn};
 
 /// Returns the rotation period in days; 0 for none.
@@ -134,13 +134,11 @@ pub(super) async fn describe(session: &Session<'_>, params: &Params<'_>) -> Repl
 
 pub(super) async fn list(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (mut page, filters) = (Page::of(params, 10)?, Filters::of(params, FILTERS)?);
-    let visit = |key: v1::Key| {
-        if filters.accept(&key) {
-            let arn = || session.arn(&key.instance_id, "key", &key.key_id);
-            page.add(|| json!({ "KeyId": key.key_id, "KeyArn": arn() }));
-        }
+    let rows = |key: &v1::Key| {
+        let arn = || session.arn(&key.instance_id, "key", &key.key_id);
+        Vec::from_iter(filters.accept(key).then(|| json!({ "KeyId": key.key_id, "KeyArn": arn() })))
     };
-    session.each_key(filters.instances(), visit).await?;
+    fill(session, &mut page, filters.selection(), rows).await?;
     Ok(page.reply("Keys", "Key"))
 }
 

@@ -14,7 +14,8 @@ pub(super) mod table;
 mod tags;
 
 use super::error::{Code, Error, Reply};
-use super::listing::{Filters, Page, Property};
+use super::listing::{Filters, Page, Property, Selection};
+use super::paging::fill;
 use super::params::{Params, invalid, missing};
 use super::session::Session;
 use super::values;

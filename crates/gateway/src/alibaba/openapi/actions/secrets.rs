@@ -7,7 +7,7 @@ use twinkeep_core::secret::RECOVERY_DAYS;
 use twinkeep_proto::v1;
 
 use super::values::{base64, time};
-use super::{Code, Error, Filters, Page, Params, Property, Reply, Session, invalid, missing};
+use super::{Code, Error, Filters, Page, Params, Property, Reply, Session, fill, invalid, missing};
 use crate::alibaba::arn::{key_reference, secret_reference};
 
 const GENERIC: &str = "Generic";
@@ -108,12 +108,10 @@ pub(super) async fn describe(session: &Session<'_>, params: &Params<'_>) -> Repl
 pub(super) async fn list(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let (mut page, filters) = (Page::of(params, 10)?, Filters::of(params, FILTERS)?);
     let with_tags = params.flag("FetchTags")?;
-    let visit = |secret: v1::Secret| {
-        if filters.accept(&secret) {
-            page.add(|| show(session, &secret, with_tags));
-        }
+    let rows = |secret: &v1::Secret| {
+        Vec::from_iter(filters.accept(secret).then(|| show(session, secret, with_tags)))
     };
-    session.each_secret(filters.instances(), visit).await?;
+    fill(session, &mut page, filters.selection(), rows).await?;
     Ok(page.reply("SecretList", "Secret"))
 }
 

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use twinkeep_proto::v1;
 
-use super::{Error, Page, Params, Reply, Session, invalid, key_metadata, missing, secrets};
+use super::{
+    Error, Page, Params, Reply, Selection, Session, fill, invalid, key_metadata, missing, secrets,
+};
 use crate::alibaba::arn::{key_reference, secret_reference};
 
 const RESOURCES_MAX: usize = 50;
@@ -137,34 +139,36 @@ pub(super) async fn list(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let ((kind, ids), wanted) = (resources(params)?, numbered_tags(params)?);
     let mut page =
         Page::new(params.number("NextToken", 1..=1_000_000)?.unwrap_or(1), ROWS_PER_PAGE);
-    let mut add = |(id, tags): (String, Vec<v1::Tag>)| {
+    let rows = |id: &str, tags: &[v1::Tag]| -> Vec<Value> {
         let has = |wanted: &v1::Tag| {
             tags.iter().any(|tag| {
                 tag.key == wanted.key && (wanted.value.is_empty() || tag.value == wanted.value)
             })
         };
-        if !wanted.iter().all(has) {
-            return;
-        }
-        for tag in &tags {
-            page.add(|| {
-                json!({
-                    "ResourceType": params.get("ResourceType"),
-                    "ResourceId": id,
-                    "TagKey": tag.key,
-                    "TagValue": tag.value,
-                })
-            });
-        }
+        let row = |tag: &v1::Tag| {
+            json!({
+                "ResourceType": params.get("ResourceType"),
+                "ResourceId": id,
+                "TagKey": tag.key,
+                "TagValue": tag.value,
+            })
+        };
+        if wanted.iter().all(has) { tags.iter().map(row).collect() } else { Vec::new() }
     };
     for id in &ids {
-        add(kind.load(session, id).await?);
+        let (id, tags) = kind.load(session, id).await?;
+        page = page.with(rows(&id, &tags), |row| row);
     }
+    let selection = Selection { instances: None, filter: Some(format!("tags {wanted:?}")) };
     match kind {
         _ if !ids.is_empty() => {}
-        Resource::Key => session.each_key(None, |key| add((key.key_id, key.tags))).await?,
+        Resource::Key => {
+            let of_key = |key: &v1::Key| rows(&key.key_id, &key.tags);
+            fill(session, &mut page, selection, of_key).await?;
+        }
         Resource::Secret => {
-            session.each_secret(None, |secret| add((secret.name, secret.tags))).await?
+            let of_secret = |secret: &v1::Secret| rows(&secret.name, &secret.tags);
+            fill(session, &mut page, selection, of_secret).await?;
         }
     }
     let next = page.next_number().map(|number| number.to_string()).unwrap_or_default();
