@@ -47,25 +47,8 @@ impl Site {
 
     /// Calls an action of Alibaba's OpenAPI, and returns the response or the error.
     async fn openapi(&self, action: &str, params: &[(&str, &str)]) -> Value {
-        let mut all = vec![
-            ("AccessKeyId", self.access_key_id.as_str()),
-            ("Action", action),
-            ("SignatureMethod", "HMAC-SHA1"),
-            ("SignatureNonce", "1"),
-            ("SignatureVersion", "1.0"),
-            ("Timestamp", "2027-01-15T08:00:00Z"),
-            ("Version", "2016-01-20"),
-        ];
-        all.extend_from_slice(params);
-        all.sort_unstable();
-        let pairs: Vec<_> =
-            all.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
-        let query = pairs.join("&");
-        let secret = format!("{}&", self.secret);
-        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
-        let signature =
-            STANDARD.encode(hmac::sign(&key, format!("GET&%2F&{}", escaped(&query)).as_bytes()));
-        let request = Request::get(format!("/?{query}&Signature={}", escaped(&signature)));
+        let access_key = (self.access_key_id.as_str(), self.secret.as_str());
+        let request = Request::get(signed_uri(access_key, "1", action, params));
         serde_json::from_str(&self.send(request, "").await.1).unwrap()
     }
 
@@ -97,6 +80,34 @@ impl Site {
             .header("authorization", authorization);
         serde_json::from_str(&self.send(request, &body).await.1).unwrap()
     }
+}
+
+/// Returns the URI of a GET request for an action of Alibaba's OpenAPI.
+pub(crate) fn signed_uri(
+    (id, secret): (&str, &str),
+    nonce: &str,
+    action: &str,
+    params: &[(&str, &str)],
+) -> String {
+    let mut all = vec![
+        ("AccessKeyId", id),
+        ("Action", action),
+        ("SignatureMethod", "HMAC-SHA1"),
+        ("SignatureNonce", nonce),
+        ("SignatureVersion", "1.0"),
+        ("Timestamp", "2027-01-15T08:00:00Z"),
+        ("Version", "2016-01-20"),
+    ];
+    all.extend_from_slice(params);
+    all.sort_unstable();
+    let pairs: Vec<_> =
+        all.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+    let query = pairs.join("&");
+    let secret = format!("{secret}&");
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+    let signature =
+        STANDARD.encode(hmac::sign(&key, format!("GET&%2F&{}", escaped(&query)).as_bytes()));
+    format!("/?{query}&Signature={}", escaped(&signature))
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -13,6 +13,7 @@ macro_rules! call {
 mod access;
 mod access_points;
 mod aliases;
+mod alibaba_lists;
 mod audit;
 mod audit_buckets;
 mod audit_changes;

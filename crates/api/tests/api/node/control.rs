@@ -56,6 +56,7 @@ type Hook = Box<dyn FnOnce(&MemoryControl) + Send>;
 pub(crate) struct MemoryControl {
     state: Mutex<Arc<Memory>>,
     applied: AtomicU64,
+    rows_read: Arc<AtomicU64>,
     no_leader: AtomicBool,
     usable_up_to: AtomicU64,
     freshness: Mutex<Freshness>,
@@ -79,6 +80,7 @@ impl MemoryControl {
         let control = Self {
             state: Mutex::default(),
             applied: AtomicU64::new(0),
+            rows_read: Arc::default(),
             no_leader: AtomicBool::new(false),
             usable_up_to: AtomicU64::new(u64::MAX),
             freshness: Mutex::new(Freshness::Fresh),
@@ -168,6 +170,11 @@ impl MemoryControl {
         self.applied.load(Ordering::Acquire)
     }
 
+    /// Returns how many rows all views have read. A missing row counts too.
+    pub(crate) fn rows_read(&self) -> u64 {
+        self.rows_read.load(Ordering::Relaxed)
+    }
+
     /// Runs a change right before the next proposal.
     pub(crate) fn before_next(&self, hook: impl FnOnce(&Self) + Send + 'static) {
         *self.before_next.lock() = Some(Box::new(hook));
@@ -237,7 +244,8 @@ impl MemoryControl {
     }
 }
 
-struct View(Arc<Memory>);
+/// A state, and the counter of rows read.
+struct View(Arc<Memory>, Arc<AtomicU64>);
 
 impl Read for View {
     fn get(
@@ -245,6 +253,7 @@ impl Read for View {
         table: twinkeep_core::state::Table,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, twinkeep_core::state::Fault> {
+        self.1.fetch_add(1, Ordering::Relaxed);
         self.0.get(table, key)
     }
 
@@ -255,14 +264,16 @@ impl Read for View {
         from: &[u8],
         limit: usize,
     ) -> Result<twinkeep_core::state::Rows, twinkeep_core::state::Fault> {
-        self.0.scan(table, prefix, from, limit)
+        let rows = self.0.scan(table, prefix, from, limit)?;
+        self.1.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        Ok(rows)
     }
 }
 
 #[tonic::async_trait]
 impl ControlPlane for MemoryControl {
     fn view(&self) -> Box<dyn Read + Send + '_> {
-        Box::new(View(Arc::clone(&self.state.lock())))
+        Box::new(View(Arc::clone(&self.state.lock()), Arc::clone(&self.rows_read)))
     }
 
     fn applied_index(&self) -> u64 {

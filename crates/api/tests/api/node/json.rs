@@ -73,6 +73,11 @@ impl Json {
         .await
     }
 
+    /// Sends a GET request without a credential of the connection, and returns the JSON response.
+    pub(crate) async fn get(&self, uri: &str) -> Value {
+        (self.send)(http::Request::get(uri).body(Full::default()).unwrap()).await
+    }
+
     pub(crate) async fn reason(&self, caller: &str, rpc: &str, body: Value) -> String {
         self.call(caller, rpc, body).await["reason"].as_str().unwrap_or("OK").to_owned()
     }
