@@ -188,7 +188,7 @@ async fn jwt(
             let check = async {
                 let (token, all) = (Unverified::parse(&bearer.text)?, all.ok_or(UNTRUSTED)?);
                 Ok::<_, Unauthenticated>((
-                    caches.jwts.verify(&token, bearer.sha256, &all).await?,
+                    caches.jwts.verify(&token, bearer.sha256, &all, &caches.records).await?,
                     all,
                 ))
             };

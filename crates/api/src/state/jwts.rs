@@ -19,6 +19,7 @@ use crate::limits::RECORDS_CACHED_MAX;
 use crate::metrics::JWKS_FETCHES_TOTAL;
 use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, UNTRUSTED, Unverified};
 use crate::state::cache::Bounded;
+use crate::state::records::Records;
 
 /// How long a token's signature is not checked again.
 const VERIFIED_MS: u64 = 60_000;
@@ -124,6 +125,7 @@ impl Jwts {
         token: &Unverified<'_>,
         sha256: [u8; 32],
         all: &JwtIssuers,
+        records: &Records,
     ) -> Result<Arc<Verified>, Unauthenticated> {
         let mut refusal = UNTRUSTED;
         for (name, (issuer, revision)) in
@@ -142,7 +144,8 @@ impl Jwts {
                         revision: *revision,
                         checked_ms,
                     });
-                    self.verified.insert(sha256, Arc::clone(&verified));
+                    let tenant = records.tenant_of(&verified.claims.caller);
+                    self.verified.insert(sha256, Arc::clone(&verified), tenant);
                     return Ok(verified);
                 }
                 Err(error) if refusal == UNTRUSTED => refusal = error,

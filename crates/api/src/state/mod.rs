@@ -2,6 +2,7 @@
 
 mod budget;
 mod cache;
+mod cache_shard;
 pub(crate) mod caller;
 pub(crate) mod client_key;
 pub(crate) mod jwts;
@@ -12,6 +13,7 @@ pub(crate) mod peers;
 pub(crate) mod quota;
 pub(crate) mod rate_limiter;
 pub(crate) mod records;
+mod tenant;
 pub(crate) mod usage;
 
 use std::sync::Arc;

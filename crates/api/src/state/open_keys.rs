@@ -21,6 +21,7 @@ use crate::state::budget::handle_bytes;
 use crate::state::cache::Bounded;
 use crate::state::keyed_locks::KeyedLocks;
 use crate::state::records::Stamped;
+use crate::state::tenant::Tenant;
 
 /// A key version that is open.
 #[derive(Clone)]
@@ -148,7 +149,7 @@ impl OpenKeys {
             return Ok(None);
         }
         opened.row = row;
-        self.keep(&opened);
+        self.keep(key, &opened);
         Ok(Some(opened))
     }
 
@@ -173,15 +174,15 @@ impl OpenKeys {
         let handle = opening.await.map_err(refused)?;
         let id = (key.id, version.number);
         let opened = Opened { handle, id, sealed: sealed.revision, generation, row };
-        self.keep(&opened);
+        self.keep(key, &opened);
         Ok(opened)
     }
 
     /// Caches an open key, unless the vault was sealed meanwhile. Sealing clears the cache after it
     /// advances the vault's generation, so either it removes this key or this function does. The
     /// same applies to deleted material and [`Self::forget_erased`].
-    fn keep(&self, opened: &Opened) {
-        self.open.insert(opened.id, opened.clone());
+    fn keep(&self, key: &KeyRecord, opened: &Opened) {
+        self.open.insert(opened.id, opened.clone(), Tenant::of(key.instance));
         if !self.is_unchanged(opened) {
             self.open.remove(&opened.id);
         }

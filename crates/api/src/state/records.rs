@@ -36,6 +36,7 @@ use crate::state::budget::{self, Budget};
 use crate::state::cache::Bounded;
 use crate::state::caller::Caller;
 use crate::state::client_key::ParsedClientKey;
+use crate::state::tenant::Tenant;
 
 /// Larger values of secrets are read from the store each time, which bounds the cache's memory.
 const CACHED_VALUE_BYTES_MAX: usize = 2048;
@@ -167,19 +168,22 @@ impl Records {
         let or_none = |record: Option<RateLimitsRecord>| {
             Some(record.map(|record| record.limits).unwrap_or_default())
         };
-        Ok(*self.fetch_row(&self.rate_limits, &(), or_none)?.expect("every row gives limits"))
+        let limits =
+            self.fetch_row(&self.rate_limits, &(), |_: &RateLimitsRecord| Tenant::NONE, or_none)?;
+        Ok(*limits.expect("every row gives limits"))
     }
 
     pub(crate) fn key(&self, id: KeyId) -> Result<Option<Cached<KeyRecord>>, Fault> {
-        self.fetch(&self.keys, &id, |key| key)
+        self.fetch_for(&self.keys, &id, |key: &KeyRecord| Tenant::of(key.instance), |key| key)
     }
 
     pub(crate) fn version(
         &self,
-        key: KeyId,
+        key: &KeyRecord,
         number: KeyVersionNumber,
     ) -> Result<Option<Cached<KeyVersionRecord>>, Fault> {
-        self.fetch(&self.versions, &(key, number), |version| version)
+        let tenant = |_: &KeyVersionRecord| Tenant::of(key.instance);
+        self.fetch_for(&self.versions, &(key.id, number), tenant, |version| version)
     }
 
     pub(crate) fn instance(&self, id: InstanceId) -> Result<Option<Cached<InstanceRecord>>, Fault> {
@@ -198,7 +202,7 @@ impl Records {
 
     /// Returns the primary version of a key that this node has applied.
     pub(crate) fn primary(&self, key: &KeyRecord) -> Result<Cached<KeyVersionRecord>, CallError> {
-        let record = self.version(key.id, key.primary)?;
+        let record = self.version(key, key.primary)?;
         record.ok_or_else(|| CallError::Missing(format!("{} version {}", key.id, key.primary)))
     }
 
@@ -215,7 +219,7 @@ impl Records {
         }
         let all = InstanceRecord::all(&*self.control.view())?;
         let found = all.iter().find(|instance| instance.name == *name).map(|instance| instance.id);
-        Ok(found.inspect(|id| self.instance_names.insert(name.clone(), *id)))
+        Ok(found.inspect(|id| self.instance_names.insert(name.clone(), *id, Tenant::NONE)))
     }
 
     /// Visits each key that an alias may mean, with its instance.
@@ -224,7 +228,11 @@ impl Records {
         alias: &AliasRef,
         mut visit: impl FnMut(InstanceId, KeyId),
     ) -> Result<(), Fault> {
-        let Some(targets) = self.fetch(&self.aliases, &alias.name, |targets| targets)? else {
+        let tenant =
+            |targets: &AliasTargets| Tenant::of_all(targets.keys.iter().map(|(id, _)| *id));
+        let Some(targets) =
+            self.fetch_for(&self.aliases, &alias.name, tenant, |targets| targets)?
+        else {
             return Ok(());
         };
         for &(instance, key) in &targets.keys {
@@ -247,7 +255,18 @@ impl Records {
         let or_empty = |binding: Option<Binding>| {
             Some(Caller::of(binding.unwrap_or_else(|| Binding::empty(name.clone()))))
         };
-        Ok(self.fetch_row(&self.callers, name, or_empty)?.expect("every row gives a caller"))
+        let caller = self.fetch_row(&self.callers, name, Tenant::of_caller, or_empty)?;
+        Ok(caller.expect("every row gives a caller"))
+    }
+
+    /// Returns the tenant whose share of the caches a caller's credentials take. If the store
+    /// fails, the call fails when it looks up the caller itself.
+    pub(super) fn tenant_of(&self, name: &CallerName) -> Tenant {
+        self.caller(name).map_or(Tenant::NONE, |caller| Tenant::of_caller(&caller.binding))
+    }
+
+    fn tenant_of_credential(&self, credential: &Credential) -> Tenant {
+        credential.details.as_ref().map_or(Tenant::NONE, |details| self.tenant_of(&details.caller))
     }
 
     /// Returns the instances in which a caller has access that is not cluster-wide.
@@ -264,18 +283,22 @@ impl Records {
         let is_revoked = |record: Option<Credential>| {
             Some(record.is_some_and(|record| record.revoked_ms.is_some()))
         };
-        Ok(self.fetch_row(&self.certificates, &id, is_revoked)?.expect("every row gives an answer"))
+        let tenant = |record: &Credential| self.tenant_of_credential(record);
+        let found = self.fetch_row(&self.certificates, &id, tenant, is_revoked)?;
+        Ok(found.expect("every row gives an answer"))
     }
 
     pub(crate) fn token(&self, id: CredentialId) -> Result<Option<Cached<Credential>>, Fault> {
-        self.fetch(&self.tokens, &id, |token| token)
+        let tenant = |token: &Credential| self.tenant_of_credential(token);
+        self.fetch_for(&self.tokens, &id, tenant, |token| token)
     }
 
     pub(crate) fn client_key(
         &self,
         id: ClientKeyId,
     ) -> Result<Option<Cached<ParsedClientKey>>, Fault> {
-        self.fetch(&self.client_keys, &id, ParsedClientKey::of)
+        let tenant = |key: &ClientKey| self.tenant_of(&key.access_point);
+        self.fetch_for(&self.client_keys, &id, tenant, ParsedClientKey::of)
     }
 
     pub(crate) fn jwt_issuers(&self) -> Result<Option<Cached<JwtIssuers>>, Fault> {
@@ -287,17 +310,23 @@ impl Records {
         instance: InstanceId,
         name: &SecretName,
     ) -> Result<Option<Cached<Secret>>, Fault> {
-        self.fetch(&self.secrets, &(instance, name.clone()), |secret| secret)
+        let tenant = |_: &Secret| Tenant::of(instance);
+        self.fetch_for(&self.secrets, &(instance, name.clone()), tenant, |secret| secret)
     }
 
     pub(crate) fn instances_with_secret(
         &self,
         name: &SecretName,
     ) -> Result<Option<Cached<SecretInstances>>, Fault> {
-        self.fetch(&self.secret_names, name, |index| index)
+        let tenant = |index: &SecretInstances| Tenant::of_all(index.instances.iter().copied());
+        self.fetch_for(&self.secret_names, name, tenant, |index| index)
     }
 
-    pub(crate) fn secret_value(&self, id: ValueId) -> Result<Option<Arc<Value>>, Fault> {
+    pub(crate) fn secret_value(
+        &self,
+        secret: &Secret,
+        id: ValueId,
+    ) -> Result<Option<Arc<Value>>, Fault> {
         if let Some(value) = self.secret_values.get(&id) {
             return Ok(Some(value));
         }
@@ -306,7 +335,7 @@ impl Records {
             .as_ref()
             .filter(|value| value.ciphertext.as_bytes().len() <= CACHED_VALUE_BYTES_MAX)
         {
-            self.secret_values.insert(id, Arc::clone(small));
+            self.secret_values.insert(id, Arc::clone(small), Tenant::of(secret.instance));
         }
         Ok(value)
     }
@@ -316,7 +345,10 @@ impl Records {
         &self,
         id: &AccessKeyId,
     ) -> Result<Option<Cached<AccessKey>>, Fault> {
-        Ok(self.fetch(&self.access_keys, id, |key| key)?.filter(|key| key.revoked_ms.is_none()))
+        let tenant = |key: &AccessKey| self.tenant_of(&key.caller);
+        Ok(self
+            .fetch_for(&self.access_keys, id, tenant, |key| key)?
+            .filter(|key| key.revoked_ms.is_none()))
     }
 
     /// Tells whether a record is certainly the newest. After `false` it may still be: look it up
@@ -329,6 +361,7 @@ impl Records {
         &self.control
     }
 
+    /// For a cache that has room for every record of its kind.
     fn fetch<R: Record, V: PartialEq>(
         &self,
         cache: &Cache<R, V>,
@@ -338,14 +371,29 @@ impl Records {
     where
         R::Id: Clone + Eq + Hash,
     {
+        self.fetch_for(cache, id, |_: &R| Tenant::NONE, compile)
+    }
+
+    /// For a cache that tenants compete for. `tenant` runs only when the record is read.
+    fn fetch_for<R: Record, V: PartialEq>(
+        &self,
+        cache: &Cache<R, V>,
+        id: &R::Id,
+        tenant: impl FnOnce(&R) -> Tenant,
+        compile: impl FnOnce(R) -> V,
+    ) -> Result<Option<Cached<V>>, Fault>
+    where
+        R::Id: Clone + Eq + Hash,
+    {
         // Misses are not cached: callers choose the ids, so their number is unbounded.
-        self.fetch_row(cache, id, |record| record.map(compile))
+        self.fetch_row(cache, id, tenant, |record| record.map(compile))
     }
 
     fn fetch_row<R: Record, V: PartialEq>(
         &self,
         cache: &Cache<R, V>,
         id: &R::Id,
+        tenant: impl FnOnce(&R) -> Tenant,
         compile: impl FnOnce(Option<R>) -> Option<V>,
     ) -> Result<Option<Cached<V>>, Fault>
     where
@@ -356,7 +404,9 @@ impl Records {
             before => before,
         };
         let row = Stamped::now(&*self.control, RowMark::of(R::TABLE, &R::row(id)));
-        let Some(value) = compile(R::load(&*self.control.view(), id)?) else { return Ok(None) };
+        let record = R::load(&*self.control.view(), id)?;
+        let tenant = record.as_ref().map_or(Tenant::NONE, tenant);
+        let Some(value) = compile(record) else { return Ok(None) };
         let shown_at = match before {
             // Equal means unchanged: a change that was undone has raised the revision, and key
             // versions, which have none, are written once.
@@ -370,7 +420,7 @@ impl Records {
             row,
             shown_at,
         };
-        cache.insert(id.clone(), kept.clone());
+        cache.insert(id.clone(), kept.clone(), tenant);
         Ok(Some(kept))
     }
 }

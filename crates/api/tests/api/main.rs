@@ -21,6 +21,7 @@ mod audit_decisions;
 mod audit_replay;
 mod batch;
 mod bucket_urls;
+mod caches;
 mod cluster;
 mod credentials;
 mod crypto;

@@ -134,7 +134,7 @@ impl Crypto {
         if control.freshness() == Freshness::Fresh
             && let Ok(Ok(_permit)) = timeout_at(deadline.into(), self.catch_ups.acquire()).await
             // The call before this one may have caught up already.
-            && (call.records().version(key.id, version)?.is_some() || control.catch_up(deadline).await.is_ok())
+            && (call.records().version(key, version)?.is_some() || control.catch_up(deadline).await.is_ok())
         {
             return Ok(());
         }
@@ -206,7 +206,7 @@ fn version(
         Version::Id(text) => version_by_id(call, key, field::parse("key_version_id", text)?),
         Version::OfCiphertext(number) => call
             .records()
-            .version(key.id, number)?
+            .version(key, number)?
             .map_or_else(|| Err(unknown_version(call, key, number)), Ok),
     }
 }
@@ -220,7 +220,7 @@ fn newest_usable(
     let primary = call.records().primary(key)?;
     match KeyVersionNumber::new(key.primary.get() - 1) {
         Ok(before) if primary.created_index > call.records().control().usable_up_to() => {
-            Ok(call.records().version(key.id, before)?.unwrap_or(primary))
+            Ok(call.records().version(key, before)?.unwrap_or(primary))
         }
         _ => Ok(primary),
     }
@@ -250,6 +250,6 @@ fn version_by_id(
     }
     let all = call.records().versions(key.id)?;
     let number = all.into_iter().find(|version| version.id == id).map(|version| version.number);
-    let found = number.map(|number| call.records().version(key.id, number)).transpose()?.flatten();
+    let found = number.map(|number| call.records().version(key, number)).transpose()?.flatten();
     found.ok_or_else(|| CallError::NotFound { what: "key version", id: id.to_string() })
 }

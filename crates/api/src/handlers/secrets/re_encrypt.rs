@@ -75,8 +75,10 @@ impl Secrets {
                 continue;
             }
             // A newer write may have deleted this value meanwhile.
-            let old =
-                call.records().secret_value(version.value)?.ok_or(CallError::ConcurrentChange)?;
+            let old = call
+                .records()
+                .secret_value(&secret, version.value)?
+                .ok_or(CallError::ConcurrentChange)?;
             let plaintext = self.crypto.decrypt_secret(&source, &secret.name, &old).await?;
             let new = self.crypto.encrypt_secret(&target, &secret.name, &plaintext).await?;
             values.push((version.value, Some(new)));

@@ -70,8 +70,10 @@ impl Handle<op::GetSecretValue> for Secrets {
             }
         };
         // A newer write may have deleted this version meanwhile.
-        let value =
-            call.records().secret_value(version.value)?.ok_or(CallError::ConcurrentChange)?;
+        let value = call
+            .records()
+            .secret_value(secret, version.value)?
+            .ok_or(CallError::ConcurrentChange)?;
         let value =
             self.crypto.decrypt_secret(&authorized.key(version.key)?, &secret.name, &value).await?;
         Ok(v1::GetSecretValueResponse {
