@@ -8,6 +8,7 @@ mod recovery;
 mod revocation;
 mod rollback;
 mod saturation;
+mod stalled_disk;
 mod stream_storm;
 mod upgrade;
 mod zone_durability;

@@ -15,6 +15,8 @@ use super::disk::{Disk, Ino, Node};
 
 /// How long the kernel may believe an answer.
 const TTL: Duration = Duration::ZERO;
+/// How often a hanging sync checks whether it may continue.
+const HANG_CHECK: Duration = Duration::from_millis(2);
 const BLOCK_BYTES: u32 = 4096;
 /// Blocks that are said to be free: 4 GiB.
 const BLOCKS_FREE: u64 = 1 << 20;
@@ -30,12 +32,15 @@ impl Fuse {
 
     /// Answers a sync once it has taken its time; other requests do not wait for it.
     fn sync(&self, sync: fn(&mut Disk, Ino) -> Result<(), Errno>, ino: Ino, reply: ReplyEmpty) {
-        let (disk, takes) = (Arc::clone(&self.disk), self.disk.lock().faults.sync_takes);
-        if takes.is_zero() {
+        let (disk, faults) = (Arc::clone(&self.disk), self.disk.lock().faults);
+        if faults.sync_takes.is_zero() && !faults.syncs_hang {
             return reply_empty(sync(&mut disk.lock(), ino), reply);
         }
         std::thread::spawn(move || {
-            std::thread::sleep(takes);
+            std::thread::sleep(faults.sync_takes);
+            while disk.lock().faults.syncs_hang {
+                std::thread::sleep(HANG_CHECK);
+            }
             reply_empty(sync(&mut disk.lock(), ino), reply);
         });
     }

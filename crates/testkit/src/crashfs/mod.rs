@@ -46,6 +46,8 @@ const NAME_PREFIX: &str = "twinkeep-crashfs-";
 pub struct DiskFaults {
     /// How long each sync takes.
     pub sync_takes: Duration,
+    /// Whether syncs block. They continue once this is cleared; until then not even SIGKILL ends their process.
+    pub syncs_hang: bool,
     /// Whether syncs fail with `EIO`, and make nothing durable.
     pub syncs_fail: bool,
     /// Whether writes that would make a file longer fail with `ENOSPC`.
