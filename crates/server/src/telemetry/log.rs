@@ -10,6 +10,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
+use super::relay::Output;
 use super::traces;
 use crate::config::{LogConfig, LogFormat};
 
@@ -40,7 +41,7 @@ fn log_layer<S>(config: &LogConfig) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    let log_layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let log_layer = tracing_subscriber::fmt::layer().with_writer(|| Output);
     match config.format {
         LogFormat::Text => log_layer.with_ansi(false).boxed(),
         LogFormat::Json => log_layer.json().boxed(),

@@ -3,6 +3,7 @@
 //! | file            | holds                                                      |
 //! |-----------------|------------------------------------------------------------|
 //! | `log.rs`        | logging to standard error                                  |
+//! | `relay.rs`      | log lines of caller threads, which must not block          |
 //! | `registry.rs`   | the recorder behind the `metrics` facade                   |
 //! | `histogram.rs`  | a histogram with fixed buckets                             |
 //! | `exposition.rs` | the Prometheus text format                                 |
@@ -22,6 +23,7 @@ mod exposition;
 mod histogram;
 mod log;
 mod registry;
+mod relay;
 mod scrape;
 mod traces;
 
@@ -37,6 +39,7 @@ use crate::config::Config;
 pub(crate) use calls::{TraceCalls, TraceStart};
 pub(crate) use disk::Disk;
 pub(crate) use registry::Registry;
+pub(crate) use relay::LogRelay;
 pub(crate) use scrape::Scrape;
 
 /// The running telemetry of a node.
