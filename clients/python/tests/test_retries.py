@@ -41,6 +41,19 @@ def scripted(pki, monkeypatch):
         yield start
 
 
+def slow_disk(**fields):
+    """Sheds every call that allows it."""
+    info = message_class("standard.ErrorInfo")(reason="NODE_SLOW")
+    status = message_class("standard.Status")()
+    status.details.add(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info.SerializeToString())
+    shed = refuses("UNAVAILABLE", ("grpc-status-details-bin", status.SerializeToString()))
+
+    def respond(context):
+        return shed(context) if "x-twinkeep-may-shed" in dict(context.invocation_metadata()) else fields
+
+    return respond
+
+
 def attempts(client):
     return [node.attempts for node in client.nodes()]
 
@@ -62,6 +75,27 @@ def test_silent_node_is_hedged_and_then_avoided(scripted):
     kms._router.hedge_delay = lambda _: 600
     kms.generate_random(9)
     assert attempts(kms) == [1, 2]
+
+
+def test_slow_node_is_left_without_budget_and_used_again_later(scripted, monkeypatch):
+    monkeypatch.setattr(_router, "BUDGET_MAX", 0)
+    monkeypatch.setattr(_node, "SLOW_S", 600)
+    kms, a, _ = scripted(slow_disk(**RANDOM), responds(**RANDOM))
+    kms.generate_random(9)
+    kms.generate_random(9)
+    assert attempts(kms) == [1, 2]
+    a.respond = responds(**RANDOM)
+    kms._pool.nodes[0].slow_until = 0
+    kms.generate_random(9)
+    assert attempts(kms) == [2, 2]
+
+
+@pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 3), (4, 3)])
+def test_call_succeeds_when_every_node_is_slow(scripted, monkeypatch, nodes, count):
+    monkeypatch.setattr(_router, "BUDGET_MAX", 0)
+    kms, *_ = scripted(*[slow_disk(**RANDOM)] * nodes)
+    assert kms.generate_random(9).data == RANDOM["data"]
+    assert sum(attempts(kms)) == count
 
 
 def test_stale_node_is_avoided(scripted):

@@ -23,12 +23,15 @@ OPEN_MAX = 3
 # Leaves room for the other zone while the nodes of a partitioned zone hold a write.
 OPEN_PER_ZONE_MAX = 2
 REFUSALS_MAX = 3
+# After this many sheds a call waits: all nodes may be slow.
+SHEDS_MAX = 2
 PAUSE_MIN_S = 0.02
 PAUSE_MAX_S = 0.2
 # How long a refused write waits for its other attempts if its outcome is already unknown.
 SETTLE_S = 0.3
 # A rate-limited call is retried only with this much time left: a write that times out has an unknown outcome.
 RATE_LIMITED_TIME_LEFT_MIN_S = 0.25
+_MAY_SHED = (("x-twinkeep-may-shed", "1"),)
 _RETRIED_WRITES = (errors.Unavailable, errors.DataLoss)
 _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
 
@@ -37,6 +40,7 @@ _RETRIED_READS = (*_RETRIED_WRITES, errors.Aborted, errors.Internal)
 class _Attempt:
     future: Any
     started: float
+    may_shed: bool
 
 
 class Call:
@@ -58,6 +62,7 @@ class Call:
         self._is_hedge = False
         self._tls_failures: set[Node] = set()
         self._refusals = 0
+        self._sheds = 0
         self._maybe_done = False
         self._is_final = False
         self._is_settling = False
@@ -110,22 +115,41 @@ class Call:
             return
         node = self._router.acquire(candidates, self._round, self._request.kind)
         self._round.append(node)
+        may_shed = self._may_shed(node, now)
+        metadata = (*self._pool.credentials.metadata, *(_MAY_SHED if may_shed else ()))
         try:
             future = node.channel.unary_unary(self._request.path).future(
-                self._request.body, timeout=self._deadline - now, metadata=self._pool.credentials.metadata
+                self._request.body, timeout=self._deadline - now, metadata=metadata
             )
         except ValueError:  # The pool has just closed this channel.
             self._router.release(node)
             self._next_at = now
             return
-        self._open[node] = _Attempt(future, now)
+        self._open[node] = _Attempt(future, now, may_shed)
         self._is_hedge = True
         future.add_done_callback(lambda _: self._wake())
+
+    def _may_shed(self, node: Node, now: float) -> bool:
+        """A node that is known to be slow is called only for lack of a better one, so it must serve."""
+        has_choice = len(self._pool.nodes) > 1 and node.slow_until <= now
+        return self._request.kind in (Kind.CRYPTO, Kind.BATCH) and has_choice and self._sheds < SHEDS_MAX
+
+    def _shed(self, node: Node) -> None:
+        """Treats the attempt as never made: the next one is free, and may go to the same node."""
+        node.mark_slow()
+        self._sheds += 1
+        self._round = [tried for tried in self._round if tried is not node]
+        self._is_hedge = False
+        self._next_at = self._throttled_until
 
     def _judge(self, node: Node, attempt: _Attempt) -> bool:
         """Handles a finished attempt, and returns whether it completes the call."""
         if attempt.future.code() != grpc.StatusCode.OK:
-            self._failed(node, from_status(attempt.future))
+            failure = from_status(attempt.future)
+            if attempt.may_shed and failure.error.reason == "NODE_SLOW":
+                self._shed(node)
+            else:
+                self._failed(node, failure)
             return False
         try:
             response = self._request.parse(attempt.future.result())

@@ -14,6 +14,7 @@ from ._schema import message_class
 log = logging.getLogger("twinkeep")
 
 AVOID_S = 1.0
+SLOW_S = 1.0
 HEALTH_RETRY_S = 0.25
 _SERVING = 1
 _OPTIONS = {
@@ -54,6 +55,7 @@ class Node:
         self.is_leader = False
         self.is_draining = False
         self.avoid_until = 0.0
+        self.slow_until = 0.0
         self.attempts = 0
         self.open_attempts = 0
         options: dict[str, int | str] = dict(_OPTIONS)
@@ -67,6 +69,10 @@ class Node:
     def avoid(self) -> None:
         """Sends calls elsewhere for a moment, after a failure or a slow or stale response."""
         self.avoid_until = time.monotonic() + AVOID_S
+
+    def mark_slow(self) -> None:
+        """Sends calls elsewhere for a moment, after the node shed one."""
+        self.slow_until = time.monotonic() + SLOW_S
 
     def status(self) -> NodeStatus:
         return NodeStatus(self.address, self.zone, bool(self.is_healthy), self.is_leader, self.attempts)

@@ -33,6 +33,7 @@ class Router:
                 zones.count(node.zone),
                 node.avoid_until > now,
                 not (kind is Kind.WRITE and node.is_leader),
+                node.slow_until > now,
                 node.is_draining,
                 self._zone is not None and node.zone != self._zone,
                 node.open_attempts,
