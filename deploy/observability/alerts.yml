@@ -117,6 +117,14 @@ groups:
         annotations:
           summary: 'The p99 Raft log sync latency of {{ $labels.node }} is over 100 ms'
           runbook_url: docs/runbook.md#log-sync-slow
+      - alert: TwinkeepAuditDiskSlow
+        expr: sum by (zone, node) (rate(twinkeep_api_shed_operations_total{job="twinkeep", cause="audit_log"}[1m])) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.node }} sheds calls because its audit disk is slow'
+          runbook_url: docs/runbook.md#audit-disk-slow
       - alert: TwinkeepFaults
         expr: node:twinkeep_api_faults:rate1m / node:twinkeep_api_operations:rate1m > 0.01
         for: 2m

@@ -189,6 +189,18 @@ tests:
           - exp_labels: { job: twinkeep, zone: a, node: a1, certificate: endpoint, severity: warning }
             exp_annotations: { summary: The endpoint certificate of a1 expires in 10d 0h 0m 0s, runbook_url: docs/runbook.md#certificate-ends }
 
+  - name: one node sheds calls for its audit disk, and another for newer state
+    interval: 15s
+    input_series:
+      - { series: 'twinkeep_api_shed_operations_total{job="twinkeep", zone="a", node="a1", cause="audit_log"}', values: '0+15x60' }
+      - { series: 'twinkeep_api_shed_operations_total{job="twinkeep", zone="a", node="a2", cause="state"}', values: '0+15x60' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TwinkeepAuditDiskSlow
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, severity: warning }
+            exp_annotations: { summary: a1 sheds calls because its audit disk is slow, runbook_url: docs/runbook.md#audit-disk-slow }
+
   - name: an HSM is away, refuses a password, lacks a key and has orphans
     interval: 1m
     input_series:
