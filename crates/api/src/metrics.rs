@@ -17,6 +17,8 @@ pub const OPERATIONS_TOTAL: &str = "twinkeep_api_operations_total";
 pub const OPERATION_SECONDS: &str = "twinkeep_api_operation_seconds";
 /// Calls, and items of batches, under way.
 pub const IN_FLIGHT_OPERATIONS: &str = "twinkeep_api_in_flight_operations";
+/// Calls, and items of batches, that were shed.
+pub const SHED_OPERATIONS_TOTAL: &str = "twinkeep_api_shed_operations_total";
 /// Items of a batch.
 pub const BATCH_ITEMS: &str = "twinkeep_api_batch_items";
 /// Lookups that a cache answered.
@@ -68,6 +70,11 @@ pub fn describe() {
          `instance_type`"
     );
     describe_gauge!(IN_FLIGHT_OPERATIONS, "Calls and batch items in flight");
+    describe_counter!(
+        SHED_OPERATIONS_TOTAL,
+        "Cryptographic calls and batch items that the node shed so that their clients use another \
+         node, by `cause`: `audit_log` or `state`. They are not in `twinkeep_api_operations_total`"
+    );
     describe_histogram!(BATCH_ITEMS, "Number of items per batch, by `operation`");
     describe_counter!(CACHE_HITS_TOTAL, "Cache hits, by `cache`");
     describe_counter!(CACHE_MISSES_TOTAL, "Cache misses, by `cache`");

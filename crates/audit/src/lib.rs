@@ -50,6 +50,7 @@ pub use crate::filter::Filter;
 pub use crate::frame::{Chain, Head, InvalidHead};
 pub use crate::json::rfc3339;
 pub use crate::log::{Identity, LOSS_WINDOW, Log, Options, Permit, Status};
+pub use crate::queue::SLOW_AFTER;
 pub use crate::record::Record;
 pub use crate::retention::{Retainer, Step};
 pub use crate::segment::{InvalidHeader, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};

@@ -141,6 +141,7 @@ pub struct Log {
 #[must_use = "without its record a call must not be answered"]
 pub struct Permit {
     shared: Option<Arc<Shared>>,
+    is_disk_slow: bool,
 }
 
 impl Log {
@@ -264,8 +265,8 @@ impl Log {
     /// [`AppendError`] if the log takes none now. The call is to be refused before its work is
     /// done.
     pub fn permit(&self) -> Result<Permit, AppendError> {
-        self.shared.queue.promise(self.shared.clock.elapsed())?;
-        Ok(Permit { shared: Some(Arc::clone(&self.shared)) })
+        let is_disk_slow = self.shared.queue.promise(self.shared.clock.elapsed())?;
+        Ok(Permit { shared: Some(Arc::clone(&self.shared)), is_disk_slow })
     }
 
     /// Queues a record for which no permit was asked.
@@ -356,6 +357,13 @@ impl Drop for Log {
 }
 
 impl Permit {
+    /// Tells whether the disk was slow when the permit was taken: an earlier record had waited for
+    /// [`crate::SLOW_AFTER`], or the last commit was recent and took that long.
+    #[must_use]
+    pub const fn is_disk_slow(&self) -> bool {
+        self.is_disk_slow
+    }
+
     /// Queues a further record of the same call, before the one that the permit is for. Waiting for
     /// that one covers both.
     ///
@@ -364,7 +372,8 @@ impl Permit {
     pub fn append_also(&self, call: &Call) -> Result<(), AppendError> {
         let shared = self.shared.as_ref().expect("a permit is used once");
         shared.queue.promise_another();
-        Self { shared: Some(Arc::clone(shared)) }.append(call).map(drop)
+        let another = Self { shared: Some(Arc::clone(shared)), is_disk_slow: self.is_disk_slow };
+        another.append(call).map(drop)
     }
 
     /// Queues the record of the call that the permit was for. A call with more resources than fit

@@ -11,6 +11,7 @@
 //! ([`Queue::expect_more`]).
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -27,6 +28,13 @@ const GATHER: Duration = Duration::from_millis(5);
 const AWAITED_SHARE: u32 = 8;
 /// Most of that.
 const AWAITED_MAX: Duration = Duration::from_millis(2);
+
+/// The disk counts as slow once a record has waited this long. It is half of
+/// [`crate::LOSS_WINDOW`], so callers can leave before their responses have to wait.
+pub const SLOW_AFTER: Duration = Duration::from_millis(25);
+/// How long the disk still counts as slow after a slow commit, unless a fast commit follows. Longer
+/// than clients avoid a slow node, so that a client that returns does not have to wait to find out.
+const SLOW_FOR: Duration = Duration::from_secs(2);
 
 /// A record that is not on the disk yet.
 #[derive(Debug)]
@@ -90,6 +98,8 @@ struct State {
     promised: usize,
     /// Whether calls that have no place yet are about to start. Reset by each commit.
     expects_more: bool,
+    /// Until when the last commit makes the disk count as slow; zero if that commit was fast.
+    slow_until: Duration,
     outage: Option<Outage>,
     /// Set when the log is to end; says whether it was closed.
     ending: Option<bool>,
@@ -100,6 +110,11 @@ impl State {
     /// Returns when the oldest record that is not on the disk was queued.
     fn oldest(&self) -> Option<Duration> {
         self.in_commit_since.or_else(|| self.pending.front().map(|first| first.queued_at))
+    }
+
+    fn is_slow(&self, now: Duration) -> bool {
+        now < self.slow_until
+            || self.oldest().is_some_and(|oldest| now.saturating_sub(oldest) >= SLOW_AFTER)
     }
 
     /// Tells whether an answer waits for what is pending and no record can join it any more.
@@ -158,6 +173,7 @@ impl Queue {
             awaited_by: None,
             promised: 0,
             expects_more: false,
+            slow_until: Duration::ZERO,
             outage: None,
             ending: None,
             ended: false,
@@ -173,8 +189,8 @@ impl Queue {
         }
     }
 
-    /// Promises a place for one record.
-    pub(crate) fn promise(&self, now: Duration) -> Result<(), AppendError> {
+    /// Promises a place for one record, and returns whether the disk is slow.
+    pub(crate) fn promise(&self, now: Duration) -> Result<bool, AppendError> {
         let mut state = self.state.lock();
         state.check_available()?;
         if self.is_stalled(&state, now) {
@@ -184,7 +200,7 @@ impl Queue {
             return Err(AppendError::QueueFull { records: self.records_max });
         }
         state.promised += 1;
-        Ok(())
+        Ok(state.is_slow(now))
     }
 
     /// Promises a further place to a call that has one, even in a full queue: its work is done, so
@@ -310,9 +326,17 @@ impl Queue {
     }
 
     /// Reports that the log is on the disk up to `head`; `next` is the first record still in the
-    /// writer's hands.
-    pub(crate) fn committed(&self, head: Head, records: usize, next: Option<&Pending>) {
+    /// writer's hands, and `time` the start and end of the commit.
+    pub(crate) fn committed(
+        &self,
+        head: Head,
+        records: usize,
+        next: Option<&Pending>,
+        time: Range<Duration>,
+    ) {
+        let was_slow = time.end.saturating_sub(time.start) >= SLOW_AFTER;
         let mut state = self.state.lock();
+        state.slow_until = if was_slow { time.end + SLOW_FOR } else { Duration::ZERO };
         state.in_commit -= records;
         state.in_commit_since = next.map(|next| next.queued_at);
         state.outage = None;
@@ -416,6 +440,26 @@ mod tests {
     fn gathers(queue: &Queue) -> Duration {
         let began = Instant::now();
         queue.state.lock().gather_until(began).saturating_duration_since(began)
+    }
+
+    #[test]
+    fn disk_is_slow_while_a_record_is_overdue_and_after_a_slow_commit() {
+        let queue = queue();
+        let is_slow = |now| queue.state.lock().is_slow(now);
+        let commit = |time| {
+            queue.take_now(&mut VecDeque::new());
+            queue.committed(Head::START, 1, None, time);
+        };
+        assert!(!is_slow(1000 * MS), "an idle disk is not slow");
+        push(&queue);
+        assert_eq!(queue.promise(SLOW_AFTER - MS), Ok(false));
+        assert_eq!(queue.promise(SLOW_AFTER), Ok(true));
+
+        commit(Duration::ZERO..200 * MS);
+        assert!(is_slow(199 * MS + SLOW_FOR) && !is_slow(200 * MS + SLOW_FOR));
+        push(&queue);
+        commit(300 * MS..301 * MS);
+        assert!(!is_slow(301 * MS), "one fast commit shows that the disk has recovered");
     }
 
     #[test]

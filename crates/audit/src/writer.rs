@@ -160,8 +160,11 @@ impl Writer {
     /// Commits the batch, waiting for room where there is none.
     fn commit_all(&mut self, batch: &mut VecDeque<Pending>, queue: &Queue) -> Result<(), Outage> {
         while !batch.is_empty() {
+            let began = self.clock.elapsed();
             match self.commit(batch) {
-                Ok(records) => queue.committed(self.head, records, batch.front()),
+                Ok(records) => {
+                    queue.committed(self.head, records, batch.front(), began..self.clock.elapsed());
+                }
                 Err(outage) => {
                     warn!(error = %outage, records = batch.len(), "audit log takes no records");
                     queue.fail(outage);
@@ -368,9 +371,10 @@ impl Writer {
     }
 
     fn close(&mut self, queue: &Queue) -> Outage {
+        let began = self.clock.elapsed();
         match self.mark(queue.next_sequence(), MarkEvent::Closed) {
             Ok(()) => {
-                queue.committed(self.head, 0, None);
+                queue.committed(self.head, 0, None, began..self.clock.elapsed());
                 Outage::Closed
             }
             Err(outage) => outage,

@@ -217,7 +217,8 @@ impl Builder {
     ///
     /// By default the delay follows observed latency, and is at least 10 ms for cryptographic calls
     /// and 50 ms for others. Raise it if duplicate calls cost more than waiting for an unresponsive
-    /// node. A delay longer than a call's deadline disables hedging for that call.
+    /// node. A delay longer than a call's deadline disables hedging for that call. A node with a
+    /// slow disk can still shed a cryptographic call, which the client then repeats.
     #[must_use]
     pub fn hedge_floor(mut self, delay: Duration) -> Self {
         self.hedge_floor = delay;

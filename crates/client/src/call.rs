@@ -47,6 +47,11 @@
 //! Writes have their own retry budget. While there is no leader every write is hedged, and that is
 //! when crypto calls need their budget most.
 //!
+//! **Shedding.** A crypto call lets a node shed it instead of waiting for a slow disk
+//! ([`Shared::may_shed`]). A shed attempt counts as never made: it costs no token, and the call may
+//! return to that node if there is no better one. The node must then serve it. After [`SHEDS_MAX`]
+//! sheds, so must every other node.
+//!
 //! A call on a crypto stream makes its first attempt on a fast path ([`crate::exchange`]). It
 //! enters this module, with that attempt, only if the attempt is slow or fails.
 
@@ -73,6 +78,8 @@ use crate::safety::Safety;
 
 /// Maximum attempts of a crypto call or a read.
 pub(crate) const ATTEMPTS_MAX: u32 = 3;
+/// After this many sheds a call waits: all nodes may be slow, and each shed can take 25 ms.
+const SHEDS_MAX: usize = 2;
 /// Maximum hedges of a write.
 const WRITE_HEDGES_MAX: u32 = 2;
 /// How long a rejected write waits for its other attempts if its outcome is already unknown.
@@ -90,9 +97,10 @@ pub(crate) struct CallOptions {
     pub(crate) pinned: Option<Arc<Node>>,
 }
 
-/// Sends a request to a node, with the remaining time as its timeout.
+/// Sends a request to a node, with the remaining time as its timeout. The flag says whether the node
+/// may shed it.
 pub(crate) type Send<'a, A> =
-    &'a (dyn Fn(&Arc<Node>, Duration) -> BoxFuture<'static, Result<A, Status>> + Sync);
+    &'a (dyn Fn(&Arc<Node>, Duration, bool) -> BoxFuture<'static, Result<A, Status>> + Sync);
 /// Verifies the checksums of a response.
 pub(crate) type Check<'a, A> = &'a (dyn Fn(&A) -> Result<(), ChecksumMismatch> + Sync);
 
@@ -130,6 +138,7 @@ pub(crate) async fn call<A: ResponseMessage>(
         tried_since_backoff: Vec::new(),
         attempts: 0,
         hsm_failures: 0,
+        shed_by: Vec::new(),
         conflicts: 0,
         has_attempted: false,
         hedges: 0,
@@ -203,6 +212,8 @@ struct CallState<'a, A> {
     /// Attempts that failed on an unavailable HSM. Counted separately, because a write may spend
     /// any number of attempts waiting for a leader.
     hsm_failures: u32,
+    /// The nodes that shed an attempt.
+    shed_by: Vec<Arc<Node>>,
     /// Attempts of a write that failed with `CONCURRENT_CHANGE`.
     conflicts: u32,
     has_attempted: bool,
@@ -378,8 +389,16 @@ impl<'a, A: ResponseMessage> CallState<'a, A> {
         }
         self.count(&node);
         let started = Instant::now();
-        let sending = (self.send)(&node, self.deadline.saturating_duration_since(started));
+        let may_shed = self.shed_by.len() < SHEDS_MAX
+            && !self.was_shed_by(&node)
+            && self.shared.may_shed(self.options, &node, started);
+        let left = self.deadline.saturating_duration_since(started);
+        let sending = (self.send)(&node, left, may_shed);
         self.track_attempt(node, cause, started, sending);
+    }
+
+    fn was_shed_by(&self, node: &Arc<Node>) -> bool {
+        self.shed_by.iter().any(|shed_by| Arc::ptr_eq(shed_by, node))
     }
 
     fn count(&mut self, node: &Arc<Node>) {

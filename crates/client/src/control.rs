@@ -116,9 +116,9 @@ impl Client {
         path: &'static str,
     ) -> BoxFuture<'_, Result<Response, Error>> {
         let trace = self.trace();
-        let sending = move |node: &Arc<Node>, left| {
+        let sending = move |node: &Arc<Node>, left, may_shed| {
             let mut grpc = tonic::client::Grpc::new(node.channel());
-            let (request, codec) = (unary_request((), left, Some(&trace)), codec.clone());
+            let (request, codec) = (unary_request((), left, Some(&trace), may_shed), codec.clone());
             let attempt = async move {
                 grpc.ready()
                     .await

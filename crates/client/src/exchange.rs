@@ -35,9 +35,9 @@ impl Client {
     {
         self.fill(&mut request);
         let trace = self.trace();
-        let sending = |node: &Arc<Node>, left| {
-            let responding =
-                send(node.channel(), unary_request(request.clone(), left, Some(&trace)));
+        let sending = |node: &Arc<Node>, left, may_shed| {
+            let request = unary_request(request.clone(), left, Some(&trace), may_shed);
+            let responding = send(node.channel(), request);
             async move { Ok(responding.await?.into_inner()) }.boxed()
         };
         let options = self.options(safety(&request));
@@ -64,8 +64,9 @@ impl Client {
         let trace = self.trace();
         let options = self.options(safety(&request));
         let started = Instant::now();
-        let sending = |node: &Arc<Node>, left| {
-            attempt(Arc::clone(node), request.clone(), trace.clone(), left, send, None).boxed()
+        let sending = |node: &Arc<Node>, left, may_shed| {
+            let (request, trace) = (request.clone(), trace.clone());
+            attempt(Arc::clone(node), request, trace, left, may_shed, send, None).boxed()
         };
         let first_attempt =
             match FastAttempt::start(&self.shared, &options, &request, &trace, started) {
@@ -77,8 +78,10 @@ impl Client {
                         let node = Arc::clone(guard.node());
                         let (request, trace, sent) =
                             (request.clone(), trace.clone(), Some(waiting));
+                        let (left, may_shed) =
+                            (options.limit, self.shared.may_shed(&options, &node, started));
                         let response =
-                            attempt(Arc::clone(&node), request, trace, options.limit, send, sent);
+                            attempt(Arc::clone(&node), request, trace, left, may_shed, send, sent);
                         FirstAttempt::Slow(node, response.boxed())
                     }
                     Err(Incomplete::Failed(node, status)) => FirstAttempt::Failed(node, status),
@@ -102,7 +105,7 @@ impl Client {
     {
         self.fill(&mut request);
         // A stream outlives the deadline for opening it, so the request carries no timeout.
-        let sending = |node: &Arc<Node>, _| {
+        let sending = |node: &Arc<Node>, _, _| {
             let opening = send(node.channel(), Request::new(request.clone()));
             let node = Arc::clone(node);
             async move { Ok(OpenedStream(opening.await?.into_inner(), node)) }.boxed()
@@ -155,7 +158,9 @@ impl FastAttempt {
             shared.hedge_after(options.safety)
         };
         let slow_at = now + hedge_delay.min(options.limit);
-        let outgoing = || OutgoingCall::new(request.clone(), trace, now, options.limit, slow_at);
+        let may_shed = shared.may_shed(options, &node, now);
+        let outgoing =
+            || OutgoingCall::new(request.clone(), trace, now, options.limit, slow_at, may_shed);
         let waiting = node.stream_manager()?.try_start(|| node.channel(), outgoing)?;
         picked.map(Pick::take);
         node.counters.attempts.add();

@@ -52,6 +52,8 @@ const SUSPECTED_FOR: Duration = Duration::from_secs(1);
 const STALE_FOR: Duration = Duration::from_secs(1);
 /// How long other nodes are preferred after a node reports that its HSM is unavailable.
 const DEGRADED_FOR: Duration = Duration::from_secs(1);
+/// How long other nodes are preferred after a node sheds a call. The next call then tests the node.
+const SLOW_FOR: Duration = Duration::from_secs(1);
 
 /// A counter that changes whenever a node is ejected or added.
 pub(crate) type PoolEvents = Arc<watch::Sender<u64>>;
@@ -76,6 +78,8 @@ pub(crate) struct Node {
     stale_until_ms: AtomicU64,
     /// Until when the node's HSM counts as unavailable, in the same unit.
     degraded_until_ms: AtomicU64,
+    /// Until when the node counts as slow, in the same unit.
+    slow_until_ms: AtomicU64,
     channel: RwLock<Channel>,
     /// `None` if crypto streams are disabled.
     stream_manager: Option<StreamManager>,
@@ -173,6 +177,7 @@ impl Node {
             created_at: now,
             stale_until_ms: AtomicU64::new(0),
             degraded_until_ms: AtomicU64::new(0),
+            slow_until_ms: AtomicU64::new(0),
             channel: RwLock::new(channel),
             stream_manager,
             in_flight: AtomicU32::new(0),
@@ -263,6 +268,19 @@ impl Node {
     /// Returns whether the node recently reported an unavailable HSM.
     pub(crate) fn is_degraded(&self, now: Instant) -> bool {
         self.is_before(&self.degraded_until_ms, now)
+    }
+
+    /// Records that the node shed a call. A success does not clear the mark, because a slow node
+    /// still serves the calls that wait.
+    pub(crate) fn shed(&self) {
+        self.counters.failures.add();
+        let until = self.created_at.elapsed() + SLOW_FOR;
+        self.slow_until_ms.store(until.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns whether the node recently shed a call.
+    pub(crate) fn is_slow(&self, now: Instant) -> bool {
+        self.is_before(&self.slow_until_ms, now)
     }
 
     fn is_before(&self, until_ms: &AtomicU64, now: Instant) -> bool {

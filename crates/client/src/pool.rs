@@ -137,7 +137,7 @@ impl Pool {
     /// 1. healthy before ejected;
     /// 2. listed in the topology before unlisted;
     /// 3. fresh state before stale state;
-    /// 4. an available HSM before an unavailable one;
+    /// 4. an available HSM before an unavailable one, and then a node that is not slow;
     /// 5. for a later attempt, a zone that was not tried;
     /// 6. a zone that is not drained;
     /// 7. the local zone, unless [`crate::spill`] routes a first attempt elsewhere;
@@ -159,13 +159,14 @@ impl Pool {
             // Spend a last attempt on a node that was slow, rather than in the zone whose HSM has
             // just failed this call.
             let bad = bad || (!fresh_first && avoid.zone_is_degraded(node, now));
-            let impaired =
-                (fresh_first && node.is_stale(now), fresh_first && node.is_degraded(now));
+            let slow = node.is_slow(now);
+            let impaired = fresh_first.then(|| (node.is_stale(now), node.is_degraded(now), slow));
             let unlisted = node.is_unlisted();
             // A drained zone still takes the calls that spill over.
             let draining = node.is_draining() && route != Route::Spill;
             let last = node.last_pick.load(Ordering::Relaxed);
-            (bad, unlisted, impaired, avoid.zone(node), draining, misplaced, node.in_flight(), last)
+            let load = (node.in_flight(), last);
+            (bad, unlisted, impaired, avoid.zone(node), slow, draining, misplaced, load)
         };
         let node = members.nodes.iter().filter(|node| !avoid.node(node)).min_by_key(rank)?;
         node.last_pick.store(sequence + 1, Ordering::Relaxed);
@@ -179,7 +180,9 @@ impl Pool {
         }
         let (mut local, mut has_healthy_remote) = (LocalZone::default(), false);
         for node in members.nodes.iter().filter(|node| !node.is_unlisted()) {
-            let healthy = node.status_at(now) != HealthStatus::Ejected && !node.is_stale(now);
+            let healthy = node.status_at(now) != HealthStatus::Ejected
+                && !node.is_stale(now)
+                && !node.is_slow(now);
             if !node.is_local() {
                 has_healthy_remote |= healthy;
                 continue;

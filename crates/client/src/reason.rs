@@ -70,6 +70,11 @@ pub(crate) fn is_rate_limited(status: &Status) -> bool {
     of_status(status) == Some(ErrorReason::RateLimited)
 }
 
+/// Returns whether a node shed the call because it is slow.
+pub(crate) fn is_shed(status: &Status) -> bool {
+    of_status(status) == Some(ErrorReason::NodeSlow)
+}
+
 fn of_status(status: &Status) -> Option<ErrorReason> {
     known(&status.get_details_error_info().filter(|info| info.domain == DOMAIN)?.reason)
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use opentelemetry::Context;
 use opentelemetry::trace::TraceContextExt as _;
 use tonic::Request;
+use tonic::metadata::MetadataValue;
+use twinkeep_proto::metadata::MAY_SHED;
 
 /// The metadata key in unary calls.
 const METADATA: &str = "traceparent";
@@ -101,10 +103,18 @@ fn push_hex(text: &mut String, number: u64) {
     }
 }
 
-/// Builds a unary request with its timeout and trace.
-pub(crate) fn unary_request<R>(message: R, left: Duration, trace: Option<&Trace>) -> Request<R> {
+/// Builds a unary request with its timeout, its trace, and whether the node may shed it.
+pub(crate) fn unary_request<R>(
+    message: R,
+    left: Duration,
+    trace: Option<&Trace>,
+    may_shed: bool,
+) -> Request<R> {
     let mut request = Request::new(message);
     request.set_timeout(left);
+    if may_shed {
+        request.metadata_mut().insert(MAY_SHED, MetadataValue::from_static("1"));
+    }
     if let Some(trace) = trace.and_then(|trace| trace.text().parse().ok()) {
         request.metadata_mut().insert(METADATA, trace);
     }

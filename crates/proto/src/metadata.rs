@@ -2,6 +2,9 @@
 
 /// The leader's address, `address:port`, on answers with `UNAVAILABLE`.
 pub const LEADER: &str = "x-twinkeep-leader";
+/// `1` on a cryptographic call whose client can use another node. The node then fails the call with
+/// the reason `NODE_SLOW` instead of waiting for its own disk or for newer state.
+pub const MAY_SHED: &str = "x-twinkeep-may-shed";
 /// On an `UNAVAILABLE` that was decided before anything was proposed: nothing was changed, and even a call that
 /// must happen once may be sent again.
 pub const NOT_DONE: &str = "x-twinkeep-not-done";

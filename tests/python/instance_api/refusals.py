@@ -197,7 +197,7 @@ class Refusals(unittest.TestCase):
                 is_https = one["surface"] == "https"
                 self.assertEqual(all(name in one["resources"] for name in extra), is_https, one)
                 resources = [name for name in one["resources"] if name not in extra]
-                if one["outcome"] != "UNANSWERED":  # a hedged gRPC call
+                if one["outcome"] not in ("UNANSWERED", "UNAVAILABLE"):  # a hedged or shed gRPC call
                     fields = ["instance", "decision", "outcome", "input_bytes", "output_bytes"]
                     found[is_https].add((json.dumps(resources), *(one[name] for name in fields)))
             return len(found[True]) == 2 and found[True] == found[False]

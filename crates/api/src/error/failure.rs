@@ -197,8 +197,7 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
             tracing::error!(%request, operation, error = error as &dyn Error, "call failed inside");
             format!("internal error; give the service's operator the request id {request}")
         }
-        // A caller can repeatedly request a state index that will never be reached.
-        Code::Unavailable if !matches!(error, CallError::Control(ControlError::Lagging { .. })) => {
+        Code::Unavailable if deserves_warning(error) => {
             log_not_served(error, request, operation);
             match error {
                 CallError::Control(ControlError::NoLeader | ControlError::Busy { .. }) => {
@@ -212,6 +211,13 @@ fn text(error: &CallError, request: RequestId, method: Method) -> String {
             error.to_string()
         }
     }
+}
+
+/// Tells whether an `UNAVAILABLE` is logged as a warning. A caller can repeatedly request a state
+/// index that will never be reached, and shed calls have a metric.
+fn deserves_warning(error: &CallError) -> bool {
+    !matches!(error, CallError::Control(ControlError::Lagging { .. }))
+        && error.reason() != ErrorReason::NodeSlow
 }
 
 /// Warns of a call that the node could not serve; in a flood, of the first few in each second.

@@ -88,6 +88,16 @@ pub enum CallError {
         QUEUE_TIME_MAX.as_millis()
     )]
     Overloaded,
+    /// The call allows shedding, and its audit record would wait for a slow disk.
+    #[error(
+        "this node's audit disk is slow; call another node, or repeat the call without allowing shedding"
+    )]
+    AuditLogSlow,
+    /// The call allows shedding, and needs state that this node has not applied yet.
+    #[error(
+        "this node's state is behind; call another node, or repeat the call without allowing shedding"
+    )]
+    StateBehind,
     /// The caller has as many streams open as it may.
     #[error(
         "the caller already has {CALLER_STREAMS_MAX} crypto streams open on this node; reuse \

@@ -101,6 +101,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ExternalProxyTimeout
         | R::AuditUnavailable
         | R::AuditBacklogFull
+        | R::NodeSlow
         | R::NodeUnavailable => Code::Unavailable,
         R::DeadlineExceeded => Code::DeadlineExceeded,
         R::ChecksumMismatch => Code::DataLoss,
@@ -130,6 +131,7 @@ impl Coded for CallError {
             | Self::Throttled { .. } => R::Throttled,
             Self::RateLimited { .. } => R::RateLimited,
             Self::AuditBacklogFull(_) => R::AuditBacklogFull,
+            Self::AuditLogSlow | Self::StateBehind => R::NodeSlow,
             Self::NotAssigned(_) => R::NotAssigned,
             Self::HsmUserInUse { .. } => R::InUse,
             Self::Bucket(_) => R::BucketRejected,

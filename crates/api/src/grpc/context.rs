@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tonic::Request;
 use twinkeep_pki::ConnectInfo;
+use twinkeep_proto::metadata::MAY_SHED;
 
 use super::arrival;
 use crate::pipeline::{FrontEnd, Peer, RequestContext};
@@ -27,6 +28,7 @@ pub(super) fn split<T>(request: Request<T>) -> (RequestContext, T) {
         header("grpc-timeout").and_then(parse),
         arrival::waited(&extensions),
     );
+    let context = context.with_may_shed(header(MAY_SHED) == Some("1"));
     (context.with_trace(header("traceparent").map(str::to_owned)), message)
 }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tonic::Code;
 use twinkeep_audit::call::{Call, Decision, Principal, Resources, Surface, UNANSWERED};
-use twinkeep_audit::{AppendError, Log, Permit, Text, Ticket, Wait};
+use twinkeep_audit::{AppendError, Log, Outage, Permit, Text, Ticket, Wait};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{InstanceId, RequestId};
 use twinkeep_core::name::CallerName;
@@ -23,6 +23,7 @@ use super::attempt::Actor;
 use super::context::{EncryptMode, RequestContext};
 use super::principal::Peer;
 use super::refusals::{Refusals, is_countable};
+use super::shed::{Cause, Shedding};
 use crate::error::reason::Coded as _;
 use crate::error::{CallError, failure};
 use crate::pipeline::message::AuditFields;
@@ -46,6 +47,7 @@ pub(crate) struct PendingRecord {
     /// Whether the call has been authorized for a resource, or has a permission that needs none.
     is_authorized: AtomicBool,
     pub(super) encrypt_mode: EncryptMode,
+    pub(super) shedding: Shedding,
     inner: Mutex<Inner>,
 }
 
@@ -72,6 +74,8 @@ enum End {
     Completed(Code, Duration),
     /// Its items are counted instead.
     Batched,
+    /// The client will repeat it, if possible on another node.
+    Shed(Cause),
 }
 
 impl Inner {
@@ -99,8 +103,16 @@ impl PendingRecord {
         clock: Arc<dyn Clock>,
         meter: Meter,
     ) -> Self {
-        let RequestContext { peer, front_end, trace, waited, deadline, details, encrypt_mode } =
-            context;
+        let RequestContext {
+            peer,
+            front_end,
+            trace,
+            waited,
+            deadline,
+            details,
+            encrypt_mode,
+            may_shed,
+        } = context;
         meter.began();
         let mut inner = Inner::of(peer.principal(None));
         peer.access_key().iter().for_each(|id| inner.fields.detail("access-key", id));
@@ -111,6 +123,7 @@ impl PendingRecord {
             surface: front_end.into(),
             deadline,
             encrypt_mode,
+            shedding: Shedding::new(method, may_shed),
             class,
             client_trace: trace,
             began: clock.elapsed().saturating_sub(waited),
@@ -137,6 +150,7 @@ impl PendingRecord {
             waited: self.waited,
             deadline: self.deadline,
             encrypt_mode: self.encrypt_mode,
+            shedding: self.shedding,
             clock: Arc::clone(&self.clock),
             meter: self.meter.clone(),
             is_authorized: AtomicBool::new(self.is_authorized()),
@@ -159,9 +173,21 @@ impl PendingRecord {
         match log.permit() {
             Ok(permit) => self.inner.lock().permit = Some(permit),
             Err(error) if self.class == AuditClass::BestEffort => self.lost(&error),
+            Err(AppendError::QueueFull { .. } | AppendError::Unavailable(Outage::Stalled))
+                if self.shedding.is_allowed =>
+            {
+                return Err(CallError::AuditLogSlow);
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Sheds the call, if it allows that, before any work whose record would wait for the disk.
+    pub(super) fn shed_if_disk_is_slow(&self) -> Result<(), CallError> {
+        let is_shed = self.shedding.is_allowed
+            && self.inner.lock().permit.as_ref().is_some_and(Permit::is_disk_slow);
+        if is_shed { Err(CallError::AuditLogSlow) } else { Ok(()) }
     }
 
     pub(crate) fn set_principal(&self, principal: Principal) {
@@ -246,6 +272,7 @@ impl PendingRecord {
         output_bytes: usize,
     ) -> Result<(), CallError> {
         let code = error.map_or(Code::Ok, |error| error.code());
+        let shed = error.and_then(Cause::of);
         let now = self.clock.elapsed();
         let (permit, wait) = {
             let mut inner = self.inner.lock();
@@ -254,7 +281,7 @@ impl PendingRecord {
                 AuditClass::Queued if inner.private_key => Wait::Durable,
                 AuditClass::Queued | AuditClass::BestEffort => Wait::Queued,
             };
-            inner.end = End::Completed(code, now);
+            inner.end = shed.map_or(End::Completed(code, now), End::Shed);
             (inner.permit.take(), wait)
         };
         let Some(permit) = permit else { return Ok(()) };
@@ -284,11 +311,21 @@ impl PendingRecord {
         }
         // Consumed before the wait, so that the call does not carry it along.
         let queued = append(permit, (record, others), now);
-        let waits = queued.as_ref().is_ok_and(|ticket| ticket.waits(wait));
-        let written = written(queued, wait).await;
-        if waits {
-            self.inner.lock().end = End::Completed(code, self.clock.elapsed());
-        }
+        // A shed call returns no result, and neither does the opening of a stream. The stream's
+        // calls have later records, so their waits cover the opening's record too.
+        let has_no_result = shed.is_some() || (self.method.client_streaming && error.is_none());
+        let written = match queued {
+            Ok(ticket) if ticket.waits(wait) && !has_no_result => {
+                let Some(synced) = self.shedding.bound(ticket.wait(wait)).await else {
+                    // The record stays queued: the log shows an operation whose result never left.
+                    self.inner.lock().end = End::Shed(Cause::AuditLog);
+                    return Err(CallError::AuditLogSlow);
+                };
+                self.inner.lock().end = End::Completed(code, self.clock.elapsed());
+                synced.map_err(AppendError::from)
+            }
+            queued => queued.map(drop),
+        };
         match written {
             Ok(()) => Ok(()),
             Err(error) if self.class == AuditClass::BestEffort => {
@@ -373,11 +410,6 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Waits until a record is queued or synced, as `wait` requires.
-async fn written(queued: Result<Ticket, AppendError>, wait: Wait) -> Result<(), AppendError> {
-    Ok(queued?.wait(wait).await?)
-}
-
 impl PendingRecord {
     /// Returns the node's recent traffic.
     pub(crate) fn node_traffic(&self) -> Vec<twinkeep_proto::v1::TrafficInterval> {
@@ -394,6 +426,7 @@ impl PendingRecord {
             End::Open => (Code::Cancelled, self.clock.elapsed()),
             End::Completed(code, at) => (code, at),
             End::Batched => return self.meter.forgotten(),
+            End::Shed(cause) => return self.meter.shed(cause),
         };
         let elapsed = at.saturating_sub(self.began);
         self.meter.ended(self.method, code, instance_type, elapsed);

@@ -357,6 +357,15 @@ impl AdmittedCall {
         self.deadline
     }
 
+    /// Waits for this node's state to advance. Sheds the call, if it allows that, when the wait is
+    /// long: a node applies an entry only after its own disk has synced the entry.
+    pub(crate) async fn wait_for_state<T>(
+        &self,
+        wait: impl Future<Output = T>,
+    ) -> Result<T, CallError> {
+        self.audit_record.shedding.bound(wait).await.ok_or(CallError::StateBehind)
+    }
+
     /// Waits until a change may be retried after a conflict; returns `false` at the deadline. A
     /// caller's calls retry one at a time: otherwise n parallel calls make n²/2 proposals and, for
     /// rotations, as many HSM objects.

@@ -55,6 +55,7 @@ pub struct RequestContext {
     pub(super) deadline: Instant,
     pub(super) details: Vec<(&'static str, String)>,
     pub(super) encrypt_mode: EncryptMode,
+    pub(super) may_shed: bool,
 }
 
 impl RequestContext {
@@ -74,6 +75,7 @@ impl RequestContext {
             deadline: deadline::of(timeout, waited),
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
+            may_shed: false,
         }
     }
 
@@ -87,6 +89,11 @@ impl RequestContext {
     #[must_use]
     pub fn with_encrypt_mode(self, encrypt_mode: EncryptMode) -> Self {
         Self { encrypt_mode, ..self }
+    }
+
+    /// Says whether the caller allows the node to shed the call.
+    pub(crate) fn with_may_shed(self, may_shed: bool) -> Self {
+        Self { may_shed, ..self }
     }
 
     /// Adds the caller's `traceparent`, for the audit record.

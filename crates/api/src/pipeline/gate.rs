@@ -13,8 +13,8 @@ use twinkeep_audit::Log;
 use twinkeep_core::access::Class;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
-use twinkeep_proto::v1::ItemError;
 use twinkeep_proto::v1::method::Method;
+use twinkeep_proto::v1::{ErrorReason, ItemError};
 
 use super::audit::PendingRecord;
 use super::authenticate::Authenticated;
@@ -30,6 +30,7 @@ use super::principal::{Peer, Principal};
 use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
 use super::session::Session;
+use super::shed::Cause;
 use super::trace;
 use crate::error::failure::{self, Failure};
 use crate::error::{CallError, Invalid, Unauthenticated};
@@ -196,6 +197,14 @@ impl Gate {
             .iter()
             .map(|item| self.item::<O, H>(handler, call.item(Arc::clone(&budget)), item));
         let mut results = batch::run_all(calls).await;
+        // A batch is shed as a whole, so that clients never have to merge results.
+        let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+        if let Some(shed) = errors.find(|error| error.reason() == ErrorReason::NodeSlow) {
+            let error = CallError::AuditLogSlow;
+            trace::end(Some(&error));
+            let message = shed.message.clone();
+            return Err(Failure { message, ..self.status(&call.audit_record, &error) });
+        }
         let observed_index =
             results.iter_mut().flatten().map(|response| *response.state_index()).max();
         let results = O::results(results, observed_index.unwrap_or(call.state_index));
@@ -214,7 +223,8 @@ impl Gate {
         H: Handle<O>,
     {
         call.audit_record.annotate(|fields| item.annotate(fields));
-        let result = match call.audit_record.take_permit(&self.audit) {
+        let permitted = call.audit_record.take_permit(&self.audit);
+        let result = match permitted.and_then(|()| call.audit_record.shed_if_disk_is_slow()) {
             Ok(()) => self.run_handler::<O, H>(handler, &call, item).await,
             Err(error) => Err(error),
         };
@@ -306,8 +316,10 @@ impl Gate {
         let CheckedCaller { authenticated, caller, permit, state_index } = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
-                // An overloaded node refuses without reading its state.
-                if !matches!(error, CallError::Overloaded | CallError::Busy) {
+                // An overloaded or slow node refuses without reading its state.
+                if !matches!(error, CallError::Overloaded | CallError::Busy)
+                    && Cause::of(&error).is_none()
+                {
                     self.annotate_instance(operation, &audit_record);
                 }
                 return Err((audit_record, error));
@@ -366,6 +378,7 @@ impl Gate {
         if is_too_late(operation, audit_record.waited) {
             return Err(CallError::Overloaded);
         }
+        audit_record.shed_if_disk_is_slow()?;
         // Before roles and keys are looked up: an old disk that lacks one would cause a
         // non-retryable error.
         if !self.control.is_disk_confirmed() && needs_confirmed_disk(operation.method) {
@@ -376,7 +389,8 @@ impl Gate {
             !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
         let permit = is_counted.then(|| self.call_permits.take(name)).transpose()?;
         if min_state_index > self.control.applied_index() {
-            self.control.wait_applied(min_state_index, deadline).await?;
+            let applied = self.control.wait_applied(min_state_index, deadline);
+            audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
         }
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();

@@ -13,9 +13,13 @@ use twinkeep_core::record::{BackendKind, InstanceKind};
 use twinkeep_proto::v1::TrafficInterval;
 use twinkeep_proto::v1::method::{self, Method};
 
+use super::operation::is_cryptographic;
+use super::shed::Cause;
 use super::traffic::Traffic;
 use crate::error::failure;
-use crate::metrics::{BATCH_ITEMS, IN_FLIGHT_OPERATIONS, OPERATION_SECONDS, OPERATIONS_TOTAL};
+use crate::metrics::{
+    BATCH_ITEMS, IN_FLIGHT_OPERATIONS, OPERATION_SECONDS, OPERATIONS_TOTAL, SHED_OPERATIONS_TOTAL,
+};
 
 /// gRPC codes: `OK` is 0, `UNAUTHENTICATED` 16.
 const CODES: usize = 17;
@@ -77,6 +81,8 @@ struct Inner {
     /// By [`Method::index`].
     operations: Vec<Operation>,
     in_flight: Gauge,
+    shed_for_audit_log: Counter,
+    shed_for_state: Counter,
     traffic: Traffic,
 }
 
@@ -98,22 +104,22 @@ struct OfType {
 impl Default for Meter {
     fn default() -> Self {
         let operation = |method: &Method| Operation {
-            is_traffic: *method == method::GET_SECRET_VALUE
-                || (matches!(method.service, "CryptoService" | "DataKeyService")
-                    && !method.client_streaming),
+            is_traffic: is_cryptographic(*method),
             ..Operation::default()
         };
         Self(Arc::new(Inner {
             operations: method::ALL.iter().map(operation).collect(),
             in_flight: gauge!(IN_FLIGHT_OPERATIONS),
+            shed_for_audit_log: counter!(SHED_OPERATIONS_TOTAL, "cause" => "audit_log"),
+            shed_for_state: counter!(SHED_OPERATIONS_TOTAL, "cause" => "state"),
             traffic: Traffic::default(),
         }))
     }
 }
 
 impl Meter {
-    /// Counts a call, or an item of a batch, as in flight. [`Meter::ended`] or [`Meter::forgotten`]
-    /// follows.
+    /// Counts a call, or an item of a batch, as in flight. [`Meter::ended`], [`Meter::shed`] or
+    /// [`Meter::forgotten`] follows.
     pub(crate) fn began(&self) {
         self.0.in_flight.increment(1.0);
     }
@@ -121,6 +127,15 @@ impl Meter {
     /// Stops counting a batch as in flight; its items are counted instead.
     pub(crate) fn forgotten(&self) {
         self.0.in_flight.decrement(1.0);
+    }
+
+    /// Counts a shed call. It does not count as a failure, because its client repeats it.
+    pub(super) fn shed(&self, cause: Cause) {
+        self.0.in_flight.decrement(1.0);
+        match cause {
+            Cause::AuditLog => self.0.shed_for_audit_log.increment(1),
+            Cause::State => self.0.shed_for_state.increment(1),
+        }
     }
 
     /// Counts the end of a call, or of an item of a batch.

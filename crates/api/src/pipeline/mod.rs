@@ -29,6 +29,7 @@ pub(crate) mod recheck;
 mod refusals;
 mod secrets;
 mod session;
+mod shed;
 pub(crate) mod trace;
 mod traffic;
 

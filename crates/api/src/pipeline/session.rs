@@ -32,6 +32,8 @@ pub(crate) struct CallOptions {
     pub(crate) timeout_ms: u32,
     /// The caller's `traceparent`; may be empty.
     pub(crate) trace: String,
+    /// Whether the caller allows the node to shed the call.
+    pub(crate) may_shed: bool,
 }
 
 impl Session {
@@ -55,6 +57,7 @@ impl Session {
             timeout,
             Duration::ZERO,
         );
+        let context = context.with_may_shed(options.may_shed);
         let context = context.with_trace(Some(options.trace).filter(|trace| !trace.is_empty()));
         // Not awaited here: the message would be copied once more.
         let calling = self.gate.call::<O, H>(O::SPEC, handler, context, message).instrument(span);

@@ -48,6 +48,7 @@ mod rotation;
 mod scopes;
 mod secret_keys;
 mod secrets;
+mod shedding;
 mod stale;
 mod stream;
 mod tag_changes;

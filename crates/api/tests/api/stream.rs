@@ -32,7 +32,8 @@ impl Calls {
 
     async fn send(&self, call_id: u64, timeout_ms: u32, body: Body) {
         let (traceparent, body) = (format!("trace-{call_id}"), Some(body));
-        let message = v1::CryptoStreamRequest { call_id, timeout_ms, traceparent, body };
+        let message =
+            v1::CryptoStreamRequest { call_id, timeout_ms, traceparent, body, may_shed: false };
         self.outgoing.as_ref().unwrap().send(message).await.unwrap();
     }
 

@@ -13,7 +13,7 @@ use crate::error::{is_transport_error, never_sent, not_done, retry_after};
 use crate::jitter::jitter;
 use crate::message::{ResponseMessage, Unserved};
 use crate::node::Node;
-use crate::reason::{is_concurrent_change, is_rate_limited};
+use crate::reason::{is_concurrent_change, is_rate_limited, is_shed};
 use crate::refusal::{Refusal, Refuser};
 
 /// Terraform applies ten changes at a time, and each may change the caller's own access.
@@ -114,6 +114,14 @@ impl<A: ResponseMessage> CallState<'_, A> {
         let is_hsm_unavailable = retry_after(status).is_some()
             && (safety.crypto() || (!safety.repeats() && not_done(status)));
         match status.code() {
+            // Once per node, which bounds these retries even if a node sheds without permission.
+            Code::Unavailable if safety.crypto() && is_shed(status) && !self.was_shed_by(node) => {
+                node.shed();
+                self.shed_by.push(Arc::clone(node));
+                self.attempts -= 1;
+                self.avoid.tried.retain(|tried| !Arc::ptr_eq(tried, node));
+                self.retry_unless_pinned()
+            }
             // The node is healthy but its HSM is not. That may last for days while the node serves
             // other keys, so its next success does not clear the mark. The retry is not charged to
             // the budget, because the failed attempt cost the service nothing.

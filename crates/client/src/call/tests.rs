@@ -1,5 +1,7 @@
 //! Tests of the retry policy against scripted nodes, on Tokio's paused clock.
 
+mod shedding;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::marker::Send;
@@ -36,6 +38,10 @@ enum Behavior {
     Stale,
     /// Fails at once, like a node whose HSM is unavailable.
     Degraded,
+    /// Has a slow disk: sheds the attempt at once if it may, and otherwise responds after the delay.
+    SlowDisk(Duration),
+    /// Sheds the attempt at once.
+    Sheds,
     Hang,
     /// Fails at once with `RATE_LIMITED` and a delay of 250 ms.
     RateLimited,
@@ -140,9 +146,12 @@ impl Sim {
     ) -> (Vec<Attempt>, Result<FakeResponse, Error>) {
         let own = Arc::new(Mutex::new(Vec::new()));
         let (sim, log) = (Arc::clone(self), Arc::clone(&own));
-        let send = move |node: &Arc<Node>, _: Duration| {
+        let send = move |node: &Arc<Node>, _: Duration, may_shed: bool| {
             let (node, at) = (node.address.clone(), Instant::now());
-            let behavior = (sim.script)(&node, at);
+            let behavior = match (sim.script)(&node, at) {
+                Behavior::SlowDisk(_) if may_shed => Behavior::Sheds,
+                behavior => behavior,
+            };
             let seen = Attempt { node, at, behavior: behavior.clone() };
             log.lock().push(seen.clone());
             sim.seen.lock().push(seen);
@@ -162,7 +171,11 @@ impl Sim {
 
 async fn play(behavior: Behavior) -> Result<FakeResponse, Status> {
     match behavior {
-        Behavior::Respond(after) => {
+        Behavior::Sheds => {
+            let reason = twinkeep_proto::v1::ErrorReason::NodeSlow;
+            Err(crate::reason::status(Code::Unavailable, reason, "slow"))
+        }
+        Behavior::Respond(after) | Behavior::SlowDisk(after) => {
             sleep(after).await;
             Ok(FakeResponse(0, 0))
         }
@@ -414,7 +427,7 @@ async fn idempotent_write_is_retried_after_a_concurrent_change() {
     ] {
         let (sim, attempts) = (Sim::new(|_, _| Behavior::Hang), Arc::new(Mutex::new(0)));
         let count = Arc::clone(&attempts);
-        let send = move |_: &Arc<Node>, _: Duration| {
+        let send = move |_: &Arc<Node>, _: Duration, _: bool| {
             *count.lock() += 1;
             let conflict = crate::reason::status(Code::Aborted, reason, "conflict");
             let result =
@@ -698,11 +711,13 @@ fn may_have_acted(behavior: &Behavior) -> bool {
         Behavior::Respond(_)
         | Behavior::Unserved(_)
         | Behavior::Stale
+        | Behavior::SlowDisk(_)
         | Behavior::RespondAt(..)
         | Behavior::Hang
         | Behavior::Breaks(_) => true,
         Behavior::Degraded
         | Behavior::RateLimited
+        | Behavior::Sheds
         | Behavior::Unreachable(_)
         | Behavior::FailsNotDone(..)
         | Behavior::Hints(..) => false,

@@ -82,6 +82,7 @@ impl OutgoingCall {
         now: Instant,
         left: Duration,
         slow_at: Instant,
+        may_shed: bool,
     ) -> Self {
         let left = left.min(TIMEOUT_MAX);
         let message = v1::CryptoStreamRequest {
@@ -90,6 +91,7 @@ impl OutgoingCall {
             timeout_ms: u32::try_from(left.as_millis()).expect("at most a minute").max(1),
             traceparent: trace.text(),
             body: Some(request.into_body()),
+            may_shed,
         };
         Self { message, deadlines: Deadlines { slow_at, overdue_at: now + left + RESPONSE_GRACE } }
     }
@@ -213,6 +215,7 @@ pub(crate) async fn attempt<R, F>(
     request: R,
     trace: Trace,
     left: Duration,
+    may_shed: bool,
     unary: fn(Channel, Request<R>) -> F,
     mut sent: Option<ResponseFuture>,
 ) -> Result<R::Response, Status>
@@ -223,7 +226,8 @@ where
     let deadline = Instant::now() + left;
     let unary = || {
         let left = deadline.saturating_duration_since(Instant::now());
-        let responding = unary(node.channel(), unary_request(request.clone(), left, Some(&trace)));
+        let request = unary_request(request.clone(), left, Some(&trace), may_shed);
+        let responding = unary(node.channel(), request);
         async move { responding.await.map(Response::into_inner) }
     };
     // The second iteration handles a stream that turns out to be closed or refused in the first.
@@ -236,7 +240,7 @@ where
                 let now = Instant::now();
                 let left = deadline.saturating_duration_since(now);
                 let OutgoingCall { message, deadlines } =
-                    OutgoingCall::new(request.clone(), &trace, now, left, deadline);
+                    OutgoingCall::new(request.clone(), &trace, now, left, deadline, may_shed);
                 let Some(waiting) = pending.start(message, deadlines).await else { continue };
                 waiting
             }

@@ -105,7 +105,7 @@ impl Driver {
         message: CryptoStreamRequest,
         context: &mut Context<'_>,
     ) -> Option<CryptoStreamResponse> {
-        let CryptoStreamRequest { call_id, timeout_ms, traceparent, body } = message;
+        let CryptoStreamRequest { call_id, timeout_ms, traceparent, body, may_shed } = message;
         if let Some(Body::Cancel(_)) = body {
             self.pending.cancel(call_id);
             return None;
@@ -122,7 +122,7 @@ impl Driver {
             self.ending = Some(Ending::With(status));
             return None;
         }
-        let options = CallOptions { timeout_ms, trace: traceparent };
+        let options = CallOptions { timeout_ms, trace: traceparent, may_shed };
         let mut call = dispatch::begin(&self.shared, call_id, options, body);
         match call.poll_unpin(context) {
             Poll::Ready(response) => {

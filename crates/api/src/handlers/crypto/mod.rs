@@ -108,8 +108,9 @@ impl Crypto {
         if index <= control.usable_up_to() {
             return Ok(());
         }
+        let deadline = call.wait_deadline(DURABLE_WAIT_MAX);
         if let Ok(_permit) = self.durable_waits.try_acquire()
-            && control.wait_usable(index, call.wait_deadline(DURABLE_WAIT_MAX)).await
+            && call.wait_for_state(control.wait_usable(index, deadline)).await?
         {
             return Ok(());
         }
@@ -161,7 +162,7 @@ impl Crypto {
         if let Version::OfCiphertext(number) = key_request.version
             && number > key.primary
         {
-            Box::pin(self.catch_up(call, key, number)).await?;
+            call.wait_for_state(Box::pin(self.catch_up(call, key, number))).await??;
         }
         let version = version(call, key, key_request.version)?;
         self.durable(call, &version).await?;

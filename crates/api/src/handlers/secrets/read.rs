@@ -38,7 +38,8 @@ impl Secrets {
             found => return found,
         }
         // Without a leader, this node's state is the best available.
-        drop(control.catch_up(call.wait_deadline(CATCH_UP_MAX)).await);
+        let caught_up = control.catch_up(call.wait_deadline(CATCH_UP_MAX));
+        drop(call.wait_for_state(caught_up).await?);
         named.authorize(call)
     }
 }
