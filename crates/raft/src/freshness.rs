@@ -13,9 +13,11 @@
 //!
 //! The leader records each node's last request ([`Granted`]) before it determines the index. The
 //! node may serve from its old state for one lease from then, plus 1% for clock drift. The
-//! revocation barrier waits for that time.
+//! revocation barrier waits for that time, unless the node has returned its lease
+//! ([`crate::returned_leases`]).
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
@@ -112,6 +114,8 @@ pub(crate) struct Lease {
     /// When the state was last known to be current, and whether a lease can run from then. A time
     /// persisted by an earlier start gives no lease, only the age of the state.
     known: RwLock<Option<(Moment, bool)>>,
+    /// Whether this process has ended its lease permanently.
+    is_given_up: AtomicBool,
 }
 
 impl Lease {
@@ -119,7 +123,7 @@ impl Lease {
         let stamp = stored.and_then(Stamp::decode);
         let known = stamp.and_then(|stamp| stamp.moment(boot_id, Moment::now(clock)));
         let known = known.map(|moment| (moment, false));
-        Self { boot_id, known: RwLock::new(known) }
+        Self { boot_id, known: RwLock::new(known), is_given_up: AtomicBool::new(false) }
     }
 
     /// Renews the lease: the state covers everything acknowledged before the request that was sent
@@ -128,13 +132,23 @@ impl Lease {
         *self.known.write() = Some((sent, true));
     }
 
+    /// Ends the lease until the next start, even if a renewal is in progress. The age of the state
+    /// stays known, so grace periods count as after a crash.
+    pub(crate) fn give_up(&self) {
+        self.is_given_up.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Ordering::SeqCst)
+    }
+
     /// Returns the freshness of the state now, for a lease of the given length.
     pub(crate) fn freshness(&self, length: Duration, clock: &dyn Clock) -> Freshness {
         let Some((known, can_hold)) = *self.known.read() else {
             return Freshness::Stale { age: None };
         };
         let age = Moment::now(clock).since(&known);
-        if is_off(Guarantee::FreshnessLease) || (can_hold && age < length) {
+        if is_off(Guarantee::FreshnessLease) || (can_hold && age < length && !self.is_given_up()) {
             return Freshness::Fresh;
         }
         Freshness::Stale { age: Some(age) }
@@ -238,6 +252,15 @@ mod tests {
         clock.wall.fetch_sub(3_600_000, Ordering::Relaxed);
         clock.steady.fetch_add(5_000, Ordering::Relaxed);
         assert_eq!(lease.freshness(LENGTH, &clock), stale(LENGTH));
+    }
+
+    #[test]
+    fn lease_that_was_given_up_is_not_renewed() {
+        let clock = ManualClock::at(1_000, 9_000_000);
+        let lease = Lease::new(BOOT, None, &clock);
+        lease.give_up();
+        lease.extend(Moment::now(&clock));
+        assert_eq!(lease.freshness(LENGTH, &clock), stale(Duration::ZERO));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use tokio::time::Instant;
 
 use crate::world::{NODES, World, data_of};
 
@@ -18,11 +19,14 @@ const OLD_MS: u64 = 300;
 const COPY_INTERVAL_MS: u128 = 500;
 /// Longest sync of a disk that is slow.
 const SLOW_SYNC_MS: u64 = 150;
+/// Longest leadership transfer of a node that stops cleanly.
+const DRAIN_MAX: Duration = Duration::from_millis(500);
 
 /// How a fault ends.
 #[derive(Debug)]
 enum End {
     Start(Vec<u64>),
+    Restart(Vec<u64>),
     Heal,
     Resume(Vec<u64>),
     SpeedUp(u64),
@@ -89,6 +93,19 @@ pub(crate) fn kill(world: &mut World, fault: u64, victims: &[u64]) {
     victims.iter().for_each(|node| world.kill(*node));
 }
 
+/// Begins a clean stop: the nodes transfer leadership and return their freshness leases. They exit
+/// when the fault ends.
+fn stop_cleanly(world: &World, fault: u64, victims: &[u64]) {
+    world.note(format_args!("fault {fault}: {victims:?} stop cleanly"));
+    for node in victims.iter().copied().filter(|node| world.running.contains_key(node)) {
+        drop(world.ask(node, |node| async move {
+            // The node stops even if it still leads.
+            let _ = node.drain(Instant::now() + DRAIN_MAX).await;
+            node.return_lease().await
+        }));
+    }
+}
+
 /// Cuts the zones from each other, and neither from the witness.
 pub(crate) fn partition_zones(world: &World, fault: u64) {
     world.note(format_args!("fault {fault}: zones a and b apart, both see the witness"));
@@ -113,7 +130,7 @@ fn begin(world: &mut World, fault: u64) -> End {
     let victims = victims(world);
     let others = all_but(&victims);
     let one = victims[0];
-    match world.random.random_range(0..12) {
+    match world.random.random_range(0..13) {
         0..3 => {
             kill(world, fault, &victims);
             End::Start(victims)
@@ -152,6 +169,10 @@ fn begin(world: &mut World, fault: u64) -> End {
             world.forge(fault);
             End::Heal
         }
+        11 => {
+            stop_cleanly(world, fault, &victims);
+            End::Restart(victims)
+        }
         _ => {
             let ahead_ms = world.random.random_range(-3_000..3_000);
             world.note(format_args!("fault {fault}: set the clock of {one} by {ahead_ms} ms"));
@@ -165,19 +186,24 @@ fn finish(world: &mut World, fault: u64, end: End) {
     world.note(format_args!("fault {fault} is over: {end:?}"));
     world.net.heal(fault);
     match end {
-        End::Start(nodes) => {
-            for node in nodes {
-                // Another fault may have started it, or not have ended yet: then it starts all the
-                // same.
-                if !world.running.contains_key(&node) && !world.is_refused(node) {
-                    world.start(node);
-                }
-            }
+        End::Start(nodes) => start(world, nodes),
+        End::Restart(nodes) => {
+            nodes.iter().for_each(|node| world.kill(*node));
+            start(world, nodes);
         }
         End::Heal => {}
         End::Renew(node) => world.put_newest_disk_back(node),
         End::Resume(nodes) => nodes.into_iter().for_each(|node| world.resume(node)),
         End::SpeedUp(node) => world.machines[&node].slowness.set(0),
         End::SetClock(node) => world.machines[&node].clocks.set_ahead_ms(0),
+    }
+}
+
+fn start(world: &mut World, nodes: Vec<u64>) {
+    for node in nodes {
+        // Another fault may have started it, or not have ended yet: then it starts all the same.
+        if !world.running.contains_key(&node) && !world.is_refused(node) {
+            world.start(node);
+        }
     }
 }

@@ -1,31 +1,29 @@
-//! Renewal of the freshness lease, and the revocation barrier.
+//! The revocation barrier.
 //!
 //! A revocation (a key disabled, a role revoked) is *effective everywhere* when every node that may
 //! use keys has applied it or has certainly lost its freshness lease. The leader determines this:
 //! it asks each node, and for a node that does not respond, it waits out the longest lease that the
-//! node can hold.
+//! node can hold. It does not wait for a node that has returned its lease. Concurrent barriers share
+//! their requests and syncs ([`crate::confirmations`]).
 //!
 //! A lease from a later read index request is harmless. Its index is determined after the
 //! revocation was committed, and the node must apply that index first. So the requests that this
 //! leader saw up to the commit suffice, even if it has lost leadership by the time it responds.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_proto::peer::v1 as pb;
 
-use super::{Round, Shared};
+use super::Shared;
 use crate::blocking::blocking;
-use crate::freshness::{Freshness, Moment, ROUNDS};
-use crate::observe::observe;
 use crate::transport::Purpose;
 
-/// Pause before a failed request is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Pause before the leader is asked again. Adds to the write pause during a leadership transfer.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// A node that is not known to have applied a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,49 +40,6 @@ pub struct Laggard {
 pub struct BarrierError;
 
 impl Shared {
-    /// Renews this node's freshness lease for as long as Raft runs.
-    pub(super) async fn renew_freshness_lease(self: Arc<Self>) {
-        while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
-            let length = self.replication.freshness_lease();
-            let asked = Instant::now();
-            let sent = Moment::now(&*self.clock);
-            let next = match self.catch_up(asked + length).await {
-                true => {
-                    self.fresh.extend(sent);
-                    asked + length / ROUNDS
-                }
-                false => Instant::now() + RETRY_PAUSE,
-            };
-            sleep_until(next).await;
-        }
-    }
-
-    /// Waits until this node has applied everything that was acknowledged before this call.
-    async fn catch_up(&self, deadline: Instant) -> bool {
-        // Retry well within the lease if there is no response: the leader may be gone.
-        let length = self.replication.freshness_lease();
-        let patience = Instant::now() + length / ROUNDS;
-        // Callers are waiting when the lease has expired, so ask for an immediate round.
-        let round = match self.fresh.freshness(length, &*self.clock) {
-            Freshness::Fresh => Round::Regular,
-            Freshness::Stale { .. } => Round::Immediate,
-        };
-        let Ok(index) = self.read_index(round, patience.min(deadline)).await else { return false };
-        if matches!(self.fresh.freshness(length / 2, &*self.clock), Freshness::Fresh) {
-            // Half of the lease is left, so wait for the entries to arrive normally. Requesting
-            // them would cost a learner an extra message and sync.
-            let mut applied = self.applied.clone();
-            let come = applied.wait_for(|applied| *applied >= Some(index));
-            let _ = timeout(length / ROUNDS / 2, come).await;
-        }
-        self.wait_applied(index, deadline).await.is_ok()
-    }
-
-    /// Records that a node has requested a read index, from which its lease may start.
-    pub(crate) fn note_read_index_request(&self, node: u64) {
-        self.granted.note(node);
-    }
-
     /// Runs the revocation barrier on the current leader.
     pub(super) async fn revocation_barrier(
         &self,
@@ -140,12 +95,14 @@ impl Shared {
         index: u64,
         deadline: Instant,
     ) -> Option<Vec<pb::Laggard>> {
-        let led_since = self.led_since()?;
         // The leader must have applied the entry itself.
         if self.applied_index() < Some(index) {
             return None;
         }
-        self.sync_applied().ok()?;
+        let (term, led_since) = (self.led_term()?, self.led_since()?);
+        // First, so that all nodes sync at the same time.
+        self.synced_by.request(index);
+        self.sync_applied(index).await.ok()?;
         let length = self.replication.freshness_lease();
         let records = self.roster.records();
         let serving = records.values().filter(|record| {
@@ -159,39 +116,34 @@ impl Shared {
             let expiry = self.granted.expiry(node, length, led_since);
             async move {
                 let is_removed = self.roster.is_removed(node);
-                tokio::select! {
-                    () = self.until_applied(node, index), if !is_removed => None,
-                    () = sleep_until(expiry.min(deadline)) => {
-                        let lease_left_ms = signed_ms(expiry, Instant::now());
-                        Some(pb::Laggard { node_id: node, lease_left_ms })
+                let lease_left_ms = tokio::select! {
+                    biased;
+                    () = self.synced_by.until_confirmed(node, index), if !is_removed => return None,
+                    // Still reported: after a restart, it may serve keys in their grace period.
+                    () = self.links.returned_leases.until_returned(term, node) => {
+                        signed_ms(expiry, Instant::now()).min(0)
                     }
-                }
+                    () = sleep_until(expiry.min(deadline)) => signed_ms(expiry, Instant::now()),
+                };
+                Some(pb::Laggard { node_id: node, lease_left_ms })
             }
         });
         Some(join_all(asked).await.into_iter().flatten().collect())
     }
 
-    /// Syncs the applied state: a power cut must not undo what this node reports as applied.
-    pub(crate) fn sync_applied(&self) -> Result<(), tonic::Status> {
-        blocking(|| self.state.flush()).map_err(|error| {
+    /// Syncs the state up to an applied entry, unless it already is, and returns the synced index.
+    /// A power cut must not undo what this node confirms for the barrier.
+    pub(crate) async fn sync_applied(&self, index: u64) -> Result<u64, tonic::Status> {
+        let sync = || {
+            // Read first: later entries may miss the sync.
+            let applied = self.applied_index().unwrap_or(0);
+            blocking(|| self.state.flush()).map(|()| applied)
+        };
+        self.synced.cover(index, sync).await.map_err(|error| {
             let error = &error as &dyn std::error::Error;
             tracing::error!(error, "the state cannot be synced");
             tonic::Status::internal("the state cannot be synced")
         })
-    }
-
-    /// Asks a node repeatedly until it reports that it has applied an entry.
-    async fn until_applied(&self, node: u64, index: u64) {
-        while self.ask_applied(node, index).await.is_none() {
-            sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    pub(super) async fn ask_applied(&self, node: u64, index: u64) -> Option<()> {
-        let (mut client, header) = self.peer(node).client(Purpose::Entries).ok()?;
-        self.links.flush(node);
-        let request = pb::AwaitAppliedRequest { header: Some(header), index };
-        client.await_applied(request).await.ok().map(|_| ())
     }
 }
 

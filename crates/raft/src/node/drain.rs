@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use twinkeep_core::topology::NodeRole;
 
 use super::Shared;
+use super::visibility::Stored;
 use crate::observe::{leads, observe};
 use crate::zones::successor;
 
@@ -46,7 +47,7 @@ impl Shared {
     pub(super) async fn wait_successor_ready(&self, successor: u64) -> bool {
         let Some(applied) = self.applied_index() else { return false };
         let ready = async {
-            while self.ask_applied(successor, applied).await.is_none() {
+            while self.ask_applied(successor, applied, Stored::InMemory).await.is_none() {
                 // All nodes may be stopping together.
                 if !self.candidates().iter().any(|c| c.node == successor && c.is_ready()) {
                     return false;

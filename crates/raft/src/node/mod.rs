@@ -14,7 +14,9 @@ mod open;
 mod propose;
 mod read;
 mod reconcile;
+mod renewal;
 mod status;
+mod visibility;
 mod zone_gate;
 
 use std::future::Future;
@@ -30,6 +32,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::replication::Durability;
@@ -46,7 +49,7 @@ pub use open::{OpenError, Parts};
 pub(crate) use propose::propose_response;
 pub use propose::{ProposeError, Proposed};
 pub use read::ReadError;
-pub(crate) use read::Round;
+pub(crate) use read::{Reader, Round};
 pub use reconcile::{InitializeError, MembershipPending};
 pub use status::{Member, PeerStatus, RaftRole, Status};
 pub(crate) use zone_gate::{GateError, Reached};
@@ -54,6 +57,7 @@ pub(crate) use zone_gate::{GateError, Reached};
 use crate::boot::Boot;
 use crate::changes::Changes;
 use crate::config::Config;
+use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::freshness::{self, Freshness, Granted};
 use crate::lease::{Lease, Leases};
 use crate::observe::observe;
@@ -118,6 +122,11 @@ pub(crate) struct Shared {
     pub(crate) leases: Leases,
     fresh: freshness::Lease,
     granted: Granted,
+    /// What the other data nodes have applied.
+    applied_by: Confirmations,
+    /// What they have applied and synced.
+    synced_by: Confirmations,
+    synced: SyncedIndex,
     /// The log database, which also stores the node's notes: leases and peers' acknowledgements.
     pub(crate) disk: Arc<LogDb>,
     pub(crate) opened: Instant,
@@ -261,7 +270,7 @@ impl Node {
     /// # Errors
     /// [`ReadError::NoLeader`] when no leader confirmed its leadership in time.
     pub async fn read_index(&self, deadline: Instant) -> Result<u64, ReadError> {
-        self.shared.read_index(Round::Immediate, deadline).await
+        self.shared.read_index(Reader::Other, Round::Immediate, deadline).await
     }
 
     /// Waits until this node has applied `index`.
@@ -373,6 +382,20 @@ impl Node {
         deadline: Instant,
     ) -> Result<Vec<Laggard>, BarrierError> {
         self.shared.revocation_barrier(index, deadline).await
+    }
+
+    /// Waits up to 500 ms until the other data nodes have applied an entry that this node has
+    /// applied, and returns those that have not confirmed it. Does not wait for a node that is
+    /// known to be unavailable.
+    pub async fn await_visible(&self, index: u64, deadline: Instant) -> Vec<NodeId> {
+        self.shared.await_visible(index, deadline).await
+    }
+
+    /// Ends this node's freshness lease until its next start, and tells the leader, whose
+    /// revocation barrier then does not wait for this node. Returns whether the leader has recorded
+    /// it. Call this after [`Self::drain`], once the node serves no more calls.
+    pub async fn return_lease(&self) -> bool {
+        self.shared.return_lease().await
     }
 
     /// Returns until when this node's zone is known to hold every acknowledged write. Before the

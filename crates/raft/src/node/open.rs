@@ -9,9 +9,11 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_storage::Note;
 
+use super::visibility::Stored;
 use super::{Node, Shared};
 use crate::boot::{Boot, Ledger, Start};
 use crate::config::{Config, InvalidConfig};
+use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::freshness::{self, Granted};
 use crate::lease::{Awake, Holder, Leases};
 use crate::snapshot_keeper;
@@ -111,6 +113,9 @@ impl Node {
             leases: Leases::new(holder, awake),
             fresh,
             granted: Granted::default(),
+            applied_by: Confirmations::new(),
+            synced_by: Confirmations::new(),
+            synced: SyncedIndex::default(),
             disk,
             opened: Instant::now(),
             machine: Mutex::default(),
@@ -151,6 +156,8 @@ impl Node {
                 tasks.spawn(Arc::clone(shared).manage_replication_mode());
                 tasks.spawn(Arc::clone(shared).manage_leadership());
                 tasks.spawn(Arc::clone(shared).renew_freshness_lease());
+                tasks.spawn(Arc::clone(shared).collect_confirmations(Stored::InMemory));
+                tasks.spawn(Arc::clone(shared).collect_confirmations(Stored::OnDisk));
             }
             NodeRole::Witness => {
                 let (raft, roster) = (shared.raft.clone(), Arc::clone(&shared.roster));

@@ -53,17 +53,30 @@ pub(crate) enum Round {
     Regular,
 }
 
+/// What a read index is requested for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// A freshness lease, which the leader must record.
+    Lease,
+    /// Anything else.
+    Other,
+}
+
 impl Shared {
     /// Returns an index that covers every write that any node acknowledged before this call.
     pub(super) async fn read_index(
         &self,
+        reader: Reader,
         round: Round,
         deadline: Instant,
     ) -> Result<u64, ReadError> {
         let me = self.me.node.get();
         let asked = async {
             match self.responsive_leader() {
-                Some(leader) if leader != me => self.ask_read_index(leader, round, deadline).await,
+                Some(leader) if leader != me => {
+                    let asked = self.ask_read_index(leader, reader, round, deadline);
+                    self.ask_leader(leader, deadline, asked).await.flatten()
+                }
                 _ => self.read_index_here(round).await,
             }
         };
@@ -114,10 +127,16 @@ impl Shared {
         }
     }
 
-    async fn ask_read_index(&self, leader: u64, round: Round, deadline: Instant) -> Option<u64> {
+    async fn ask_read_index(
+        &self,
+        leader: u64,
+        reader: Reader,
+        round: Round,
+        deadline: Instant,
+    ) -> Option<u64> {
         let (mut client, header) = self.peer(leader).client(Purpose::Votes).ok()?;
-        let can_wait = round == Round::Regular;
-        let request = pb::ReadIndexRequest { header: Some(header), can_wait };
+        let (can_wait, without_lease) = (round == Round::Regular, reader == Reader::Other);
+        let request = pb::ReadIndexRequest { header: Some(header), can_wait, without_lease };
         let mut request = tonic::Request::new(request);
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         match client.read_index(request).await.ok()?.into_inner().result? {

@@ -384,7 +384,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<TransferLeaderResponse<TypeConfig>, Error> {
         let (mut client, _) = self.peer.client(Purpose::Votes)?;
         let header = self.peer.raft_header()?;
-        let call = client.transfer_leader(wire::transfer_out(header, &request));
+        let returned_leases = self.peer.hand_over_returned_leases(request.from_leader());
+        let call = client.transfer_leader(wire::transfer_out(header, &request, returned_leases));
         let response = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
         Ok(wire::transfer_response_in(response.into_inner(), &request)?)
     }

@@ -29,6 +29,7 @@ use crate::boot::{Boot, RejectedResponse};
 use crate::codec::Malformed;
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::lease::{Grant, LastResponse};
+use crate::returned_leases::ReturnedLeases;
 use crate::roster::Roster;
 use crate::timing::{LEARNER_HEARTBEAT, Timing};
 use crate::types::{Contact, LogId, TypeConfig, Vote};
@@ -161,6 +162,8 @@ pub(crate) struct PeerLinks {
     grants: OnceLock<Grants>,
     /// Notified on each heartbeat response.
     heartbeat_acked: Notify,
+    /// Kept here because a leadership transfer carries them.
+    pub(crate) returned_leases: ReturnedLeases,
 }
 
 /// Returns the sync lease for a peer, given its last response.
@@ -176,8 +179,19 @@ impl PeerLinks {
         timing: Timing,
     ) -> Arc<Self> {
         let (peers, grants) = (Mutex::default(), OnceLock::new());
-        let heartbeat_acked = Notify::new();
-        Arc::new(Self { me, wire, roster, clock, boot, timing, peers, grants, heartbeat_acked })
+        let (heartbeat_acked, returned_leases) = (Notify::new(), ReturnedLeases::new());
+        Arc::new(Self {
+            me,
+            wire,
+            roster,
+            clock,
+            boot,
+            timing,
+            peers,
+            grants,
+            heartbeat_acked,
+            returned_leases,
+        })
     }
 
     /// Sets the function that grants sync leases. Called once.
@@ -442,6 +456,20 @@ impl Peer {
         let known =
             self.links.upgrade().and_then(|links| links.boot.committed_under(&request.vote));
         request.leader_commit = request.leader_commit.max(known);
+    }
+
+    /// Returns the nodes without a freshness lease, to send with a transfer of the leadership
+    /// `vote`.
+    pub(super) fn hand_over_returned_leases(&self, vote: &Vote) -> Vec<u64> {
+        let Some(links) = self.links.upgrade() else { return Vec::new() };
+        // Until this leader has committed an entry, another node can win the same term and grant
+        // leases.
+        match links.boot.committed_under(vote) {
+            Some(committed) if committed.leader_id == vote.leader_id => {
+                links.returned_leases.hand_over(vote.leader_id.term)
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Fails during the silent phases of a halted leadership.

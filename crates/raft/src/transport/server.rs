@@ -20,14 +20,15 @@ use super::snapshot_in::{self, SnapshotPermits};
 use super::{snapshot_out, wire};
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::node::{
-    FORWARDED_PROPOSAL_TIMEOUT, GateError, ReadError, Round, Shared, propose_response,
+    FORWARDED_PROPOSAL_TIMEOUT, GateError, ReadError, Reader, Round, Shared, propose_response,
 };
 use crate::observe::observe;
+use crate::returned_leases::Receipt;
 use crate::types::TypeConfig;
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Longest that `AwaitApplied` waits; the leader then asks again.
+/// Longest that `AwaitApplied` waits; the sender then asks again.
 const AWAIT_APPLIED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles peers' requests.
@@ -171,6 +172,10 @@ impl PeerService for PeerServer {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
         let starts_generation = self.check_starts(message.header.as_ref())?;
+        // This node is running, so it may take a lease without asking anyone once it leads.
+        let me = self.shared.me.node.get();
+        let is_peer = |node: &u64| *node != me && self.shared.roster.is_data(*node);
+        let returned = message.returned_leases.iter().copied().filter(is_peer).collect();
         let asked = wire::transfer_in(message).map_err(|e| malformed(e.to_string()))?;
         admission::leadership(from, asked.from_leader())?;
         if self.leader_below(asked.from_leader())?.is_some() || !self.shared.boot.may_campaign() {
@@ -178,12 +183,13 @@ impl PeerService for PeerServer {
         }
         // A draining target would lead, but accept no writes and not transfer again. Other draining
         // nodes must still handle the request, so that they vote.
-        if *asked.to_node_id() == self.shared.me.node.get() && self.shared.draining() {
+        if *asked.to_node_id() == me && self.shared.draining() {
             return Err(Status::unavailable("this node is draining"));
         }
-        // A witness that transfers leadership has granted no sync leases.
+        // A witness that transfers leadership has granted no leases.
         if self.shared.roster.is_data(from) {
             self.shared.leases.note_asked_to_lead();
+            self.shared.links.returned_leases.inherit(asked.from_leader().leader_id.term, returned);
         }
         let response = self.shared.raft.handle_transfer_leader(asked).await;
         let response = response.map_err(|fatal| stopped(&fatal))?;
@@ -263,16 +269,29 @@ impl PeerService for PeerServer {
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
         let (connection, message) = parts(request);
         let from = self.admission.admit(&connection, message.header.as_ref())?;
-        // Record this before the round starts: whatever index it yields, the sender's lease runs
-        // from an earlier moment.
-        self.shared.note_read_index_request(from);
         use pb::read_index_response::Result as Reply;
         let round = if message.can_wait { Round::Regular } else { Round::Immediate };
-        let response = match self.shared.read_index_here(round).await {
+        let reader = if message.without_lease { Reader::Other } else { Reader::Lease };
+        let response = match self.shared.read_index_for(from, reader, round).await {
             Some(index) => Reply::Index(index),
             None => Reply::NotLeader(pb::NotLeader { leader: self.shared.leader().unwrap_or(0) }),
         };
         Ok(Response::new(pb::ReadIndexResponse { result: Some(response) }))
+    }
+
+    async fn return_lease(
+        &self,
+        request: Request<pb::ReturnLeaseRequest>,
+    ) -> Result<Response<pb::ReturnLeaseResponse>, Status> {
+        let (connection, message) = parts(request);
+        let from = self.admission.admit(&connection, message.header.as_ref())?;
+        use pb::return_lease_response::Result as Reply;
+        let response = match self.shared.accept_return(from, message.ticket) {
+            Some(Receipt::Returned) => Reply::Returned(pb::LeaseReturned {}),
+            Some(Receipt::Ticket(ticket)) => Reply::Ticket(ticket),
+            None => Reply::NotLeader(pb::NotLeader { leader: self.shared.leader().unwrap_or(0) }),
+        };
+        Ok(Response::new(pb::ReturnLeaseResponse { result: Some(response) }))
     }
 
     async fn await_applied(
@@ -284,8 +303,11 @@ impl PeerService for PeerServer {
         let deadline = Instant::now() + AWAIT_APPLIED_TIMEOUT;
         match self.shared.wait_applied(message.index, deadline).await {
             Ok(()) => {
-                self.shared.sync_applied()?;
-                Ok(Response::new(pb::AwaitAppliedResponse {}))
+                let index = match message.without_sync {
+                    true => self.shared.applied_index().unwrap_or(message.index),
+                    false => self.shared.sync_applied(message.index).await?,
+                };
+                Ok(Response::new(pb::AwaitAppliedResponse { index }))
             }
             Err(ReadError::Stopped) => Err(Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::deadline_exceeded("not applied yet")),

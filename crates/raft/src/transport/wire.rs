@@ -302,12 +302,14 @@ pub(super) fn vote_response_in(
 pub(super) fn transfer_out(
     header: pb::Header,
     request: &TransferLeaderRequest<TypeConfig>,
+    returned_leases: Vec<u64>,
 ) -> pb::TransferLeaderRequest {
     pb::TransferLeaderRequest {
         header: Some(header),
         vote: Some(vote_out(request.from_leader())),
         to_node_id: *request.to_node_id(),
         last_log_id: request.last_log_id().map(log_id_out),
+        returned_leases,
     }
 }
 

@@ -138,6 +138,10 @@ pub(crate) async fn serve(
     if is_removed {
         assembly.unsealer.save_or_report();
         sleep(REMOVAL_GRACE).await;
+    } else if config.node.role == Role::Data && !node.return_lease().await {
+        tracing::info!(
+            "no leader took the freshness lease back; revocations wait until it expires"
+        );
     }
     node.shutdown().await;
     ensure!(
