@@ -176,6 +176,9 @@ impl<S: Write> Apply<'_, S> {
             self.upgrade_bindings()?;
             self.count_existing_secrets()?;
         }
+        if cluster.version < ClusterVersion::SCALING && to >= ClusterVersion::SCALING {
+            crate::policy::index_all_labels(self.state)?;
+        }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);

@@ -10,6 +10,7 @@ use crate::name::{CallerName, PolicyName};
 use crate::outcome::{Applied, Refusal};
 use crate::policy::{
     CallerPolicy, Policy, PolicyChange, PolicyLocation, PolicyRefusal, Subject, Target, Usage,
+    index_labels,
 };
 use crate::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record};
 use crate::secret::{Secret, SecretRefusal};
@@ -235,7 +236,8 @@ impl<S: Write> Apply<'_, S> {
         }
     }
 
-    /// Updates the index and the usage, given the policy's size before and after.
+    /// Updates the indexes and the usage, given the policy's size before and after. A new policy
+    /// must be stored first.
     pub(super) fn index_policy(
         &mut self,
         place: &PolicyLocation,
@@ -249,6 +251,11 @@ impl<S: Write> Apply<'_, S> {
             place.store(self.state);
         } else {
             self.state.delete(PolicyLocation::TABLE, &place.own_row());
+        }
+        let cluster = ClusterRecord::load(self.state, &())?;
+        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING) {
+            let policy = if after.is_some() { place.stored(self.state)?.0 } else { None };
+            index_labels(self.state, place, policy.as_ref())?;
         }
         Ok(())
     }

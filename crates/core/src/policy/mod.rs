@@ -6,10 +6,13 @@
 
 mod change;
 mod decide;
+mod labels;
 mod location;
 
 pub use self::change::{PolicyChange, PolicyRefusal};
 pub use self::decide::{Decision, Holder, Matched, Request, Subject};
+pub use self::labels::labels_decide_access;
+pub(crate) use self::labels::{index_all_labels, index_labels};
 pub use self::location::{PolicyLocation, Target, Usage};
 pub use crate::access::Class;
 pub use crate::pattern::{Glob, ResourceKind, ResourcePattern};
