@@ -41,7 +41,11 @@ fn option(method: &MethodDescriptor, name: &str) -> String {
 ///
 /// Generic clients may not send an idempotency token. A change is therefore retried only if it takes access away, or is listed here.
 fn retry_group(method: &MethodDescriptor) -> Option<&'static str> {
-    let revokes = method.output().get_field_by_name("effective_everywhere").is_some();
+    let has = |field: &str| method.output().get_field_by_name(field).is_some();
+    // A repeated change of a tag, an alias or a secret's value could undo a later one.
+    let is_edit = has("pending_node_ids")
+        && matches!(method.parent_service().name(), "KeyService" | "SecretService");
+    let revokes = has("effective_everywhere") && !is_edit;
     match (method.parent_service().name(), method.name(), &*option(method, "retry")) {
         (_, "CreateKey" | "RotateKey", _) | ("DataKeyService", ..) => Some("slow"),
         (_, "UpdateKeyDescription" | "CreateInstance", _) => Some("change"),

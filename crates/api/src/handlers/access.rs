@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use twinkeep_core::access::{Grant, Permission, Resource, Role, Scope};
 use twinkeep_core::command::Command;
-use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -121,10 +120,8 @@ impl Handle<op::RevokeRoles> for Access {
             return Err(CallError::OwnAdmin);
         }
         let (binding, reached) = self.set(call, &change).await?;
-        // Keys differ in how long they are used on a stale node; none is for longer than this.
-        let grace = Duration::from_secs(WhenStale::GRACE_SECONDS_MAX.into());
         let Effect { effective_everywhere, pending_in } =
-            self.changes.everywhere(call, reached, grace).await?;
+            self.changes.everywhere_for_all_keys(call, reached).await?;
         Ok(v1::RevokeRolesResponse {
             binding: Some(binding),
             effective_everywhere,

@@ -54,6 +54,8 @@ impl Handle<op::CreateAccessKey> for Access {
         let token = self.changes.token(call, request)?;
         let (applied, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         let Applied::AccessKey(key) = applied else { return Err(unexpected_outcome(applied)) };
+        // Its holder cannot ask a node to wait for a log index before it has authenticated.
+        let pending_node_ids = self.changes.visible(call, reached).await?;
         // From the store, since an earlier attempt may have won.
         let secret =
             self.changes.vault().open_access_key(&*self.changes.control().view(), &key.id)?;
@@ -61,6 +63,7 @@ impl Handle<op::CreateAccessKey> for Access {
         Ok(v1::CreateAccessKeyResponse {
             access_key: Some(shown(&key)),
             default_instance_ids: holder_defaults(call, &caller)?,
+            pending_node_ids,
             secret_access_key: String::from_utf8_lossy(secret.danger_expose()).into_owned(),
             durability: durability(reached),
             state_index: reached.index,

@@ -18,8 +18,9 @@ use crate::error::{CallError, Invalid};
 use crate::limits::check;
 use crate::parse::field;
 use crate::parse::reference::InstanceRef;
-use crate::pipeline::change::{Changes, Effect, unexpected_outcome};
+use crate::pipeline::change::{Changes, unexpected_outcome};
 use crate::pipeline::operation as op;
+use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{Ports, Reached, check_connected};
 
@@ -55,27 +56,29 @@ impl ExternalInstances {
         Some(convert::instance(instance, self.ports.clock.unix_ms()))
     }
 
-    /// Applies an edit, and waits until no node uses the state before it.
+    /// Applies an edit, and waits for the other nodes.
     async fn edit(
         &self,
         call: &AdmittedCall,
         (id, token): (InstanceId, Option<Token>),
         edit: impl Fn(&InstanceRecord) -> Result<ExternalEdit, CallError> + Send + Sync,
-    ) -> Result<(Option<v1::Instance>, Effect, Reached), CallError> {
+    ) -> Result<(Option<v1::Instance>, Propagation, Reached), CallError> {
+        let addition = Addition::default();
         let command = || {
             let instance = self.latest(id)?;
-            Ok(ExternalChange::Edit {
-                instance: id,
-                edit: edit(&instance)?,
-                expected: instance.revision,
-            }
-            .into())
+            let edit = edit(&instance)?;
+            addition.set(match &edit {
+                ExternalEdit::Connect(..) => instance.connected_proxy().is_none(),
+                ExternalEdit::Disconnect => false,
+                ExternalEdit::Serve(is_enabled) => *is_enabled,
+            });
+            Ok(ExternalChange::Edit { instance: id, edit, expected: instance.revision }.into())
         };
         let (applied, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         let Applied::Instance(instance) = applied else { return Err(unexpected_outcome(applied)) };
         Ok((
             self.shown(&instance),
-            self.changes.everywhere_for_all_keys(call, reached).await?,
+            self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?,
             reached,
         ))
     }
@@ -246,7 +249,7 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
                 )?,
             ))
         };
-        let (instance, Effect { effective_everywhere, pending_in }, reached) =
+        let (instance, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.edit(call, (id, None), edit).await?;
         Ok(v1::ConnectExternalResponse {
             instance,
@@ -254,6 +257,7 @@ impl Handle<op::ConnectExternal> for ExternalInstances {
             endpoints: reports.into_iter().map(endpoint).collect(),
             effective_everywhere,
             pending_in,
+            pending_node_ids,
             durability: convert::durability(reached),
             state_index: reached.index,
         })
@@ -267,7 +271,7 @@ impl Handle<op::DisconnectExternal> for ExternalInstances {
         request: &v1::DisconnectExternalRequest,
     ) -> Result<v1::DisconnectExternalResponse, CallError> {
         let target = (authorized(call, &request.instance_id)?, self.changes.token(call, request)?);
-        let (instance, Effect { effective_everywhere, pending_in }, reached) =
+        let (instance, Propagation { effective_everywhere, pending_in, .. }, reached) =
             self.edit(call, target, |_| Ok(ExternalEdit::Disconnect)).await?;
         Ok(v1::DisconnectExternalResponse {
             instance,
@@ -314,12 +318,13 @@ impl Handle<op::SetXksProxy> for ExternalInstances {
     ) -> Result<v1::SetXksProxyResponse, CallError> {
         let target = (authorized(call, &request.instance_id)?, self.changes.token(call, request)?);
         call.on_cluster()?;
-        let (instance, Effect { effective_everywhere, pending_in }, reached) =
+        let (instance, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.edit(call, target, |_| Ok(ExternalEdit::Serve(request.enabled))).await?;
         Ok(v1::SetXksProxyResponse {
             instance,
             effective_everywhere,
             pending_in,
+            pending_node_ids,
             durability: convert::durability(reached),
             state_index: reached.index,
         })

@@ -1,29 +1,23 @@
 //! Changes of the replicated state on behalf of a caller: proposals, tokens, outcomes.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use twinkeep_core::access::Permission;
-use twinkeep_core::apply;
-use twinkeep_core::clock::{Clock, UnixMs};
+use twinkeep_core::clock::Clock;
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::control::{Guarantee, is_off};
-use twinkeep_core::freshness::LEASE_MAX;
 use twinkeep_core::idempotency::TokenRecord;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, Digest, NodeRecord, Record as _, Token,
-};
-use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
 use twinkeep_proto::v1::PendingZone;
 
 use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;
 use crate::pipeline::AdmittedCall;
 use crate::pipeline::message::Tokened;
-use crate::ports::{ControlPlane, Freshness, Laggard, Ports, Reached, Vault};
+use crate::ports::{ControlPlane, Freshness, Ports, Reached, Vault};
 
 /// How often a stale node checks whether it is still stale.
 const STALE_PAUSE: Duration = Duration::from_millis(5);
@@ -59,7 +53,7 @@ const INDEXED: &[Permission] = &[
 pub(crate) struct Changes {
     control: Arc<dyn ControlPlane>,
     vault: Arc<dyn Vault>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 /// The outcome of a change.
@@ -92,61 +86,6 @@ pub(crate) struct Effect {
 impl Effect {
     /// Of a change that takes nothing away.
     pub(crate) const EVERYWHERE: Self = Self { effective_everywhere: true, pending_in: Vec::new() };
-}
-
-/// The inputs that determine where revoked access may still be usable.
-struct PendingNodes {
-    nodes: Vec<NodeRecord>,
-    now_ms: UnixMs,
-    /// How far the replicated clock is behind; it stops while zones disagree about the time. Before
-    /// cluster version 6, removals were dated by this clock alone, and the removing node's own
-    /// clock may be the one that is behind.
-    behind_ms: u64,
-    /// The longest that a lease may last which began now.
-    lease_ms: u64,
-    /// How long a node may go on after its lease.
-    grace_ms: u64,
-}
-
-impl PendingNodes {
-    /// Returns, ordered by name, the zones with nodes that may not have applied the change, each
-    /// with the latest time at which such a node stops serving. Without a report from the leader,
-    /// all nodes count as lagging.
-    fn zones(&self, laggards: Option<Vec<Laggard>>) -> Vec<PendingZone> {
-        let mut until: BTreeMap<String, UnixMs> = BTreeMap::new();
-        for node in self.nodes.iter().filter(|node| node.role == NodeRole::Data) {
-            let Some(until_ms) = self.until(node, laggards.as_deref()) else { continue };
-            if until_ms > self.now_ms {
-                let latest = until.entry(node.placement.zone.to_string()).or_default();
-                *latest = until_ms.max(*latest);
-            }
-        }
-        let zone = |(zone, until_unix_ms)| PendingZone { zone, until_unix_ms };
-        until.into_iter().map(zone).collect()
-    }
-
-    /// Returns until when a node may serve from its old state; `None` if it has applied the change.
-    fn until(&self, node: &NodeRecord, laggards: Option<&[Laggard]>) -> Option<UnixMs> {
-        let lease_over = match laggards {
-            None => Some(self.now_ms.saturating_add(self.lease_ms)),
-            Some(laggards) => laggards
-                .iter()
-                .find(|laggard| laggard.node == node.id)
-                .map(|laggard| self.now_ms.saturating_add_signed(laggard.lease_left_ms)),
-        };
-        if node.standing != Standing::Removed {
-            return Some(lease_over?.saturating_add(self.grace_ms));
-        }
-        // A removed node no longer reports whether it knows of its removal. Its last lease began
-        // before the removal.
-        let waits = [self.behind_ms, self.lease_ms, self.grace_ms];
-        let grace_over = waits.into_iter().fold(node.removed_ms?, u64::saturating_add);
-        Some(lease_over.unwrap_or(0).max(grace_over))
-    }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Changes {
@@ -288,20 +227,6 @@ impl Changes {
         }
     }
 
-    /// As [`Self::everywhere`], for a change that concerns keys with any grace period.
-    pub(crate) async fn everywhere_for_all_keys(
-        &self,
-        call: &AdmittedCall,
-        reached: Reached,
-    ) -> Result<Effect, CallError> {
-        self.everywhere(
-            call,
-            reached,
-            Duration::from_secs(twinkeep_core::freshness::WhenStale::GRACE_SECONDS_MAX.into()),
-        )
-        .await
-    }
-
     /// Waits until this node has applied what was just committed elsewhere.
     pub(crate) async fn caught_up(
         &self,
@@ -309,38 +234,6 @@ impl Changes {
         reached: Reached,
     ) -> Result<(), CallError> {
         Ok(self.control.wait_applied(reached.index, call.deadline()).await?)
-    }
-
-    /// The revocation barrier: waits until no node can use the access that a change revoked, or
-    /// reports where and until when a node may. `grace` is how long a node may keep serving after
-    /// its freshness lease.
-    pub(crate) async fn everywhere(
-        &self,
-        call: &AdmittedCall,
-        reached: Reached,
-        grace: Duration,
-    ) -> Result<Effect, CallError> {
-        // After this, the node knows every member that could use the revoked access.
-        self.caught_up(call, reached).await?;
-        let laggards = match self.control.everywhere(reached.index, call.deadline()).await {
-            Ok(laggards) => Some(laggards),
-            // The change is committed, but it is unknown which nodes have applied it.
-            Err(ControlError::Unknown) => None,
-            Err(error) => return Err(error.into()),
-        };
-        let view = self.control.view();
-        let cluster = ClusterRecord::load(&*view, &())?;
-        let lease = cluster.map_or(LEASE_MAX, |cluster| cluster.freshness_lease());
-        let now_ms = self.clock.unix_ms();
-        let pending_nodes = PendingNodes {
-            nodes: NodeRecord::all(&*view)?,
-            now_ms,
-            behind_ms: now_ms.saturating_sub(apply::now_ms(&*view)?),
-            lease_ms: millis(lease + lease / 100),
-            grace_ms: millis(grace),
-        };
-        let pending_in = pending_nodes.zones(laggards);
-        Ok(Effect { effective_everywhere: pending_in.is_empty(), pending_in })
     }
 
     /// Returns a request's idempotency token, bound to its content; `None` if it has no token.
@@ -400,70 +293,4 @@ impl Changes {
 /// The error for an outcome that does not match its command, which is a bug.
 pub(crate) fn unexpected_outcome(applied: Applied) -> CallError {
     CallError::UnexpectedOutcome(Box::new(applied))
-}
-
-#[cfg(test)]
-mod tests {
-    use twinkeep_core::id::NodeId;
-    use twinkeep_testkit::records::node_record;
-
-    use super::*;
-
-    const NOW_MS: UnixMs = 1_800_000_000_000;
-
-    fn node(id: u64, zone: &str, removed_ms: Option<UnixMs>) -> NodeRecord {
-        let mut node = NodeRecord { removed_ms, ..node_record(id) };
-        node.placement.zone = zone.parse().unwrap();
-        if removed_ms.is_some() {
-            node.standing = Standing::Removed;
-        }
-        node
-    }
-
-    fn pending_nodes(nodes: Vec<NodeRecord>, grace_ms: u64) -> PendingNodes {
-        PendingNodes { nodes, now_ms: NOW_MS, behind_ms: 0, lease_ms: 5_050, grace_ms }
-    }
-
-    fn laggard(id: u64, lease_left_ms: i64) -> Laggard {
-        Laggard { node: NodeId::new(id).unwrap(), lease_left_ms }
-    }
-
-    fn pending(zone: &str, after_ms: u64) -> PendingZone {
-        PendingZone { zone: zone.to_owned(), until_unix_ms: NOW_MS + after_ms }
-    }
-
-    #[test]
-    fn zone_is_pending_until_the_last_of_its_nodes_stops() {
-        let nodes = vec![node(1, "a", None), node(2, "b", None), node(3, "b", None)];
-        let pending_nodes = pending_nodes(nodes, 60_000);
-        assert_eq!(pending_nodes.zones(Some(Vec::new())), []);
-        let late = Some(vec![laggard(2, 3_000), laggard(3, -10)]);
-        assert_eq!(pending_nodes.zones(late), [pending("b", 63_000)]);
-        let gone = Some(vec![laggard(2, -60_000)]);
-        assert_eq!(pending_nodes.zones(gone), []);
-    }
-
-    #[test]
-    fn all_zones_are_pending_without_a_leader() {
-        let nodes = vec![node(1, "a", None), node(2, "b", None)];
-        let zones = pending_nodes(nodes, 1_000).zones(None);
-        assert_eq!(zones, [pending("a", 6_050), pending("b", 6_050)]);
-    }
-
-    #[test]
-    fn removed_node_is_pending_until_its_lease_and_grace_expire() {
-        let nodes = vec![node(1, "a", None), node(2, "b", Some(NOW_MS - 10_000))];
-        let known = Some(Vec::new());
-        assert_eq!(
-            pending_nodes(nodes.clone(), 60_000).zones(known.clone()),
-            [pending("b", 55_050)]
-        );
-        assert_eq!(pending_nodes(nodes.clone(), 4_950).zones(known), []);
-        // If the replicated clock stopped for an hour, the node may have been removed just now.
-        let behind = PendingNodes { behind_ms: 3_600_000, ..pending_nodes(nodes.clone(), 4_950) };
-        assert_eq!(behind.zones(Some(Vec::new())), [pending("b", 3_600_000)]);
-        // Without a grace its lease alone counts.
-        let late = Some(vec![laggard(2, 20)]);
-        assert_eq!(pending_nodes(nodes, 0).zones(late), [pending("b", 20)]);
-    }
 }

@@ -24,6 +24,7 @@ pub(crate) mod operation;
 mod paging;
 mod permits;
 mod principal;
+pub(crate) mod propagation;
 mod rate_limit;
 pub(crate) mod recheck;
 mod refusals;

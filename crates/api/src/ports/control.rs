@@ -69,6 +69,10 @@ pub trait ControlPlane: Send + Sync {
     async fn everywhere(&self, index: u64, deadline: Instant)
     -> Result<Vec<Laggard>, ControlError>;
 
+    /// Waits up to 500 ms until the other data nodes have applied an entry that this node has
+    /// applied, and returns those that are not known to have. Waits for no lease and no disk.
+    async fn visible(&self, index: u64, deadline: Instant) -> Vec<NodeId>;
+
     /// Waits until everything that this node has applied may be acknowledged.
     ///
     /// # Errors

@@ -104,6 +104,10 @@ impl ControlPlane for Control {
         Ok(laggards.into_iter().map(laggard).collect())
     }
 
+    async fn visible(&self, index: u64, deadline: Instant) -> Vec<NodeId> {
+        self.node.await_visible(index, deadline.into()).await
+    }
+
     async fn acknowledged(&self, deadline: Instant) -> Result<Reached, ControlError> {
         let (index, durability) =
             self.node.acknowledged(deadline.into()).await.map_err(|_| ControlError::Unknown)?;

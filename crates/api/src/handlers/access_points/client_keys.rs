@@ -69,12 +69,13 @@ impl Handle<op::CreateClientKey> for AccessPoints {
             not_before_ms,
             not_after_ms,
         };
-        let (_, reached) =
+        let (effect, reached) =
             self.change(call, None, |_| Ok(AccessPointEdit::AddClientKey(key.clone()))).await?;
         Ok(v1::CreateClientKeyResponse {
             default_instance_ids: holder_defaults(call, &key.access_point)?,
             client_key: Some(shown(key)),
             pkcs12,
+            pending_node_ids: effect.pending_node_ids,
             durability: durability(reached),
             state_index: reached.index,
         })

@@ -15,8 +15,9 @@ use super::convert::durability;
 use crate::error::{CallError, Invalid};
 use crate::limits::check;
 use crate::parse::field;
-use crate::pipeline::change::{Changes, Effect};
+use crate::pipeline::change::Changes;
 use crate::pipeline::operation::{self as op, Operation};
+use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{Ports, Reached};
 
@@ -39,15 +40,17 @@ impl AccessPoints {
         Ok(Catalog::stored(&*self.changes.control().view())?)
     }
 
-    /// Proposes an edit of the latest catalog, and waits for the revocation barrier.
+    /// Proposes an edit of the latest catalog, and waits for the other nodes. Only a new entry or
+    /// client key needs no revocation barrier.
     async fn change(
         &self,
         call: &AdmittedCall,
         token: Option<Token>,
         edit: impl Fn(&Catalog) -> Result<AccessPointEdit, CallError> + Send + Sync,
-    ) -> Result<(Effect, Reached), CallError> {
+    ) -> Result<(Propagation, Reached), CallError> {
         call.on_cluster()?;
         self.changes.cluster_from(ClusterVersion::ACCESS_POINTS)?;
+        let addition = Addition::default();
         let command = || {
             let catalog = self.catalog()?;
             let edit = edit(&catalog)?;
@@ -57,10 +60,17 @@ impl AccessPoints {
             {
                 check_unused(&call.records().caller(name)?.binding)?;
             }
+            addition.set(match &edit {
+                AccessPointEdit::AccessPoint(name, _) => !catalog.access_points.contains_key(name),
+                AccessPointEdit::Policy(name, _) => !catalog.policies.contains_key(name),
+                AccessPointEdit::NetworkRule(name, _) => !catalog.network_rules.contains_key(name),
+                AccessPointEdit::AddClientKey(_) => true,
+                AccessPointEdit::DeleteClientKey(_) => false,
+            });
             Ok(AccessPointChange { edit, expected: catalog.revision }.into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.everywhere_for_all_keys(call, reached).await?, reached))
+        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
     }
 
     fn list<E: Entry>(&self, name: &str) -> Result<Vec<E>, CallError> {
@@ -143,6 +153,7 @@ macro_rules! handlers {
                 Ok(Response::<op::$put> {
                     // Another call may have deleted it since.
                     $one: Some(find(&self.catalog()?, &name).unwrap_or(given)),
+                    pending_node_ids: effect.pending_node_ids,
                     effective_everywhere: effect.effective_everywhere,
                     pending_in: effect.pending_in,
                     durability: durability(reached),

@@ -1,7 +1,5 @@
 //! DescribeAudit, EnableAuditDelivery, DisableAuditDelivery, FlushAudit and SetAuditRetention.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use twinkeep_core::access::Resource;
 use twinkeep_core::audit::{
@@ -270,9 +268,10 @@ impl Handle<op::EnableAuditDelivery> for AuditLog {
                 Ok(AuditEdit::Enable(Box::new(destination), sealed.transpose()?.map(Box::new)))
             })
             .await?;
-        // Calls that begin after the response must be delivered, whichever node serves them.
-        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        // Calls that begin after the response are delivered by every node that is not pending.
+        let pending_node_ids = self.changes.visible(call, reached).await?;
         Ok(v1::EnableAuditDeliveryResponse {
+            pending_node_ids,
             destination: enabled()?.map(|destination| {
                 described(&destination, self.ports.delivery.progress(destination.id))
             }),

@@ -16,8 +16,8 @@ use crate::handlers::convert::durability;
 use crate::limits::check;
 use crate::parse::field;
 use crate::parse::jwt::{KeySet, check_template};
-use crate::pipeline::change::Effect;
 use crate::pipeline::operation as op;
+use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use crate::pipeline::{AdmittedCall, Handle, Proof};
 use crate::ports::Reached;
 use crate::state::jwts::{https_url, load};
@@ -147,7 +147,7 @@ impl Credentials {
         token: Option<Token>,
         name: &IssuerName,
         issuer: Option<&JwtIssuer>,
-    ) -> Result<(Effect, Reached), CallError> {
+    ) -> Result<(Propagation, Reached), CallError> {
         // On the whole cluster: whoever adds an issuer can become any caller.
         call.on_cluster()?;
         self.changes.cluster_from(ClusterVersion::SECRETS)?;
@@ -162,6 +162,7 @@ impl Credentials {
                 .await
                 .map_err(CallError::Jwks)?;
         }
+        let addition = Addition::default();
         let command = || {
             let all = JwtIssuers::load(&*self.changes.control().view(), &())?;
             let mut others =
@@ -174,11 +175,16 @@ impl Credentials {
                 );
                 return Err(Invalid::Text { field: "issuer.rules.caller", problem }.into());
             }
+            // An issuer with the same `iss` may take over the JWTs of another.
+            addition.set(issuer.is_some_and(|new| {
+                let mut existing = all.iter().flat_map(|all| &all.issuers);
+                existing.all(|(other, (old, _))| other != name && old.issuer != new.issuer)
+            }));
             let expected = all.map(|all| all.revision);
             Ok(CredentialChange::SetIssuer(name.clone(), issuer.cloned(), expected).into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.everywhere_for_all_keys(call, reached).await?, reached))
+        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
     }
 }
 
@@ -194,12 +200,13 @@ impl Handle<op::PutJwtIssuer> for Credentials {
         })?;
         let (name, issuer) = (field::parse("issuer.name", &wire.name)?, issuer(wire)?);
         let token = self.changes.token(call, request)?;
-        let (Effect { effective_everywhere, pending_in }, reached) =
+        let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set_issuer(call, token, &name, Some(&issuer)).await?;
         Ok(v1::PutJwtIssuerResponse {
             issuer: Some(shown(&name, &issuer)),
             effective_everywhere,
             pending_in,
+            pending_node_ids,
             durability: durability(reached),
             state_index: reached.index,
         })
@@ -214,7 +221,7 @@ impl Handle<op::DeleteJwtIssuer> for Credentials {
     ) -> Result<v1::DeleteJwtIssuerResponse, CallError> {
         let (name, token) =
             (field::parse("name", &request.name)?, self.changes.token(call, request)?);
-        let (Effect { effective_everywhere, pending_in }, reached) =
+        let (Propagation { effective_everywhere, pending_in, .. }, reached) =
             self.set_issuer(call, token, &name, None).await?;
         Ok(v1::DeleteJwtIssuerResponse {
             effective_everywhere,

@@ -1,7 +1,5 @@
 //! Creates and revokes bearer tokens.
 
-use std::time::Duration;
-
 use twinkeep_core::credential::{CredentialChange, CredentialId, Details};
 use twinkeep_core::id::TokenId;
 use twinkeep_core::lifecycle::DAY_MS;
@@ -58,11 +56,12 @@ impl Handle<op::CreateToken> for Credentials {
         let (mut recorded, reached) =
             self.propose(call, CredentialChange::Add(CredentialId::Token(id), details)).await?;
         // Its holder cannot ask a node to wait for a log index before it has authenticated.
-        self.changes.everywhere(call, reached, Duration::ZERO).await?;
+        let pending_node_ids = self.changes.visible(call, reached).await?;
         Ok(v1::CreateTokenResponse {
             token,
             credential: recorded.pop(),
             default_instance_ids: holder_defaults(call, &caller)?,
+            pending_node_ids,
             durability: durability(reached),
             state_index: reached.index,
         })

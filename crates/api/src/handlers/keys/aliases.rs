@@ -14,12 +14,34 @@ use crate::handlers::{convert, instances};
 use crate::parse::field;
 use crate::parse::reference::{AliasRef, InstanceRef, KeyRef};
 use crate::pipeline::operation as op;
+use crate::pipeline::propagation::{GRACE_MAX, Propagation};
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::Reached;
 use crate::state::page::{self, Row};
 
 impl Keys {
+    /// Applies an edit, or finds that an earlier attempt did, and waits for the other nodes.
     async fn edit_alias(
+        &self,
+        call: &AdmittedCall,
+        key: KeyRef,
+        instance: Option<InstanceRef>,
+        edit: LifecycleEdit,
+        token: Option<Token>,
+    ) -> Result<(Box<KeyRecord>, Propagation, Reached), CallError> {
+        let is_move = matches!(edit, LifecycleEdit::MoveAlias(_));
+        let (key, reached) = self.apply_alias_edit(call, key, instance, edit, token).await?;
+        let propagation = if is_move {
+            // The key that lost the alias may have any grace period.
+            let wait = self.changes.wait_for_labels(call, reached, key.instance).await?;
+            self.changes.propagate(call, reached, wait, GRACE_MAX).await?
+        } else {
+            self.propagate_labels(call, &key, reached).await?
+        };
+        Ok((key, propagation, reached))
+    }
+
+    async fn apply_alias_edit(
         &self,
         call: &AdmittedCall,
         key: KeyRef,
@@ -63,9 +85,17 @@ macro_rules! point_alias {
             async fn handle(&self, call: &AdmittedCall, request: &v1::$request) -> Result<v1::$response, CallError> {
                 let AliasRef { instance, name } = field::parse("alias", &request.alias)?;
                 let (key, token) = (field::key("key_id", &request.key_id)?, self.changes.token(call, request)?);
-                let (key, reached) = self.edit_alias(call, key, instance, LifecycleEdit::$edit(name.clone()), token).await?;
+                let (key, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
+                    self.edit_alias(call, key, instance, LifecycleEdit::$edit(name.clone()), token).await?;
                 let alias = Some(convert::alias(&key, &name).ok_or(LifecycleRefusal::NoAlias(name))?);
-                Ok(v1::$response { alias, durability: convert::durability(reached), state_index: reached.index })
+                Ok(v1::$response {
+                    alias,
+                    pending_node_ids,
+                    effective_everywhere,
+                    pending_in,
+                    durability: convert::durability(reached),
+                    state_index: reached.index,
+                })
             }
         }
     )*};
@@ -85,9 +115,13 @@ impl Handle<op::DeleteAlias> for Keys {
         let alias: AliasRef = field::parse("alias", &request.alias)?;
         let (edit, token) =
             (LifecycleEdit::RemoveAlias(alias.name.clone()), self.changes.token(call, request)?);
-        let (key, reached) = self.edit_alias(call, KeyRef::Alias(alias), None, edit, token).await?;
+        let (key, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
+            self.edit_alias(call, KeyRef::Alias(alias), None, edit, token).await?;
         Ok(v1::DeleteAliasResponse {
             key_id: key.id.to_string(),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: convert::durability(reached),
             state_index: reached.index,
         })

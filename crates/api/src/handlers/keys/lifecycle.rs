@@ -17,7 +17,8 @@ use crate::parse::field;
 use crate::pipeline::change::Effect;
 use crate::pipeline::message::Tokened;
 use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
+use crate::pipeline::propagation::Propagation;
+use crate::pipeline::{AdmittedCall, Handle, recheck};
 use crate::ports::Reached;
 
 impl Keys {
@@ -34,17 +35,7 @@ impl Keys {
         let command = |expected| LifecycleChange::Edit { key, edit: edit.clone(), expected }.into();
         let (applied, reached) =
             self.change(call, key, expected, token, command).await?.applied()?;
-        match edit {
-            // Policies depend on these, so they can take access away.
-            LifecycleEdit::Tag(_)
-            | LifecycleEdit::Untag(_)
-            | LifecycleEdit::AddAlias(_)
-            | LifecycleEdit::MoveAlias(_)
-            | LifecycleEdit::RemoveAlias(_) => {
-                drop(self.changes.everywhere(call, reached, std::time::Duration::ZERO).await?)
-            }
-            _ => self.changes.caught_up(call, reached).await?,
-        }
+        self.changes.caught_up(call, reached).await?;
         Ok((create::key(applied)?, reached))
     }
 
@@ -59,6 +50,19 @@ impl Keys {
         let key = call.on_key(field::key("key_id", key_id)?)?.resource().id;
         let token = self.changes.token(call, request)?;
         self.edit(call, key, edit, field::revision(expected_revision), token).await
+    }
+
+    /// Waits for the other nodes after a change of one key's tags or aliases.
+    pub(super) async fn propagate_labels(
+        &self,
+        call: &AdmittedCall,
+        key: &KeyRecord,
+        reached: Reached,
+    ) -> Result<Propagation, CallError> {
+        let wait = self.changes.wait_for_labels(call, reached, key.instance).await?;
+        // Not authorized again: the change may have taken the caller's own access away.
+        let grace = recheck::when_stale(key, &*call.records().instance_of(key)?).grace();
+        self.changes.propagate(call, reached, wait, grace).await
     }
 
     /// Waits until no node uses the key by its earlier state.
@@ -102,6 +106,31 @@ edits! {
     SetDeletionProtection: |call, request: SetDeletionProtectionRequest| -> SetDeletionProtectionResponse {
         LifecycleEdit::Protect(request.enabled)
     }
+}
+
+/// As `edits!`, for an edit of tags.
+macro_rules! tag_edits {
+    ($($operation:ident: |$call:ident, $request:ident: $request_type:ident| -> $response:ident $edit:block)*) => {$(
+        impl Handle<op::$operation> for Keys {
+            async fn handle(&self, $call: &AdmittedCall, $request: &v1::$request_type) -> Result<v1::$response, CallError> {
+                let edit = $edit;
+                let (key, reached) = self.edit_named($call, $request, (&$request.key_id, $request.expected_revision), edit).await?;
+                let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+                    self.propagate_labels($call, &key, reached).await?;
+                Ok(v1::$response {
+                    key: Some(shown($call, &key)?),
+                    pending_node_ids,
+                    effective_everywhere,
+                    pending_in,
+                    durability: durability(reached),
+                    state_index: reached.index,
+                })
+            }
+        }
+    )*};
+}
+
+tag_edits! {
     TagKey: |call, request: TagKeyRequest| -> TagKeyResponse {
         check_some("tags", &request.tags)?;
         LifecycleEdit::Tag(field::tags(&request.tags)?)

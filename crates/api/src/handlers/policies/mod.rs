@@ -5,7 +5,7 @@ mod list;
 
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::PolicyName;
-use twinkeep_core::policy::{Policy, PolicyChange, PolicyLocation, Target};
+use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
 use twinkeep_core::record::{ClusterVersion, Record as _, Token};
 use twinkeep_core::secret::Secret;
 use twinkeep_proto::v1;
@@ -15,8 +15,9 @@ use crate::error::{CallError, Invalid};
 use crate::parse::field;
 use crate::parse::policy_document::{self, Kind};
 use crate::parse::reference::InstanceRef;
-use crate::pipeline::change::{Changes, Effect};
+use crate::pipeline::change::Changes;
 use crate::pipeline::operation as op;
+use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{Ports, Reached};
 
@@ -36,7 +37,7 @@ impl Policies {
         token: Option<Token>,
         place: &PolicyLocation,
         policy: Option<&Policy>,
-    ) -> Result<(Effect, Reached), CallError> {
+    ) -> Result<(Propagation, Reached), CallError> {
         call.audit_record().describe_change(|fields| {
             fields.resolved_policy(place);
             if let Some(policy) = policy {
@@ -55,6 +56,10 @@ impl Policies {
                 ));
             }
         }
+        let only_allows = policy.is_some_and(|policy| {
+            policy.statements().iter().all(|statement| statement.effect == Effect::Allow)
+        });
+        let addition = Addition::default();
         let command = || {
             let view = self.changes.control().view();
             let secret = if let Target::Secret(name) = &place.target {
@@ -63,11 +68,12 @@ impl Policies {
                 None
             };
             let (expected, origin) = (place.revision(&*view)?, secret.map(|secret| secret.origin));
+            addition.set(only_allows && PolicyLocation::load(&*view, place)?.is_none());
             Ok(PolicyChange { place: place.clone(), policy: policy.cloned(), expected, origin }
                 .into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
-        Ok((self.changes.everywhere_for_all_keys(call, reached).await?, reached))
+        Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
     }
 }
 
@@ -183,12 +189,13 @@ impl Handle<op::PutPolicy> for Policies {
             }
         };
         let token = self.changes.token(call, request)?;
-        let (Effect { effective_everywhere, pending_in }, reached) =
+        let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;
         Ok(v1::PutPolicyResponse {
             policy: Some(shown(&place, &policy)),
             effective_everywhere,
             pending_in,
+            pending_node_ids,
             durability: durability(reached),
             state_index: reached.index,
         })
@@ -203,7 +210,7 @@ impl Handle<op::DeletePolicy> for Policies {
     ) -> Result<v1::DeletePolicyResponse, CallError> {
         let (place, token) =
             (place(call, request.target.as_ref(), "")?, self.changes.token(call, request)?);
-        let (Effect { effective_everywhere, pending_in }, reached) =
+        let (Propagation { effective_everywhere, pending_in, .. }, reached) =
             self.set(call, token, &place, None).await?;
         Ok(v1::DeletePolicyResponse {
             effective_everywhere,

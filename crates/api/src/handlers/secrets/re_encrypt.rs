@@ -14,6 +14,7 @@ use crate::handlers::convert::durability;
 use crate::parse::field;
 use crate::parse::reference::KeyRef;
 use crate::pipeline::operation as op;
+use crate::pipeline::propagation::Propagation;
 use crate::pipeline::{AdmittedCall, Handle};
 
 // The largest secret fits into one command, with half as much again for its data keys and ids.
@@ -34,10 +35,15 @@ impl Handle<op::ReEncryptSecret> for Secrets {
         let tokened = v1::ReEncryptSecretRequest { name, ..request.clone() };
         let (secret, reached) =
             self.write(call, &tokened, self.re_encrypt(call, named, key)).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+            self.propagate(call, &secret, reached, false).await?;
         let lost = secret.versions.iter().filter(|version| version.key != secret.key);
         Ok(v1::ReEncryptSecretResponse {
             lost_version_ids: lost.map(|version| version.id.to_string()).collect(),
             secret: Some(shown(&secret)),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: durability(reached),
             state_index: reached.index,
         })

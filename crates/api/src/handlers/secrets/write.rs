@@ -1,9 +1,8 @@
 //! The calls that change a secret.
 
+use std::collections::BTreeSet;
 use std::future::ready;
-use std::time::Duration;
 
-use twinkeep_core::access::Permission;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::Description;
@@ -25,7 +24,8 @@ use crate::parse::reference::KeyRef;
 use crate::pipeline::change::{Effect, unexpected_outcome};
 use crate::pipeline::message::Tokened;
 use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Authorized, Handle};
+use crate::pipeline::propagation::{GRACE_MAX, Propagation, Wait};
+use crate::pipeline::{AdmittedCall, Authorized, Handle, recheck};
 use crate::ports::Reached;
 use crate::state::records::Cached;
 
@@ -122,8 +122,7 @@ impl Write {
 
 impl Secrets {
     /// Runs a write once for its idempotency token. `prepare` runs on current state, and not for a
-    /// repeated request. Returns when every node that has a leader serves the result, so that
-    /// another process reads what this one wrote.
+    /// repeated request. Returns once this node has applied the write.
     pub(super) async fn write(
         &self,
         call: &AdmittedCall,
@@ -141,13 +140,41 @@ impl Secrets {
         };
         let Applied::Secret(secret) = applied else { return Err(unexpected_outcome(applied)) };
         call.audit_record().annotate(|fields| fields.instance = Some(secret.instance));
-        // The barrier flushes every node's store. A new secret does not need it: a node that misses
-        // the secret catches up.
-        if call.permission() != Permission::CreateSecret {
-            self.changes.everywhere(call, reached, Duration::ZERO).await?;
-        }
         Ok((secret, reached))
     }
+
+    /// Waits for the other nodes after a write to an existing secret, so that another process reads
+    /// what this one wrote.
+    pub(super) async fn propagate(
+        &self,
+        call: &AdmittedCall,
+        secret: &Secret,
+        reached: Reached,
+        changes_tags: bool,
+    ) -> Result<Propagation, CallError> {
+        let wait = if has_fail_closed_key(call, secret)? {
+            Wait::Barrier
+        } else if changes_tags {
+            self.changes.wait_for_labels(call, reached, secret.instance).await?
+        } else {
+            Wait::Visible
+        };
+        // A node that lags may have the secret under a key that it no longer uses.
+        self.changes.propagate(call, reached, wait, GRACE_MAX).await
+    }
+}
+
+/// Tells whether a key of the secret must not be used on stale state.
+fn has_fail_closed_key(call: &AdmittedCall, secret: &Secret) -> Result<bool, CallError> {
+    let ids: BTreeSet<_> =
+        secret.versions.iter().map(|version| version.key).chain([secret.key]).collect();
+    for id in ids {
+        let Some(key) = call.records().key(id)? else { continue };
+        if recheck::when_stale(&key, &*call.records().instance_of(&key)?).grace().is_zero() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Handle<op::CreateSecret> for Secrets {
@@ -219,9 +246,14 @@ impl Handle<op::PutSecretValue> for Secrets {
             Ok(Write::Edit(named, precondition, edit))
         };
         let (secret, reached) = self.write(call, request, put).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+            self.propagate(call, &secret, reached, false).await?;
         Ok(v1::PutSecretValueResponse {
             version_id: secret.versions.last().map(|new| new.id.to_string()).unwrap_or_default(),
             secret: Some(shown(&secret)),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: durability(reached),
             state_index: reached.index,
         })
@@ -245,6 +277,7 @@ impl Handle<op::UpdateSecret> for Secrets {
             field::list("remove_tag_keys", &request.remove_tag_keys, TAGS_MAX)?,
         );
         let key: Option<KeyRef> = field::optional("key_id", &request.key_id)?;
+        let changes_tags = !request.tags.is_empty() || !request.remove_tag_keys.is_empty();
         let update = async move {
             let instance = named.authorize(call)?.resource().instance;
             let key = key
@@ -255,8 +288,13 @@ impl Handle<op::UpdateSecret> for Secrets {
             Ok(Write::Edit(named, Precondition::default(), edit))
         };
         let (secret, reached) = self.write(call, request, update).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+            self.propagate(call, &secret, reached, changes_tags).await?;
         Ok(v1::UpdateSecretResponse {
             secret: Some(shown(&secret)),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: durability(reached),
             state_index: reached.index,
         })
@@ -294,8 +332,13 @@ impl Handle<op::UpdateSecretVersionStage> for Secrets {
         );
         let write = Write::Edit(named, precondition, edit);
         let (secret, reached) = self.write(call, request, ready(Ok(write))).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+            self.propagate(call, &secret, reached, false).await?;
         Ok(v1::UpdateSecretVersionStageResponse {
             secret: Some(shown(&secret)),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: durability(reached),
             state_index: reached.index,
         })
@@ -353,8 +396,13 @@ impl Handle<op::RestoreSecret> for Secrets {
         let named = Named::parse(&request.name, &request.instance_id)?;
         let write = Write::Edit(named, Precondition::default(), SecretEdit::Restore);
         let (secret, reached) = self.write(call, request, ready(Ok(write))).await?;
+        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
+            self.propagate(call, &secret, reached, false).await?;
         Ok(v1::RestoreSecretResponse {
             secret: Some(shown(&secret)),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
             durability: durability(reached),
             state_index: reached.index,
         })

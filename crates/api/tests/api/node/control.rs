@@ -67,6 +67,8 @@ pub(crate) struct MemoryControl {
     before_lease: Mutex<Option<Hook>>,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
+    /// How many revocation barriers were run.
+    pub(crate) barriers: AtomicU64,
     /// Delays each proposal, so that parallel calls conflict.
     pub(crate) is_slow: AtomicBool,
     /// While this is set nobody says where a change is in force: DisableKey has made it then, and
@@ -88,6 +90,7 @@ impl MemoryControl {
             before_next: Mutex::default(),
             before_lease: Mutex::default(),
             proposals: AtomicU64::new(0),
+            barriers: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
             hides_effect: AtomicBool::new(false),
             is_disk_confirmed: AtomicBool::new(true),
@@ -303,10 +306,15 @@ impl ControlPlane for MemoryControl {
     }
 
     async fn everywhere(&self, _: u64, _: Instant) -> Result<Vec<Laggard>, ControlError> {
+        self.barriers.fetch_add(1, Ordering::Relaxed);
         while self.hides_effect.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(self.laggards.lock().clone())
+    }
+
+    async fn visible(&self, _: u64, _: Instant) -> Vec<NodeId> {
+        self.laggards.lock().iter().map(|laggard| laggard.node).collect()
     }
 
     async fn acknowledged(&self, _: Instant) -> Result<Reached, ControlError> {
