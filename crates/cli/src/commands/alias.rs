@@ -7,9 +7,9 @@ use serde::Serialize;
 use twinkeep_client::v1;
 
 use crate::context::Context;
-use crate::ui::effect::durable;
+use crate::ui::effect::{Effect, durable, effect};
 use crate::ui::names::Named as _;
-use crate::ui::output::{Show, columns, said, show, time};
+use crate::ui::output::{Show, columns, show, time};
 
 /// Create and manage aliases: names that work wherever a key id does.
 #[derive(Debug, clap::Subcommand)]
@@ -48,18 +48,18 @@ impl Alias {
     /// Runs the command.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, format) = (context.client()?, context.format());
-        let (alias, durability) = match self {
+        let (alias, effect, durability) = match self {
             Self::Create(Target { alias, key: key_id }) => {
                 let response = client
                     .create_alias(v1::CreateAliasRequest { alias, key_id, ..Default::default() })
                     .await?;
-                (response.alias, response.durability)
+                (response.alias, effect!(response), response.durability)
             }
             Self::Update(Target { alias, key: key_id }) => {
                 let response = client
                     .update_alias(v1::UpdateAliasRequest { alias, key_id, ..Default::default() })
                     .await?;
-                (response.alias, response.durability)
+                (response.alias, effect!(response), response.durability)
             }
             Self::Delete { alias } => {
                 let response = client
@@ -68,10 +68,8 @@ impl Alias {
                         ..Default::default()
                     })
                     .await?;
-                return said(
-                    format,
-                    format!("deleted {alias}, which pointed at {}", response.key_id),
-                );
+                let message = format!("deleted {alias}, which pointed at {}", response.key_id);
+                return show(format, &Deleted { message, effect: effect!(response) });
             }
             Self::List { instance: instance_id, key: key_id } => {
                 let mut request =
@@ -81,20 +79,25 @@ impl Alias {
                     let page = client.list_aliases(request.clone()).await?;
                     aliases.extend(page.aliases.into_iter().map(View::of));
                     if page.next_page_token.is_empty() {
-                        return show(format, &Aliases { aliases, durability: None });
+                        return show(format, &Aliases { aliases, effect: None, durability: None });
                     }
                     request.page_token = page.next_page_token;
                 }
             }
         };
         let aliases = vec![View::of(alias.context("the response has no alias")?)];
-        show(format, &Aliases { aliases, durability: Some(v1::Durability::name(durability)) })
+        show(
+            format,
+            &Aliases { aliases, effect, durability: Some(v1::Durability::name(durability)) },
+        )
     }
 }
 
 #[derive(Debug, Serialize)]
 struct Aliases {
     aliases: Vec<View>,
+    #[serde(skip_serializing_if = "Option::is_none", flatten)]
+    effect: Option<Effect>,
     #[serde(skip_serializing_if = "Option::is_none")]
     durability: Option<&'static str>,
 }
@@ -130,6 +133,21 @@ impl Show for Aliases {
             ["ALIAS", "KEY", "UPDATED"],
             &self.aliases.iter().map(row).collect::<Vec<_>>(),
         )?;
+        self.effect.iter().try_for_each(|effect| effect.table(out))?;
         durable(out, self.durability)
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Deleted {
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none", flatten)]
+    effect: Option<Effect>,
+}
+
+impl Show for Deleted {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}", self.message)?;
+        self.effect.iter().try_for_each(|effect| effect.table(out))
     }
 }

@@ -13,7 +13,40 @@ pub(crate) struct Effect {
     effective_everywhere: bool,
     /// Empty when effective everywhere: a document has the same fields whatever the cluster is doing.
     pending_in: Vec<Pending>,
+    /// Absent for commands whose response names no nodes.
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    nodes: Option<PendingNodes>,
 }
+
+/// The data nodes that may not have a change yet.
+#[derive(Debug, Serialize)]
+pub(crate) struct PendingNodes {
+    pending_node_ids: Vec<u64>,
+}
+
+impl PendingNodes {
+    pub(crate) fn of(pending_node_ids: Vec<u64>) -> Self {
+        Self { pending_node_ids }
+    }
+
+    /// Writes a line for each node.
+    pub(crate) fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut nodes = self.pending_node_ids.iter();
+        nodes.try_for_each(|node| writeln!(out, "pending      node {node} may not have the change"))
+    }
+}
+
+/// Returns the [`Effect`] of a response that names its pending nodes, if the node reports one.
+macro_rules! effect {
+    ($response:ident) => {
+        $crate::ui::effect::Effect::with_nodes(
+            $response.effective_everywhere,
+            $response.pending_in,
+            $response.pending_node_ids,
+        )
+    };
+}
+pub(crate) use effect;
 
 #[derive(Debug, Serialize)]
 struct Pending {
@@ -28,7 +61,18 @@ impl Effect {
             until: time(pending.until_unix_ms),
         };
         let pending_in = pending_in.into_iter().map(pending).collect();
-        Self { effective_everywhere, pending_in }
+        Self { effective_everywhere, pending_in, nodes: None }
+    }
+
+    /// Returns `None` for the response of an older node, which has none of these fields.
+    pub(crate) fn with_nodes(
+        effective_everywhere: bool,
+        pending_in: Vec<v1::PendingZone>,
+        pending_node_ids: Vec<u64>,
+    ) -> Option<Self> {
+        let is_reported = effective_everywhere || !pending_in.is_empty();
+        let nodes = Some(PendingNodes::of(pending_node_ids));
+        is_reported.then(|| Self { nodes, ..Self::of(effective_everywhere, pending_in) })
     }
 
     /// Whether it is used nowhere any more.
@@ -48,7 +92,7 @@ impl Effect {
                  and may use its old state until {until} at the latest"
             )?;
         }
-        Ok(())
+        self.nodes.iter().try_for_each(|nodes| nodes.table(out))
     }
 }
 
@@ -65,6 +109,16 @@ mod tests {
         let mut out = Vec::new();
         effect.table(&mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn pending_nodes_are_named_unless_the_node_is_too_old_to_report_them() {
+        let zones = vec![v1::PendingZone { zone: "zone-b".to_owned(), until_unix_ms: 1 }];
+        let effect = Effect::with_nodes(false, zones, vec![3]).unwrap();
+        assert!(table(&effect).ends_with("\npending      node 3 may not have the change\n"));
+        let json = serde_json::to_value(&effect).unwrap();
+        assert_eq!(json["pending_node_ids"], serde_json::json!([3]));
+        assert!(Effect::with_nodes(false, Vec::new(), Vec::new()).is_none());
     }
 
     #[test]

@@ -35,7 +35,8 @@ impl Resource for Alias {
             ..Default::default()
         };
         let _serialized = SHARED_RECORDS.lock().await;
-        created(&id, session.client.create_alias(request).await)?;
+        let response = created(&id, session.client.create_alias(request).await)?;
+        session.warn_pending(&response.pending_in);
         Ok(id)
     }
 
@@ -58,14 +59,17 @@ impl Resource for Alias {
             ..Default::default()
         };
         let _serialized = SHARED_RECORDS.lock().await;
-        session.client.update_alias(request).await?;
+        let response = session.client.update_alias(request).await?;
+        session.warn_pending(&response.pending_in);
         Ok(())
     }
 
     async fn delete(&self, session: &Session, state: &Value) -> Result<()> {
         let request = v1::DeleteAliasRequest { alias: state["id"].string(), ..Default::default() };
         let _serialized = SHARED_RECORDS.lock().await;
-        found(session.client.delete_alias(request).await)?;
+        if let Some(response) = found(session.client.delete_alias(request).await)? {
+            session.warn_pending(&response.pending_in);
+        }
         Ok(())
     }
 }

@@ -217,10 +217,13 @@ async fn update_metadata(session: &Session, id: &str, change: Change<'_>) -> Res
     let (tag_keys, tags) = (change.removed_keys("tags"), fields::tags_to_api(&wanted["tags"]));
     if !tag_keys.is_empty() {
         let request = v1::UntagKeyRequest { key_id: id.into(), tag_keys, ..Default::default() };
-        client.untag_key(request).await?;
+        let response = client.untag_key(request).await?;
+        session.warn_pending(&response.pending_in);
     }
     if change.affects(&["tags"]) && !tags.is_empty() {
-        client.tag_key(v1::TagKeyRequest { key_id: id.into(), tags, ..Default::default() }).await?;
+        let request = v1::TagKeyRequest { key_id: id.into(), tags, ..Default::default() };
+        let response = client.tag_key(request).await?;
+        session.warn_pending(&response.pending_in);
     }
     Ok(())
 }

@@ -198,6 +198,12 @@ impl MemoryControl {
         *self.before_lease.lock() = Some(Box::new(hook));
     }
 
+    async fn until_effect_shows(&self) {
+        while self.hides_effect.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
     fn run_once(&self, hook: &Mutex<Option<Hook>>) {
         let hook = hook.lock().take();
         if let Some(hook) = hook {
@@ -307,13 +313,12 @@ impl ControlPlane for MemoryControl {
 
     async fn everywhere(&self, _: u64, _: Instant) -> Result<Vec<Laggard>, ControlError> {
         self.barriers.fetch_add(1, Ordering::Relaxed);
-        while self.hides_effect.load(Ordering::Relaxed) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        self.until_effect_shows().await;
         Ok(self.laggards.lock().clone())
     }
 
     async fn visible(&self, _: u64, _: Instant) -> Vec<NodeId> {
+        self.until_effect_shows().await;
         self.laggards.lock().iter().map(|laggard| laggard.node).collect()
     }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
 use super::defaults::Defaults;
-use crate::ui::effect::{Effect, durable};
+use crate::ui::effect::{Effect, PendingNodes, durable};
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
 use crate::ui::output::{Format, Show, columns, is_stream, plain, replace, show, shown, time};
@@ -70,6 +70,7 @@ impl Command {
                     access_key,
                     secret_access_key: secret_file.is_none().then_some(secret),
                     defaults: Defaults::of(response.default_instance_ids),
+                    pending: Some(PendingNodes::of(response.pending_node_ids)),
                     effect: None,
                     durability: v1::Durability::name(response.durability),
                 }
@@ -99,6 +100,7 @@ impl Command {
                     access_key: View::of(response.access_key.context(NO_KEY)?),
                     secret_access_key: None,
                     defaults: Defaults::default(),
+                    pending: None,
                     effect: Some(Effect::of(response.effective_everywhere, response.pending_in)),
                     durability: v1::Durability::name(response.durability),
                 }
@@ -139,6 +141,8 @@ struct Changed {
     #[serde(flatten)]
     defaults: Defaults,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
+    pending: Option<PendingNodes>,
+    #[serde(skip_serializing_if = "Option::is_none", flatten)]
     effect: Option<Effect>,
     durability: &'static str,
 }
@@ -155,6 +159,7 @@ impl Show for Changed {
             text.iter().try_for_each(|text| writeln!(out, "{label:12} {}", plain(text)))?;
         }
         self.defaults.table(out)?;
+        self.pending.iter().try_for_each(|pending| pending.table(out))?;
         self.effect.iter().try_for_each(|effect| effect.table(out))?;
         durable(out, Some(self.durability))
     }

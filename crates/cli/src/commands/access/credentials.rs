@@ -17,6 +17,7 @@ use super::outcome::outcome;
 use super::policies::Holder;
 use crate::context::Context;
 use crate::system::private::{private_folder, write_private};
+use crate::ui::effect::PendingNodes;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, is_stream, named_file, replace, show, shown, time};
@@ -156,6 +157,7 @@ impl Command {
                         credential,
                         token: out.is_none().then_some(response.token),
                         defaults: Defaults::of(response.default_instance_ids),
+                        pending: Some(PendingNodes::of(response.pending_node_ids)),
                         files: Vec::new(),
                     },
                 )
@@ -230,7 +232,7 @@ async fn renew(
             vec![certificate]
         }
     };
-    Ok(Created { credential, token: None, defaults: Defaults::default(), files })
+    Ok(Created { credential, token: None, defaults: Defaults::default(), pending: None, files })
 }
 
 impl Filter {
@@ -346,6 +348,8 @@ struct Created {
     token: Option<String>,
     #[serde(flatten)]
     defaults: Defaults,
+    #[serde(skip_serializing_if = "Option::is_none", flatten)]
+    pending: Option<PendingNodes>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     files: Vec<PathBuf>,
 }
@@ -362,6 +366,7 @@ impl Show for Created {
             text.iter().try_for_each(|text| writeln!(out, "{label:12} {text}"))?;
         }
         self.defaults.table(out)?;
+        self.pending.iter().try_for_each(|pending| pending.table(out))?;
         self.files.iter().try_for_each(|path| writeln!(out, "written      {}", shown(path)))
     }
 }

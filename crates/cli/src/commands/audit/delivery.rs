@@ -90,11 +90,11 @@ impl Enable {
             min_state_index: 0,
         };
         let client = context.client()?;
-        let enabled = slow_client(context, &client)
-            .enable_audit_delivery(request)
-            .await?
-            .destination
-            .unwrap_or_default();
+        let response = slow_client(context, &client).enable_audit_delivery(request).await?;
+        for node in &response.pending_node_ids {
+            eprintln!("twinkeep: warning: node {node} delivers no records until it has the change");
+        }
+        let enabled = response.destination.unwrap_or_default();
         // One node has tested the bucket. A flush tests the others.
         let status = flushed(context, &client, &scope).await?;
         show(context.format(), &status)?;

@@ -6,6 +6,7 @@ use twinkeep_client::{Client, v1};
 use super::view::{Described, Secrets, last_used};
 use super::{Which, describe_with_secrets};
 use crate::service::lookup::NO_KEY;
+use crate::ui::effect::effect;
 use crate::ui::exit::Usage;
 use crate::ui::output::plain;
 use crate::ui::parse::tag;
@@ -135,9 +136,17 @@ impl Lifecycle {
                     .used_by(response.secrets)
                     .revoked(response.effective_everywhere, response.pending_in))
             }
-            Self::Tag { key, tags } => change!(tag_key, TagKeyRequest { key_id: key, tags }),
+            Self::Tag { key, tags } => {
+                let request = v1::TagKeyRequest { key_id: key, tags, ..Default::default() };
+                let response = client.tag_key(request).await?;
+                Ok(Described::changed(response.key, response.durability)?
+                    .with_effect(effect!(response)))
+            }
             Self::Untag { key, tag_keys } => {
-                change!(untag_key, UntagKeyRequest { key_id: key, tag_keys })
+                let request = v1::UntagKeyRequest { key_id: key, tag_keys, ..Default::default() };
+                let response = client.untag_key(request).await?;
+                Ok(Described::changed(response.key, response.durability)?
+                    .with_effect(effect!(response)))
             }
         }
     }

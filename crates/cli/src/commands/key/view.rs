@@ -179,6 +179,10 @@ impl Described {
         Self { secrets: Secrets::of(secrets), ..self }
     }
 
+    pub(super) fn with_effect(self, effect: Option<Effect>) -> Self {
+        Self { effect, ..self }
+    }
+
     pub(super) fn revoked(
         self,
         effective_everywhere: bool,

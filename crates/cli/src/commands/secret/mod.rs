@@ -11,7 +11,7 @@ use self::value::{Password, Source};
 use self::view::{Changed, Described, Listed, NO_SECRET, Versions};
 use crate::context::Context;
 use crate::service::lookup;
-use crate::ui::effect::Effect;
+use crate::ui::effect::{Effect, effect};
 use crate::ui::output::{Sink, show};
 use crate::ui::parse::{not_empty, tag};
 
@@ -207,6 +207,7 @@ impl Secret {
                     .await?;
                 Changed {
                     version_id: Some(response.version_id),
+                    effect: effect!(response),
                     ..Changed::of(response.secret, response.durability)?
                 }
             }
@@ -264,7 +265,10 @@ impl Secret {
                         }
                     ))
                     .await?;
-                Changed::of(response.secret, response.durability)?
+                Changed {
+                    effect: effect!(response),
+                    ..Changed::of(response.secret, response.durability)?
+                }
             }
             Self::ReEncrypt { which, key } => {
                 let request =
@@ -272,6 +276,7 @@ impl Secret {
                 let response = client.re_encrypt_secret(request).await?;
                 Changed {
                     lost_version_ids: response.lost_version_ids,
+                    effect: effect!(response),
                     ..Changed::of(response.secret, response.durability)?
                 }
             }
@@ -289,7 +294,10 @@ impl Secret {
                     }
                 );
                 let response = client.update_secret_version_stage(request).await?;
-                Changed::of(response.secret, response.durability)?
+                Changed {
+                    effect: effect!(response),
+                    ..Changed::of(response.secret, response.durability)?
+                }
             }
             Self::Delete { which, days, force } => {
                 let response = client
@@ -306,7 +314,10 @@ impl Secret {
             Self::Restore(which) => {
                 let response =
                     client.restore_secret(about!(which, RestoreSecretRequest {})).await?;
-                Changed::of(response.secret, response.durability)?
+                Changed {
+                    effect: effect!(response),
+                    ..Changed::of(response.secret, response.durability)?
+                }
             }
             Self::RandomPassword(password) => {
                 return show(

@@ -140,7 +140,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
         days @ 1..=LIFETIME_DAYS_MAX => Ok(u64::from(days) * 86_400),
         _ => Err(Problem::field(field, format!("Enter 1 to {LIFETIME_DAYS_MAX}."))),
     };
-    let (mut blocks, defaults) = match r.form.raw("type") {
+    let (mut blocks, defaults, pending) = match r.form.raw("type") {
         "access-key" => {
             let created = r
                 .client
@@ -150,7 +150,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                 Block::Code("AccessKey ID", created.access_key.unwrap_or_default().access_key_id),
                 Block::Code("AccessKey secret", created.secret_access_key),
             ];
-            (blocks, created.default_instance_ids)
+            (blocks, created.default_instance_ids, created.pending_node_ids)
         }
         "certificate" => {
             let (csr_pem, lifetime_s) =
@@ -168,7 +168,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                 Block::Code("Certificate", issued.certificate_chain_pem),
                 Block::Code("Endpoint CA", issued.endpoint_trust_pem),
             ];
-            (blocks, issued.default_instance_ids)
+            (blocks, issued.default_instance_ids, Vec::new())
         }
         _ => {
             let (description, lifetime_s) = (r.form.text("description"), lifetime("token_days")?);
@@ -181,9 +181,17 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                     ..Default::default()
                 })
                 .await?;
-            (vec![Block::Code("Token", created.token)], created.default_instance_ids)
+            (
+                vec![Block::Code("Token", created.token)],
+                created.default_instance_ids,
+                created.pending_node_ids,
+            )
         }
     };
+    for node in pending {
+        let text = format!("Node {node} may not accept the credential yet.");
+        blocks.push(Block::note(Tone::Warn, text));
+    }
     if !defaults.is_empty() {
         let text = format!("The caller's unqualified names resolve in {}.", defaults.join(", "));
         blocks.push(Block::note(Tone::Info, text));

@@ -8,7 +8,7 @@ use twinkeep_core::tag::{TagKey, TagValue};
 use super::{describe, href, is_rotatable, load, spec_name, usage_name};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
-use crate::request::{On, Reply, Request, done};
+use crate::request::{On, Reply, Request, changed, done};
 use crate::view::{Action, Block, Choice, Field, Form, Kind, Tone, sentence, url};
 
 /// Returns the key types that an instance can create.
@@ -61,15 +61,16 @@ fn alias(r: &Request<'_>) -> String {
     format!("alias/{}", typed.strip_prefix("alias/").unwrap_or(&typed))
 }
 
-async fn add_alias(r: &Request<'_>, key: &v1::Key) -> Result<()> {
-    r.client
+async fn add_alias(r: &Request<'_>, key: &v1::Key) -> Result<Vec<v1::PendingZone>> {
+    let created = r
+        .client
         .create_alias(v1::CreateAliasRequest {
             alias: alias(r),
             key_id: key.key_id.clone(),
             ..Default::default()
         })
         .await?;
-    Ok(())
+    Ok(created.pending_in)
 }
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
@@ -176,15 +177,15 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             tag.key.parse::<TagKey>().map_err(|error| invalid(&error))?;
             tag.value.parse::<TagValue>().map_err(|error| invalid(&error))?;
         }
+        // A node that has the later change has the earlier one too.
+        let mut pending = Vec::new();
         if !tag_keys.is_empty() {
-            r.client
-                .untag_key(v1::UntagKeyRequest { key_id: id(), tag_keys, ..Default::default() })
-                .await?;
+            let request = v1::UntagKeyRequest { key_id: id(), tag_keys, ..Default::default() };
+            pending = r.client.untag_key(request).await?.pending_in;
         }
         if !tags.is_empty() {
-            r.client
-                .tag_key(v1::TagKeyRequest { key_id: id(), tags, ..Default::default() })
-                .await?;
+            let request = v1::TagKeyRequest { key_id: id(), tags, ..Default::default() };
+            pending = r.client.tag_key(request).await?.pending_in;
         }
         if r.form.is_edited("period_days") {
             r.client
@@ -204,7 +205,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                 })
                 .await?;
         }
-        done(&back.href, "The key was saved.")
+        changed(&back.href, "The key was saved.", &pending)
     };
     form.run(r, action).await
 }
@@ -212,8 +213,8 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
 pub(crate) async fn create_alias(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
     let action = async {
-        add_alias(r, &key).await?;
-        done(&back.href, "The alias was added.")
+        let pending = add_alias(r, &key).await?;
+        changed(&back.href, "The alias was added.", &pending)
     };
     Form::new("Add alias", "An alias works wherever the key's ID does.", &back)
         .with([alias_field().required()])
@@ -229,13 +230,14 @@ pub(crate) async fn delete_alias(r: &Request<'_>) -> Result<Reply> {
         .find(|alias| *alias == r.query.raw("alias"))
         .ok_or_else(|| Problem::not_found("alias of this key"))?;
     let action = async {
-        r.client
+        let deleted = r
+            .client
             .delete_alias(v1::DeleteAliasRequest {
                 alias: format!("{}/{alias}", key.instance_id),
                 ..Default::default()
             })
             .await?;
-        done(&back.href, "The alias was removed.")
+        changed(&back.href, "The alias was removed.", &deleted.pending_in)
     };
     Form::new("Remove alias", "Calls that use this alias will fail. The key is kept.", &back)
         .confirm(alias)

@@ -6,7 +6,7 @@ use twinkeep_client::v1::{self, ErrorReason};
 use super::{describe, href};
 use crate::pages::directory::Directory;
 use crate::problem::Result;
-use crate::request::{Reply, Request, done, revoked};
+use crate::request::{Reply, Request, changed, done, revoked};
 use crate::view::{Action, Field, Form, Kind, url};
 
 async fn load(r: &Request<'_>) -> Result<(v1::Secret, Action)> {
@@ -110,7 +110,8 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(&back.href, format!("Version {} is now current.", stored.version_id))
+        let message = format!("Version {} is now current.", stored.version_id);
+        changed(&back.href, &message, &stored.pending_in)
     };
     Form::new(
         "Store new value",
@@ -131,8 +132,10 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let action = async {
         let (tags, remove_tag_keys) = r.form.tag_changes();
         let description = r.form.is_edited("description").then(|| r.form.text("description"));
+        let mut pending = Vec::new();
         if description.is_some() || !tags.is_empty() || !remove_tag_keys.is_empty() {
-            r.client
+            pending = r
+                .client
                 .update_secret(v1::UpdateSecretRequest {
                     name,
                     instance_id,
@@ -141,9 +144,10 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                     remove_tag_keys,
                     ..Default::default()
                 })
-                .await?;
+                .await?
+                .pending_in;
         }
-        done(&back.href, "The secret was saved.")
+        changed(&back.href, "The secret was saved.", &pending)
     };
     Form::new("Save secret", "", &back).with(fields).run(r, action).await
 }
@@ -154,13 +158,15 @@ pub(crate) async fn re_encrypt(r: &Request<'_>) -> Result<Reply> {
         let key_id = r.form.text("key_id");
         let request =
             v1::ReEncryptSecretRequest { name, instance_id, key_id, ..Default::default() };
-        let lost = r.client.re_encrypt_secret(request).await?.lost_version_ids.join(", ");
+        let response = r.client.re_encrypt_secret(request).await?;
+        let lost = response.lost_version_ids.join(", ");
         if lost.is_empty() {
-            return done(&back.href, "The secret was re-encrypted.");
+            return changed(&back.href, "The secret was re-encrypted.", &response.pending_in);
         }
-        done(
+        changed(
             &back.href,
-            format!("The secret was re-encrypted, except versions under a destroyed key: {lost}."),
+            &format!("The secret was re-encrypted, except versions under a destroyed key: {lost}."),
+            &response.pending_in,
         )
     };
     let summary = "All versions are re-encrypted under this key. Their values stay the same.";
@@ -173,7 +179,8 @@ pub(crate) async fn make_current(r: &Request<'_>) -> Result<Reply> {
     let form =
         Form::new("Make current", format!("Applications will read version {version_id}."), &back);
     let action = async {
-        r.client
+        let staged = r
+            .client
             .update_secret_version_stage(v1::UpdateSecretVersionStageRequest {
                 name,
                 instance_id,
@@ -182,7 +189,7 @@ pub(crate) async fn make_current(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(&back.href, "The current version was changed.")
+        changed(&back.href, "The current version was changed.", &staged.pending_in)
     };
     form.run(r, action).await
 }
@@ -222,10 +229,11 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
 pub(crate) async fn restore(r: &Request<'_>) -> Result<Reply> {
     let (v1::Secret { name, instance_id, .. }, back) = load(r).await?;
     let action = async {
-        r.client
+        let restored = r
+            .client
             .restore_secret(v1::RestoreSecretRequest { name, instance_id, ..Default::default() })
             .await?;
-        done(&back.href, "The secret was restored.")
+        changed(&back.href, "The secret was restored.", &restored.pending_in)
     };
     Form::new("Restore secret", "Callers with access can read the secret again.", &back)
         .run(r, action)

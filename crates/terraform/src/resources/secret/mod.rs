@@ -149,7 +149,8 @@ impl Resource for Secret {
                 remove_tag_keys: change.removed_keys("tags"),
                 ..Default::default()
             };
-            session.client.update_secret(request).await?;
+            let response = session.client.update_secret(request).await?;
+            session.warn_pending(&response.pending_in);
         }
         // Last: after a later failure, the new version would be drift and be overwritten.
         if needs_version || has_new_value {
@@ -237,7 +238,8 @@ async fn put_value(
         expected_version_id,
         ..Default::default()
     };
-    session.client.put_secret_value(request).await?;
+    let response = session.client.put_secret_value(request).await?;
+    session.warn_pending(&response.pending_in);
     Ok(())
 }
 

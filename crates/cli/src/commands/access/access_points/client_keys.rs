@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::outcome::{Deleted, outcome};
 use crate::commands::access::defaults::Defaults;
 use crate::system::private::{private_folder, write_private};
-use crate::ui::effect::durable;
+use crate::ui::effect::{PendingNodes, durable};
 use crate::ui::names::Named as _;
 use crate::ui::output::{Format, Show, columns, plain, show, shown, time};
 use crate::ui::parse::expiry_ms;
@@ -118,6 +118,7 @@ impl Create {
             },
             client_key,
             defaults: Defaults::of(response.default_instance_ids),
+            pending: PendingNodes::of(response.pending_node_ids),
             durability: v1::Durability::name(response.durability),
         })
     }
@@ -165,6 +166,8 @@ struct Created {
     password_file: String,
     #[serde(flatten)]
     defaults: Defaults,
+    #[serde(flatten)]
+    pending: PendingNodes,
     durability: &'static str,
 }
 
@@ -180,6 +183,7 @@ impl Show for Created {
             writeln!(out, "{label:12} {}", plain(text))?;
         }
         self.defaults.table(out)?;
+        self.pending.table(out)?;
         durable(out, Some(self.durability))
     }
 }
