@@ -1,6 +1,7 @@
 //! Durability and revocation guarantees under crashes, partitions and load.
 
 mod access;
+mod clean_stop;
 mod crash;
 mod distant_witness;
 mod exactly_once;
@@ -11,4 +12,5 @@ mod saturation;
 mod stalled_disk;
 mod stream_storm;
 mod upgrade;
+mod waits;
 mod zone_durability;

@@ -54,3 +54,4 @@ mod stream;
 mod tag_changes;
 mod tenancy;
 mod times;
+mod waits;

@@ -153,6 +153,44 @@ async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn returned_lease_is_not_waited_for_even_after_a_leadership_transfer() {
+    let mut cluster = Cluster::five(config()).await;
+    until_fresh(&cluster, &[1, 2, 3, 4]).await;
+    let (stopped, _) = follower(&cluster).await;
+    assert!(cluster.node(stopped).return_lease().await);
+    assert_ne!(cluster.node(stopped).freshness(), Freshness::Fresh);
+    cluster.kill(stopped);
+
+    let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    cluster.node(old).prepare_successor().await;
+    cluster.node(old).drain(soon()).await.unwrap();
+    let others: Vec<u64> = (1..=4).filter(|node| ![old, stopped].contains(node)).collect();
+    let new = cluster.leader_among(&others).await;
+    let index = cluster.tick(new).await;
+    // Too short for the lease that a new leader assumes of a silent node.
+    let laggards = cluster.node(new).revocation_barrier(index, Instant::now() + LEASE / 2).await;
+    let laggards = laggards.unwrap();
+    let reported = laggards.iter().find(|laggard| laggard.node == id(stopped));
+    assert!(reported.is_some_and(|laggard| laggard.lease_left_ms <= 0), "{laggards:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_restarts_after_returning_its_lease_is_waited_for_again() {
+    let mut cluster = Cluster::five(config()).await;
+    until_fresh(&cluster, &[1, 2, 3, 4]).await;
+    let (restarted, others) = follower(&cluster).await;
+    assert!(cluster.node(restarted).return_lease().await);
+    cluster.kill(restarted);
+    cluster.start(restarted).await;
+    until_fresh(&cluster, &[restarted]).await;
+
+    cluster.partitions.between(&[restarted], &others);
+    let index = cluster.tick(others[0]).await;
+    cluster.node(others[0]).revocation_barrier(index, soon()).await.unwrap();
+    assert_ne!(cluster.node(restarted).freshness(), Freshness::Fresh);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_every_lease_expires_and_none_is_renewed() {
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
