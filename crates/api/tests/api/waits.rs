@@ -19,7 +19,7 @@ use crate::node::{Json, MAIN, START_MS, base64, caller, on_instance};
 /// Starts a node in a cluster with a lagging node. `app` may write the secret `db`.
 async fn start() -> Json {
     let node = Json::start().await;
-    node.bind("app", &[on_instance(Role::KeyUser, MAIN), on_instance(Role::KeyAdmin, MAIN)]);
+    node.bind("app", &[on_instance(Role::KeyAdmin, MAIN), on_instance(Role::KeyUser, MAIN)]);
     node.template("app", "main", "secret-admin", &[]).await;
     node.ok("app", "CreateSecret", secret("db", json!({"value": "eA==", "versionId": "v1"}))).await;
     node.control.set_laggards(vec![Laggard { node: NodeId::FIRST, lease_left_ms: 2_000 }]);
