@@ -65,6 +65,7 @@
 //! The client does not wipe the buffers of tonic and h2. Call [`wipe`] on a returned plaintext
 //! after using it.
 
+mod access_points;
 pub mod audit;
 mod budget;
 mod builder;

@@ -4,6 +4,7 @@ use crate::clock::{DAY_MS, UnixMs};
 use crate::id::InstanceId;
 use crate::name::CallerName;
 pub use crate::name::access_key::AccessKeyId;
+use crate::record::index::{Indexed, name_term};
 use crate::record::{Record, RecordKind, SealedRecord};
 use crate::state::{Fault, Read, Table};
 
@@ -45,10 +46,42 @@ impl AccessKey {
         Self::list(state, Self::PREFIX, &[], usize::MAX)
     }
 
+    /// Counts a caller's AccessKeys that are not revoked.
+    pub(crate) fn active_count(state: &impl Read, caller: &CallerName) -> Result<usize, Fault> {
+        Ok(Self::matches(state, &active_term(caller), usize::MAX)?.len())
+    }
+
+    /// Reads the `limit` AccessKeys that were revoked first.
+    pub(crate) fn first_revoked(state: &impl Read, limit: usize) -> Result<Vec<Self>, Fault> {
+        Self::lookup(state, REVOKED, limit)
+    }
+
     /// Returns where an AccessKey's sealed secret is.
     #[must_use]
     pub fn secret_id(id: &AccessKeyId) -> <SealedRecord as Record>::Id {
         (RecordKind::CallerSecret, InstanceId::CLUSTER, Self::row(id))
+    }
+}
+
+/// Starts the term of a revoked AccessKey; the time of the revocation follows.
+const REVOKED: &[u8] = b"r";
+
+fn active_term(caller: &CallerName) -> Vec<u8> {
+    [b"c".to_vec(), name_term(caller)].concat()
+}
+
+impl Indexed for AccessKey {
+    const ROWS: &'static [u8] = Self::PREFIX;
+
+    fn terms(&self) -> Vec<Vec<u8>> {
+        vec![match self.revoked_ms {
+            Some(at_ms) => [REVOKED, at_ms.to_be_bytes().as_slice()].concat(),
+            None => active_term(&self.caller),
+        }]
+    }
+
+    fn is_counted(&self) -> bool {
+        true
     }
 }
 

@@ -8,8 +8,9 @@ use std::ops::RangeInclusive;
 use crate::clock::UnixMs;
 use crate::id::{DestinationId, InstanceId, NodeId, Revision};
 use crate::name::CallerName;
+use crate::record::index::Indexed;
 use crate::record::{Record, RecordKind, SealedRecord};
-use crate::state::{Fault, Read, Table};
+use crate::state::{Fault, Read, RowMark, Table};
 
 /// Most disabled destinations of one scope that nodes still have records for.
 pub const DRAINING_MAX: usize = 4;
@@ -94,7 +95,7 @@ impl ScopeSettings {
         if let Some(stored) = Self::load(state, &scope)? {
             return Ok(stored);
         }
-        let enabled = Destination::stored(state)?.into_iter().find(|one| one.is_enabled_for(scope));
+        let enabled = Destination::enabled(state, scope)?;
         let directory = enabled.and_then(|enabled| enabled.bucket.directory());
         Ok(Self { scope, directory, revision: Revision::FIRST })
     }
@@ -204,7 +205,30 @@ pub struct Disabled {
 }
 
 impl Destination {
-    const PREFIX: &[u8] = b"audit-destination/";
+    /// Prefix of these rows in the cluster table.
+    pub const PREFIX: &[u8] = b"audit-destination/";
+
+    /// Returns the mark that changes with any destination.
+    #[must_use]
+    pub fn group_mark() -> RowMark {
+        RowMark::of(Table::Cluster, Self::PREFIX)
+    }
+
+    /// Returns the destinations of a scope, disabled ones included.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of_scope(state: &(impl Read + ?Sized), scope: InstanceId) -> Result<Vec<Self>, Fault> {
+        Self::lookup(state, scope.as_bytes(), usize::MAX)
+    }
+
+    /// Returns the enabled destination of a scope.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn enabled(state: &(impl Read + ?Sized), scope: InstanceId) -> Result<Option<Self>, Fault> {
+        Ok(Self::of_scope(state, scope)?.into_iter().find(|one| one.is_enabled_for(scope)))
+    }
 
     /// Returns all destinations, disabled ones included.
     ///
@@ -224,6 +248,14 @@ impl Destination {
     #[must_use]
     pub fn secret_id(id: DestinationId) -> <SealedRecord as Record>::Id {
         (RecordKind::BackendCredential, InstanceId::CLUSTER, Self::row(&id))
+    }
+}
+
+impl Indexed for Destination {
+    const ROWS: &'static [u8] = Self::PREFIX;
+
+    fn terms(&self) -> Vec<Vec<u8>> {
+        vec![self.scope.as_bytes().to_vec()]
     }
 }
 

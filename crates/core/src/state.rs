@@ -71,7 +71,7 @@ impl Table {
 /// Two rows may share one. What is kept of either is then read again when the other changes, which
 /// costs a read and is right all the same. Not stored, not sent: the hash may change between
 /// versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RowMark(u64);
 
 impl RowMark {

@@ -98,8 +98,9 @@ fn new_key() -> CreateKey {
 fn access_points_keep_their_encoding() {
     use twinkeep_core::access_point::{
         AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal as R, Catalog,
-        ClientKey, ClientKeyId, Kind, NamedPolicy, NetworkRule, Template,
+        ClientKey, ClientKeyId, DefinitionRow, Kind, NamedPolicy, NetworkRule, Template,
     };
+    use twinkeep_core::name::{NetworkRuleName, PolicyName};
     use twinkeep_core::record::Record as _;
 
     let (name, lan, description) = (
@@ -134,9 +135,26 @@ fn access_points_keep_their_encoding() {
         AccessPointEdit::AddClientKey(key.clone()),
         AccessPointEdit::DeleteClientKey(key.id),
     ];
-    let commands = edits.map(|edit| Command::from(AccessPointChange { edit, expected: revision }));
+    let commands = edits
+        .map(|edit| Command::from(AccessPointChange { edit, expected: revision, as_of: None }));
     assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(14)));
     check("access-point-commands", &commands);
+
+    let edit = AccessPointEdit::NetworkRule(lan(), None);
+    let command = Command::from(AccessPointChange { edit, expected: None, as_of: Some(8) });
+    assert_eq!(command.min_version(), ClusterVersion(16));
+    let rows = (
+        DefinitionRow { name: caller(), definition: point.clone(), changed_at: 9 },
+        DefinitionRow { name: name(), definition: policy.clone(), changed_at: 10 },
+        DefinitionRow { name: lan(), definition: rule.clone(), changed_at: 11 },
+    );
+    let keys = [
+        DefinitionRow::<CallerName, AccessPoint>::own_row(&rows.0),
+        DefinitionRow::<PolicyName, NamedPolicy>::own_row(&rows.1),
+        DefinitionRow::<NetworkRuleName, NetworkRule>::own_row(&rows.2),
+    ];
+    assert_eq!(keys.concat(), b"access-point/app-1access-point-policy/pnetwork-rule/lan");
+    check("access-point-definitions", &(command, rows));
 
     let catalog = Catalog {
         access_points: [(caller(), point)].into(),

@@ -9,8 +9,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use twinkeep_core::audit::Destination;
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::list::List;
+use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::replication::is_marker;
 use twinkeep_core::state::{RowMark, Table};
 
@@ -93,6 +95,12 @@ pub(crate) struct Touched {
 impl Touched {
     pub(crate) fn touch(&mut self, table: Table, key: &[u8]) {
         self.rows.push(RowMark::of(table, key));
+        // Caches of all records of a kind follow these marks, which also change with a new row.
+        if table == Table::Instances {
+            self.rows.extend(key.first().copied().map(InstanceRecord::group_mark));
+        } else if table == Table::Cluster && key.starts_with(Destination::PREFIX) {
+            self.rows.push(Destination::group_mark());
+        }
         self.roster |= table == Table::Nodes;
         let is_marker = is_marker(table, key);
         self.marker |= is_marker;
@@ -122,6 +130,16 @@ mod tests {
         assert!(!touched.cluster);
         touched.touch(ClusterRecord::TABLE, &ClusterRecord::row(&()));
         assert!(touched.cluster);
+    }
+
+    #[test]
+    fn instances_and_audit_destinations_also_change_the_mark_of_their_group() {
+        let mut touched = Touched::default();
+        touched.touch(Table::Instances, &[7; 16]);
+        touched.touch(Table::Cluster, &[Destination::PREFIX, [1; 16].as_slice()].concat());
+        assert!(touched.rows.contains(&InstanceRecord::group_mark(7)));
+        assert!(touched.rows.contains(&Destination::group_mark()));
+        assert_eq!(touched.rows.len(), 4);
     }
 
     #[test]

@@ -290,7 +290,15 @@ fn data_of_release_0_2_0_opens_whole() -> anyhow::Result<()> {
     fixture.shell("twinkeep audit flush; twinkeep instance audit flush main")?;
     ensure!(fixture.shell(manifests)? != before, "no manifest was added");
     fixture.check_audit_buckets()?;
+    let access_points = "for list in list list-policies list-network-rules list-client-keys; do
+            twinkeep --as admin access-point $list --output json
+        done";
+    let before = fixture.shell(access_points)?;
+    ensure!(before.contains("sdk-app") && before.contains("KAAP."), "{before}");
+    // This raises the cluster version, which moves each of them to its own row.
     fixture.check_names()?;
+    ensure!(fixture.shell(access_points)? == before);
+    fixture.twinkeep("--as admin access-point update-network-rule local --source 127.0.0.0/9")?;
 
     fixture.check_restores()?;
     fixture.check_snapshot("scheduled.snapshot")

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::{ClusterVersion, InstanceRecord, Record as _};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::state::Fault;
 
 use super::message::AuditFields;
@@ -55,11 +55,12 @@ impl<'a> NameScope<'a> {
         }
     }
 
-    pub(super) fn contains(&self, instance: InstanceId) -> bool {
+    /// Returns its instances, or `None` for all.
+    pub(super) fn instances(&self) -> Option<&[InstanceId]> {
         match self {
-            Self::All => true,
-            Self::Within(instances) => instances.contains(&instance),
-            Self::Ambiguous => false,
+            Self::All => None,
+            Self::Within(instances) => Some(&instances[..]),
+            Self::Ambiguous => Some(&[]),
         }
     }
 
@@ -97,26 +98,35 @@ impl AdmittedCall {
         &self,
         is_usable: impl Fn(InstanceId) -> bool,
     ) -> Result<InstanceId, CallError> {
-        let mut candidates = match self.name_scope()? {
+        let candidates = match self.name_scope()? {
             NameScope::All => {
-                let all = InstanceRecord::all(&*self.records().control().view())?;
-                all.iter().filter(|one| !one.is_released()).map(|one| one.id).collect()
+                let all = self.records().instances()?;
+                self.narrowed(all.unreleased().iter(), is_usable)?
             }
             NameScope::Within(instances) if instances.len() == 1 => instances.into_owned(),
-            NameScope::Within(instances) => unreleased(self.records(), &instances)?,
+            NameScope::Within(instances) => {
+                self.narrowed(unreleased(self.records(), &instances)?.iter(), is_usable)?
+            }
             NameScope::Ambiguous => Vec::new(),
         };
-        if candidates.len() > 1 {
-            candidates.retain(|id| is_usable(*id));
-            if candidates.is_empty() {
-                return Err(CallError::Denied(self.permission()));
-            }
-        }
         let hint = "give an instance's name or id (--instance); it can be omitted only if the caller has exactly one default instance (`twinkeep access set-default-instances`)";
         let [only] = candidates[..] else {
             return Err(Invalid::Missing { field: "instance_id", hint }.into());
         };
         Ok(only)
+    }
+
+    /// Returns a single candidate as it is, and of several the first two that are usable.
+    fn narrowed<'a>(
+        &self,
+        candidates: impl ExactSizeIterator<Item = &'a InstanceId>,
+        is_usable: impl Fn(InstanceId) -> bool,
+    ) -> Result<Vec<InstanceId>, CallError> {
+        if candidates.len() <= 1 {
+            return Ok(candidates.copied().collect());
+        }
+        let usable: Vec<_> = candidates.copied().filter(|id| is_usable(*id)).take(2).collect();
+        if usable.is_empty() { Err(CallError::Denied(self.permission())) } else { Ok(usable) }
     }
 
     /// Finds the key of an alias. A key that will be denied is returned too, so that the audit
@@ -130,8 +140,7 @@ impl AdmittedCall {
             return Err(CallError::NoDefaultInstance(alias.to_string()));
         }
         let (mut first, mut more) = (None, Vec::new());
-        self.records().alias_targets(alias, |instance, key| match first {
-            _ if !scope.contains(instance) => {}
+        self.records().alias_targets(alias, scope.instances(), |instance, key| match first {
             None => first = Some((instance, key)),
             Some(_) => more.push((instance, key)),
         })?;
@@ -203,8 +212,8 @@ pub(super) fn annotate_refused(
     }
     if let Some(alias) = alias {
         let mut targets = Vec::new();
-        records.alias_targets(&alias, |instance, key| {
-            targets.extend(scope.contains(instance).then_some((instance, key)));
+        records.alias_targets(&alias, scope.instances(), |instance, key| {
+            targets.push((instance, key));
         })?;
         if let [(instance, key)] = targets[..] {
             fields.resolved_key(instance, key);

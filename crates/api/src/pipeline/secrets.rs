@@ -3,7 +3,7 @@
 use twinkeep_core::access::{Permission, Scope};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::policy::{Request, Subject};
-use twinkeep_core::record::{InstanceRecord, KeyRecord};
+use twinkeep_core::record::{InstanceRecord, KeyRecord, SHARED_NAME_LISTED_MAX};
 use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
 use twinkeep_core::tag::Tags;
 
@@ -66,21 +66,42 @@ impl AdmittedCall {
             return Err(CallError::NoDefaultInstance(format!("secret {name}")));
         }
         let Some(index) = self.records().instances_with_secret(name)? else { return Ok(None) };
-        let mut own: Vec<_> = index
-            .instances
-            .iter()
-            .copied()
-            .filter(|id| scope.contains(*id) && self.caller.reaches_secrets_of(*id))
-            .collect();
-        if own.len() > 1 {
-            let is_allowed = |instance: &InstanceId| {
-                self.records()
-                    .secret(*instance, name)
-                    .map(|found| found.is_some_and(|secret| self.allows(Subject::Secret(&secret))))
-            };
-            own.retain(|instance| is_allowed(instance).unwrap_or(true));
-        }
+        let is_partial = index.instances.len() >= SHARED_NAME_LISTED_MAX;
+        let mut own = match scope.instances() {
+            Some(instances) => {
+                let mut having = Vec::new();
+                for id in instances {
+                    let has_it = match is_partial {
+                        true => self.records().secret(*id, name)?.is_some(),
+                        false => index.instances.contains(id),
+                    };
+                    having.extend(has_it.then_some(*id));
+                }
+                self.meant_among(name, &having)
+            }
+            None => match self.meant_among(name, &index.instances) {
+                own if is_partial && own.len() < 2 => {
+                    self.meant_among(name, &index.completed(&*self.records().control().view())?)
+                }
+                own => own,
+            },
+        };
         if own.len() > 1 { Err(CallError::AmbiguousSecret(name.clone())) } else { Ok(own.pop()) }
+    }
+
+    /// Returns the only one of the instances whose secrets the caller reaches, or else the first two
+    /// in which the call is allowed.
+    fn meant_among(&self, name: &SecretName, instances: &[InstanceId]) -> Vec<InstanceId> {
+        let reached = instances.iter().copied().filter(|id| self.caller.reaches_secrets_of(*id));
+        if reached.clone().nth(1).is_none() {
+            return reached.collect();
+        }
+        let is_allowed = |instance: &InstanceId| {
+            self.records()
+                .secret(*instance, name)
+                .map(|found| found.is_some_and(|secret| self.allows(Subject::Secret(&secret))))
+        };
+        reached.filter(|instance| is_allowed(instance).unwrap_or(true)).take(2).collect()
     }
 
     /// Returns the instance whose secrets a call lists or adds to. Each secret still has to be
@@ -145,9 +166,8 @@ impl AdmittedCall {
             KeyRef::Id(id) => Some(id),
             KeyRef::Alias(alias) => {
                 let mut found = None;
-                self.records().alias_targets(&alias, |owner, key| {
-                    found = found.or((owner == instance).then_some(key))
-                })?;
+                self.records()
+                    .alias_targets(&alias, Some(&[instance]), |_, key| found = Some(key))?;
                 found
             }
         };

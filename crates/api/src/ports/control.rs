@@ -36,8 +36,9 @@ pub trait ControlPlane: Send + Sync {
     /// Returns the index of the last log entry that this node has applied.
     fn applied_index(&self) -> u64;
 
-    /// Returns a number that moves whenever the row changes. The default moves with every applied
-    /// entry, which is right and costs re-reading.
+    /// Returns a number that moves whenever the row changes, or for the mark of a group of
+    /// instances or audit destinations, whenever any row of the group does. The default moves with
+    /// every applied entry, which is right and costs re-reading.
     fn changed_at(&self, row: RowMark) -> u64 {
         let _ = row;
         self.applied_index()

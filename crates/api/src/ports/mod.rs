@@ -10,12 +10,13 @@
 //!
 //! The server implements the traits, and the tests of this crate implement them in memory.
 //! [`Ports`] bundles the implementations with [`Backends`], which selects an instance's key
-//! backend, and with the audit log, which is [`twinkeep_audit::Log`] itself.
+//! backend, with the [`InstanceTable`], and with the audit log, which is [`twinkeep_audit::Log`] itself.
 
 mod backends;
 mod cluster;
 mod control;
 mod hsms;
+mod instance_table;
 mod issuer;
 mod proxies;
 mod vault;
@@ -38,6 +39,8 @@ pub use control::{
     Committed, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
 };
 pub use hsms::Hsms;
+pub(crate) use instance_table::InstanceSet;
+pub use instance_table::InstanceTable;
 pub use issuer::{CallerIssuer, Issued};
 pub use proxies::Proxies;
 pub use vault::Vault;
@@ -49,6 +52,8 @@ pub use crate::error::{ClusterError, ControlError, IssueError, VaultError};
 pub struct Ports {
     /// The replicated state.
     pub control: Arc<dyn ControlPlane>,
+    /// Its instances, decoded.
+    pub instances: Arc<InstanceTable>,
     /// Sealing and opening records.
     pub vault: Arc<dyn Vault>,
     /// Where keys live and are used.

@@ -12,7 +12,7 @@ use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_xks::{Credential, InvalidSetting, Node, Store, metrics};
 
-use super::{ControlPlane, Vault};
+use super::{ControlPlane, InstanceTable, Vault};
 use crate::error::{CallError, VaultError};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -24,6 +24,10 @@ pub struct Proxies {
     vault: Arc<dyn Vault>,
     /// With the instance's connection revision.
     open: RwLock<HashMap<InstanceId, (Revision, Arc<Store>)>>,
+}
+
+fn is_connected(instance: &InstanceRecord) -> bool {
+    instance.connected_proxy().is_some() && instance.check_not_released().is_ok()
 }
 
 impl Proxies {
@@ -106,19 +110,20 @@ impl Proxies {
 
     /// Runs health checks, and drops the credentials of disconnected instances and of a sealed
     /// node, until `stop`.
-    pub(crate) async fn follow(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        instances: Arc<InstanceTable>,
+        stop: CancellationToken,
+    ) {
         let mut list = self.node.guard.list();
         loop {
             // Connections that are open would outlive their entry in the allow-list.
             if !Arc::ptr_eq(&std::mem::replace(&mut list, self.node.guard.list()), &list) {
                 self.open.write().clear();
             }
-            let all = InstanceRecord::all(&*self.control.view()).unwrap_or_default();
-            let connected = all.iter().filter(|instance| {
-                instance.connected_proxy().is_some() && instance.check_not_released().is_ok()
-            });
+            let connected = instances.select(is_connected).unwrap_or_default();
             let stores: HashMap<_, _> =
-                connected.map(|instance| (instance.id, self.of(instance))).collect();
+                connected.iter().map(|instance| (instance.id, self.of(instance))).collect();
             self.open.write().retain(|id, _| {
                 matches!(stores.get(id), Some(Ok(_) | Err(CallError::ConcurrentChange)))
             });

@@ -44,7 +44,7 @@ impl Caches {
     pub(crate) fn new(ports: &Ports) -> Self {
         let budget = budget::Budget::of(ports.key_cache_bytes);
         Self {
-            records: Records::new(Arc::clone(&ports.control), budget),
+            records: Records::new(ports, budget),
             open_keys: OpenKeys::new(ports, budget.open_keys),
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
             delivery: Arc::clone(&ports.delivery),

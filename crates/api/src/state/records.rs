@@ -18,20 +18,22 @@ use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::access_point::{ClientKey, ClientKeyId};
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
-use twinkeep_core::lifecycle::AliasTargets;
+use twinkeep_core::instance::KeyCount;
+use twinkeep_core::lifecycle::{AliasTargets, InstanceAlias};
 use twinkeep_core::name::{CallerName, InstanceName};
 use twinkeep_core::network::Network;
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{
     Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, KeyVersionRecord, Record,
+    SHARED_NAME_LISTED_MAX,
 };
-use twinkeep_core::secret::{Secret, SecretInstances, SecretName, Value};
+use twinkeep_core::secret::{Secret, SecretCount, SecretInstances, SecretName, Value};
 use twinkeep_core::state::{Fault, RowMark};
 
 use crate::error::CallError;
 use crate::limits::RECORDS_CACHED_MAX;
 use crate::parse::reference::{AliasRef, InstanceRef};
-use crate::ports::ControlPlane;
+use crate::ports::{ControlPlane, InstanceSet, InstanceTable, Ports};
 use crate::state::budget::{self, Budget};
 use crate::state::cache::Bounded;
 use crate::state::caller::Caller;
@@ -60,8 +62,11 @@ pub(crate) struct Records {
     secrets: Cache<Secret, Secret>,
     secret_names: Cache<SecretInstances, SecretInstances>,
     secret_values: Bounded<ValueId, Arc<Value>>,
-    /// Which instance had a name when it was last looked up.
-    instance_names: Bounded<InstanceName, InstanceId>,
+    instance_table: Arc<InstanceTable>,
+    /// The keys of aliases that many instances have.
+    instance_aliases: Cache<InstanceAlias, KeyId>,
+    key_counts: Cache<KeyCount, u64>,
+    secret_counts: Cache<SecretCount, u64>,
 }
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
@@ -125,9 +130,9 @@ impl Stamped {
 }
 
 impl Records {
-    pub(super) fn new(control: Arc<dyn ControlPlane>, budget: Budget) -> Self {
+    pub(super) fn new(ports: &Ports, budget: Budget) -> Self {
         Self {
-            control,
+            control: Arc::clone(&ports.control),
             cluster_version: Bounded::new("cluster_version", 1),
             rate_limits: Bounded::new("rate_limits", 1),
             keys: Bounded::with_budget("keys", budget.keys, |key: &Cached<KeyRecord>| {
@@ -154,7 +159,10 @@ impl Records {
             secrets: Bounded::new("secrets", RECORDS_CACHED_MAX),
             secret_names: Bounded::new("secret_names", RECORDS_CACHED_MAX),
             secret_values: Bounded::new("secret_values", RECORDS_CACHED_MAX),
-            instance_names: Bounded::new("instance_names", RECORDS_CACHED_MAX),
+            instance_table: Arc::clone(&ports.instances),
+            instance_aliases: Bounded::new("instance_aliases", RECORDS_CACHED_MAX),
+            key_counts: Bounded::new("key_counts", RECORDS_CACHED_MAX),
+            secret_counts: Bounded::new("secret_counts", RECORDS_CACHED_MAX),
         }
     }
 
@@ -211,21 +219,41 @@ impl Records {
         KeyVersionRecord::list(&*self.control.view(), key.as_bytes(), &[], usize::MAX)
     }
 
+    /// Returns all instances.
+    pub(crate) fn instances(&self) -> Result<Arc<InstanceSet>, Fault> {
+        self.instance_table.current()
+    }
+
     pub(crate) fn instance_named(&self, name: &InstanceName) -> Result<Option<InstanceId>, Fault> {
-        if let Some(id) = self.instance_names.get(name)
+        // A known name does not wait while other tenants' changes are read.
+        if let Some(id) = self.instance_table.last_named(name)
             && self.instance(id)?.is_some_and(|instance| instance.name == *name)
         {
             return Ok(Some(id));
         }
-        let all = InstanceRecord::all(&*self.control.view())?;
-        let found = all.iter().find(|instance| instance.name == *name).map(|instance| instance.id);
-        Ok(found.inspect(|id| self.instance_names.insert(name.clone(), *id, Tenant::NONE)))
+        Ok(self.instances()?.named(name))
     }
 
-    /// Visits each key that an alias may mean, with its instance.
+    /// Returns the number of keys of an instance that has a key quota.
+    pub(crate) fn key_count(&self, instance: InstanceId) -> Result<u64, Fault> {
+        let count = self.fetch(&self.key_counts, &instance, |count: KeyCount| count.keys)?;
+        Ok(count.map_or(0, |count| *count))
+    }
+
+    pub(crate) fn secret_count(&self, instance: InstanceId) -> Result<u64, Fault> {
+        let or_zero = |count: Option<SecretCount>| Some(count.map_or(0, |count| count.secrets));
+        let tenant = |_: &SecretCount| Tenant::NONE;
+        Ok(self
+            .fetch_row(&self.secret_counts, &instance, tenant, or_zero)?
+            .map_or(0, |count| *count))
+    }
+
+    /// Visits each key that an alias may mean `within` some instances, with its instance. If all
+    /// instances are meant, it visits at most [`SHARED_NAME_LISTED_MAX`] keys.
     pub(crate) fn alias_targets(
         &self,
         alias: &AliasRef,
+        within: Option<&[InstanceId]>,
         mut visit: impl FnMut(InstanceId, KeyId),
     ) -> Result<(), Fault> {
         let tenant =
@@ -235,16 +263,32 @@ impl Records {
         else {
             return Ok(());
         };
-        for &(instance, key) in &targets.keys {
-            let is_meant = match &alias.instance {
-                None => true,
-                Some(InstanceRef::Id(id)) => *id == instance,
-                Some(InstanceRef::Name(name)) => {
-                    self.instance(instance)?.is_some_and(|found| found.name == *name)
+        let is_within = |id: &InstanceId| within.is_none_or(|within| within.contains(id));
+        let named = match &alias.instance {
+            None => None,
+            Some(InstanceRef::Id(id)) => Some(*id).filter(is_within),
+            Some(InstanceRef::Name(name)) => self.instance_named(name)?.filter(is_within),
+        };
+        let meant = if alias.instance.is_some() { Some(named.as_slice()) } else { within };
+        match meant {
+            Some(instances) if targets.keys.len() >= SHARED_NAME_LISTED_MAX => {
+                for instance in instances {
+                    let id = (*instance, alias.name.clone());
+                    let key_of = |own: InstanceAlias| own.key;
+                    let tenant = |own: &InstanceAlias| Tenant::of(own.instance);
+                    if let Some(key) =
+                        self.fetch_for(&self.instance_aliases, &id, tenant, key_of)?
+                    {
+                        visit(*instance, *key);
+                    }
                 }
-            };
-            if is_meant {
-                visit(instance, key);
+            }
+            _ => {
+                for (instance, key) in targets.keys.iter().take(SHARED_NAME_LISTED_MAX) {
+                    if meant.is_none_or(|instances| instances.contains(instance)) {
+                        visit(*instance, *key);
+                    }
+                }
             }
         }
         Ok(())

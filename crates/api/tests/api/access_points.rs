@@ -11,8 +11,10 @@ use twinkeep_api::ports::{ControlPlane as _, Freshness};
 use twinkeep_api::{ClientKeyError, FrontEnd, Peer, RequestContext};
 use twinkeep_core::access::Role;
 use twinkeep_core::access_point::{
-    AccessPointChange, AccessPointEdit, Catalog, ClientKey, ClientKeyId,
+    AccessPointChange, AccessPointEdit, ClientKey, ClientKeyId, DefinitionRow, NetworkRule,
 };
+use twinkeep_core::name::NetworkRuleName;
+use twinkeep_core::record::Record as _;
 use twinkeep_proto::v1::{self, KeySpec};
 
 use crate::node::{Json, MAIN, MemoryControl, OTHER, START_MS, base64, caller, on_instance};
@@ -145,8 +147,8 @@ async fn only_a_cluster_admin_gets_client_keys_and_at_most_three() {
 async fn client_key_works_only_in_its_period_and_not_if_deleted_during_the_call() {
     let (node, encrypt) = with_access_point().await;
     let apply = |control: &MemoryControl, edit| {
-        let expected = Catalog::stored(&*control.view()).unwrap().revision;
-        control.apply(Some("admin"), AccessPointChange { edit, expected }.into());
+        let as_of = Some(control.applied());
+        control.apply(Some("admin"), AccessPointChange { edit, expected: None, as_of }.into());
     };
     let (pair, mut signature) = (rsa::KeyPair::generate(rsa::KeySize::Rsa2048).unwrap(), [0; 256]);
     pair.sign(&RSA_PKCS1_SHA256, &rand::SystemRandom::new(), b"signed", &mut signature).unwrap();
@@ -188,6 +190,44 @@ async fn client_key_works_only_in_its_period_and_not_if_deleted_during_the_call(
     assert_eq!(check("signed").unwrap_err(), ClientKeyError::Unknown);
     node.control.set_freshness(Freshness::Stale { age: None });
     assert_eq!(check("signed").unwrap_err(), ClientKeyError::Unverifiable);
+}
+
+#[tokio::test]
+async fn long_list_continues_on_a_second_page() {
+    let node = Json::start().await;
+    node.control.write(|state| {
+        for number in 0..1001 {
+            let row: DefinitionRow<NetworkRuleName, NetworkRule> = DefinitionRow {
+                name: format!("r{number:04}").parse().unwrap(),
+                definition: NetworkRule { description: Default::default(), sources: Vec::new() },
+                changed_at: 1,
+            };
+            row.store(state);
+        }
+    });
+    let first = node.ok("admin", "ListNetworkRules", json!({})).await;
+    assert_eq!(first["networkRules"].as_array().unwrap().len(), 1000);
+    let last =
+        node.ok("admin", "ListNetworkRules", json!({"pageToken": first["nextPageToken"]})).await;
+    assert_eq!(last["networkRules"].as_array().unwrap().len(), 1);
+    assert_eq!(last["networkRules"][0]["name"], "r1000");
+    assert!(last["nextPageToken"].as_str().is_none_or(str::is_empty), "{last}");
+}
+
+#[tokio::test]
+async fn concurrent_updates_of_two_fields_keep_both() {
+    let (node, _) = with_access_point().await;
+    node.control.before_next(|control| {
+        let sources = vec!["10.9.0.0/16".parse().unwrap()];
+        let rule = NetworkRule { description: Default::default(), sources };
+        let edit = AccessPointEdit::NetworkRule("lan".parse().unwrap(), Some(rule));
+        let as_of = Some(control.applied());
+        control.apply(Some("admin"), AccessPointChange { edit, expected: None, as_of }.into());
+    });
+    let update = json!({"networkRule": {"name": "lan", "description": "office"}, "updateFields": ["description"]});
+    let stored = node.ok("admin", "PutNetworkRule", update).await;
+    assert_eq!(stored["networkRule"]["description"], "office");
+    assert_eq!(stored["networkRule"]["sourceCidrs"], json!(["10.9.0.0/16"]));
 }
 
 /// Access points write policies, so an admin who was denied PutPolicy could give itself access

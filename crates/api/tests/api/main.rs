@@ -35,6 +35,7 @@ mod keys;
 mod layers;
 mod lifecycle;
 mod limits;
+mod many_tenants;
 mod node;
 mod non_interference;
 mod page_tokens;

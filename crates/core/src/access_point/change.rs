@@ -11,9 +11,13 @@ pub struct AccessPointChange {
     /// What changes.
     #[n(0)]
     pub edit: AccessPointEdit,
-    /// The catalog's revision that the proposer saw.
+    /// The catalog's revision that the proposer saw. Unused from cluster version 16.
     #[n(1)]
     pub expected: Option<Revision>,
+    /// From cluster version 16, a log index that the proposer had applied before it read the
+    /// definition. The edit is refused if the definition has changed since.
+    #[n(2)]
+    pub as_of: Option<u64>,
 }
 
 /// What a [`AccessPointChange`] does. Numbers are stored and signed; they are not reused.

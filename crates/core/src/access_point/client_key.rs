@@ -3,10 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::{AccessPoint, DefinitionPage};
 use crate::clock::UnixMs;
 use crate::id::KeyVersionId as Uuid;
 use crate::name::CallerName;
 use crate::record::Record;
+use crate::record::index::{Indexed, has_indexes, name_term};
 use crate::state::{Fault, Read, Table};
 
 /// Names a client key. Written `KAAP.` and a UUID.
@@ -76,9 +78,39 @@ impl ClientKey {
         state: &(impl Read + ?Sized),
         access_point: Option<&CallerName>,
     ) -> Result<Vec<Self>, Fault> {
-        let mut keys = Self::list(state, Self::PREFIX, &[], usize::MAX)?;
-        keys.retain(|key| access_point.is_none_or(|name| *name == key.access_point));
+        match access_point {
+            Some(name) => Self::lookup(state, &name_term(name), usize::MAX),
+            None => Self::list(state, Self::PREFIX, &[], usize::MAX),
+        }
+    }
+
+    /// Reads the client keys of a page's access points, ordered by access point and id.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of_page(
+        state: &(impl Read + ?Sized),
+        page: &DefinitionPage<AccessPoint>,
+    ) -> Result<Vec<Self>, Fault> {
+        if !has_indexes(state)? {
+            // Each lookup would read them all.
+            let mut keys = Self::lookup(state, &[], usize::MAX)?;
+            keys.retain(|key| page.entries.contains_key(&key.access_point));
+            return Ok(keys);
+        }
+        let mut keys = Vec::new();
+        for name in page.entries.keys() {
+            keys.extend(Self::stored(state, Some(name))?);
+        }
         Ok(keys)
+    }
+}
+
+impl Indexed for ClientKey {
+    const ROWS: &'static [u8] = Self::PREFIX;
+
+    fn terms(&self) -> Vec<Vec<u8>> {
+        vec![name_term(&self.access_point)]
     }
 }
 

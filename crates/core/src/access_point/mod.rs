@@ -4,14 +4,22 @@
 //! An access point is the caller of the same name. Each change to the [`Catalog`] is compiled into
 //! policies in the bindings of the callers that it concerns, so authorization never reads the
 //! catalog.
+//!
+//! The catalog is one row until cluster version 16. From then on each [`Definition`] has its own
+//! row, and a change loads only the part of the catalog that it concerns.
 
 mod change;
 mod client_key;
+mod quota;
+mod rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::change::{AccessPointChange, AccessPointEdit, AccessPointRefusal, Kind};
 pub use self::client_key::{ClientKey, ClientKeyId};
+pub(crate) use self::quota::Quota;
+pub(crate) use self::rows::Row;
+pub use self::rows::{Definition, DefinitionPage, DefinitionRow};
 use crate::closed_set::closed_set;
 use crate::id::{InstanceId, Revision};
 use crate::name::{CallerName, Description, NetworkRuleName, PolicyName};
@@ -92,7 +100,8 @@ pub struct NetworkRule {
     pub sources: Vec<Cidr>,
 }
 
-/// All definitions of a cluster. Row of the cluster table: `access-points`.
+/// All definitions of a cluster, or a part that includes whatever its entries use. Row of the cluster
+/// table before cluster version 16: `access-points`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Catalog {
     /// The access points.
@@ -111,12 +120,12 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Most entries of each kind.
+    /// Most entries of each kind in that row.
     pub const ENTRIES_MAX: usize = 1000;
-    /// Largest stored size.
+    /// Largest size of that row.
     pub const BYTES_MAX: usize = 1 << 20;
 
-    /// Reads the catalog.
+    /// Reads the catalog's row. It is empty from cluster version 16.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.

@@ -4,8 +4,12 @@ use super::{Apply, Stop, is_fresh, needs_version, now_ms};
 use crate::access_key::{AccessKey, AccessKeyChange};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::{Indexed as _, has_indexes};
 use crate::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
 use crate::state::Write;
+
+/// Most old records that one creation removes, from cluster version 16.
+const PURGED_MAX: usize = 8;
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn access_key(
@@ -39,7 +43,7 @@ impl<S: Write> Apply<'_, S> {
                 key
             }
         };
-        key.store(self.state);
+        key.save(self.state)?;
         Ok(Applied::AccessKey(Box::new(key)))
     }
 
@@ -54,14 +58,15 @@ impl<S: Write> Apply<'_, S> {
                 at_ms.saturating_add(AccessKey::REVOKED_KEPT_MS) < new.created_ms
             })
         };
-        let (old, kept): (Vec<_>, Vec<_>) =
-            AccessKey::stored(self.state)?.into_iter().partition(is_old);
-        let own =
-            kept.iter().filter(|key| key.caller == new.caller && key.revoked_ms.is_none()).count();
+        let limit = if has_indexes(self.state)? { PURGED_MAX } else { usize::MAX };
+        let mut old = AccessKey::first_revoked(self.state, limit)?;
+        old.retain(is_old);
+        let kept = (AccessKey::counted(self.state)? as usize).saturating_sub(old.len());
+        let own = AccessKey::active_count(self.state, &new.caller)?;
         for (count, max, what) in [
             (own, AccessKey::PER_CALLER_MAX, "active AccessKeys for one caller; revoke one first"),
             (
-                kept.len(),
+                kept,
                 AccessKey::MAX,
                 "AccessKeys in a cluster, including those revoked in the last 7 days",
             ),
@@ -71,7 +76,7 @@ impl<S: Write> Apply<'_, S> {
             }
         }
         for key in old {
-            self.state.delete(AccessKey::TABLE, &key.own_row());
+            AccessKey::remove(self.state, &key.id)?;
         }
         secret.store(self.state);
         Ok(())

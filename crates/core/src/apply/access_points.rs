@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::policies::size;
 use super::{Apply, Stop, needs_version, next_revision};
 use crate::access_point::{
-    AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog, ClientKey, Kind,
+    AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog, ClientKey,
+    Definition as _, Kind, NamedPolicy,
 };
 use crate::id::{InstanceId, Revision};
 use crate::instance::Release;
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::policy::{CallerPolicy, PolicyLocation, Target, Usage};
+use crate::record::index::Indexed as _;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
 use crate::state::{Fault, Write};
 
@@ -29,27 +31,41 @@ struct Plan {
 impl<S: Write> Apply<'_, S> {
     pub(super) fn access_point(
         &mut self,
-        AccessPointChange { edit, expected }: AccessPointChange,
+        AccessPointChange { edit, expected, as_of }: AccessPointChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::ACCESS_POINTS)?;
+        if cluster.version >= ClusterVersion::SCALING {
+            return self.edit_definition(&edit, as_of);
+        }
         let old = Catalog::stored(self.state)?;
         if old.revision != expected {
             return Err(Refusal::RevisionMismatch { expected, found: old.revision }.into());
         }
         let revision = Some(expected.map_or(Ok(Revision::FIRST), next_revision)?);
-        let new = Catalog { revision, ..old.edited(&edit)? };
-        match &edit {
-            AccessPointEdit::AddClientKey(key) => self.add_client_key(key, &new)?,
+        let new = Catalog { revision, ..old.edited(&edit, true)? };
+        self.update_dependents(&edit, &old, &new)?;
+        new.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    /// Updates callers' policies and client keys for an edit. Writes only if it succeeds.
+    pub(super) fn update_dependents(
+        &mut self,
+        edit: &AccessPointEdit,
+        old: &Catalog,
+        new: &Catalog,
+    ) -> Result<(), Stop> {
+        match edit {
+            AccessPointEdit::AddClientKey(key) => self.add_client_key(key, new)?,
             AccessPointEdit::DeleteClientKey(id) => {
-                let key =
-                    ClientKey::load(self.state, id)?.ok_or_else(|| Kind::ClientKey.missing(id))?;
-                self.state.delete(ClientKey::TABLE, &key.own_row());
+                ClientKey::load(self.state, id)?.ok_or_else(|| Kind::ClientKey.missing(id))?;
+                ClientKey::remove(self.state, id)?;
             }
             AccessPointEdit::AccessPoint(name, None) => {
-                self.recompile(&old, &new)?;
+                self.recompile(old, new)?;
                 for key in ClientKey::stored(self.state, Some(name))? {
-                    self.state.delete(ClientKey::TABLE, &key.own_row());
+                    ClientKey::remove(self.state, &key.id)?;
                 }
             }
             AccessPointEdit::Policy(name, Some(policy))
@@ -58,22 +74,22 @@ impl<S: Write> Apply<'_, S> {
                 InstanceRecord::load(self.state, &policy.instance)?
                     .ok_or(Refusal::NoInstance(policy.instance))?
                     .check_not_released()?;
-                self.recompile(&old, &new)?;
+                self.recompile(old, new)?;
             }
             AccessPointEdit::AccessPoint(..)
             | AccessPointEdit::Policy(..)
-            | AccessPointEdit::NetworkRule(..) => self.recompile(&old, &new)?,
+            | AccessPointEdit::NetworkRule(..) => self.recompile(old, new)?,
         }
-        new.store(self.state);
-        Ok(Applied::Cluster)
+        Ok(())
     }
 
     /// Refuses a direct change to a policy that was compiled from the catalog.
     pub(super) fn check_unmanaged(&self, place: &PolicyLocation) -> Result<(), Stop> {
         if let Target::Caller(caller, name) = &place.target
-            && Catalog::stored(self.state)?
-                .attachments()
-                .any(|managed| managed == (caller, place.scope, name))
+            && AccessPoint::named(self.state, caller)?
+                .is_some_and(|point| point.policies.contains(name))
+            && NamedPolicy::named(self.state, name)?
+                .is_some_and(|policy| policy.instance == place.scope)
         {
             return Err(
                 Refusal::from(AccessPointRefusal::Managed(caller.clone(), name.clone())).into()
@@ -92,7 +108,7 @@ impl<S: Write> Apply<'_, S> {
             let what = "client keys of one access point; delete one first";
             return Err(Refusal::limit(what, ClientKey::PER_ACCESS_POINT_MAX as u64).into());
         }
-        key.store(self.state);
+        key.save(self.state)?;
         Ok(self.follow_credential(&key.access_point)?)
     }
 

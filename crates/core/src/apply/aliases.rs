@@ -6,7 +6,7 @@ use crate::lifecycle::{
     ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias, LifecycleRefusal,
 };
 use crate::outcome::Refusal;
-use crate::record::{KeyRecord, Record};
+use crate::record::{KeyRecord, Record, shared_name};
 use crate::state::{Fault, Write};
 
 impl<S: Write> Apply<'_, S> {
@@ -61,10 +61,10 @@ impl<S: Write> Apply<'_, S> {
     ) -> Result<(), Fault> {
         let mut keys =
             AliasTargets::load(self.state, name)?.map(|targets| targets.keys).unwrap_or_default();
-        keys.retain(|(owner, _)| *owner != instance);
-        keys.extend(key.map(|key| (instance, key)));
+        let (row, entry) = (AliasTargets::row(name), key.map(|key| (instance, key)));
+        shared_name::set_entry(self.state, (&row[..], &mut keys), (instance, entry), |one| one.0)?;
         if keys.is_empty() {
-            self.state.delete(AliasTargets::TABLE, &AliasTargets::row(name));
+            self.state.delete(AliasTargets::TABLE, &row);
         } else {
             AliasTargets { name: name.clone(), keys }.store(self.state);
         }

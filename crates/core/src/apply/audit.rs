@@ -8,6 +8,7 @@ use crate::id::{DestinationId, InstanceId, NodeId};
 use crate::instance::InstanceRefusal;
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::Indexed as _;
 use crate::record::{
     ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, SealedRecord,
 };
@@ -58,9 +59,9 @@ impl<S: Write> Apply<'_, S> {
             }
             AuditEdit::Disable(scope) => self.disable_delivery(scope, actor)?,
             AuditEdit::Discard(scope) => {
-                for old in Destination::stored(self.state)? {
-                    if old.scope == scope && old.disabled.is_some() {
-                        self.delete_destination(old.id);
+                for old in Destination::of_scope(self.state, scope)? {
+                    if old.disabled.is_some() {
+                        self.delete_destination(old.id)?;
                     }
                 }
             }
@@ -94,8 +95,7 @@ impl<S: Write> Apply<'_, S> {
             return Err(Refusal::Malformed.into());
         }
         if old.is_none() {
-            let all = Destination::stored(self.state)?;
-            if all.iter().filter(|other| other.scope == new.scope).count() > DRAINING_MAX {
+            if Destination::of_scope(self.state, new.scope)?.len() > DRAINING_MAX {
                 let what = "earlier audit destinations may have undelivered records; wait for them, or discard their backlog";
                 return Err(Refusal::LimitReached {
                     what: what.to_owned(),
@@ -105,7 +105,7 @@ impl<S: Write> Apply<'_, S> {
             }
             self.disable_delivery(new.scope, actor)?;
         }
-        new.store(self.state);
+        new.save(self.state)?;
         secret.iter().for_each(|secret| secret.store(self.state));
         Ok(())
     }
@@ -115,10 +115,9 @@ impl<S: Write> Apply<'_, S> {
         scope: InstanceId,
         by: Option<CallerName>,
     ) -> Result<(), Fault> {
-        let all = Destination::stored(self.state)?;
-        if let Some(enabled) = all.into_iter().find(|one| one.is_enabled_for(scope)) {
+        if let Some(enabled) = Destination::enabled(self.state, scope)? {
             let disabled = Disabled { at_ms: self.signed_ms, by, drained: Default::default() };
-            Destination { disabled: Some(disabled), ..enabled }.store(self.state);
+            Destination { disabled: Some(disabled), ..enabled }.save(self.state)?;
         }
         Ok(())
     }
@@ -133,15 +132,14 @@ impl<S: Write> Apply<'_, S> {
                 || drained.contains(&node.id)
         };
         if NodeRecord::all(self.state)?.iter().all(is_done) {
-            self.delete_destination(id);
+            self.delete_destination(id)
         } else {
-            destination.store(self.state);
+            destination.save(self.state)
         }
-        Ok(())
     }
 
-    fn delete_destination(&mut self, id: DestinationId) {
-        self.state.delete(Destination::TABLE, &Destination::row(&id));
+    fn delete_destination(&mut self, id: DestinationId) -> Result<(), Fault> {
         self.state.delete(SealedRecord::TABLE, &SealedRecord::row(&Destination::secret_id(id)));
+        Destination::remove(self.state, &id)
     }
 }

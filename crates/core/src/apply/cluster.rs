@@ -178,6 +178,8 @@ impl<S: Write> Apply<'_, S> {
         }
         if cluster.version < ClusterVersion::SCALING && to >= ClusterVersion::SCALING {
             crate::policy::index_all_labels(self.state)?;
+            self.build_indexes()?;
+            self.split_catalog()?;
         }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;

@@ -11,6 +11,7 @@ use crate::instance::InstanceRefusal;
 use crate::name::CallerName;
 use crate::network::{Network, NetworkRefusal, members};
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::Indexed as _;
 use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus,
     Origin, Record, SealedRecord,
@@ -70,7 +71,7 @@ impl<S: Write> Apply<'_, S> {
                     (InstanceStatus::Disconnected, None);
             }
         }
-        instance.store(self.state);
+        instance.save(self.state)?;
         Ok(Applied::Instance(Box::new(instance)))
     }
 

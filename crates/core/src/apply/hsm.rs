@@ -8,6 +8,7 @@ use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
 use crate::instance::InstanceRefusal;
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::{Indexed as _, has_indexes};
 use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceEvent, InstanceKind, InstanceRecord,
     InstanceStatus, KeyRecord, KeyVersionRecord, NodeRecord, Origin, Record, RecordKind,
@@ -33,7 +34,7 @@ impl<S: Write> Apply<'_, S> {
             HsmChange::Move { event: InstanceEvent::Succeed, .. } => Err(Refusal::Malformed.into()),
             HsmChange::Move { instance, expected, event, reason } => {
                 let moved = self.moved(instance, expected, event)?;
-                Ok(self.unplug(InstanceRecord { reason, ..moved }))
+                self.unplug(InstanceRecord { reason, ..moved })
             }
             HsmChange::Connected { instance, expected, connection, credential } => {
                 let moved = self.moved(instance, expected, InstanceEvent::Succeed)?;
@@ -73,7 +74,7 @@ impl<S: Write> Apply<'_, S> {
         instance.settings.connection_revision.get_or_insert(expected);
         instance.revision = next_revision(expected)?;
         instance.settings.hsm_assignment = Some(Box::new(assignment));
-        instance.store(self.state);
+        instance.save(self.state)?;
         Ok(Applied::Instance(Box::new(instance)))
     }
 
@@ -121,8 +122,9 @@ impl<S: Write> Apply<'_, S> {
         if credential.own_row() != credential_row(instance.id) {
             return Err(Refusal::SealedElsewhere.into());
         }
-        let (nodes, instances) = (NodeRecord::all(self.state)?, InstanceRecord::all(self.state)?);
-        instance.reserve_sites(&mut connection.access.sites, &nodes, &instances)?;
+        let nodes = NodeRecord::all(self.state)?;
+        let held = instance.addresses_to_avoid(self.state, &nodes)?;
+        instance.reserve_sites(&mut connection.access.sites, &nodes, &held)?;
         if !instance.is_hsm_assigned(&connection.access) {
             // A cluster administrator has connected it elsewhere, which replaces the assignment
             // unless that was withdrawn.
@@ -130,17 +132,17 @@ impl<S: Write> Apply<'_, S> {
         }
         instance.hsm = Some(Box::new(connection));
         credential.store(self.state);
-        instance.store(self.state);
+        instance.save(self.state)?;
         Ok(Applied::Instance(Box::new(instance)))
     }
 
-    fn unplug(&mut self, mut instance: InstanceRecord) -> Applied {
+    fn unplug(&mut self, mut instance: InstanceRecord) -> Result<Applied, Stop> {
         for site in instance.hsm.iter_mut().flat_map(|hsm| &mut hsm.access.sites) {
             site.addresses.clear();
         }
         self.state.delete(SealedRecord::TABLE, &credential_row(instance.id));
-        instance.store(self.state);
-        Applied::Instance(Box::new(instance))
+        instance.save(self.state)?;
+        Ok(Applied::Instance(Box::new(instance)))
     }
 
     fn reserve(&mut self, new: Reservation) -> Result<Applied, Stop> {
@@ -149,7 +151,11 @@ impl<S: Write> Apply<'_, S> {
             return Ok(Applied::Reserved(Box::new(standing)));
         }
         let now = now_ms(self.state)?;
-        let all = Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)?;
+        // From cluster version 16, the leader's sweep removes other instances' expired ones.
+        let all = match has_indexes(self.state)? {
+            true => Reservation::of_instance(self.state, new.instance)?,
+            false => Reservation::list(self.state, Reservation::PREFIX, &[], usize::MAX)?,
+        };
         let (open, lapsed): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|old| old.expires_ms > now);
         let own = || open.iter().filter(|old| old.instance == new.instance);
@@ -165,9 +171,9 @@ impl<S: Write> Apply<'_, S> {
             return Err(Refusal::LimitReached { what, max: Reservation::OPEN_MAX as u64 }.into());
         }
         for old in lapsed {
-            self.state.delete(Reservation::TABLE, &old.own_row());
+            Reservation::remove(self.state, &old.version)?;
         }
-        new.store(self.state);
+        new.save(self.state)?;
         Ok(Applied::Reserved(Box::new(new)))
     }
 
@@ -192,9 +198,9 @@ impl<S: Write> Apply<'_, S> {
             version: new.version,
             ..*reserved
         })?;
-        let row = Reservation::row(&new.version);
+        let version = new.version;
         let applied = self.create_key(new, Some(origin), actor, cluster)??;
-        self.state.delete(Reservation::TABLE, &row);
+        Reservation::remove(self.state, &version)?;
         Ok(applied)
     }
 
@@ -225,7 +231,7 @@ impl<S: Write> Apply<'_, S> {
             created_index: self.index,
             origin: Some(Origin::Hsm),
         };
-        self.state.delete(Reservation::TABLE, &reserved.own_row());
+        Reservation::remove(self.state, &reserved.version)?;
         sealed.store(self.state);
         version.store(self.state);
         restart_rotation_period(&mut key, version.created_ms);
@@ -239,7 +245,7 @@ impl<S: Write> Apply<'_, S> {
             return Err(HsmRefusal::InUse(key).into());
         }
         let taken = Reservation::load(self.state, &version)?;
-        self.state.delete(Reservation::TABLE, &Reservation::row(&version));
+        Reservation::remove(self.state, &version)?;
         Ok(taken.map_or(Applied::Cluster, |taken| Applied::Reserved(Box::new(taken))))
     }
 

@@ -12,9 +12,10 @@ use crate::lifecycle::{DAY_MS, DELETION_DAYS};
 use crate::name::{CallerName, InstanceName};
 use crate::network::{self, Network, NetworkEdit, NetworkRefusal};
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::Indexed as _;
 use crate::record::{
-    ClusterRecord, ClusterVersion, InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus,
-    Record, SealedRecord,
+    ClusterRecord, ClusterVersion, Holding, InstanceEvent, InstanceKind, InstanceRecord,
+    InstanceStatus, Record, SealedRecord,
 };
 use crate::state::Write;
 use crate::tag::TAGS_MAX;
@@ -35,11 +36,8 @@ impl<S: Write> Apply<'_, S> {
         needs_version(cluster, edit.min_version())?;
         let network = Network::current(self.state)?;
         check_revision(network.revision, expected)?;
-        let edited = network.edited(
-            edit,
-            &network::members(self.state)?,
-            &InstanceRecord::all(self.state)?,
-        )?;
+        let dependents = network.dependents(self.state, &edit)?;
+        let edited = network.edited(edit, &network::members(self.state)?, &dependents)?;
         Network { revision: next_revision(expected)?, ..edited }.store(self.state);
         Ok(Applied::Cluster)
     }
@@ -104,7 +102,7 @@ impl<S: Write> Apply<'_, S> {
             },
             InstanceEdit::ContinueRelease => self.continue_release(&mut instance)?,
         }
-        instance.store(self.state);
+        instance.save(self.state)?;
         if may_end_hold {
             self.end_needless_hold()?;
         }
@@ -118,13 +116,7 @@ impl<S: Write> Apply<'_, S> {
         hsm: Option<Box<(Connection, SealedRecord)>>,
     ) -> Result<Applied, Stop> {
         let network = Network::current(self.state)?;
-        let placement = Placement::plan(
-            &instance,
-            wanted,
-            &network,
-            &network::members(self.state)?,
-            &InstanceRecord::all(self.state)?,
-        )?;
+        let placement = Placement::plan(self.state, &instance, wanted)??;
         instance.settings.properties.more_vpcs.remove(&placement.vpc);
         instance.settings.placement = Some(placement.clone());
         instance.settings.awaits_enable = false;
@@ -155,7 +147,7 @@ impl<S: Write> Apply<'_, S> {
             (InstanceKind::Hardware, None, _) => return Err(illegal.into()),
         }
         network.store(self.state);
-        instance.store(self.state);
+        instance.save(self.state)?;
         Ok(Applied::Instance(Box::new(instance)))
     }
 
@@ -188,8 +180,7 @@ impl<S: Write> Apply<'_, S> {
         properties: Properties,
     ) -> Result<(), Stop> {
         if name != instance.name
-            && let Some(other) =
-                InstanceRecord::all(self.state)?.into_iter().find(|other| other.name == name)
+            && let Some(other) = InstanceRecord::holding(self.state, Holding::Name(&name), 1)?.pop()
         {
             return Err(Refusal::InstanceExists { id: other.id, name }.into());
         }

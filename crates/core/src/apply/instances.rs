@@ -6,13 +6,15 @@ use crate::id::{InstanceId, InstanceKeyVersion, Revision};
 use crate::instance::{KeyCount, Settings};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::Indexed as _;
 use crate::record::{
-    ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, Record, RecordKind,
+    ClusterRecord, ClusterVersion, Holding, InstanceKind, InstanceRecord, InstanceStatus, Record,
+    RecordKind,
 };
 use crate::state::Write;
 
-/// Most instances of a cluster. Names are compared one by one, so this also bounds the work.
-const INSTANCES_MAX: usize = 4096;
+/// Most instances of a cluster, not counting released ones.
+const INSTANCES_MAX: u64 = 4096;
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn create_instance(
@@ -38,15 +40,15 @@ impl<S: Write> Apply<'_, S> {
                 Err(refusal) => return refuse(refusal),
             },
         };
-        let existing = InstanceRecord::all(self.state)?;
         if new.id == InstanceId::CLUSTER
-            || existing.iter().any(|old| old.id == new.id || old.name == new.name)
+            || InstanceRecord::load(self.state, &new.id)?.is_some()
+            || !InstanceRecord::holding(self.state, Holding::Name(&new.name), 1)?.is_empty()
         {
             return refuse(Refusal::InstanceExists { id: new.id, name: new.name });
         }
-        if existing.iter().filter(|old| !old.is_released()).count() >= INSTANCES_MAX {
+        if InstanceRecord::counted(self.state)? >= INSTANCES_MAX {
             let what = "instances in a cluster".to_owned();
-            return refuse(Refusal::LimitReached { what, max: INSTANCES_MAX as u64 });
+            return refuse(Refusal::LimitReached { what, max: INSTANCES_MAX });
         }
         let record_key = InstanceRecord::instance_key(&new.id, InstanceKeyVersion::FIRST);
         if !super::is_fresh(&new.sealed, RecordKind::InstanceKey, &InstanceId::CLUSTER, &record_key)
@@ -71,7 +73,7 @@ impl<S: Write> Apply<'_, S> {
             KeyCount { instance: new.id, keys: 0 }.store(self.state);
         }
         new.sealed.store(self.state);
-        instance.store(self.state);
+        instance.save(self.state)?;
         Ok(Ok(Applied::Instance(Box::new(instance))))
     }
 }

@@ -92,7 +92,9 @@ impl<S: Write> Apply<'_, S> {
             return refuse(Refusal::NotAdmitted);
         }
         let recorded = NodeRecord::all(self.state)?;
-        if let Some(held) = reserved(&InstanceRecord::all(self.state)?, &node) {
+        let wanted = [node.placement.client_address.ip(), node.placement.peer_address.ip()];
+        if let Some(held) = reserved(&InstanceRecord::holding_addresses(self.state, wanted)?, &node)
+        {
             return refuse(held);
         }
         if let Err(misplaced) = check_join(&recorded, node.role, &node.placement) {
@@ -108,8 +110,9 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = needs_version(cluster, ClusterVersion::ADDRESSES) {
             return refuse(refusal);
         }
-        let mut nodes = match moved(&members(self.state)?, &InstanceRecord::all(self.state)?, moves)
-        {
+        let wanted = moves.iter().flat_map(|one| [one.to.client.ip(), one.to.peer.ip()]);
+        let holders = InstanceRecord::holding_addresses(self.state, wanted)?;
+        let mut nodes = match moved(&members(self.state)?, &holders, moves) {
             Ok(nodes) => nodes,
             Err((_, refusal)) => return refuse(refusal),
         };

@@ -7,6 +7,7 @@
 
 mod access;
 mod access_keys;
+mod access_point_rows;
 mod access_points;
 mod aliases;
 mod audit;
@@ -16,6 +17,7 @@ mod credentials;
 mod defaults;
 mod external;
 mod hsm;
+mod indexes;
 mod instance_settings;
 mod instances;
 mod keys;

@@ -10,7 +10,9 @@ use crate::lifecycle::{DAY_MS, Erasure, Hold, LifecycleRefusal};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::policy::{PolicyLocation, Subject, Target};
-use crate::record::{ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record};
+use crate::record::{
+    ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record, shared_name,
+};
 use crate::secret::{
     Create, RECOVERY_DAYS, SECRETS_MAX, Secret, SecretChange, SecretCount, SecretDue, SecretEdit,
     SecretInstances, SecretRefusal, Stage, Value,
@@ -245,10 +247,11 @@ impl<S: Write> Apply<'_, S> {
         let mut instances = SecretInstances::load(self.state, &secret.name)?
             .map(|index| index.instances)
             .unwrap_or_default();
-        instances.retain(|instance| *instance != secret.instance);
-        instances.extend(exists.then_some(secret.instance));
+        let row = SecretInstances::row(&secret.name);
+        let entry = (secret.instance, exists.then_some(secret.instance));
+        shared_name::set_entry(self.state, (&row[..], &mut instances), entry, |id| *id)?;
         if instances.is_empty() {
-            self.state.delete(SecretInstances::TABLE, &SecretInstances::row(&secret.name));
+            self.state.delete(SecretInstances::TABLE, &row);
         } else {
             SecretInstances { name: secret.name.clone(), instances }.store(self.state);
         }

@@ -308,7 +308,7 @@ impl Command {
             Self::Secret(change) => change.min_version(),
             Self::Policy(change) => change.min_version(),
             Self::Credential(change) => change.min_version(),
-            Self::AccessPoint(change) => change.edit.min_version(),
+            Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
             Self::MoveNodes { .. } => V::ADDRESSES,
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),

@@ -4,23 +4,22 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::HsmRefusal;
-use crate::id::InstanceId;
+use crate::record::NodeRecord;
 use crate::record::hsm::Site;
-use crate::record::{InstanceRecord, NodeRecord};
 use crate::topology::{NodeRole, Standing};
 
 /// Addresses that a hardware instance holds in each of its vSwitches while it is connected.
 pub const ADDRESSES_PER_VSWITCH: usize = 4;
 
-/// Gives each site the highest addresses of its vSwitch that no node and no other instance has.
+/// Gives each site the highest addresses of its vSwitch that no node has and that are not `held` by
+/// other instances.
 ///
 /// # Errors
 /// [`HsmRefusal::NotTwoZones`], [`HsmRefusal::NoVswitch`], [`HsmRefusal::AddressesLacking`].
 pub fn reserve_addresses(
     sites: &mut [Site],
-    instance: InstanceId,
     nodes: &[NodeRecord],
-    instances: &[InstanceRecord],
+    held: &[IpAddr],
 ) -> Result<(), HsmRefusal> {
     if !matches!(sites, [one, other] if one.zone != other.zone) {
         return Err(HsmRefusal::NotTwoZones);
@@ -28,10 +27,9 @@ pub fn reserve_addresses(
     let serves =
         |node: &&NodeRecord| node.role == NodeRole::Data && node.standing != Standing::Removed;
     let places = || nodes.iter().filter(serves).map(|node| &node.placement);
-    let others = instances.iter().filter(|other| other.id != instance);
     let taken: BTreeSet<IpAddr> = places()
         .flat_map(|place| [place.client_address.ip(), place.peer_address.ip()])
-        .chain(others.flat_map(InstanceRecord::addresses))
+        .chain(held.iter().copied())
         .collect();
     for Site { zone, vswitch, addresses, .. } in sites {
         let Some(place) = places().find(|place| place.zone == *zone && place.vswitch == *vswitch)

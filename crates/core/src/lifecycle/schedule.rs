@@ -5,7 +5,7 @@ use crate::clock::UnixMs;
 use crate::closed_set::closed_set;
 use crate::id::KeyId;
 use crate::key::KeyState;
-use crate::record::{InstanceRecord, KeyRecord, Record};
+use crate::record::{Holding, InstanceRecord, KeyRecord, Record};
 use crate::state::{Fault, Read, Table, Write};
 
 closed_set! {
@@ -143,9 +143,7 @@ impl Hold {
             }
         }
         Ok(!crate::secret::SecretDue::first(state, 1)?.is_empty()
-            || InstanceRecord::all(state)?
-                .iter()
-                .any(|instance| instance.settings.pending_release_ms().is_some()))
+            || !InstanceRecord::holding(state, Holding::PendingRelease, 1)?.is_empty())
     }
 }
 

@@ -14,7 +14,7 @@ pub use self::service::{EndpointService, ServiceEdit};
 pub use crate::cidr::Cidr;
 use crate::id::Revision;
 use crate::name::{EndpointServiceName, RegionName, VpcName, VswitchName, ZoneName};
-use crate::record::{InstanceRecord, NodeRecord, Record};
+use crate::record::{NodeRecord, Record};
 use crate::state::{Fault, Read, Table, Write};
 use crate::topology::{Placement, Standing};
 
@@ -160,15 +160,12 @@ pub fn members(state: &(impl Read + ?Sized)) -> Result<Vec<NodeRecord>, Fault> {
     Ok(nodes)
 }
 
-/// Returns the addresses that these nodes and instances have.
-pub fn taken<'a>(
-    nodes: &[NodeRecord],
-    instances: impl IntoIterator<Item = &'a InstanceRecord>,
-) -> BTreeSet<IpAddr> {
+/// Returns the addresses of these nodes, together with those `held` by instances.
+pub fn taken(nodes: &[NodeRecord], held: impl IntoIterator<Item = IpAddr>) -> BTreeSet<IpAddr> {
     let of_nodes = nodes
         .iter()
         .flat_map(|node| [node.placement.client_address.ip(), node.placement.peer_address.ip()]);
-    of_nodes.chain(instances.into_iter().flat_map(InstanceRecord::addresses)).collect()
+    of_nodes.chain(held).collect()
 }
 
 #[cfg(test)]

@@ -30,9 +30,9 @@ impl EndpointService {
     /// Returns the instances that are connected through the service of this name.
     pub fn users<'a>(
         name: &'a EndpointServiceName,
-        instances: &'a [InstanceRecord],
+        instances: impl IntoIterator<Item = &'a InstanceRecord>,
     ) -> impl Iterator<Item = &'a InstanceRecord> {
-        instances.iter().filter(move |instance| {
+        instances.into_iter().filter(move |instance| {
             instance.connected_proxy().is_some_and(|proxy| matches!(&proxy.connectivity, Connectivity::Service(used, _) if used == name))
         })
     }

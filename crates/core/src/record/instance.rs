@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::record::hsm::Connection;
 use crate::record::proxy::Proxy;
 use crate::record::settings::{Release, Settings};
-use crate::state::Table;
+use crate::state::{RowMark, Table};
 
 closed_set! {
     /// Where an instance's keys live.
@@ -123,6 +123,13 @@ impl InstanceRecord {
     #[must_use]
     pub fn instance_key(id: &InstanceId, version: InstanceKeyVersion) -> Vec<u8> {
         [id.as_bytes().as_slice(), &version.get().to_be_bytes()].concat()
+    }
+
+    /// Returns the mark of all instances whose id starts with a byte. Ids are random, so a cache of
+    /// all instances reads about one in 256 again after a change.
+    #[must_use]
+    pub fn group_mark(first_byte: u8) -> RowMark {
+        RowMark::of(Table::Instances, &[first_byte])
     }
 
     /// Returns the addresses that the instance holds.

@@ -7,7 +7,9 @@
 mod binding;
 mod cluster;
 pub(crate) mod hsm;
+pub(crate) mod index;
 mod instance;
+mod instance_index;
 mod key;
 mod leadership;
 pub(crate) mod lifecycle;
@@ -21,12 +23,14 @@ mod reservation;
 mod seal;
 mod sealed;
 pub(crate) mod settings;
+pub(crate) mod shared_name;
 mod token;
 mod usage;
 
 pub use binding::{Attachments, Binding, CallerPolicy, Defaults};
 pub use cluster::{ClusterRecord, CommandKey, Operator, Roots};
 pub use instance::{InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus};
+pub(crate) use instance_index::Holding;
 pub use key::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
 pub use leadership::{Leadership, LeadershipRecord};
 pub use node::{Admission, NodeRecord};
@@ -35,6 +39,7 @@ pub use replication::{Mode, ReplicationRecord};
 pub use reservation::Reservation;
 pub use seal::{SealId, SealKind, SealRecord};
 pub use sealed::{RecordKind, SealedBlob, SealedRecord};
+pub use shared_name::SHARED_NAME_LISTED_MAX;
 pub use token::{Digest, Token};
 pub use usage::UsageCounter;
 

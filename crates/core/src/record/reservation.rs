@@ -6,7 +6,8 @@
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, KeyVersionId};
 use crate::record::Record;
-use crate::state::Table;
+use crate::record::index::Indexed;
+use crate::state::{Fault, Read, Table};
 
 /// An object that is being created in an HSM. Row: [`Reservation::PREFIX`], version id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -38,11 +39,30 @@ impl Reservation {
     /// room for keys and rotations.
     pub const LASTING_MAX: usize = 64;
 
+    /// Reads the reservations of an instance, including expired ones.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of_instance(
+        state: &(impl Read + ?Sized),
+        instance: InstanceId,
+    ) -> Result<Vec<Self>, Fault> {
+        Self::lookup(state, instance.as_bytes(), usize::MAX)
+    }
+
     /// Tells whether it has more than an hour to live, as only that of an import does.
     #[must_use]
     pub const fn is_lasting(&self, now_ms: UnixMs) -> bool {
         const HOUR_MS: u64 = 3_600_000;
         self.expires_ms.saturating_sub(now_ms) > HOUR_MS
+    }
+}
+
+impl Indexed for Reservation {
+    const ROWS: &'static [u8] = Self::PREFIX;
+
+    fn terms(&self) -> Vec<Vec<u8>> {
+        vec![self.instance.as_bytes().to_vec()]
     }
 }
 

@@ -7,8 +7,9 @@ use crate::access_point::{AccessPointEdit, AccessPointRefusal, Catalog, Kind};
 use crate::outcome::Refusal;
 
 impl Catalog {
-    /// Returns the catalog after an edit, unless that breaks a reference or a limit.
-    pub(crate) fn edited(&self, edit: &AccessPointEdit) -> Result<Self, Refusal> {
+    /// Returns the catalog after an edit, unless that breaks a reference or the limits of a catalog
+    /// that `is_one_row`.
+    pub(crate) fn edited(&self, edit: &AccessPointEdit, is_one_row: bool) -> Result<Self, Refusal> {
         let mut new = self.clone();
         match edit {
             AccessPointEdit::AccessPoint(name, point) => {
@@ -21,6 +22,16 @@ impl Catalog {
                 set(Kind::NetworkRule, &mut new.network_rules, name, rule.clone())?
             }
             AccessPointEdit::AddClientKey(_) | AccessPointEdit::DeleteClientKey(_) => {}
+        }
+        for (kind, entries) in [
+            (Kind::AccessPoint, new.access_points.len()),
+            (Kind::Policy, new.policies.len()),
+            (Kind::NetworkRule, new.network_rules.len()),
+        ] {
+            if is_one_row && entries > Self::ENTRIES_MAX {
+                let what = format!("{kind} definitions in a cluster");
+                return Err(Refusal::limit(&what, Self::ENTRIES_MAX as u64));
+            }
         }
         for (user, point) in &new.access_points {
             if let Some(name) = point.policies.iter().find(|name| !new.policies.contains_key(name))
@@ -47,7 +58,7 @@ impl Catalog {
         }
         // Without the revision, whose growth must not block a deletion.
         new.revision = None;
-        if crate::record::to_bytes(&new).len() > Self::BYTES_MAX {
+        if is_one_row && crate::record::to_bytes(&new).len() > Self::BYTES_MAX {
             let what = "bytes of access points, their policies and network rules in a cluster";
             return Err(Refusal::limit(what, Self::BYTES_MAX as u64));
         }
@@ -64,10 +75,6 @@ fn set<N: Ord + Clone + Display, T>(
     match value {
         Some(value) => drop(entries.insert(name.clone(), value)),
         None => drop(entries.remove(name).ok_or_else(|| kind.missing(name))?),
-    }
-    if entries.len() > Catalog::ENTRIES_MAX {
-        let what = format!("{kind} definitions in a cluster");
-        return Err(Refusal::limit(&what, Catalog::ENTRIES_MAX as u64));
     }
     Ok(())
 }

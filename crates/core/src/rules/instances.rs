@@ -1,5 +1,10 @@
 //! An instance's placement, connection and key quota.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
 use crate::external::{Connectivity, ExternalRefusal};
 use crate::hsm::{ADDRESSES_PER_VSWITCH, Site, reserve_addresses};
 use crate::instance::{InstanceRefusal, KeyCount, Placement, PlacementRequest, Subnet, has_data};
@@ -14,13 +19,24 @@ impl Placement {
     /// vSwitches already.
     ///
     /// # Errors
-    /// The first rule that the request breaks.
+    /// [`Fault`] when the store fails. The inner error is the first rule that the request breaks.
     pub fn plan(
+        state: &(impl Read + ?Sized),
+        instance: &InstanceRecord,
+        wanted: &PlacementRequest,
+    ) -> Result<Result<Self, Refusal>, Fault> {
+        let (network, members) = (Network::current(state)?, network::members(state)?);
+        let vswitches = wanted.vswitches.iter().filter_map(|name| network.vswitch(name));
+        let held = instance.held_by_others(state, vswitches.map(|(_, found)| found.cidr.0))?;
+        Ok(Self::choose(instance, wanted, &network, &members, held))
+    }
+
+    fn choose(
         instance: &InstanceRecord,
         wanted: &PlacementRequest,
         network: &Network,
         members: &[NodeRecord],
-        instances: &[InstanceRecord],
+        held: Vec<IpAddr>,
     ) -> Result<Self, Refusal> {
         let PlacementRequest { vpc, vswitches, may_move } = wanted;
         if let Some(present) = &instance.settings.placement {
@@ -36,8 +52,7 @@ impl Placement {
         if !network.vpcs.contains_key(vpc) {
             return Err(NetworkRefusal::no_vpc(vpc).into());
         }
-        let taken =
-            network::taken(members, instances.iter().filter(|other| other.id != instance.id));
+        let taken = network::taken(members, held);
         let needed = match instance.kind {
             InstanceKind::Software | InstanceKind::External => 1,
             InstanceKind::Hardware => ADDRESSES_PER_VSWITCH,
@@ -97,7 +112,8 @@ impl Connectivity {
 }
 
 impl InstanceRecord {
-    /// Gives the sites of its HSM their addresses: those of its placement, or else new ones.
+    /// Gives the sites of its HSM their addresses: those of its placement, or else new ones that
+    /// are not `held`.
     ///
     /// # Errors
     /// As [`reserve_addresses`] and [`crate::instance::Placement::place_sites`].
@@ -105,12 +121,37 @@ impl InstanceRecord {
         &self,
         sites: &mut [Site],
         nodes: &[NodeRecord],
-        instances: &[Self],
+        held: &[IpAddr],
     ) -> Result<(), Refusal> {
         match &self.settings.placement {
             Some(placement) => Ok(placement.place_sites(sites)?),
-            None => Ok(reserve_addresses(sites, self.id, nodes, instances)?),
+            None => Ok(reserve_addresses(sites, nodes, held)?),
         }
+    }
+
+    /// Returns the other instances' addresses that [`Self::reserve_sites`] must avoid.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn addresses_to_avoid(
+        &self,
+        state: &(impl Read + ?Sized),
+        nodes: &[NodeRecord],
+    ) -> Result<Vec<IpAddr>, Fault> {
+        if self.settings.placement.is_some() {
+            return Ok(Vec::new());
+        }
+        let ranges: BTreeSet<IpNet> = nodes.iter().map(|node| node.placement.cidr).collect();
+        self.held_by_others(state, ranges)
+    }
+
+    fn held_by_others(
+        &self,
+        state: &(impl Read + ?Sized),
+        ranges: impl IntoIterator<Item = IpNet>,
+    ) -> Result<Vec<IpAddr>, Fault> {
+        let held = Self::addresses_near(state, ranges)?.into_iter();
+        Ok(held.filter(|(_, holder)| *holder != self.id).map(|(address, _)| address).collect())
     }
 
     /// Checks that the quota allows one more key.

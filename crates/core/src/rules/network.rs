@@ -6,10 +6,38 @@ use crate::network::{
     VSWITCHES_MAX, Vswitch,
 };
 use crate::outcome::Refusal;
-use crate::record::{InstanceRecord, NodeRecord};
+use crate::record::{Holding, InstanceRecord, NodeRecord, Record as _};
+use crate::state::{Fault, Read};
 
 impl Network {
-    /// Returns the network after an edit.
+    /// Reads the instances that could keep an edit from being made.
+    pub(crate) fn dependents(
+        &self,
+        state: &impl Read,
+        edit: &NetworkEdit,
+    ) -> Result<Vec<InstanceRecord>, Fault> {
+        match edit {
+            NetworkEdit::Service(name, _) => {
+                InstanceRecord::holding(state, Holding::Service(name), usize::MAX)
+            }
+            NetworkEdit::DeleteVpc(name) => InstanceRecord::holding(state, Holding::Vpc(name), 1),
+            NetworkEdit::DeleteVswitch(name) => {
+                let Some((_, vswitch)) = self.vswitch(name) else { return Ok(Vec::new()) };
+                let held = InstanceRecord::addresses_near(state, [vswitch.cidr.0])?.into_iter();
+                let inside = held.filter(|(address, _)| vswitch.cidr.contains(*address));
+                match inside.map(|(_, holder)| holder).min() {
+                    Some(first) => Ok(Vec::from_iter(InstanceRecord::load(state, &first)?)),
+                    None => Ok(Vec::new()),
+                }
+            }
+            NetworkEdit::SetRegion(_)
+            | NetworkEdit::CreateVpc(..)
+            | NetworkEdit::UpdateVpc { .. }
+            | NetworkEdit::CreateVswitch(..) => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the network after an edit, given its [dependents](Self::dependents).
     pub(crate) fn edited(
         mut self,
         edit: NetworkEdit,

@@ -1,9 +1,11 @@
 //! Rows that find and count secrets.
 
+use std::collections::BTreeSet;
+
 use super::{Secret, SecretName};
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision};
-use crate::record::Record;
+use crate::record::{Record, shared_name};
 use crate::state::{Fault, Read, Table};
 
 /// The instances that have a secret of one name. Row of the cluster table: `secret-name/`, name.
@@ -12,9 +14,24 @@ pub struct SecretInstances {
     /// The name.
     #[n(0)]
     pub name: SecretName,
-    /// The instances.
+    /// The instances. With [`SHARED_NAME_LISTED_MAX`](crate::record::SHARED_NAME_LISTED_MAX) of them,
+    /// there may be more.
     #[n(1)]
     pub instances: Vec<InstanceId>,
+}
+
+impl SecretInstances {
+    /// Returns all instances, including those that the list has no room for.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn completed(&self, state: &(impl Read + ?Sized)) -> Result<Vec<InstanceId>, Fault> {
+        let mut all: BTreeSet<InstanceId> = self.instances.iter().copied().collect();
+        all.extend(shared_name::overflow::<InstanceId>(state, &self.own_row())?);
+        // A deletion may have moved an entry into the list since that was read.
+        all.extend(Self::load(state, &self.name)?.into_iter().flat_map(|now| now.instances));
+        Ok(all.into_iter().collect())
+    }
 }
 
 impl Record for SecretInstances {

@@ -11,11 +11,14 @@ use twinkeep_core::record::{Binding, InstanceRecord};
 use super::secrets::{raised, refusal, succeeds};
 use super::*;
 
-fn command(node: &Node, edit: AccessPointEdit) -> Command {
-    AccessPointChange { edit, expected: Catalog::stored(&node.state).unwrap().revision }.into()
+pub(super) fn command(node: &Node, edit: AccessPointEdit) -> Command {
+    let version = ClusterRecord::load(&node.state, &()).unwrap().unwrap().version;
+    let as_of = (version >= ClusterVersion::SCALING).then_some(node.index);
+    let expected = Catalog::stored(&node.state).unwrap().revision;
+    AccessPointChange { edit, expected, as_of }.into()
 }
 
-fn apply(node: &mut Node, edits: impl IntoIterator<Item = AccessPointEdit>) {
+pub(super) fn apply(node: &mut Node, edits: impl IntoIterator<Item = AccessPointEdit>) {
     for edit in edits {
         succeeds(node, command(node, edit));
     }

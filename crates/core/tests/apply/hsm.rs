@@ -150,7 +150,7 @@ fn replayed_usage_report_is_not_counted() {
 fn full_vswitch_is_named_with_what_it_lacks() {
     let mut nodes = NodeRecord::all(&two_zones().state).unwrap();
     nodes[1].placement.cidr = "127.0.2.0/30".parse().unwrap();
-    let refused = reserve_addresses(&mut sites(), HARDWARE, &nodes, &[]).unwrap_err();
+    let refused = reserve_addresses(&mut sites(), &nodes, &[]).unwrap_err();
     assert!(refused.to_string().starts_with("vSwitch vsw-b lacks 3 of the 4"), "{refused}");
 }
 

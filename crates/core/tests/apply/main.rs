@@ -2,12 +2,15 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod access_point_rows;
 mod access_points;
 mod addresses;
 mod approvals;
 mod backup;
+mod costs;
 mod external;
 mod hsm;
+mod indexes;
 mod layers;
 mod leadership;
 mod rate_limits;

@@ -190,7 +190,8 @@ async fn record(
         return Ok(());
     }
     let members = members(&assembly.state.latest())?;
-    let instances = InstanceRecord::all(&assembly.state.latest())?;
+    let wanted = moves.iter().flat_map(|one| [one.to.client.ip(), one.to.peer.ip()]);
+    let instances = InstanceRecord::holding_addresses(&assembly.state.latest(), wanted)?;
     // One refused move must not hold up the others.
     while let Err((node, refusal)) = moved(&members, &instances, &moves) {
         problems.push(format!("the new address of node {node} is not recorded: {refusal}"));

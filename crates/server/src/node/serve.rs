@@ -14,7 +14,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::util::option_layer;
 use twinkeep_api::arrival::Arrivals;
 use twinkeep_api::health::{self, Condition};
-use twinkeep_api::ports::{Backends, Ports};
+use twinkeep_api::ports::{Backends, InstanceTable, Ports};
 use twinkeep_api::{Operations, reflection, routes, trace_streams};
 use twinkeep_audit::Log;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
@@ -322,9 +322,11 @@ impl DataNode<'_> {
         metrics::register_api_sampler(scrape, assembly, &audit, &certificates.endpoint);
         metrics::register_delivery_sampler(scrape, &delivery);
         let cluster = Arc::new(self.cluster_port(certificates));
-        let (backends, hsms) = self.key_backends(hsm_seal, &guard)?;
+        let instances = InstanceTable::new(Arc::clone(&assembly.control) as _);
+        let (backends, hsms) = self.key_backends(hsm_seal, &guard, &instances)?;
         let ports = Ports {
             control: Arc::clone(&assembly.control) as _,
+            instances,
             vault: Arc::clone(&assembly.vault) as _,
             backends,
             cluster,
@@ -382,6 +384,7 @@ impl DataNode<'_> {
         &self,
         hsm_seal: HsmSeal,
         guard: &Arc<Guard>,
+        instances: &Arc<InstanceTable>,
     ) -> anyhow::Result<(Backends, Arc<NodeHsms>)> {
         let Self { config, assembly, .. } = *self;
         let software = Arc::new(SoftwareBackend::new()?);
@@ -389,6 +392,7 @@ impl DataNode<'_> {
             assembly.me.node,
             config.placement()?.zone,
             Arc::clone(&assembly.control),
+            Arc::clone(instances),
             Arc::clone(&assembly.vault),
             Arc::clone(&software),
             hsm_seal,

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use twinkeep_api::CallError;
-use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms};
+use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable};
 use twinkeep_core::command::Proposal;
 use twinkeep_core::hsm::{Access, Findings, HsmChange};
 use twinkeep_core::id::{InstanceId, NodeId, Revision};
@@ -46,6 +46,7 @@ pub(crate) struct NodeHsms {
     me: NodeId,
     zone: ZoneName,
     control: Arc<Control>,
+    instances: Arc<InstanceTable>,
     vault: Arc<NodeVault>,
     public: Arc<SoftwareBackend>,
     seal: HsmSeal,
@@ -87,6 +88,7 @@ impl NodeHsms {
         me: NodeId,
         zone: ZoneName,
         control: Arc<Control>,
+        instances: Arc<InstanceTable>,
         vault: Arc<NodeVault>,
         public: Arc<SoftwareBackend>,
         seal: HsmSeal,
@@ -96,6 +98,7 @@ impl NodeHsms {
             me,
             zone,
             control,
+            instances,
             vault,
             public,
             seal,
@@ -111,13 +114,16 @@ impl NodeHsms {
         health: HealthReporter,
         leaving: CancellationToken,
     ) {
-        let (mut instances, mut read_at, mut reported) = (Vec::new(), None, HashMap::new());
+        let mut instances: Vec<Arc<InstanceRecord>> = Vec::new();
+        let (mut read_at, mut reported) = (None, HashMap::new());
         while !leaving.is_cancelled() {
             let applied = self.control.applied_index();
             if read_at.replace(applied) != Some(applied) {
                 // A store failure stops the node, so the error needs no handling here.
-                instances = InstanceRecord::all(&*self.control.view()).unwrap_or_default();
-                instances.retain(|instance| instance.kind == InstanceKind::Hardware);
+                instances = self
+                    .instances
+                    .select(|instance| instance.kind == InstanceKind::Hardware)
+                    .unwrap_or_default();
             }
             let mut down = 0;
             for instance in &instances {

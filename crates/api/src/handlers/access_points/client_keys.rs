@@ -1,10 +1,13 @@
 //! Client keys: their RPCs, and the authentication of requests that they sign.
 
-use twinkeep_core::access_point::{AccessPointEdit, ClientKey, ClientKeyId, Kind};
+use twinkeep_core::access_point::{
+    AccessPoint, AccessPointEdit, ClientKey, ClientKeyId, Definition as _, Kind,
+};
 use twinkeep_core::clock::{UnixMs, Utc};
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::name::CallerName;
+use twinkeep_core::record::Record as _;
 use twinkeep_crypto::{Call, Generated, Material};
 use twinkeep_pki::pkcs12;
 use twinkeep_proto::v1;
@@ -110,21 +113,27 @@ impl Handle<op::ListClientKeys> for AccessPoints {
         let access_point: Option<CallerName> =
             field::optional("access_point", &request.access_point)?;
         let id: Option<ClientKeyId> = field::optional("client_key_id", &request.client_key_id)?;
+        let after: Option<CallerName> = field::optional("page_token", &request.page_token)?;
         call.on_cluster()?;
+        let view = self.changes.control().view();
         if let Some(name) = &access_point {
-            find::<v1::AccessPoint>(&self.catalog()?, name)?;
+            find::<v1::AccessPoint>(&*view, name)?;
         }
-        let mut keys = ClientKey::stored(&*self.changes.control().view(), access_point.as_ref())?;
-        if let Some(id) = id {
-            keys = vec![
-                keys.into_iter()
-                    .find(|key| key.id == id)
-                    .ok_or_else(|| Kind::ClientKey.missing(id))?,
-            ];
-        }
-        keys.sort_by(|one, other| one.access_point.cmp(&other.access_point));
+        let (keys, next_page_token) = match (id, &access_point) {
+            (Some(id), owner) => {
+                let key = ClientKey::load(&*view, &id)?
+                    .filter(|key| owner.as_ref().is_none_or(|name| *name == key.access_point));
+                (vec![key.ok_or_else(|| Kind::ClientKey.missing(id))?], String::new())
+            }
+            (None, Some(name)) => (ClientKey::stored(&*view, Some(name))?, String::new()),
+            (None, None) => {
+                let page = AccessPoint::page(&*view, after.as_ref())?;
+                (ClientKey::of_page(&*view, &page)?, super::next_page_token(&page))
+            }
+        };
         Ok(v1::ListClientKeysResponse {
             client_keys: keys.into_iter().map(shown).collect(),
+            next_page_token,
             state_index: 0,
         })
     }

@@ -1,11 +1,12 @@
 //! Converts access points, policies and network rules between messages and records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::str::FromStr;
 
-use twinkeep_core::access_point::{AccessPoint, Catalog, Kind, NamedPolicy, NetworkRule, Template};
-use twinkeep_core::name::{CallerName, Description, InvalidName, NetworkRuleName, PolicyName};
+use twinkeep_core::access_point::{
+    AccessPoint, Definition, Kind, NamedPolicy, NetworkRule, Template,
+};
+use twinkeep_core::name::{CallerName, Description, NetworkRuleName, PolicyName};
 use twinkeep_core::policy::ResourcePattern;
 use twinkeep_proto::v1;
 
@@ -20,15 +21,15 @@ const RESOURCES_MAX: usize = 64;
 const NETWORK_RULES_MAX: usize = 16;
 const SOURCES_MAX: usize = 64;
 
+/// The name of an entry.
+pub(super) type Name<E> = <<E as Entry>::Stored as Definition>::Name;
+
 /// The message of one kind of catalog entry.
 pub(super) trait Entry: Clone {
     const KIND: Kind;
-    type Name: Ord + Display + FromStr<Err = InvalidName>;
-    type Stored;
+    type Stored: Definition;
 
-    fn all(catalog: &Catalog) -> &BTreeMap<Self::Name, Self::Stored>;
-
-    fn shown(name: &Self::Name, stored: &Self::Stored) -> Self;
+    fn shown(name: &Name<Self>, stored: &Self::Stored) -> Self;
 
     fn parse(&self, call: &AdmittedCall) -> Result<Self::Stored, CallError>;
 
@@ -38,12 +39,7 @@ pub(super) trait Entry: Clone {
 
 impl Entry for v1::AccessPoint {
     const KIND: Kind = Kind::AccessPoint;
-    type Name = CallerName;
     type Stored = AccessPoint;
-
-    fn all(catalog: &Catalog) -> &BTreeMap<CallerName, AccessPoint> {
-        &catalog.access_points
-    }
 
     fn shown(name: &CallerName, stored: &AccessPoint) -> Self {
         Self {
@@ -72,12 +68,7 @@ impl Entry for v1::AccessPoint {
 
 impl Entry for v1::AccessPointPolicy {
     const KIND: Kind = Kind::Policy;
-    type Name = PolicyName;
     type Stored = NamedPolicy;
-
-    fn all(catalog: &Catalog) -> &BTreeMap<PolicyName, NamedPolicy> {
-        &catalog.policies
-    }
 
     fn shown(name: &PolicyName, stored: &NamedPolicy) -> Self {
         Self {
@@ -133,12 +124,7 @@ impl Entry for v1::AccessPointPolicy {
 
 impl Entry for v1::NetworkRule {
     const KIND: Kind = Kind::NetworkRule;
-    type Name = NetworkRuleName;
     type Stored = NetworkRule;
-
-    fn all(catalog: &Catalog) -> &BTreeMap<NetworkRuleName, NetworkRule> {
-        &catalog.network_rules
-    }
 
     fn shown(name: &NetworkRuleName, stored: &NetworkRule) -> Self {
         Self {

@@ -4,13 +4,15 @@ mod client_keys;
 mod entries;
 
 use twinkeep_core::access_point::{
-    AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog,
+    AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog, Definition,
+    DefinitionPage, NamedPolicy, NetworkRule,
 };
 use twinkeep_core::record::{Binding, ClusterVersion, Token};
+use twinkeep_core::state::{Fault, Read};
 use twinkeep_proto::v1;
 
 pub use self::client_keys::ClientKeyError;
-use self::entries::Entry;
+use self::entries::{Entry, Name};
 use super::convert::durability;
 use crate::error::{CallError, Invalid};
 use crate::limits::check;
@@ -36,52 +38,67 @@ impl AccessPoints {
         Self { changes: Changes::new(ports), ports: ports.clone() }
     }
 
-    fn catalog(&self) -> Result<Catalog, CallError> {
-        Ok(Catalog::stored(&*self.changes.control().view())?)
-    }
-
-    /// Proposes an edit of the latest catalog, and waits for the other nodes. Only a new entry or
+    /// Proposes an edit of the latest state, and waits for the other nodes. Only a new entry or
     /// client key needs no revocation barrier.
     async fn change(
         &self,
         call: &AdmittedCall,
         token: Option<Token>,
-        edit: impl Fn(&Catalog) -> Result<AccessPointEdit, CallError> + Send + Sync,
+        edit: impl Fn(&dyn Read) -> Result<AccessPointEdit, CallError> + Send + Sync,
     ) -> Result<(Propagation, Reached), CallError> {
         call.on_cluster()?;
         self.changes.cluster_from(ClusterVersion::ACCESS_POINTS)?;
         let addition = Addition::default();
         let command = || {
-            let catalog = self.catalog()?;
-            let edit = edit(&catalog)?;
+            // Both before the definition is read, so that a later change conflicts.
+            let (index, view) =
+                (self.changes.control().applied_index(), self.changes.control().view());
+            let expected = Catalog::stored(&*view)?.revision;
+            let version = self.changes.cluster_from(ClusterVersion::ACCESS_POINTS)?.version;
+            let as_of = (version >= ClusterVersion::SCALING).then_some(index);
+            let edit = edit(&*view)?;
             call.audit_record().describe_change(|fields| fields.access_point_edit(&edit));
-            if let AccessPointEdit::AccessPoint(name, Some(_)) = &edit
-                && !catalog.access_points.contains_key(name)
-            {
+            let is_new = is_addition(&*view, &edit)?;
+            if is_new && let AccessPointEdit::AccessPoint(name, Some(_)) = &edit {
                 check_unused(&call.records().caller(name)?.binding)?;
             }
-            addition.set(match &edit {
-                AccessPointEdit::AccessPoint(name, _) => !catalog.access_points.contains_key(name),
-                AccessPointEdit::Policy(name, _) => !catalog.policies.contains_key(name),
-                AccessPointEdit::NetworkRule(name, _) => !catalog.network_rules.contains_key(name),
-                AccessPointEdit::AddClientKey(_) => true,
-                AccessPointEdit::DeleteClientKey(_) => false,
-            });
-            Ok(AccessPointChange { edit, expected: catalog.revision }.into())
+            addition.set(is_new);
+            Ok(AccessPointChange { edit, expected, as_of }.into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, token, &command).await?;
         Ok((self.changes.propagate(call, reached, addition.wait(), GRACE_MAX).await?, reached))
     }
 
-    fn list<E: Entry>(&self, name: &str) -> Result<Vec<E>, CallError> {
-        let catalog = self.catalog()?;
-        match field::optional("name", name)? {
-            Some(name) => Ok(vec![find(&catalog, &name)?]),
-            None => {
-                Ok(E::all(&catalog).iter().map(|(name, stored)| E::shown(name, stored)).collect())
-            }
+    /// Returns the named entry, or else a page of all with the token of the next page.
+    fn list<E: Entry>(
+        &self,
+        name: Option<Name<E>>,
+        after: Option<Name<E>>,
+    ) -> Result<(Vec<E>, String), CallError> {
+        let view = self.changes.control().view();
+        if let Some(name) = name {
+            return Ok((vec![find::<E>(&*view, &name)?], String::new()));
         }
+        let page = <E::Stored as Definition>::page(&*view, after.as_ref())?;
+        let shown = page.entries.iter().map(|(name, stored)| E::shown(name, stored)).collect();
+        Ok((shown, next_page_token(&page)))
     }
+}
+
+/// Tells whether an edit concerns an entry that does not exist yet.
+fn is_addition(state: &dyn Read, edit: &AccessPointEdit) -> Result<bool, Fault> {
+    Ok(match edit {
+        AccessPointEdit::AccessPoint(name, _) => AccessPoint::named(state, name)?.is_none(),
+        AccessPointEdit::Policy(name, _) => NamedPolicy::named(state, name)?.is_none(),
+        AccessPointEdit::NetworkRule(name, _) => NetworkRule::named(state, name)?.is_none(),
+        AccessPointEdit::AddClientKey(_) => true,
+        AccessPointEdit::DeleteClientKey(_) => false,
+    })
+}
+
+fn next_page_token<T: Definition>(page: &DefinitionPage<T>) -> String {
+    let last = page.entries.keys().next_back().filter(|_| page.has_more);
+    last.map(ToString::to_string).unwrap_or_default()
 }
 
 /// Refuses a new access point whose client keys would inherit the access of an existing caller.
@@ -96,20 +113,21 @@ fn check_unused(binding: &Binding) -> Result<(), Invalid> {
     Err(Invalid::Text { field: "name", problem })
 }
 
-fn find<E: Entry>(catalog: &Catalog, name: &E::Name) -> Result<E, CallError> {
-    Ok(E::shown(name, E::all(catalog).get(name).ok_or_else(|| E::KIND.missing(name))?))
+fn find<E: Entry>(state: &dyn Read, name: &Name<E>) -> Result<E, CallError> {
+    let stored = <E::Stored as Definition>::named(state, name)?;
+    Ok(E::shown(name, &stored.ok_or_else(|| E::KIND.missing(name))?))
 }
 
 /// Returns the entry that a Put call asks for.
 fn merged<E: Entry>(
-    catalog: &Catalog,
-    (name, given): (&E::Name, &E),
+    state: &dyn Read,
+    (name, given): (&Name<E>, &E),
     create_only: bool,
     update_fields: &[String],
 ) -> Result<E, CallError> {
     check("update_fields", update_fields.len(), UPDATE_FIELDS_MAX, "name each field once")?;
     match (create_only, update_fields) {
-        (true, []) if E::all(catalog).contains_key(name) => {
+        (true, []) if <E::Stored as Definition>::named(state, name)?.is_some() => {
             Err(CallError::Refused(AccessPointRefusal::Exists(E::KIND, name.to_string()).into()))
         }
         (_, []) => Ok(given.clone()),
@@ -120,7 +138,7 @@ fn merged<E: Entry>(
         }
         .into()),
         (false, _) => {
-            let mut entry: E = find(catalog, name)?;
+            let mut entry = find::<E>(state, name)?;
             for name in update_fields {
                 field::parse_with("update_fields", name, |name| entry.copy_field(name, given))?;
             }
@@ -142,17 +160,18 @@ macro_rules! handlers {
                 request: &Request<op::$put>,
             ) -> Result<Response<op::$put>, CallError> {
                 let given = request.$one.clone().unwrap_or_default();
-                let name = field::parse("name", &given.name)?;
+                let name: Name<v1::$entry> = field::parse("name", &given.name)?;
                 let (create_only, fields) = (request.create_only, &request.update_fields);
-                let edit = |catalog: &Catalog| {
-                    let entry = merged(catalog, (&name, &given), create_only, fields)?;
+                let edit = |state: &dyn Read| {
+                    let entry = merged::<v1::$entry>(state, (&name, &given), create_only, fields)?;
                     Ok($edit(name.clone(), Some(entry.parse(call)?)))
                 };
                 let token = self.changes.token(call, request)?;
                 let (effect, reached) = self.change(call, token, edit).await?;
+                let stored = find::<v1::$entry>(&*self.changes.control().view(), &name);
                 Ok(Response::<op::$put> {
                     // Another call may have deleted it since.
-                    $one: Some(find(&self.catalog()?, &name).unwrap_or(given)),
+                    $one: Some(stored.unwrap_or(given)),
                     pending_node_ids: effect.pending_node_ids,
                     effective_everywhere: effect.effective_everywhere,
                     pending_in: effect.pending_in,
@@ -187,8 +206,10 @@ macro_rules! handlers {
                 request: &Request<op::$list>,
             ) -> Result<Response<op::$list>, CallError> {
                 call.on_cluster()?;
-                let $many = self.list::<v1::$entry>(&request.name)?;
-                Ok(Response::<op::$list> { $many, state_index: 0 })
+                let name = field::optional("name", &request.name)?;
+                let after = field::optional("page_token", &request.page_token)?;
+                let ($many, next_page_token) = self.list::<v1::$entry>(name, after)?;
+                Ok(Response::<op::$list> { $many, next_page_token, state_index: 0 })
             }
         }
     };

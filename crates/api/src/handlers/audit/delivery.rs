@@ -62,11 +62,12 @@ pub(super) fn selected(
     call: &AdmittedCall,
     scope: Option<InstanceId>,
 ) -> Result<Vec<Destination>, CallError> {
-    let mut all = Destination::stored(&*call.records().control().view())?;
-    all.retain(|destination| {
-        scope.is_none_or(|scope| scope == destination.scope)
-            && call.sees(resource(destination.scope))
-    });
+    let view = call.records().control().view();
+    let mut all = match scope {
+        Some(scope) => Destination::of_scope(&*view, scope)?,
+        None => Destination::stored(&*view)?,
+    };
+    all.retain(|destination| call.sees(resource(destination.scope)));
     all.sort_by_key(|destination| (destination.scope, destination.enabled_ms));
     Ok(all)
 }

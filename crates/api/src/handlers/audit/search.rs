@@ -1,14 +1,15 @@
 //! SearchAudit.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use tokio::task::spawn_blocking;
 use twinkeep_audit::{Filter, Log, Tail, TailError};
-use twinkeep_core::access::Resource;
+use twinkeep_core::access::{Resource, Scope};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_proto::v1;
 
 use super::{AuditLog, shown};
@@ -23,6 +24,16 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 /// A response takes no further record once it has this much JSON.
 const RESPONSE_BYTES: usize = 256 << 10;
 const WORD_BYTES_MAX: usize = 64;
+
+/// Returns the instances that a call sees if it does not see the whole cluster.
+fn granted_instances(call: &AdmittedCall) -> Vec<InstanceId> {
+    let granted = call.binding().grants.iter().filter_map(|grant| match grant.scope {
+        Scope::Instance(id) => Some(id),
+        Scope::Cluster | Scope::Key(_) => None,
+    });
+    let candidates: BTreeSet<_> = granted.chain(call.endpoint_instance()).collect();
+    candidates.into_iter().filter(|id| call.sees(Resource::Instance(*id))).collect()
+}
 
 /// Returns the request's filter, narrowed to what the caller may see.
 fn filter(call: &AdmittedCall, request: &v1::SearchAuditRequest) -> Result<Filter, CallError> {
@@ -43,15 +54,7 @@ fn filter(call: &AdmittedCall, request: &v1::SearchAuditRequest) -> Result<Filte
             call.on_instance(field::parse::<InstanceRef>("instance_id", &named)?)?.resource().id,
         ]),
         None if call.sees(Resource::Cluster) => None,
-        None => {
-            let all = InstanceRecord::all(&*call.records().control().view())?;
-            Some(
-                all.iter()
-                    .map(|instance| instance.id)
-                    .filter(|id| call.sees(Resource::Instance(*id)))
-                    .collect(),
-            )
-        }
+        None => Some(granted_instances(call)),
     };
     let sees_nothing = instances.as_ref().is_some_and(Vec::is_empty);
     let is_granted_alone = |id| {

@@ -16,10 +16,13 @@ use twinkeep_delivery::{Access, Cluster, Settings};
 
 use crate::handlers::bucket;
 use crate::ports::{ControlPlane, Freshness, Ports, Vault};
+use crate::state::records::Stamped;
 
 const PROPOSAL_MAX: Duration = Duration::from_secs(5);
 /// The state is read at most this often on a node that applies changes all the time.
 const REREAD_MIN: Duration = Duration::from_millis(100);
+
+type Destinations = Arc<[Destination]>;
 
 pub(crate) struct Source {
     control: Arc<dyn ControlPlane>,
@@ -27,6 +30,8 @@ pub(crate) struct Source {
     me: NodeId,
     /// The settings, with the applied index and the time at which they were read.
     read: Mutex<Option<(u64, Instant, Option<Settings>)>>,
+    /// All destinations, read again only after one has changed. Each instance can have some.
+    destinations: Mutex<Option<(Stamped, Destinations)>>,
 }
 
 impl Source {
@@ -36,7 +41,21 @@ impl Source {
             vault: Arc::clone(&ports.vault),
             me,
             read: Mutex::default(),
+            destinations: Mutex::default(),
         }
+    }
+
+    fn destinations(&self) -> Result<Destinations, Fault> {
+        let mut cached = self.destinations.lock();
+        if let Some((stamp, all)) = &*cached
+            && stamp.holds(&*self.control)
+        {
+            return Ok(Arc::clone(all));
+        }
+        let stamp = Stamped::now(&*self.control, Destination::group_mark());
+        let all: Destinations = Destination::stored(&*self.control.view())?.into();
+        *cached = Some((stamp, Arc::clone(&all)));
+        Ok(all)
     }
 }
 
@@ -46,7 +65,7 @@ fn data_nodes(state: &dyn Read) -> Result<Vec<NodeId>, Fault> {
     Ok(NodeRecord::all(state)?.into_iter().filter(is_member).map(|node| node.id).collect())
 }
 
-fn read_settings(state: &dyn Read) -> Result<Option<Settings>, Fault> {
+fn read_settings(state: &dyn Read, destinations: Destinations) -> Result<Option<Settings>, Fault> {
     if ClusterRecord::load(state, &())?
         .is_none_or(|cluster| cluster.version < ClusterVersion::AUDIT)
     {
@@ -54,7 +73,7 @@ fn read_settings(state: &dyn Read) -> Result<Option<Settings>, Fault> {
     }
     Ok(Some(Settings {
         retention: audit::Settings::current(state)?.retention,
-        destinations: Destination::stored(state)?.into(),
+        destinations,
         nodes: data_nodes(state)?.into_iter().map(NodeId::get).collect(),
         cluster_time_ms: apply::now_ms(state)?,
         is_fresh: false,
@@ -80,7 +99,9 @@ impl Cluster for Source {
             .is_none_or(|(before, at, _)| *before != index && at.elapsed() >= REREAD_MIN)
         {
             // A store that fails stops the node by other means.
-            *read = Some((index, Instant::now(), read_settings(&*self.control.view()).ok()?));
+            let destinations = self.destinations().ok()?;
+            let settings = read_settings(&*self.control.view(), destinations).ok()?;
+            *read = Some((index, Instant::now(), settings));
         }
         let (read_index, _, settings) = read.clone()?;
         // A destination that was applied since is unknown here, so the spooler must not move past
@@ -94,17 +115,12 @@ impl Cluster for Source {
 
     fn access(&self, id: DestinationId) -> Result<Access, String> {
         let view = self.control.view();
-        let all = Destination::stored(&*view).map_err(|error| error.to_string())?;
-        let own = all
-            .iter()
-            .find(|destination| destination.id == id)
-            .ok_or("the destination was discarded")?;
+        let own = Destination::load(&*view, &id).map_err(|error| error.to_string())?;
+        let own = own.ok_or("the destination was discarded")?;
         // A disabled destination cannot be updated, so it borrows the credential of its successor
         // in the same bucket.
-        let enabled = all
-            .iter()
-            .find(|other| other.is_enabled_for(own.scope) && other.bucket.url == own.bucket.url);
-        let used = enabled.unwrap_or(own);
+        let enabled = Destination::enabled(&*view, own.scope).map_err(|error| error.to_string())?;
+        let used = enabled.filter(|other| other.bucket.url == own.bucket.url).unwrap_or(own);
         bucket::stored(&*view, &*self.vault, used.id, &used.bucket)
             .map_err(|error| error.to_string())
     }

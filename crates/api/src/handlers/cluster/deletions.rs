@@ -10,6 +10,7 @@ use super::Cluster;
 use crate::error::CallError;
 use crate::handlers::convert;
 use crate::pipeline::{AdmittedCall, Handle, operation as op};
+use crate::ports::InstanceSet;
 
 const LISTED_MAX: usize = 1000;
 
@@ -29,7 +30,10 @@ impl Handle<op::ConfirmKeyDeletions> for Cluster {
     }
 }
 
-pub(super) fn hold(state: &dyn Read) -> Result<Option<v1::DeletionHold>, Fault> {
+pub(super) fn hold(
+    state: &dyn Read,
+    instances: &InstanceSet,
+) -> Result<Option<v1::DeletionHold>, Fault> {
     let Some(hold) = Hold::load(state, &())? else { return Ok(None) };
     let release = |instance: &InstanceRecord| {
         let due_unix_ms = instance.settings.pending_release_ms()?;
@@ -51,7 +55,7 @@ pub(super) fn hold(state: &dyn Read) -> Result<Option<v1::DeletionHold>, Fault> 
         ..Default::default()
     };
     // Instances first, so that many keys cannot hide one.
-    let held: Vec<_> = InstanceRecord::all(state)?
+    let held: Vec<_> = instances
         .iter()
         .filter_map(release)
         .chain(keys.iter().map(convert::held_key))

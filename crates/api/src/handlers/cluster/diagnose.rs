@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use twinkeep_core::audit::{Destination, Settings};
 use twinkeep_core::machine::Machine;
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::tenancy::callers_without_defaults;
 use twinkeep_outbound::AllowList;
@@ -36,12 +36,11 @@ impl Handle<op::Diagnose> for Cluster {
         let Diagnosis { heartbeat, election_min, election_max, log_sync_p99, .. } = machine;
         let (disk_size_bytes, disk_free_bytes) = machine.disk.unwrap_or_default();
         let audit = self.audit.status();
-        let instances = InstanceRecord::all(&*control.view())?;
-        let callers_without_default_instance =
-            match instances.iter().filter(|one| !one.is_released()).count() {
-                0 | 1 => Vec::new(),
-                _ => callers_without_defaults(&*control.view(), LISTED_CALLERS_MAX)?,
-            };
+        let instances = call.records().instances()?;
+        let callers_without_default_instance = match instances.unreleased().len() {
+            0 | 1 => Vec::new(),
+            _ => callers_without_defaults(&*control.view(), LISTED_CALLERS_MAX)?,
+        };
         Ok(v1::DiagnoseResponse {
             callers_without_default_instance,
             node_id: node.node.get(),
@@ -98,7 +97,7 @@ impl Handle<op::Diagnose> for Cluster {
                 })
                 .collect(),
             audit_unlimited: Settings::current(&*control.view())?.retention.max_bytes.is_none(),
-            deletion_hold: super::deletions::hold(&*control.view())?,
+            deletion_hold: super::deletions::hold(&*control.view(), &instances)?,
             secret_keys_due: crate::handlers::keys::secret_keys_due(&*control.view())?,
             traffic: call.audit_record().node_traffic(),
             state_index: 0,

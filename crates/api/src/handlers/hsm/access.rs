@@ -64,7 +64,8 @@ pub(super) fn access(
     if !request.zones.is_empty() {
         access.sites = sites(&request.zones, instance, &nodes)?;
     }
-    instance.reserve_sites(&mut access.sites, &nodes, &InstanceRecord::all(&*view)?)?;
+    let held = instance.addresses_to_avoid(&*view, &nodes)?;
+    instance.reserve_sites(&mut access.sites, &nodes, &held)?;
     if !request.user.is_empty() {
         access.user = user(&request.user)?;
     }

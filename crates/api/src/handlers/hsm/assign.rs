@@ -75,7 +75,7 @@ impl Hardware {
             let owner = "the HSM seal".to_owned();
             return Err(CallError::HsmUserInUse { endpoint: endpoint.clone(), owner });
         }
-        let instances = InstanceRecord::all(&*self.changes.control().view())?;
+        let instances = self.ports.instances.current()?;
         for other in instances.iter().filter(|other| other.id != id) {
             let connected = other.hsm.iter().filter(|_| other.status == InstanceStatus::Connected);
             let mut logins =

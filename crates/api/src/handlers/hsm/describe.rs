@@ -14,7 +14,7 @@ use crate::handlers::convert;
 use crate::parse::wire::Wire as _;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Backends;
+use crate::ports::{Backends, InstanceSet};
 
 impl Handle<op::DescribeHsm> for Hardware {
     async fn handle(
@@ -36,7 +36,7 @@ impl Handle<op::DescribeHsm> for Hardware {
 /// Describes every instance that has an HSM.
 pub(crate) fn describe_all(
     backends: &Backends,
-    instances: &[InstanceRecord],
+    instances: &InstanceSet,
     now_ms: u64,
 ) -> Vec<v1::DescribeHsmResponse> {
     instances

@@ -99,11 +99,11 @@ async fn abandon_expired(ports: &Ports) -> Result<(), CallError> {
 /// Counts the orphans of each connected instance. An instance whose HSM is unreachable keeps its
 /// last count.
 async fn sweep(ports: &Ports, counts: &mut HashMap<InstanceId, usize>) {
+    let instances =
+        ports.instances.select(|one| one.hsm.is_some() && one.status == InstanceStatus::Connected);
     // A store failure stops the node.
-    let instances = InstanceRecord::all(&*ports.control.view()).unwrap_or_default();
-    for instance in
-        instances.iter().filter(|one| one.hsm.is_some() && one.status == InstanceStatus::Connected)
-    {
+    let instances = instances.unwrap_or_default();
+    for instance in &instances {
         match orphans(ports, instance, Call::within(WORK_MAX)).await.map(|all| all.len()) {
             Ok(0) => drop(counts.remove(&instance.id)),
             Ok(count) => {

@@ -4,9 +4,8 @@
 use twinkeep_core::hsm::{Connection, HsmRefusal};
 use twinkeep_core::instance::{InstanceEdit, Placement, PlacementRequest};
 use twinkeep_core::name::{VpcName, VswitchName};
-use twinkeep_core::network::{Network, members};
 use twinkeep_core::record::{
-    ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, Record as _, SealedRecord,
+    ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, SealedRecord,
 };
 use twinkeep_proto::v1;
 
@@ -97,16 +96,8 @@ impl Instances {
         }
         // A placement that would be refused must not cost a login.
         let mut planned = instance.clone();
-        planned.settings.placement = {
-            let view = self.changes.control().view();
-            Some(Placement::plan(
-                instance,
-                wanted,
-                &Network::current(&*view)?,
-                &members(&*view)?,
-                &InstanceRecord::all(&*view)?,
-            )?)
-        };
+        planned.settings.placement =
+            Some(Placement::plan(&*self.changes.control().view(), instance, wanted)??);
         let zone = |zone: &v1::InstanceHsmZone| v1::HsmZone {
             zone: zone.zone.clone(),
             endpoints: zone.endpoints.clone(),

@@ -3,13 +3,12 @@
 
 use metrics::gauge;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::instance::KeyCount;
 use twinkeep_core::lifecycle::DAY_MS;
-use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::state::Fault;
 use twinkeep_proto::v1;
 
 use crate::metrics::{INSTANCE_EXPIRY_MIN_SECONDS, QUOTA_USAGE_MAX_RATIO};
+use crate::ports::InstanceSet;
 use crate::state::Caches;
 
 const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
@@ -17,10 +16,7 @@ const QUOTA_NOTICE: f64 = 0.7;
 const LISTED_MAX: usize = 1000;
 
 /// Returns each end date, and each quota of QPS, keys or secrets with its usage.
-fn levels(
-    caches: &Caches,
-    instances: &[InstanceRecord],
-) -> Result<Vec<v1::InstanceWarning>, Fault> {
+fn levels(caches: &Caches, instances: &InstanceSet) -> Result<Vec<v1::InstanceWarning>, Fault> {
     let mut all = Vec::new();
     for instance in instances.iter().filter(|instance| instance.settings.release.is_none()) {
         let (terms, named) = (instance.settings.terms, || v1::InstanceWarning {
@@ -42,22 +38,10 @@ fn levels(
             terms.qps.map(|limit| quota("qps", caches.quotas.demand(instance.id).into(), limit)),
         );
         if let Some(limit) = terms.secrets {
-            all.push(quota(
-                "secrets",
-                twinkeep_core::secret::SecretCount::of(
-                    &*caches.records.control().view(),
-                    instance.id,
-                )?
-                .secrets,
-                limit,
-            ));
+            all.push(quota("secrets", caches.records.secret_count(instance.id)?, limit));
         }
         if let Some(limit) = terms.keys {
-            all.push(quota(
-                "keys",
-                KeyCount::of(&*caches.records.control().view(), instance.id)?.keys,
-                limit,
-            ));
+            all.push(quota("keys", caches.records.key_count(instance.id)?, limit));
         }
     }
     Ok(all)
@@ -70,7 +54,7 @@ fn ratio(level: &v1::InstanceWarning) -> f64 {
 /// Returns the warnings, end dates first and then the fullest quotas.
 pub(crate) fn warnings(
     caches: &Caches,
-    instances: &[InstanceRecord],
+    instances: &InstanceSet,
     now_ms: UnixMs,
 ) -> Result<Vec<v1::InstanceWarning>, Fault> {
     let mut all = levels(caches, instances)?;
@@ -91,7 +75,7 @@ pub(crate) fn warnings(
 
 pub(crate) fn show_metrics(
     caches: &Caches,
-    instances: &[InstanceRecord],
+    instances: &InstanceSet,
     now_ms: UnixMs,
 ) -> Result<(), Fault> {
     let all = levels(caches, instances)?;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::EndpointServiceName;
 use twinkeep_core::network::{EndpointService, NetworkEdit, ServiceEdit};
-use twinkeep_core::record::InstanceRecord;
 use twinkeep_proto::v1;
 
 use super::Networks;
@@ -15,11 +14,12 @@ use crate::parse::field;
 use crate::parse::reference::InstanceRef;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
+use crate::ports::InstanceSet;
 
 pub(super) fn shown(
     name: &EndpointServiceName,
     service: &EndpointService,
-    instances: &[InstanceRecord],
+    instances: &InstanceSet,
 ) -> v1::EndpointService {
     v1::EndpointService {
         name: name.to_string(),
@@ -33,7 +33,7 @@ pub(super) fn shown(
             .collect(),
         allowed_instances: service.allowed.iter().map(ToString::to_string).collect(),
         auto_accept: service.auto_accept,
-        connected_instances: EndpointService::users(name, instances)
+        connected_instances: EndpointService::users(name, instances.iter())
             .map(|instance| instance.id.to_string())
             .collect(),
     }

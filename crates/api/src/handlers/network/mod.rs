@@ -4,7 +4,7 @@ mod endpoint_services;
 
 use twinkeep_core::command::Command;
 use twinkeep_core::network::{self, CIDRS_MAX, Network, NetworkEdit, Vswitch};
-use twinkeep_core::record::{InstanceRecord, Record as _};
+use twinkeep_core::record::InstanceRecord;
 use twinkeep_proto::v1;
 
 use super::convert::durability;
@@ -53,8 +53,9 @@ impl Handle<op::DescribeNetwork> for Networks {
     ) -> Result<v1::DescribeNetworkResponse, CallError> {
         call.on_cluster()?;
         let view = self.changes.control().view();
-        let (network, instances) = (Network::current(&*view)?, InstanceRecord::all(&*view)?);
-        let taken = network::taken(&network::members(&*view)?, &instances);
+        let (network, instances) = (Network::current(&*view)?, call.records().instances()?);
+        let held = instances.iter().flat_map(InstanceRecord::addresses);
+        let taken = network::taken(&network::members(&*view)?, held);
         let vpcs = network.vpcs.iter().map(|(name, vpc)| {
             let vswitches =
                 vpc.vswitches.iter().map(|(name, Vswitch { zone, cidr })| v1::Vswitch {

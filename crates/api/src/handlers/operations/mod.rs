@@ -130,7 +130,8 @@ impl Operations {
             }
         };
         join5(
-            Arc::clone(&self.ports.backends.external).follow(self.ports.stop.clone()),
+            Arc::clone(&self.ports.backends.external)
+                .follow(Arc::clone(&self.ports.instances), self.ports.stop.clone()),
             refusals,
             hardware,
             reports,

@@ -1,17 +1,20 @@
-//! Scheduled work on instances: auto-renewal and release. There are few enough of them to need no
-//! index.
+//! Scheduled work on instances: auto-renewal and release. The instance table finds those that
+//! are due.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::counter;
 use tokio::time::sleep;
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::apply::now_ms;
+use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::RequestId;
-use twinkeep_core::instance::{InstanceChange, InstanceEdit};
+use twinkeep_core::instance::{InstanceChange, InstanceEdit, Release, Terms};
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{InstanceRecord, Record as _};
+use twinkeep_core::record::InstanceRecord;
+use twinkeep_core::state::Fault;
 
 use super::Scheduler;
 use crate::error::CallError;
@@ -28,6 +31,11 @@ const RENEW_BEFORE_MS: u64 = 7 * DAY_MS;
 const RENEW: &str = "renew-instance";
 const RELEASE: &str = "release-instance";
 
+fn is_renewal_due(terms: Terms, now: UnixMs) -> bool {
+    terms.auto_renew_months.is_some()
+        && terms.expires_ms.is_some_and(|at_ms| at_ms <= now + RENEW_BEFORE_MS)
+}
+
 impl Scheduler {
     pub(super) async fn run_instance_tasks(&self) {
         let count =
@@ -36,13 +44,13 @@ impl Scheduler {
         [RENEW, RELEASE].into_iter().for_each(|task| count(task, "failed").increment(0));
         loop {
             // A store that fails stops the node.
-            let instances = InstanceRecord::all(&*self.ports.control.view()).unwrap_or_default();
-            drop(show_metrics(&self.caches, &instances, self.ports.clock.unix_ms()));
-            for instance in instances {
+            drop(self.show_instance_metrics());
+            let due = self.due_instances().unwrap_or_default();
+            for instance in due {
                 let (id, settings) = (instance.id, &instance.settings);
                 let (task, result) = match (settings.release, settings.terms.auto_renew_months) {
                     (Some(_), _) if !instance.is_released() && self.is_leader() => {
-                        (RELEASE, self.release(instance).await)
+                        (RELEASE, self.release(InstanceRecord::clone(&instance)).await)
                     }
                     (None, Some(months)) if self.is_leader() => {
                         (RENEW, self.renew(&instance, months).await)
@@ -69,6 +77,25 @@ impl Scheduler {
         }
     }
 
+    fn show_instance_metrics(&self) -> Result<(), Fault> {
+        let instances = self.ports.instances.current()?;
+        show_metrics(&self.caches, &instances, self.ports.clock.unix_ms())
+    }
+
+    /// Returns the instances whose renewal or release is due, if this node is the leader.
+    fn due_instances(&self) -> Result<Vec<Arc<InstanceRecord>>, Fault> {
+        if !self.is_leader() {
+            return Ok(Vec::new());
+        }
+        let now = now_ms(&*self.ports.control.view())?;
+        self.ports.instances.select(|instance| match instance.settings.release {
+            Some(Release::Pending(at_ms)) => at_ms <= now,
+            Some(Release::Running(_)) => true,
+            Some(Release::Done(_)) => false,
+            None => is_renewal_due(instance.settings.terms, now),
+        })
+    }
+
     async fn edit_instance(
         &self,
         instance: &InstanceRecord,
@@ -88,7 +115,7 @@ impl Scheduler {
     /// Returns whether it was due.
     async fn renew(&self, instance: &InstanceRecord, months: u32) -> Result<bool, CallError> {
         let (terms, now) = (instance.settings.terms, now_ms(&*self.ports.control.view())?);
-        if terms.expires_ms.is_none_or(|at_ms| at_ms > now + RENEW_BEFORE_MS) {
+        if !is_renewal_due(terms, now) {
             return Ok(false);
         }
         self.edit_instance(instance, InstanceEdit::SetTerms(renewed(terms, months, now)?)).await?;

@@ -1,8 +1,10 @@
 //! The replicated state in a map, changed by the core's own `apply`.
 
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -20,8 +22,8 @@ use twinkeep_core::key::KeyEvent;
 use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{
-    Binding, ClusterRecord, ClusterVersion, CommandKey, InstanceKind, KeyRecord, NodeRecord,
-    Operator, Record as _, Roots,
+    Binding, ClusterRecord, ClusterVersion, CommandKey, InstanceKind, InstanceRecord, KeyRecord,
+    NodeRecord, Operator, Record as _, Roots,
 };
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Read, RowMark};
@@ -287,6 +289,17 @@ impl ControlPlane for MemoryControl {
 
     fn applied_index(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    /// A group of instances changes with its rows, also those that a test writes directly. Any other
+    /// row changes with every entry.
+    fn changed_at(&self, row: RowMark) -> u64 {
+        static GROUPS: LazyLock<HashMap<RowMark, u8>> = LazyLock::new(|| {
+            (0..=u8::MAX).map(|group| (InstanceRecord::group_mark(group), group)).collect()
+        });
+        let Some(group) = GROUPS.get(&row) else { return self.applied_index() };
+        let rows = self.state.lock().scan(InstanceRecord::TABLE, &[*group], &[], usize::MAX);
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(rows.unwrap())
     }
 
     fn shown_at(&self, _: RowMark) -> u64 {

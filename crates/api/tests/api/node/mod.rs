@@ -116,6 +116,7 @@ impl TestNode {
         let ports = Ports {
             key_cache_bytes: 16 << 20,
             control: control.clone(),
+            instances: twinkeep_api::ports::InstanceTable::new(control.clone()),
             vault: vault.clone(),
             backends: Backends {
                 software: backend.clone(),

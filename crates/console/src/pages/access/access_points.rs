@@ -25,10 +25,10 @@ fn back() -> Action {
 pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     r.require(P::ListAccessPoints, On::Cluster)?;
     let directory = Directory::load(r).await?;
-    let points = r.client.list_access_points(Default::default()).await?.access_points;
-    let keys = r.client.list_client_keys(Default::default()).await?.client_keys;
-    let policies = r.client.list_access_point_policies(Default::default()).await?.policies;
-    let rules = r.client.list_network_rules(Default::default()).await?.network_rules;
+    let points = r.client.all_access_points(Default::default()).await?;
+    let keys = r.client.all_client_keys(Default::default()).await?;
+    let policies = r.client.all_access_point_policies(Default::default()).await?;
+    let rules = r.client.all_network_rules(Default::default()).await?;
     let open = |label, kind: &str, name: &str, permission| {
         r.action(label, url(&format!("access/{kind}"), &[("name", name)]), permission, On::Cluster)
     };
@@ -185,11 +185,8 @@ fn checks(
 }
 
 pub(crate) async fn point(r: &Request<'_>) -> Result<Reply> {
-    let old =
-        stored(r, r.client.list_access_points(Default::default()).await?.access_points, |one| {
-            &one.name
-        })?;
-    let known = r.client.list_access_point_policies(Default::default()).await?.policies;
+    let old = stored(r, r.client.all_access_points(Default::default()).await?, |one| &one.name)?;
+    let known = r.client.all_access_point_policies(Default::default()).await?;
     let policies = checks(
         "policies",
         "Policies",
@@ -219,15 +216,10 @@ pub(crate) async fn point(r: &Request<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn policy(r: &Request<'_>) -> Result<Reply> {
-    let old = stored(
-        r,
-        r.client.list_access_point_policies(Default::default()).await?.policies,
-        |one| &one.name,
-    )?;
-    let (rules, directory) = (
-        r.client.list_network_rules(Default::default()).await?.network_rules,
-        Directory::load(r).await?,
-    );
+    let old =
+        stored(r, r.client.all_access_point_policies(Default::default()).await?, |one| &one.name)?;
+    let (rules, directory) =
+        (r.client.all_network_rules(Default::default()).await?, Directory::load(r).await?);
     let form = form(r, "policy", &old.description)
         .with(old.name.is_empty().then(|| directory.field(None).required()))
         .with([
@@ -282,10 +274,7 @@ pub(crate) async fn policy(r: &Request<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn rule(r: &Request<'_>) -> Result<Reply> {
-    let old =
-        stored(r, r.client.list_network_rules(Default::default()).await?.network_rules, |one| {
-            &one.name
-        })?;
+    let old = stored(r, r.client.all_network_rules(Default::default()).await?, |one| &one.name)?;
     let sources = Field::new(Kind::Area, "source_cidrs", "Addresses")
         .hint("Up to 64 IP addresses or CIDRs, one on each line.");
     let action = async {

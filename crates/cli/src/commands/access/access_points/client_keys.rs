@@ -77,7 +77,7 @@ impl Command {
             Self::List { access_point } => {
                 let access_point = access_point.unwrap_or_default();
                 let request = v1::ListClientKeysRequest { access_point, ..Default::default() };
-                let keys = client.list_client_keys(request).await?.client_keys;
+                let keys = client.all_client_keys(request).await?;
                 show(format, &Listed { client_keys: keys.into_iter().map(View::of).collect() })
             }
         }

@@ -72,10 +72,7 @@ impl Command {
                     name: name.unwrap_or_default(),
                     ..Default::default()
                 };
-                return show(
-                    format,
-                    &Listed::of(client.list_network_rules(request).await?.network_rules),
-                );
+                return show(format, &Listed::of(client.all_network_rules(request).await?));
             }
         };
         let request = v1::PutNetworkRuleRequest {

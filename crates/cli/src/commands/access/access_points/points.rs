@@ -70,10 +70,7 @@ impl Command {
                     name: name.unwrap_or_default(),
                     ..Default::default()
                 };
-                return show(
-                    format,
-                    &Listed::of(client.list_access_points(request).await?.access_points),
-                );
+                return show(format, &Listed::of(client.all_access_points(request).await?));
             }
         };
         let request = v1::PutAccessPointRequest {

@@ -89,10 +89,7 @@ impl Command {
                     name: name.unwrap_or_default(),
                     ..Default::default()
                 };
-                return show(
-                    format,
-                    &Listed::of(client.list_access_point_policies(request).await?.policies),
-                );
+                return show(format, &Listed::of(client.all_access_point_policies(request).await?));
             }
         };
         let request = v1::PutAccessPointPolicyRequest {

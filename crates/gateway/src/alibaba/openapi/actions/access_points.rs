@@ -7,6 +7,21 @@ use twinkeep_proto::v1::{self, AccessPointPermission};
 use super::values::{base64, revoked, time};
 use super::{Error, Page, Params, Reply, Session, invalid, missing};
 
+/// Returns a field of all pages of a list.
+macro_rules! all_pages {
+    ($session:expr, $request:ident { $($field:ident: $value:expr),* }, $entries:ident) => {{
+        let (mut all, mut token) = (Vec::new(), String::new());
+        loop {
+            let page = rpc!($session, $request { page_token: token $(, $field: $value)* })?;
+            all.extend(page.$entries);
+            token = page.next_page_token;
+            if token.is_empty() {
+                break all;
+            }
+        }
+    }};
+}
+
 const CLIENT_KEY: &str = "ClientKey";
 const PRIVATE: &str = "Private";
 const PERMISSIONS: [(&str, i32); 2] = [
@@ -157,8 +172,12 @@ pub(super) async fn get_client_key(session: &Session<'_>, params: &Params<'_>) -
 }
 
 pub(super) async fn list_client_keys(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    let out = rpc!(session, ListClientKeysRequest { access_point: params.text("AapName") })?;
-    Ok(json!({ "ClientKeys": out.client_keys.into_iter().map(show_client_key).collect::<Value>() }))
+    let all: Vec<v1::ClientKey> = all_pages!(
+        session,
+        ListClientKeysRequest { access_point: params.text("AapName") },
+        client_keys
+    );
+    Ok(json!({ "ClientKeys": all.into_iter().map(show_client_key).collect::<Value>() }))
 }
 
 pub(super) async fn delete_client_key(session: &Session<'_>, params: &Params<'_>) -> Reply {
@@ -180,7 +199,7 @@ pub(super) async fn describe_access_point(session: &Session<'_>, params: &Params
 
 pub(super) async fn list_access_points(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let page = Page::of(params, 20)?;
-    let all = rpc!(session, ListAccessPointsRequest {})?.access_points;
+    let all = all_pages!(session, ListAccessPointsRequest {}, access_points);
     Ok(page
         .with(all, |entry| show_access_point(session, entry))
         .reply("ApplicationAccessPoints", "ApplicationAccessPoint"))
@@ -215,7 +234,7 @@ pub(super) async fn describe_policy(session: &Session<'_>, params: &Params<'_>) 
 
 pub(super) async fn list_policies(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let page = Page::of(params, 20)?;
-    let all = rpc!(session, ListAccessPointPoliciesRequest {})?.policies;
+    let all = all_pages!(session, ListAccessPointPoliciesRequest {}, policies);
     Ok(page.with(all, |entry| show_policy(session, entry)).reply("Policies", "Policy"))
 }
 
@@ -243,7 +262,7 @@ pub(super) async fn describe_network_rule(session: &Session<'_>, params: &Params
 
 pub(super) async fn list_network_rules(session: &Session<'_>, params: &Params<'_>) -> Reply {
     let page = Page::of(params, 20)?;
-    let all = rpc!(session, ListNetworkRulesRequest {})?.network_rules;
+    let all = all_pages!(session, ListNetworkRulesRequest {}, network_rules);
     Ok(page
         .with(all, |entry| show_network_rule(session, entry))
         .reply("NetworkRules", "NetworkRule"))
