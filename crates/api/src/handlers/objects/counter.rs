@@ -3,7 +3,7 @@
 //! Each node counts alone and reports in steps, so the count is approximate: a node that crashes
 //! loses less than one step plus one second of calls. [`UsageCounter`] leaves a margin of 2^31 for that.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use twinkeep_core::record::{
 };
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
 
+use super::counts::{Count, Counts};
 use super::factory::WORK_MAX;
 use super::{ObjectFactory, propose};
 use crate::error::{CallError, ControlError};
@@ -33,58 +34,29 @@ const ROTATION_BACKOFF: Duration = Duration::from_secs(30);
 /// sooner.
 const STEPS: u64 = 1 << 14;
 
-/// The encryptions of this node: some 60 bytes for each key version that it has encrypted with.
+/// The encryptions of this node.
 pub(crate) struct EncryptionCounter {
     control: Arc<dyn ControlPlane>,
-    counts: Mutex<HashMap<KeyVersionId, Count>>,
+    counts: Counts,
     /// Keys that were used since the last rotation check.
     used: Mutex<BTreeSet<KeyId>>,
 }
 
-#[derive(Clone, Copy)]
-struct Count {
-    key: KeyId,
-    /// The replicated count at the first encryption since the last check; `None` until that
-    /// encryption.
-    recorded: Option<u64>,
-    unreported: u64,
-}
-
-impl Count {
-    fn add_to(&mut self, recorded: u64) -> Result<(), BackendError> {
-        if recorded.saturating_add(self.unreported) >= UsageCounter::ENCRYPTIONS_MAX {
-            return Err(Blocked::UsageExhausted.into());
-        }
-        self.unreported += 1;
-        Ok(())
-    }
-}
-
 impl EncryptionCounter {
     pub(crate) fn new(control: Arc<dyn ControlPlane>) -> Self {
-        Self { control, counts: Mutex::default(), used: Mutex::default() }
+        Self { control, counts: Counts::new(), used: Mutex::default() }
     }
 
     /// Counts a finished encryption. Over the limit it fails, and the ciphertext must not be
     /// returned.
     pub(crate) fn count(&self, version: &KeyVersionRecord) -> Result<(), CallError> {
-        let mut counts = self.counts.lock();
-        let count = counts.entry(version.id).or_insert(Count {
-            key: version.key,
-            recorded: None,
-            unreported: 0,
-        });
-        let recorded = match count.recorded {
-            Some(recorded) => recorded,
-            None => *count.recorded.insert(self.recorded(version.id)?),
-        };
-        Ok(count.add_to(recorded)?)
+        self.counts.add((version.key, version.id), || self.recorded(version.id))
     }
 
     pub(crate) async fn report_for_ever(&self, ports: &Ports) {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
-            for (version, count) in self.recently_used() {
+            for (version, count) in self.counts.take_used() {
                 match self.report(ports, version, count).await {
                     // Another node was first; these go with the next report.
                     Ok(()) | Err(CallError::Refused(Refusal::Hsm(HsmRefusal::Recounted))) => {}
@@ -116,14 +88,6 @@ impl EncryptionCounter {
         }
     }
 
-    fn recently_used(&self) -> Vec<(KeyVersionId, Count)> {
-        let mut counts = self.counts.lock();
-        counts
-            .iter_mut()
-            .filter_map(|(version, count)| count.recorded.take().map(|_| (*version, *count)))
-            .collect()
-    }
-
     async fn report(
         &self,
         ports: &Ports,
@@ -134,7 +98,7 @@ impl EncryptionCounter {
         if count.unreported > rotate_after(&instance) / STEPS {
             let more = UsageCounter { version, encryptions: count.unreported };
             propose(ports, HsmChange::AddUsage { more, expected: self.recorded(version)? }).await?;
-            self.counts.lock().entry(version).and_modify(|now| now.unreported -= count.unreported);
+            self.counts.subtract_reported(version, count.unreported);
         }
         Ok(())
     }
@@ -175,11 +139,13 @@ pub(crate) fn may_exist_elsewhere(
         return Ok(true);
     }
     let view = control.view();
-    let Some(KeyRecord { primary, .. }) = KeyRecord::load(&*view, &key)? else { return Ok(false) };
+    let Some(KeyRecord { instance, primary, .. }) = KeyRecord::load(&*view, &key)? else {
+        return Ok(false);
+    };
     if primary.next() != Some(version) {
         return Ok(version <= primary);
     }
-    let reserved = Reservation::list(&*view, Reservation::PREFIX, &[], usize::MAX)?;
+    let reserved = Reservation::of_instance(&*view, instance)?;
     Ok(reserved.iter().any(|reserved| reserved.key == key))
 }
 
@@ -230,18 +196,4 @@ pub(crate) async fn next_version(
         HsmChange::AddVersion { reserved: pending.reserved, expected: key.revision, sealed },
         pending,
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn encryptions_stop_at_the_limit_though_the_last_are_not_reported() {
-        let mut count = Count { key: KeyId::from_bytes([1; 16]), recorded: None, unreported: 0 };
-        assert_eq!(
-            [(); 4].map(|()| count.add_to((1 << 31) - 2).is_ok()),
-            [true, true, false, false]
-        );
-    }
 }

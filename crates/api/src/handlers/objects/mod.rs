@@ -1,6 +1,7 @@
 //! Key material in HSMs: creating and destroying objects, and counting their encryptions.
 
 mod counter;
+mod counts;
 mod factory;
 
 use std::time::Instant;
