@@ -59,8 +59,8 @@ impl ClusterVersion {
     /// Adds tenant isolation: default instances, and assignments of shared resources. Also protects
     /// the keys that secrets use.
     pub const TENANTS: Self = Self(15);
-    /// Keeps the cost of a write independent of the cluster's size: erasure by key range, one row
-    /// per access point, and rate limits for control calls.
+    /// Keeps the cost of a write independent of the cluster's size: expiry at the write rate, one
+    /// row per access point, and rate limits for control calls.
     pub const SCALING: Self = Self(16);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.

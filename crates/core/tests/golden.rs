@@ -585,7 +585,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
     use twinkeep_core::lifecycle::{
         AliasName, AliasTargets, AliasTimes, Due, Erasure, Fingerprint, Hold, HoldCause,
         InstanceAlias, LastUsed, Lifecycle, LifecycleChange, LifecycleEdit, LifecycleRefusal,
-        OpenImport, Rotation, Task,
+        OpenImport, Rotation, RotationRewind, Task,
     };
     let (key, instance) = (KeyId::from_bytes([0xa0; 16]), InstanceId::from_bytes([0x20; 16]));
     let (id, name) =
@@ -696,6 +696,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         Erasure { index: 7 },
     );
     check("lifecycle-records", &rows);
+    check("rotation-rewind", &RotationRewind { after: Due { task: Task::Destroy, at_ms: 4, key } });
 }
 
 #[test]

@@ -5,20 +5,30 @@ use crate::audit;
 use crate::clock::{CLOCK_ROW, UnixMs};
 use crate::command::Genesis;
 use crate::id::Revision;
-use crate::idempotency::TokenRecord;
-use crate::lifecycle::{DAY_MS, Hold, HoldCause};
+use crate::lifecycle::{DAY_MS, Hold, HoldCause, RotationRewind};
 use crate::outcome::{Applied, Refusal};
 use crate::rate_limit::{RateLimits, RateLimitsRecord};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation};
 use crate::replication::set_usable_up_to;
-use crate::state::{Fault, Table, Write};
+use crate::state::{Fault, Read, Table, Write};
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing, check_join};
 
-/// Most expired tokens that one clock tick removes, so that no tick takes long.
-const TOKENS_PER_TICK: usize = 512;
+/// An idempotency record counts as backlog once it has been expired for this long.
+const OVERDUE_MS: u64 = 15_000;
 /// Longest time that an HSM reservation has left after the clock is set back.
 const RESERVATION_MS_MAX: u64 = 24 * 3600 * 1000;
+
+/// Tells whether clock ticks have work left: overdue idempotency records, or rotations to rewind.
+/// Never true before cluster version 16.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn has_backlog(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
+    let overdue_ms = now_ms(state)?.saturating_sub(OVERDUE_MS);
+    Ok(super::tokens::has_expired_before(state, overdue_ms)?
+        || RotationRewind::load(state, &())?.is_some())
+}
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn genesis(&mut self, genesis: Genesis) -> Done {
@@ -51,14 +61,15 @@ impl<S: Write> Apply<'_, S> {
         Ok(Ok(Applied::Cluster))
     }
 
-    pub(super) fn clock(&mut self, unix_ms: UnixMs) -> Done {
+    pub(super) fn clock(&mut self, unix_ms: UnixMs, cluster: &ClusterRecord) -> Done {
         let before = now_ms(self.state)?;
         let now = before.max(unix_ms);
         if now - before > DAY_MS {
             Hold { id: self.index, cause: HoldCause::ClockStep }.place(self.state)?;
         }
         self.state.put(Table::Cluster, CLOCK_ROW, now.to_be_bytes().to_vec());
-        self.drop_expired_tokens(now)?;
+        self.expire_tokens(now, cluster)?;
+        self.continue_rewind(now)?;
         Ok(Ok(Applied::Cluster))
     }
 
@@ -76,7 +87,7 @@ impl<S: Write> Apply<'_, S> {
             return refuse(Refusal::ClockMoved);
         }
         self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
-        self.rewind_rotations(unix_ms)?;
+        self.start_rewind(unix_ms, cluster)?;
         // Revocations are reported as pending until the grace period after each removal has passed.
         for node in NodeRecord::all(self.state)? {
             if node.removed_ms.is_some_and(|removed_ms| removed_ms > unix_ms) {
@@ -98,20 +109,6 @@ impl<S: Write> Apply<'_, S> {
             }
         }
         Ok(Ok(Applied::Cluster))
-    }
-
-    fn drop_expired_tokens(&mut self, now: UnixMs) -> Result<(), Fault> {
-        for (row, _) in self.state.scan(Table::TokenExpiry, &[], &[], TOKENS_PER_TICK)? {
-            let Some((expires_ms, token_row)) = row.split_first_chunk::<8>() else {
-                return Err(Fault::new("a row of table `token-expiry` is too short"));
-            };
-            if u64::from_be_bytes(*expires_ms) > now {
-                break;
-            }
-            self.state.delete(TokenRecord::TABLE, token_row);
-            self.state.delete(Table::TokenExpiry, &row);
-        }
-        Ok(())
     }
 
     pub(super) fn set_timing_profile(

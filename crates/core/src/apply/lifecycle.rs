@@ -1,12 +1,10 @@
 //! Lifecycle commands. Each edit makes all its checks before it writes.
 
-use super::keys::restart_rotation_period;
 use super::{Apply, Stop, check_revision, needs_version, now_ms};
-use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::lifecycle::{
-    AliasTimes, DAY_MS, DELETION_DAYS, Due, Hold, InstanceAlias, LastUsed, LifecycleChange,
+    AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, LastUsed, LifecycleChange,
     LifecycleEdit, LifecycleRefusal, Rotation, Task,
 };
 use crate::name::CallerName;
@@ -215,20 +213,6 @@ impl<S: Write> Apply<'_, S> {
             || Hold::load(self.state, &())?.is_some()
         {
             return Err(LifecycleRefusal::NotDue.into());
-        }
-        Ok(())
-    }
-
-    /// After the clock was set back, counts rotation periods from no later than now.
-    pub(super) fn rewind_rotations(&mut self, now: UnixMs) -> Result<(), Fault> {
-        for due in Due::page(self.state, Task::Rotate, None, usize::MAX)? {
-            if let Some(mut key) = KeyRecord::load(self.state, &due.key)?
-                && key.lifecycle.rotation.is_some_and(|rotation| rotation.last_ms > now)
-            {
-                restart_rotation_period(&mut key, now);
-                self.touch(&mut key)?;
-                self.save_key(&key)?;
-            }
         }
         Ok(())
     }

@@ -28,11 +28,14 @@ mod members;
 mod policies;
 mod release;
 mod replication;
+mod rewind;
 mod secret_keys;
 mod secrets;
+mod tokens;
 
 use std::time::Duration;
 
+pub use self::cluster::has_backlog;
 pub(crate) use self::members::{NODE_ID_ROW, given_node_id};
 use crate::clock::UnixMs;
 pub use crate::clock::now_ms;
@@ -46,7 +49,7 @@ use crate::record::{
     ClusterRecord, ClusterVersion, NodeRecord, Record, RecordKind, SealedRecord, Token,
 };
 use crate::signing::SignatureVerifier;
-use crate::state::{Fault, Read, Table, Write};
+use crate::state::{Fault, Read, Write};
 use crate::topology::{NodeRole, Standing};
 
 /// What a node believes before it has any state: its identity file holds it, and the first command
@@ -185,7 +188,7 @@ impl<S: Write> Apply<'_, S> {
             (Command::Genesis(genesis), None) => self.genesis(*genesis),
             (Command::Genesis(_), Some(_)) => refuse(Refusal::AlreadyInitialized),
             (_, None) => refuse(Refusal::Unsigned),
-            (Command::Clock { unix_ms }, Some(_)) => self.clock(unix_ms),
+            (Command::Clock { unix_ms }, Some(cluster)) => self.clock(unix_ms, &cluster),
             (Command::SetTimingProfile { to, expected }, Some(cluster)) => {
                 self.set_timing_profile(to, expected, cluster)
             }
@@ -290,19 +293,6 @@ impl<S: Write> Apply<'_, S> {
             }
             Outcome::Refused(_) => false,
         })
-    }
-
-    fn keep_outcome(
-        &mut self,
-        token: Token,
-        principal: crate::name::CallerName,
-        outcome: &Outcome,
-    ) -> Result<(), Fault> {
-        let expires_ms = now_ms(self.state)?.saturating_add(TokenRecord::TTL_MS);
-        let record = TokenRecord { token, principal, outcome: outcome.clone(), expires_ms };
-        self.state.put(Table::TokenExpiry, &record.expiry_row(), Vec::new());
-        record.store(self.state);
-        Ok(())
     }
 }
 

@@ -16,7 +16,7 @@ pub use self::alias::{AliasTargets, InstanceAlias};
 pub use self::change::{LifecycleChange, LifecycleEdit, LifecycleRefusal};
 pub use self::index::keys_of;
 pub use self::material::{Erasure, Fingerprint, LastUsed, OpenImport};
-pub use self::schedule::{Due, Hold, HoldCause, Task};
+pub use self::schedule::{Due, Hold, HoldCause, RotationRewind, Task};
 pub use crate::clock::DAY_MS;
 pub use crate::name::alias::{AliasName, InvalidAlias};
 pub use crate::record::lifecycle::{AliasTimes, Lifecycle, Rotation};

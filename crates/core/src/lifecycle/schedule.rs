@@ -103,6 +103,28 @@ impl Record for Due {
     }
 }
 
+/// How far rotations are rewound after the clock was set back; absent once all are. Row:
+/// `rotation-rewind`. Needs cluster version 16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct RotationRewind {
+    /// The last entry of the index that was handled.
+    #[n(0)]
+    pub after: Due,
+}
+
+impl Record for RotationRewind {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"rotation-rewind".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
 closed_set! {
     /// Why destruction is paused.
     HoldCause, "cause", {

@@ -9,6 +9,7 @@ mod approvals;
 mod backup;
 mod costs;
 mod external;
+mod growth;
 mod hsm;
 mod indexes;
 mod layers;

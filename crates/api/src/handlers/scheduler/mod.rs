@@ -18,7 +18,7 @@ use futures::future::{join_all, join4, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
-use twinkeep_core::apply::now_ms;
+use twinkeep_core::apply::{has_backlog, now_ms};
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
@@ -36,6 +36,8 @@ use crate::state::Caches;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How far the replicated clock of an idle cluster may fall behind.
 const CLOCK_LAG: Duration = Duration::from_secs(10);
+/// Pause between the clock ticks that work off a backlog.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// Wait before work on a key is tried again after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Index entries that are read at a time.
@@ -111,6 +113,18 @@ impl Scheduler {
                     sleep(CLOCK_LAG).await;
                 }
             }
+            self.work_off_backlog().await;
+        }
+    }
+
+    /// Proposes further ticks while there is more to expire or rewind than the regular ones handle.
+    async fn work_off_backlog(&self) {
+        let has_work = || has_backlog(&*self.ports.control.view()).unwrap_or(false);
+        while self.is_leader() && has_work() {
+            if propose(&self.ports, Command::Clock { unix_ms: 0 }).await.is_err() {
+                return;
+            }
+            sleep(BACKLOG_PAUSE).await;
         }
     }
 

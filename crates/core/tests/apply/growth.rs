@@ -1,0 +1,155 @@
+//! The state's size under steady use, and the work that clock ticks do in steps.
+
+use twinkeep_core::access::Permission;
+use twinkeep_core::apply::has_backlog;
+use twinkeep_core::id::ValueId;
+use twinkeep_core::lifecycle::{DAY_MS, Due, LifecycleChange, Rotation, Task};
+use twinkeep_core::record::SealedBlob;
+use twinkeep_core::secret::{Create, NewVersion, SecretChange, SecretEdit, Stage, Value};
+use twinkeep_core::state::{Read as _, Table};
+
+use super::secrets::{raised, succeeds};
+use super::*;
+
+const KEY: KeyId = KeyId::from_bytes([1; 16]);
+
+fn tick(node: &mut Node, unix_ms: u64) {
+    node.wall_ms = unix_ms;
+    succeeds(node, Command::Clock { unix_ms });
+}
+
+/// Applies commands in one entry, each with a new idempotency token.
+fn apply_with_tokens(node: &mut Node, commands: Vec<Command>) {
+    let first = u128::from(node.index) << 64;
+    let proposals = (first..).zip(commands).map(|(number, command)| {
+        let (token, digest) = (number.to_be_bytes(), Digest([0; 32]));
+        let token = Token { token, operation: Permission::CreateKey, digest };
+        Proposal { actor: Some(caller("admin")), token: Some(token), command }
+    });
+    let signed = node.sign(1, &node.key, proposals.collect());
+    for outcome in node.apply_signed(&signed) {
+        assert!(matches!(outcome, Outcome::Applied(_)), "{outcome:?}");
+    }
+}
+
+/// Stores 200 idempotency records for each batch.
+fn add_records(node: &mut Node, batches: usize) {
+    for _ in 0..batches {
+        apply_with_tokens(node, vec![LifecycleChange::Used(vec![KEY]).into(); 200]);
+    }
+}
+
+fn records(node: &Node) -> usize {
+    TokenRecord::all(&node.state).unwrap().len()
+}
+
+/// Returns the rows and bytes of all tables.
+fn size(node: &Node) -> (usize, usize) {
+    let table = |table: &Table| node.state.scan(*table, &[], &[], usize::MAX).unwrap();
+    let rows: Vec<_> = Table::ALL.iter().flat_map(table).collect();
+    (rows.len(), rows.iter().map(|(key, value)| key.len() + value.len()).sum())
+}
+
+/// Creates the `number`th secret, adds more versions than it keeps, and deletes it.
+fn secret_lifetime(number: u64) -> Vec<Command> {
+    let id = |version: u64| ValueId::from_bytes(u128::from((number << 8) | version).to_be_bytes());
+    let blob = || SealedBlob::from_envelope(vec![7; 64]);
+    let value = |version| Value { id: id(version), data_key: blob(), ciphertext: blob() };
+    let new = |version| NewVersion { id: None, key: KEY, binary: false, value: value(version) };
+    let name = format!("secret-{number:05}");
+    let edit = |revision, edit| SecretChange::Edit {
+        instance: INSTANCE,
+        name: name.parse().unwrap(),
+        expected: (id(0), Revision::new(revision).unwrap()),
+        precondition: Default::default(),
+        edit,
+    };
+    let create = SecretChange::Create(Create {
+        instance: INSTANCE,
+        name: name.parse().unwrap(),
+        description: Default::default(),
+        tags: Default::default(),
+        version: new(0),
+        expected: Revision::new(number).unwrap(),
+    });
+    let puts = (1..=12).map(|n| edit(n, SecretEdit::Put(new(n), vec![Stage::current()])));
+    let changes = [create].into_iter().chain(puts).chain([edit(13, SecretEdit::ForceDelete)]);
+    changes.map(Command::from).collect()
+}
+
+/// More records arrive between two ticks than one tick removes, as above 512 writes per second.
+#[test]
+fn state_size_levels_off_under_steady_writes_and_deletions() {
+    let (mut node, mut number) = (raised(ClusterVersion::NEWEST), 0);
+    let mut sizes = Vec::new();
+    for day in 1..=4 {
+        tick(&mut node, START_MS + day * DAY_MS);
+        for _ in 0..50 {
+            number += 1;
+            apply_with_tokens(&mut node, secret_lifetime(number));
+        }
+        sizes.push(size(&node));
+    }
+    let ((rows, bytes), (last_rows, last_bytes)) = (sizes[1], sizes[3]);
+    // Revisions take more bytes as they grow.
+    assert!(last_rows == rows && last_bytes <= bytes + bytes / 100, "{sizes:?}");
+}
+
+#[test]
+fn new_records_expire_old_ones_only_from_version_16() {
+    for (version, left) in [(ClusterVersion::TENANTS, 488), (ClusterVersion::SCALING, 88)] {
+        let mut node = raised(version);
+        add_records(&mut node, 5);
+        tick(&mut node, START_MS + TokenRecord::TTL_MS);
+        add_records(&mut node, 1);
+        assert_eq!(records(&node), left + 200, "{version:?}");
+    }
+}
+
+#[test]
+fn backlog_is_reported_until_ticks_have_removed_it() {
+    let mut node = raised(ClusterVersion::SCALING);
+    add_records(&mut node, 6);
+    let now = START_MS + 2 * DAY_MS;
+    for left in [688, 176, 0] {
+        tick(&mut node, now);
+        assert_eq!((records(&node), has_backlog(&node.state).unwrap()), (left, left > 0));
+    }
+}
+
+#[test]
+fn records_from_after_a_clock_correction_expire() {
+    let mut node = raised(ClusterVersion::SCALING);
+    let ahead_ms = START_MS + 365 * DAY_MS;
+    tick(&mut node, ahead_ms);
+    succeeds(&mut node, Command::SetClock { unix_ms: START_MS, expected_ms: ahead_ms });
+    add_records(&mut node, 1);
+    tick(&mut node, START_MS + TokenRecord::TTL_MS);
+    assert_eq!(records(&node), 0);
+}
+
+#[test]
+fn clock_correction_rewinds_rotations_in_steps_from_version_16() {
+    let ahead_ms = START_MS + 365 * DAY_MS;
+    let rotation = Rotation { period_days: 30, last_ms: ahead_ms };
+    let left = |node: &Node| {
+        let is_ahead = |key: &KeyRecord| key.lifecycle.rotation == Some(rotation);
+        KeyRecord::all(&node.state).unwrap().into_iter().filter(is_ahead).count()
+    };
+    for (version, steps) in [(15, [0, 0, 0]), (16, [344, 88, 0])] {
+        let mut node = raised(ClusterVersion(version));
+        tick(&mut node, ahead_ms);
+        for number in 0..600_u128 {
+            let mut key = KeyRecord { id: KeyId::from_bytes(number.to_be_bytes()), ..node.key(1) };
+            key.lifecycle.rotation = Some(rotation);
+            key.store(&mut node.state);
+            let at_ms = Task::Rotate.due_ms(&key).unwrap();
+            Due { task: Task::Rotate, at_ms, key: key.id }.store(&mut node.state);
+        }
+        succeeds(&mut node, Command::SetClock { unix_ms: START_MS, expected_ms: ahead_ms });
+        for expected in steps {
+            assert_eq!((left(&node), has_backlog(&node.state).unwrap()), (expected, expected > 0));
+            tick(&mut node, START_MS);
+        }
+    }
+}
