@@ -33,6 +33,9 @@ pub struct Config {
     /// Entries that stay in the log although a snapshot covers them, so that a node that was down
     /// briefly catches up without a snapshot. Default 10 000.
     pub log_kept: u64,
+    /// Time within which deleted key material leaves a node's files. It also sets the pace of
+    /// erasures. Default 5 minutes, which the manual promises.
+    pub erasure_deadline: Duration,
 }
 
 impl Default for Config {
@@ -43,6 +46,7 @@ impl Default for Config {
             fail_back_after: Duration::from_secs(30),
             snapshot_every: 20_000,
             log_kept: 10_000,
+            erasure_deadline: Duration::from_secs(300),
         }
     }
 }

@@ -1,9 +1,14 @@
 //! Removes deleted key material from this node's files.
 //!
 //! A deleted row stays in RocksDB's files, in snapshots, and in the log entry that created it.
-//! After each [`Erasure`], every node compacts its state, replaces its snapshots with one built
-//! after such a compaction, and purges and compacts its log. Each step checks the disk first, so a
-//! restart repeats only the log's compaction.
+//! After an [`Erasure`], every node scrubs its state, replaces its snapshots with one of a scrubbed
+//! state, and purges and rewrites its log, at the times that [`Schedule`] sets.
+//!
+//! The state and each snapshot record how far they are scrubbed, and every step reads that first.
+//! An installed or fetched snapshot that still has the material is therefore noticed, and a restart
+//! repeats only the log's rewrite.
+
+mod schedule;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -11,82 +16,133 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
+use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::lifecycle::Erasure;
 use twinkeep_core::record::Record as _;
+use twinkeep_core::state::Fault;
 
+use self::schedule::Schedule;
 use crate::blocking::blocking;
+use crate::metrics;
 use crate::node::Shared;
-use crate::snapshot_keeper::renew;
+use crate::snapshot_keeper::{Source, renew};
 
-/// Wait before the first step. Deletions that come together share one compaction, and followers get
-/// the entries before they are purged.
-const DELAY: Duration = Duration::from_secs(5);
-/// Wait before a step that did not finish is tried again.
+/// Wait between attempts to get a snapshot.
 const RETRY: Duration = Duration::from_secs(2);
+/// A late erasure uses [`Source::Repeated`] in one of this many attempts.
+const REPEAT_EVERY: u64 = 10;
 /// Wait after a failure of the disk.
 const RETRY_AFTER_ERROR: Duration = Duration::from_secs(60);
 
-/// Tracks the erasure in progress.
-#[derive(Default)]
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Tracks the erasures in progress.
 pub(crate) struct Eraser {
-    /// Key material deleted by entries up to this index is no longer in any file.
-    done: u64,
-    /// The erasure in progress and when to continue it. Later ones wait, so that this one finishes.
-    pending: Option<(u64, Instant)>,
+    schedule: Schedule,
+    /// The replicated clock at the last step. A deletion that was not applied then is no older.
+    seen_ms: UnixMs,
+    /// The index up to which the log is being purged.
+    purging: Option<u64>,
+    /// Attempts to get a snapshot so far, and the earliest time for the next.
+    renewals: u64,
+    renew_at: Instant,
+    /// The end of the wait after a failure.
+    resume_at: Instant,
 }
 
 impl Eraser {
+    pub(crate) fn new(deadline: Duration) -> Self {
+        metrics::erased(0);
+        let (schedule, now) = (Schedule::new(deadline), Instant::now());
+        Self { schedule, seen_ms: 0, purging: None, renewals: 0, renew_at: now, resume_at: now }
+    }
+
     /// Does the work that is due, if any.
     pub(crate) async fn step(&mut self, shared: &Arc<Shared>) {
-        let Some((index, at)) = self.pending else {
-            // A snapshot that was installed since may have been built before its source was
-            // scrubbed.
-            if self.done > 0 && shared.state.scrubbed().is_ok_and(|scrubbed| scrubbed < self.done) {
-                self.done = 0;
-            }
-            // A store that fails stops the node.
-            let newest = shared.state.view(|state| Erasure::load(state, &())).ok().flatten();
-            let newest = newest.filter(|erasure| erasure.index > self.done);
-            self.pending = newest.map(|erasure| (erasure.index, Instant::now() + DELAY));
-            return;
-        };
-        if Instant::now() < at {
+        // A store that fails stops the node.
+        let Ok((erasure, replicated_ms)) = last_erasure(shared) else { return };
+        let seen_ms = std::mem::replace(&mut self.seen_ms, replicated_ms);
+        let Some(Erasure { index }) = erasure else { return };
+        // A deletion that is found at startup counts as overdue, so restarts cannot postpone it.
+        let age = Duration::from_millis(shared.clock.unix_ms().saturating_sub(seen_ms));
+        self.schedule.note_deletion(index, age, Instant::now());
+        if Instant::now() < self.resume_at {
             return;
         }
-        self.pending = match erase(shared, index).await {
-            Ok(true) => {
-                tracing::info!(index, "deleted key material was removed from this node's files");
-                self.done = index;
-                None
+        if let Err(error) = self.erase(shared, index).await {
+            tracing::error!(error = &*error as &dyn Error, "deleted key material is still on disk");
+            self.resume_at = Instant::now() + RETRY_AFTER_ERROR;
+        }
+    }
+
+    async fn erase(&mut self, shared: &Arc<Shared>, index: u64) -> Result<(), Failure> {
+        let started = Instant::now();
+        let scrubs = shared.state.scrubbed()? < index && self.schedule.is_scrub_due(started);
+        if scrubs {
+            let state = Arc::clone(&shared.state);
+            spawn_blocking(move || state.scrub(index)).await??;
+            self.renew_at = started;
+        }
+        let scrubbed = self.replace_snapshots(shared).await?;
+        if scrubs {
+            self.schedule.note_scrub(started.elapsed(), Instant::now());
+        }
+        self.purge_log(shared, scrubbed).await
+    }
+
+    /// Returns the index up to which both the state and all snapshots are scrubbed.
+    async fn replace_snapshots(&mut self, shared: &Shared) -> Result<u64, Failure> {
+        let in_state = shared.state.scrubbed()?;
+        let mut in_snapshots = blocking(|| shared.snapshots.remove_unscrubbed())?;
+        if in_snapshots < in_state && self.renew_at <= Instant::now() {
+            self.renewals += 1;
+            let source = match self.schedule.is_late(Instant::now()) {
+                false => Source::Builder,
+                true if self.renewals.is_multiple_of(REPEAT_EVERY) => Source::Repeated,
+                true => Source::Any,
+            };
+            if renew(shared, source).await {
+                shared.raft.trigger().snapshot().await?;
+                in_snapshots = blocking(|| shared.snapshots.remove_unscrubbed())?;
             }
-            Ok(false) => Some((index, Instant::now() + RETRY)),
-            Err(error) => {
-                tracing::error!(
-                    error = &*error as &dyn Error,
-                    "deleted key material is still on disk"
-                );
-                Some((index, Instant::now() + RETRY_AFTER_ERROR))
-            }
-        };
+            self.renew_at = Instant::now() + RETRY;
+        }
+        Ok(in_snapshots.min(in_state))
+    }
+
+    async fn purge_log(&mut self, shared: &Shared, scrubbed: u64) -> Result<(), Failure> {
+        if self.purging.is_none() {
+            let everywhere = applied_everywhere(shared);
+            self.purging = self.schedule.purge_target(scrubbed, everywhere, Instant::now());
+        }
+        let Some(index) = self.purging else { return Ok(()) };
+        if shared.disk.purged().is_none_or(|(purged, _)| purged < index) {
+            // openraft purges only entries that a snapshot known to it covers, and only while no
+            // follower is being sent those entries.
+            shared.raft.trigger().snapshot().await?;
+            shared.raft.trigger().purge_log(index).await?;
+            return Ok(());
+        }
+        let log = Arc::clone(&shared.disk);
+        spawn_blocking(move || log.scrub()).await??;
+        self.purging = None;
+        self.schedule.note_purge(index);
+        metrics::erased(index);
+        tracing::info!(index, "deleted key material was removed from this node's files");
+        Ok(())
     }
 }
 
-/// Returns `false` while it waits for a peer's snapshot or for openraft's purge.
-async fn erase(shared: &Arc<Shared>, index: u64) -> Result<bool, Box<dyn Error + Send + Sync>> {
-    let state = Arc::clone(&shared.state);
-    spawn_blocking(move || state.scrub(index)).await??;
-    let has_snapshot = || blocking(|| shared.snapshots.keep_only_scrubbed(index));
-    if !(has_snapshot()? || (renew(shared).await && has_snapshot()?)) {
-        return Ok(false);
-    }
-    if shared.disk.purged().is_none_or(|(purged, _)| purged < index) {
-        // openraft purges only entries that a snapshot known to it covers, and only while no
-        // follower is being sent those entries.
-        shared.raft.trigger().snapshot().await?;
-        shared.raft.trigger().purge_log(index).await?;
-        return Ok(false);
-    }
-    let log = Arc::clone(&shared.disk);
-    spawn_blocking(move || log.scrub()).await??;
-    Ok(true)
+/// Returns the last erasure and the replicated clock, from one point in time.
+fn last_erasure(shared: &Shared) -> Result<(Option<Erasure>, UnixMs), Fault> {
+    shared.state.view(|state| Ok((Erasure::load(state, &())?, now_ms(state)?)))
+}
+
+/// Returns the last entry that every other node is known to have applied.
+fn applied_everywhere(shared: &Shared) -> u64 {
+    let (records, peer_infos) = (shared.roster.records(), shared.links.peer_infos());
+    let is_peer = |node: &u64| *node != shared.me.node.get() && !shared.roster.is_removed(*node);
+    let applied = |node: u64| peer_infos.get(&node).and_then(|peer| peer.applied_index);
+    let peers = records.keys().copied().filter(is_peer);
+    peers.map(|node| applied(node).unwrap_or(0)).min().unwrap_or(u64::MAX)
 }

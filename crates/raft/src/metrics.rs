@@ -32,6 +32,8 @@ pub const COMMITTED_INDEX: &str = "twinkeep_raft_committed_index";
 pub const APPLIED_INDEX: &str = "twinkeep_raft_applied_index";
 /// The last entry that the node's newest snapshot covers.
 pub const SNAPSHOT_INDEX: &str = "twinkeep_raft_snapshot_index";
+/// The last deletion whose key material is in none of the node's files.
+pub const ERASED_INDEX: &str = "twinkeep_raft_erased_index";
 /// Members of the group.
 pub const MEMBERS: &str = "twinkeep_raft_member_nodes";
 /// Entries that a peer is behind the leader's log.
@@ -68,6 +70,10 @@ pub fn describe() {
     describe_gauge!(COMMITTED_INDEX, "Index of the last entry that the node knows to be committed");
     describe_gauge!(APPLIED_INDEX, "Index of the last entry that the node has applied");
     describe_gauge!(SNAPSHOT_INDEX, "Index of the last entry in the node's newest snapshot");
+    describe_gauge!(
+        ERASED_INDEX,
+        "Index of the last deletion of a key or secret that the node has removed from its files"
+    );
     describe_gauge!(
         MEMBERS,
         "Nodes in the Raft membership that the node knows, including learners"
@@ -207,6 +213,11 @@ pub(crate) fn snapshot(origin: Origin) {
         Origin::Fetched => "fetched",
     };
     counter!(SNAPSHOTS_TOTAL, "origin" => origin).increment(1);
+}
+
+/// Reports that deletions up to an index are in no file any more.
+pub(crate) fn erased(index: u64) {
+    set_gauge(ERASED_INDEX, index);
 }
 
 /// Counts terms and leader changes by polling. An election takes longer than the poll interval, and

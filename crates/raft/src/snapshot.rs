@@ -133,17 +133,23 @@ impl Snapshots {
         }
     }
 
-    /// Removes older snapshots if the newest one is free of the material that entries up to
-    /// `erased` deleted. Returns whether it is.
-    pub(crate) fn keep_only_scrubbed(&self, erased: u64) -> Result<bool, UnusableSnapshot> {
-        let Some(newest) = self.newest()?.and_then(|newest| newest.stored) else {
-            return Ok(false);
-        };
-        let is_scrubbed = self.state.scrubbed_in(&newest)? >= erased;
-        if is_scrubbed {
-            self.store.remove_before(&newest);
+    /// Removes the older snapshots if any holds deleted material that the newest is free of.
+    /// Returns the index up to which the newest is scrubbed; 0 if there is none.
+    pub(crate) fn remove_unscrubbed(&self) -> Result<u64, UnusableSnapshot> {
+        let applied = self.state.applied()?.map_or(0, |applied| applied.index);
+        let mut kept = self.store.kept();
+        kept.retain(|stored| stored.manifest().index() <= applied);
+        // A snapshot that cannot be read may hold anything.
+        let scrubbed = |stored: &Stored| self.state.scrubbed_in(stored).unwrap_or(0);
+        let newest = kept.iter().max_by_key(|stored| (stored.manifest().index(), scrubbed(stored)));
+        let Some(newest) = newest else { return Ok(0) };
+        let index = scrubbed(newest);
+        if kept.iter().any(|older| scrubbed(older) < index) {
+            // After a power cut, the state must not be behind the only snapshot.
+            self.state.flush()?;
+            self.store.remove_before(newest);
         }
-        Ok(is_scrubbed)
+        Ok(index)
     }
 
     /// Replaces the state with a snapshot, which becomes this node's newest.
@@ -163,20 +169,26 @@ impl Snapshots {
         if newest.is_some_and(|newest| newest.signed() == stored.signed()) {
             return Ok(());
         }
-        let mut incoming = self.receive(&stored.signed().encode())?;
+        let mut incoming = self.receive(&stored.signed().encode(), None)?;
         for (number, chunk) in (0..).zip(stored.chunks(0)) {
             incoming.accept(number, &chunk?)?;
         }
         incoming.finish().map(drop)
     }
 
-    /// Starts receiving a snapshot whose signed manifest a peer sent.
+    /// Starts receiving a snapshot whose signed manifest a peer sent. Files that are the same in
+    /// `base` are taken from there.
     ///
     /// # Errors
     /// [`UnusableSnapshot`] when the manifest's signature is rejected.
-    pub(crate) fn receive(&self, signed: &[u8]) -> Result<Incoming<'_>, UnusableSnapshot> {
+    pub(crate) fn receive(
+        &self,
+        signed: &[u8],
+        base: Option<&Stored>,
+    ) -> Result<Incoming<'_>, UnusableSnapshot> {
         let held = self.state.applied()?.map_or(0, |applied| applied.index);
-        let receiver = self.store.receive(signed, |m, bytes, s| self.verify(m, bytes, s))?;
+        let receiver =
+            self.store.receive_onto(base, signed, |m, bytes, s| self.verify(m, bytes, s))?;
         let receiver = receiver.replacing_state_at(held);
         let applied = Applied::decode(receiver.manifest().meta())?;
         Ok(Incoming { receiver, applied })

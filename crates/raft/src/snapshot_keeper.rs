@@ -3,6 +3,8 @@
 //! An unsealed data node builds a snapshot once every `snapshot_every` entries. A sealed node or
 //! the witness fetches one from a data node when its own is that old, but not one that is ahead of
 //! its applied index. openraft is then notified, and purges the log at most up to the new snapshot.
+//! Successive snapshots of one node share most files, so a node keeps fetching from the same peer
+//! and gets only the changed files.
 //!
 //! All nodes apply the same entries at the same time, and a snapshot is a burst of writes that can
 //! delay calls. So the schedules are staggered by node id: while one node is slow, the others are
@@ -24,19 +26,34 @@ use crate::eraser::Eraser;
 use crate::metrics::{self, Origin};
 use crate::node::Shared;
 use crate::snapshot::SnapshotData;
-use crate::transport::fetch_snapshot;
+use crate::transport::{PeerInfo, fetch_snapshot};
 use crate::types::{LogId, SnapshotMeta};
 
 /// How often the keeper checks whether a snapshot is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A peer counts as available for this long after its last `Hello` response.
+const AVAILABLE_FOR: Duration = Duration::from_secs(5);
+
+/// Where a node that cannot build a snapshot fetches one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// From the node that built the snapshot held here, if that node is available and unsealed.
+    /// Otherwise as [`Self::Any`].
+    Builder,
+    /// From the data node with the newest snapshot.
+    Any,
+    /// From an unsealed data node, even if its snapshot ends at the same entry as the one held
+    /// here. In an idle cluster, a scrubbed snapshot can.
+    Repeated,
+}
 
 /// Runs until Raft stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let mut eraser = Eraser::default();
+    let mut eraser = Eraser::new(shared.config.erasure_deadline);
     loop {
         sleep(POLL_INTERVAL).await;
         if is_due(&shared)
-            && renew(&shared).await
+            && renew(&shared, regular_source(&shared)).await
             && shared.raft.trigger().snapshot().await.is_err()
         {
             return;
@@ -46,10 +63,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Builds or fetches a snapshot. Returns whether openraft can be notified of a new one.
-pub(crate) async fn renew(shared: &Shared) -> bool {
+pub(crate) async fn renew(shared: &Shared, source: Source) -> bool {
     let kept = match built(shared).await {
         Some(kept) => Some((kept, Origin::Built)),
-        None => fetched(shared).await.map(|kept| (kept, Origin::Fetched)),
+        None => fetched(shared, source).await.map(|kept| (kept, Origin::Fetched)),
     };
     let Some((kept, origin)) = kept else { return false };
     metrics::snapshot(origin);
@@ -90,6 +107,12 @@ fn is_due(shared: &Shared) -> bool {
     applied.saturating_sub(covered) >= every
 }
 
+/// Stops waiting for the usual peer once it has missed a whole interval.
+fn regular_source(shared: &Shared) -> Source {
+    let age = shared.applied_index().unwrap_or(0).saturating_sub(newest(shared).unwrap_or(0));
+    if age / 2 < shared.config.snapshot_every { Source::Builder } else { Source::Any }
+}
+
 fn can_build(shared: &Shared) -> bool {
     shared.role != NodeRole::Witness && !shared.signer.is_sealed()
 }
@@ -125,17 +148,26 @@ async fn built(shared: &Shared) -> Option<SnapshotData> {
 }
 
 /// Fetches a snapshot that is newer than the one kept and not beyond what is applied here.
-async fn fetched(shared: &Shared) -> Option<SnapshotData> {
-    let kept = newest(shared);
+async fn fetched(shared: &Shared, source: Source) -> Option<SnapshotData> {
+    let held = newest_of(shared).and_then(|newest| newest.stored().cloned());
+    let kept = held.as_ref().map(|held| held.manifest().index());
     let applied = shared.applied_index();
-    let fits = |id: LogId| Some(id.index) > kept && Some(id.index) <= applied;
-    let peer_infos = shared.links.peer_infos();
-    let source = peer_infos
-        .into_iter()
-        .filter(|(node, _)| shared.roster.is_data(*node))
-        .filter_map(|(node, reading)| Some((reading.snapshot.filter(|id| fits(*id))?, node)))
-        .max();
-    let (_, node) = source?;
+    let fits = |id: LogId| {
+        let index = Some(id.index);
+        (index > kept || (index == kept && source == Source::Repeated)) && index <= applied
+    };
+    let mut peers = shared.links.peer_infos();
+    peers.retain(|node, _| shared.roster.is_data(*node));
+    let can_sign = |peer: &PeerInfo| !peer.is_sealed && peer.at.elapsed() < AVAILABLE_FOR;
+    let builder = held.as_ref().map(|held| held.manifest().node().get());
+    let builder = builder.filter(|node| peers.get(node).is_some_and(can_sign));
+    peers.retain(|node, peer| match source {
+        Source::Builder => builder.is_none_or(|builder| builder == *node),
+        Source::Any => true,
+        Source::Repeated => can_sign(peer),
+    });
+    let offers = peers.iter().filter_map(|(node, peer)| Some((peer.snapshot?, *node)));
+    let (_, node) = offers.filter(|(id, _)| fits(*id)).max()?;
     let peer = shared.links.peer(node, None);
     // The peer may have built a newer snapshot since its last `Hello` response.
     let check = |meta: &SnapshotMeta| match meta.last_log_id {
@@ -143,7 +175,7 @@ async fn fetched(shared: &Shared) -> Option<SnapshotData> {
         _ => Err(Status::failed_precondition("the snapshot is beyond what is applied here")),
     };
     let limit = shared.config.snapshot_timeout;
-    match fetch_snapshot(&peer, &shared.snapshots, limit, check).await {
+    match fetch_snapshot(&peer, &shared.snapshots, held.as_deref(), limit, check).await {
         Ok(data) => Some(data),
         Err(status) => {
             tracing::warn!(peer = node, %status, "no snapshot was fetched");

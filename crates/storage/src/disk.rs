@@ -61,6 +61,17 @@ pub(crate) fn replace(path: &Path, contents: &[u8]) -> Result<(), DiskError> {
     sync_dir(path.parent().expect("a file has a directory"))
 }
 
+/// Copies a file and syncs the copy.
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<(), DiskError> {
+    fs::copy(from, to).at("copy", from)?;
+    sync_file(to)
+}
+
+/// Gives a file that never changes a second name, or copies it if the file system cannot.
+pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), DiskError> {
+    fs::hard_link(from, to).or_else(|_| copy(from, to))
+}
+
 /// Reads a file; `None` if it does not exist.
 pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
     match fs::read(path) {

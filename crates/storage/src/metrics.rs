@@ -2,7 +2,9 @@
 //!
 //! The writer thread records its metrics as it runs; sizes are sampled on each scrape.
 
-use metrics::{Histogram, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{
+    Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+};
 
 use crate::{LogDb, SnapshotStore, StateDb};
 
@@ -20,6 +22,8 @@ pub const BLOCK_CACHE_BYTES: &str = "twinkeep_storage_block_cache_bytes";
 pub const KEPT_SNAPSHOTS: &str = "twinkeep_storage_kept_snapshots";
 /// Bytes of the newest snapshot.
 pub const SNAPSHOT_BYTES: &str = "twinkeep_storage_snapshot_bytes";
+/// Bytes of the files that were rewritten to remove deleted keys and secrets.
+pub const ERASURE_REWRITTEN_BYTES_TOTAL: &str = "twinkeep_storage_erasure_rewritten_bytes_total";
 
 /// Registers the help text of this crate's metrics with the recorder.
 pub fn describe() {
@@ -30,6 +34,15 @@ pub fn describe() {
     describe_gauge!(BLOCK_CACHE_BYTES, "Memory used by the block cache, which the databases share");
     describe_gauge!(KEPT_SNAPSHOTS, "Snapshots retained on the node's disk");
     describe_gauge!(SNAPSHOT_BYTES, "Size of the newest snapshot; absent if there is none");
+    describe_counter!(
+        ERASURE_REWRITTEN_BYTES_TOTAL,
+        "Size of the files that were rewritten to remove deleted keys and secrets, by `database`"
+    );
+}
+
+/// Counts the bytes that an erasure wrote to a database's files.
+pub(crate) fn erasure_rewrote(database: &'static str, bytes: u64) {
+    counter!(ERASURE_REWRITTEN_BYTES_TOTAL, "database" => database).increment(bytes);
 }
 
 /// A database's disk and memory usage, in bytes.
@@ -49,6 +62,8 @@ pub fn sample(log: &LogDb, state: &StateDb, snapshots: &SnapshotStore) {
         set_gauge(gauge!(DISK_BYTES, "database" => database), usage.disk_bytes);
         set_gauge(gauge!(MEMTABLE_BYTES, "database" => database), usage.memtable_bytes);
         set_gauge(gauge!(BLOCK_CACHE_BYTES), usage.block_cache_bytes);
+        // Registered at zero, so that the first erasure shows as an increase.
+        erasure_rewrote(database, 0);
     }
     let kept = snapshots.kept();
     set_gauge(gauge!(KEPT_SNAPSHOTS), kept.len() as u64);

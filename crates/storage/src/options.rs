@@ -6,8 +6,18 @@ use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, InfoLogger, LogLevel,
     LruCacheOptions, Options, properties,
 };
+use twinkeep_core::state::Table;
 
+use crate::engine::Family;
 use crate::metrics::Usage;
+
+/// The tables that hold key material and secrets. The cluster table has the values of secrets and
+/// the wrapping keys of imports.
+pub(crate) const SCRUBBED_TABLES: [Table; 2] = [Table::Sealed, Table::Cluster];
+/// Bytes of a file, and of the first level, of a scrubbed table.
+const SCRUBBED_FILE_BYTES: u64 = 1 << 20;
+/// Size of the state's MANIFEST from which RocksDB may replace it. Every snapshot copies it.
+const STATE_MANIFEST_BYTES: usize = 256 << 10;
 
 /// Bytes of one memtable. Reaching it starts a flush and a new WAL.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
@@ -82,6 +92,27 @@ pub(crate) fn state() -> Options {
     options.set_wal_bytes_per_sync(BYTES_PER_SYNC);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_open_files(STATE_OPEN_FILES_MAX);
+    options.set_max_manifest_file_size(STATE_MANIFEST_BYTES);
+    options
+}
+
+/// Returns the options of one column family of the state.
+///
+/// A scrubbed table is laid out so that a tombstone reaches its value by rewriting a few small
+/// files (ADR 57). With the defaults, that would rewrite the whole table.
+pub(crate) fn state_family(family: Family) -> Options {
+    let mut options = state();
+    if SCRUBBED_TABLES.iter().any(|table| table.name() == family) {
+        // A flushed file spans nearly all keys, so it is merged with the whole first level.
+        options.set_max_bytes_for_level_base(SCRUBBED_FILE_BYTES);
+        // Few levels: two up to 64 MiB, three up to 4 GiB.
+        options.set_max_bytes_for_level_multiplier(64.0);
+        options.set_target_file_size_base(SCRUBBED_FILE_BYTES);
+        // From the third level on, files grow, which limits their number.
+        options.set_target_file_size_multiplier(4);
+        // Also ends a file once it overlaps this much of the next level.
+        options.set_max_compaction_bytes(2 * SCRUBBED_FILE_BYTES);
+    }
     options
 }
 

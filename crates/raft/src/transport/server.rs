@@ -213,7 +213,7 @@ impl PeerService for PeerServer {
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let (connection, message) = parts(request);
         self.admission.admit(&connection, message.header.as_ref())?;
-        let responses = snapshot_out::fetched(&self.shared)?;
+        let responses = snapshot_out::fetched(&self.shared, &message.held_manifest)?;
         Ok(Response::new(Box::pin(responses)))
     }
 

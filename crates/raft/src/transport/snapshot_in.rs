@@ -13,6 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use tonic::{Extensions, Status, Streaming};
 use twinkeep_proto::peer::v1 as pb;
+use twinkeep_storage::snapshot::Snapshot;
 
 use super::admission::{self, malformed};
 use super::append::stopped;
@@ -71,7 +72,7 @@ pub(super) async fn install(
     let limit = shared.config.snapshot_timeout;
     let _permit = server.snapshot_permits.acquire(from, limit).await?;
     let signed = &head.signed_manifest;
-    let data = receive(&shared.snapshots, signed, chunks, limit, check).await?;
+    let data = receive(&shared.snapshots, signed, None, chunks, limit, check).await?;
     let response = shared.raft.install_full_snapshot(vote, data.into_snapshot()).await;
     let response = response.map_err(|fatal| stopped(&fatal))?;
     server.recheck_starts(starts_generation)?;
@@ -96,17 +97,21 @@ fn check_last_log_id(
     }
 }
 
-/// Fetches and stores the newest signed snapshot of a peer, if `check` accepts its metadata.
+/// Fetches and stores the newest signed snapshot of a peer, if `check` accepts its metadata. Files
+/// that are the same in `held` are not transferred.
 pub(crate) async fn fetch(
     peer: &Peer,
     snapshots: &Snapshots,
+    held: Option<&Snapshot>,
     limit: Duration,
     check: impl FnOnce(&SnapshotMeta) -> Result<(), Status>,
 ) -> Result<SnapshotData, Status> {
     use pb::fetch_snapshot_response::Part;
     let client = peer.client(Purpose::Snapshots);
     let (mut client, header) = client.map_err(|e| Status::unavailable(e.to_string()))?;
-    let call = client.fetch_snapshot(pb::FetchSnapshotRequest { header: Some(header) });
+    let held_manifest = held.map(|held| held.signed().encode()).unwrap_or_default().into();
+    let call =
+        client.fetch_snapshot(pb::FetchSnapshotRequest { header: Some(header), held_manifest });
     let mut messages =
         timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("late"))??.into_inner();
     let Some(Part::SignedManifest(signed)) = messages.message().await?.and_then(|m| m.part) else {
@@ -116,18 +121,19 @@ pub(crate) async fn fetch(
         Some(Part::Chunk(chunk)) => Ok(chunk),
         _ => Err(malformed("only chunks follow the manifest of a snapshot")),
     });
-    receive(snapshots, &signed, chunks, limit, check).await
+    receive(snapshots, &signed, held, chunks, limit, check).await
 }
 
 /// Receives the files of a snapshot. Fails when nothing arrives for `limit`.
 async fn receive(
     snapshots: &Snapshots,
     signed: &[u8],
+    held: Option<&Snapshot>,
     chunks: impl Stream<Item = Result<pb::SnapshotChunk, Status>>,
     limit: Duration,
     check: impl FnOnce(&SnapshotMeta) -> Result<(), Status>,
 ) -> Result<SnapshotData, Status> {
-    let mut incoming = blocking(|| snapshots.receive(signed)).map_err(refused)?;
+    let mut incoming = blocking(|| snapshots.receive(signed, held)).map_err(refused)?;
     check(&incoming.meta())?;
     let mut chunks = std::pin::pin!(chunks);
     loop {

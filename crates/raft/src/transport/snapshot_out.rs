@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use twinkeep_proto::peer::v1 as pb;
 use twinkeep_proto::peer::v1::peer_service_client::PeerServiceClient;
-use twinkeep_storage::snapshot::Snapshot;
+use twinkeep_storage::snapshot::{Manifest, Signed, Snapshot};
 
 use super::{Channel, wire};
 use crate::node::Shared;
@@ -44,7 +44,7 @@ pub(super) async fn install(
     };
     let (moved, last_move) = watch::channel(Instant::now());
     let parts = futures::stream::once(async { Part::Head(head) })
-        .chain(chunks(snapshot).map(Part::Chunk))
+        .chain(chunks(snapshot, None).map(Part::Chunk))
         .map(move |part| {
             moved.send_replace(Instant::now());
             pb::InstallSnapshotRequest { part: Some(part) }
@@ -61,9 +61,11 @@ pub(super) async fn install(
     }
 }
 
-/// Streams the newest signed snapshot to a peer that fetches it.
+/// Streams the newest signed snapshot to a peer that fetches it, without the files that are the
+/// same in the snapshot that the peer holds.
 pub(super) fn fetched(
     shared: &Shared,
+    held_manifest: &[u8],
 ) -> Result<impl Stream<Item = Result<pb::FetchSnapshotResponse, Status>> + use<>, Status> {
     use pb::fetch_snapshot_response::Part;
     let newest = shared.snapshots.newest().map_err(|error| {
@@ -73,16 +75,22 @@ pub(super) fn fetched(
     let stored = newest.and_then(|newest| newest.stored().cloned());
     let snapshot = stored.ok_or_else(|| Status::not_found("this node has no snapshot"))?;
     let signed = Part::SignedManifest(snapshot.signed().encode().into());
-    let parts = futures::stream::once(async { signed }).chain(chunks(snapshot).map(Part::Chunk));
+    // It needs no signature check: a false manifest only withholds files from its sender.
+    let held = Signed::decode(held_manifest).ok().map(|(_, manifest)| manifest);
+    let parts =
+        futures::stream::once(async { signed }).chain(chunks(snapshot, held).map(Part::Chunk));
     Ok(parts.map(|part| Ok(pb::FetchSnapshotResponse { part: Some(part) })))
 }
 
 /// Reads a snapshot chunk by chunk, a little ahead of the network. Ends early if a file does not
 /// match the signed manifest; the receiver then discards the incomplete snapshot.
-fn chunks(snapshot: Arc<Snapshot>) -> impl Stream<Item = pb::SnapshotChunk> + Send {
+fn chunks(
+    snapshot: Arc<Snapshot>,
+    held: Option<Manifest>,
+) -> impl Stream<Item = pb::SnapshotChunk> + Send {
     let (chunks, read) = mpsc::channel(READ_AHEAD);
     tokio::task::spawn_blocking(move || {
-        for (number, chunk) in (0..).zip(snapshot.chunks(0)) {
+        for (number, chunk) in snapshot.chunks_missing_in(held.as_ref()) {
             let data = match chunk {
                 Ok(data) => data.into(),
                 Err(error) => {

@@ -97,7 +97,7 @@ async fn a_certificate_without_a_record_is_refused() {
     let mut client = cluster.client(9, to);
     let hello = pb::HelloRequest { header: Some(header(9, to)), addresses: None };
     assert_eq!(client.hello(hello).await.unwrap_err().code(), Code::PermissionDenied);
-    let request = pb::FetchSnapshotRequest { header: Some(header(9, to)) };
+    let request = pb::FetchSnapshotRequest { header: Some(header(9, to)), ..Default::default() };
     assert_eq!(client.fetch_snapshot(request).await.unwrap_err().code(), Code::PermissionDenied);
 }
 

@@ -9,6 +9,7 @@
 mod support;
 
 mod durability;
+mod erasure;
 mod failover;
 mod forgery;
 mod freshness;

@@ -140,12 +140,22 @@ pub trait Engine: Rows + Send + Sync {
     /// Reclaims the space of removed rows in a range.
     fn compact(&self, family: Family, from: &[u8], to: &[u8]);
 
-    /// Rewrites a family so that no file holds rows that were removed before this call.
+    /// Rewrites the files of a family that hold rows which [`Change::Delete`] removed before this
+    /// call. Returns the size of the new files in bytes.
+    ///
+    /// # Errors
+    /// [`Error`] when such rows may remain.
+    fn scrub(&self, family: Family) -> Result<u64, Error> {
+        self.rewrite(family)
+    }
+
+    /// Rewrites all files of a family, so that none holds rows that were removed or overwritten
+    /// before this call. Returns the size of the new files in bytes.
     ///
     /// # Errors
     /// [`Error`] when old files may remain.
-    fn scrub(&self, _family: Family) -> Result<(), Error> {
-        Ok(())
+    fn rewrite(&self, _family: Family) -> Result<u64, Error> {
+        Ok(0)
     }
 
     /// Returns the disk and memory usage of the given families.

@@ -1,13 +1,14 @@
 //! [`Engine`] on RocksDB.
 
+mod scrub;
+
 use std::path::Path;
 use std::sync::OnceLock;
 
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBIteratorWithThreadMode, Direction, ErrorKind, FlushOptions, IteratorMode, Options,
-    ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBIteratorWithThreadMode, Direction, ErrorKind,
+    IteratorMode, Options, ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 use twinkeep_core::state::Table;
 
@@ -28,7 +29,7 @@ pub struct RocksDb;
 impl EngineFactory for RocksDb {
     fn open(&self, folder: &Path) -> Result<Box<dyn Engine>, Error> {
         let tables = Table::ALL.iter().map(|table| table.name());
-        Ok(Box::new(Rocks::open(folder, tables, options::state)?))
+        Ok(Box::new(Rocks::open(folder, tables, options::state_family)?))
     }
 
     fn open_read_only(&self, folder: &Path) -> Result<Box<dyn Engine>, Error> {
@@ -49,7 +50,7 @@ pub(crate) struct Rocks {
 impl Rocks {
     /// Opens the database of a log.
     pub(crate) fn open_log(folder: &Path) -> Result<Self, Error> {
-        Self::open(folder, [], options::common)
+        Self::open(folder, [], |_| options::common())
     }
 
     /// Opens the database of a log read-only, without modifying it.
@@ -60,11 +61,12 @@ impl Rocks {
     fn open(
         folder: &Path,
         families: impl IntoIterator<Item = Family>,
-        options: impl Fn() -> Options,
+        options: impl Fn(Family) -> Options,
     ) -> Result<Self, Error> {
         let families: Vec<_> = families.into_iter().chain([DEFAULT]).collect();
-        let descriptors = families.iter().map(|name| ColumnFamilyDescriptor::new(*name, options()));
-        let db = DB::open_cf_descriptors(&options(), folder, descriptors)?;
+        let descriptors =
+            families.iter().map(|name| ColumnFamilyDescriptor::new(*name, options(name)));
+        let db = DB::open_cf_descriptors(&options(DEFAULT), folder, descriptors)?;
         Ok(Self { db, families, fills_cache: true, damage: OnceLock::new() })
     }
 
@@ -174,26 +176,12 @@ impl Engine for Rocks {
         self.db.compact_range_cf(self.family(family), Some(from), Some(to));
     }
 
-    fn scrub(&self, family: Family) -> Result<(), Error> {
-        // A write-ahead log is deleted once every family has flushed it.
-        let all: Vec<_> = self.families.iter().map(|name| self.family(name)).collect();
-        self.db.flush_cfs_opt(&all, &FlushOptions::default())?;
-        let old_files = || -> Result<Vec<String>, Error> {
-            let live = self.db.live_files()?.into_iter();
-            Ok(live
-                .filter(|file| file.column_family_name == family)
-                .map(|file| file.name)
-                .collect())
-        };
-        let before = old_files()?;
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-        self.db.compact_range_cf_opt(self.family(family), None::<&[u8]>, None::<&[u8]>, &options);
-        // The binding discards the compaction's status.
-        if old_files()?.iter().any(|name| before.contains(name)) {
-            return Err(Error::new(format!("the compaction of `{family}` left old files")));
-        }
-        Ok(())
+    fn scrub(&self, family: Family) -> Result<u64, Error> {
+        self.compact_tombstones(family)
+    }
+
+    fn rewrite(&self, family: Family) -> Result<u64, Error> {
+        self.compact_all(family)
     }
 
     fn usage(&self, families: &[Family]) -> Usage {

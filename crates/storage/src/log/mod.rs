@@ -281,7 +281,10 @@ impl LogDb {
     /// # Errors
     /// When old files may remain.
     pub fn scrub(&self) -> Result<(), engine::Error> {
-        self.rows.scrub(DEFAULT)
+        // A purge is visible before it is written, so wait for the queue.
+        self.wait(|done| self.queue.notes(Vec::new(), done)).map_err(engine::Error::new)?;
+        crate::metrics::erasure_rewrote("log", self.rows.rewrite(DEFAULT)?);
+        Ok(())
     }
 
     /// Records the commit index. It is written with the next change or on close, without its own

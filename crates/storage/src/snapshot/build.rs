@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ impl SnapshotStore {
         let folder = work.path();
         state.checkpoint(folder)?;
         let applied = state.applied_in(folder)?.ok_or(SnapshotError::Empty)?;
-        let files = list(folder)?;
+        let files = list(folder, self.latest().as_deref())?;
         let Identity { cluster, node } = node;
         let origin = Origin { cluster, node, cluster_version, applied };
         let manifest = Manifest::new(origin, files);
@@ -47,12 +48,18 @@ impl SnapshotStore {
     }
 }
 
-/// Syncs and hashes the files that belong into a snapshot; removes the others.
-fn list(folder: &Path) -> Result<Vec<manifest::File>, DiskError> {
+/// Syncs and hashes the files that belong into a snapshot; removes the others. Files that are
+/// shared with the `previous` snapshot are not read again.
+fn list(folder: &Path, previous: Option<&Snapshot>) -> Result<Vec<manifest::File>, DiskError> {
+    let known = previous.map(|previous| previous.manifest().sst_files()).unwrap_or_default();
     let mut files = Vec::new();
     for name in disk::names(folder)? {
         let path = folder.join(&name);
-        if manifest::is_checkpoint_file(&name) {
+        // A name alone proves nothing: the previous snapshot may be another node's.
+        let is_shared = previous.is_some_and(|old| is_same_file(&old.folder().join(&name), &path));
+        if let Some(&file) = known.get(name.as_str()).filter(|_| is_shared) {
+            files.push(file.clone());
+        } else if manifest::is_checkpoint_file(&name) {
             files.push(hash(name, &path)?);
             disk::sync_file(&path)?;
         } else {
@@ -60,6 +67,12 @@ fn list(folder: &Path) -> Result<Vec<manifest::File>, DiskError> {
         }
     }
     Ok(files)
+}
+
+/// Tells whether two paths are hard links to one file.
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let id = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    id(one).is_some_and(|one| id(other) == Some(one))
 }
 
 fn hash(name: String, path: &Path) -> Result<manifest::File, DiskError> {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 
-use super::{Snapshot, SnapshotError};
+use super::{Manifest, Snapshot, SnapshotError};
 use crate::disk::IoContext;
 
 /// An iterator over a snapshot's chunks, in order. Uses one chunk of memory.
@@ -71,6 +71,17 @@ impl Snapshot {
     #[must_use]
     pub fn chunks(&self, from: u64) -> Chunks<'_> {
         Chunks::of(self, from)
+    }
+
+    /// Reads the chunks that a receiver needs if it has the snapshot `held`, with their numbers.
+    /// See [`super::SnapshotStore::receive_onto`].
+    pub fn chunks_missing_in(
+        &self,
+        held: Option<&Manifest>,
+    ) -> impl Iterator<Item = (u64, Result<Vec<u8>, SnapshotError>)> {
+        let (shared, mut chunks) = (self.manifest().shared_with(held), Chunks::of(self, 0));
+        let missing = (0..self.manifest().chunks()).filter(move |n| !shared.chunks.contains(n));
+        missing.map(move |number| (number, chunks.read(number)))
     }
 
     /// Reads one chunk, for a sender that cannot hold a borrow while it waits.

@@ -15,6 +15,7 @@
 //! Chunks are [`CHUNK_BYTES`] long, except for the last chunk of each file. They are numbered
 //! consecutively across all files, in manifest order.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fs;
 use std::path::Path;
@@ -119,6 +120,14 @@ pub(super) struct File {
     pub(super) digests: Vec<u8>,
 }
 
+/// The files of a snapshot that need not be transferred.
+#[derive(Default)]
+pub(super) struct SharedFiles {
+    pub(super) names: BTreeSet<String>,
+    /// The numbers of their chunks.
+    pub(super) chunks: BTreeSet<u64>,
+}
+
 /// Where the state of a manifest comes from.
 pub(super) struct Origin {
     pub(super) cluster: ClusterId,
@@ -177,6 +186,26 @@ impl Manifest {
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         self.files.iter().map(|file| file.name.as_str())
+    }
+
+    /// Returns the SST files by name. Unlike the other files, they never change.
+    pub(super) fn sst_files(&self) -> BTreeMap<&str, &File> {
+        let files = self.files.iter().filter(|file| file.name.ends_with(".sst"));
+        files.map(|file| (file.name.as_str(), file)).collect()
+    }
+
+    /// Returns the SST files that are the same in `held`.
+    pub(super) fn shared_with(&self, held: Option<&Self>) -> SharedFiles {
+        let held = held.map(Self::sst_files).unwrap_or_default();
+        let (mut shared, mut first) = (SharedFiles::default(), 0);
+        for file in &self.files {
+            if held.get(file.name.as_str()) == Some(&file) {
+                shared.names.insert(file.name.clone());
+                shared.chunks.extend(first..first + file.chunks());
+            }
+            first += file.chunks();
+        }
+        shared
     }
 
     /// Refuses the snapshot of another cluster.

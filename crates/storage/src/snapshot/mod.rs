@@ -109,6 +109,8 @@ pub struct Snapshot {
     retired: AtomicBool,
     /// The first chunk that failed verification.
     torn_chunk: OnceLock<u64>,
+    /// Caches [`crate::StateDb::scrubbed_in`].
+    pub(crate) scrubbed: OnceLock<u64>,
 }
 
 impl Snapshot {
@@ -151,7 +153,8 @@ impl Snapshot {
     }
 
     fn new(folder: PathBuf, manifest: Manifest, signed: Signed) -> Self {
-        Self { folder, manifest, signed, retired: false.into(), torn_chunk: OnceLock::new() }
+        let (torn_chunk, scrubbed) = (OnceLock::new(), OnceLock::new());
+        Self { folder, manifest, signed, retired: false.into(), torn_chunk, scrubbed }
     }
 
     fn torn(&self, chunk: u64) -> SnapshotError {

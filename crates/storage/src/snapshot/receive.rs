@@ -1,5 +1,6 @@
 //! Receives a snapshot from a peer, chunk by chunk. Uses one chunk of memory.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ pub struct Receiver<'a> {
     manifest: Manifest,
     signed: Signed,
     next: u64,
+    /// The chunks of the files that were taken from another snapshot.
+    shared: BTreeSet<u64>,
     /// The last applied index of this node's state.
     applied_index: u64,
     /// The file that the last chunk went to.
@@ -37,25 +40,49 @@ impl SnapshotStore {
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
+        self.receive_onto(None, signed, verify)
+    }
+
+    /// As [`Self::receive`], but takes the files that are the same in `held` from there. The sender
+    /// may omit their chunks ([`Snapshot::chunks_missing_in`]); if it sends them, they are ignored.
+    ///
+    /// # Errors
+    /// As [`Self::receive`].
+    pub fn receive_onto<E>(
+        &self,
+        held: Option<&Snapshot>,
+        signed: &[u8],
+        verify: impl FnOnce(&Manifest, &[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<Receiver<'_>, SnapshotError>
+    where
+        E: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
         let (signed, manifest) = Signed::decode(signed)?;
         manifest.check_cluster(self.cluster())?;
         signed.authenticate(&manifest, verify)?;
         let work = self.work_dir();
         std::fs::create_dir(work.path()).at("create", work.path())?;
+        let shared = manifest.shared_with(held.map(Snapshot::manifest));
         for name in manifest.files() {
-            // Empty files have no chunks, but RocksDB requires them to exist.
             let path = work.path().join(name);
-            File::create(&path).and_then(|file| file.sync_all()).at("create", &path)?;
+            match held.filter(|_| shared.names.contains(name)) {
+                Some(held) => disk::link_or_copy(&held.folder().join(name), &path)?,
+                // Empty files have no chunks, but RocksDB requires them to exist.
+                None => File::create(&path).and_then(|file| file.sync_all()).at("create", &path)?,
+            }
         }
-        Ok(Receiver {
+        let mut receiver = Receiver {
             store: self,
             work,
             manifest,
             signed,
             next: 0,
+            shared: shared.chunks,
             applied_index: u64::MAX,
             open: None,
-        })
+        };
+        receiver.skip_shared();
+        Ok(receiver)
     }
 }
 
@@ -90,6 +117,10 @@ impl Receiver<'_> {
     /// [`SnapshotError::OutOfOrder`] for another chunk, [`SnapshotError::Torn`] for a chunk that
     /// does not match the manifest. The correct chunk can still be sent afterwards.
     pub fn accept(&mut self, number: u64, chunk: &[u8]) -> Result<(), SnapshotError> {
+        // Each chunk of a shared file may arrive once.
+        if number < self.next && self.shared.remove(&number) {
+            return Ok(());
+        }
         let at = self.manifest.chunk(number).filter(|_| number == self.next);
         let Some(at) = at else {
             return Err(SnapshotError::OutOfOrder { expected: self.next, found: number });
@@ -110,7 +141,14 @@ impl Receiver<'_> {
             self.open = Some((at.file.to_owned(), file));
         }
         self.next += 1;
+        self.skip_shared();
         Ok(())
+    }
+
+    fn skip_shared(&mut self) {
+        while self.shared.contains(&self.next) {
+            self.next += 1;
+        }
     }
 
     /// Durably adds the complete snapshot to the store.

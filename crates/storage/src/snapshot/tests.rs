@@ -403,3 +403,51 @@ fn truncated_or_modified_saved_snapshot_leaves_no_files() {
     assert!(matches!(error, SnapshotError::Manifest(InvalidManifest::TooLarge { .. })), "{error}");
     assert_eq!(to.snapshot_folders(), Vec::<String>::new());
 }
+
+/// A file that was damaged after it was hashed must not get a new, valid checksum.
+#[test]
+fn unchanged_file_is_not_hashed_again() {
+    let node = Node::filled(1, 1, 10);
+    // The middle of this row's file is a data block, which no build reads.
+    let large = (0..25_000_u32).flat_map(|n| n.wrapping_mul(0x9e37_79b9).to_be_bytes());
+    let mut transaction = node.state.begin();
+    transaction.put(Table::Seals, b"large", large.collect());
+    node.state.commit(transaction, &Applied { index: 11, meta: Vec::new() }).unwrap();
+    let first = node.build();
+    let bytes = |name: &&str| fs::metadata(first.folder().join(name)).unwrap().len();
+    let file = damage(&first, first.manifest().files().max_by_key(bytes).unwrap());
+    node.apply(12, 13);
+    let refused = node.build().verify().unwrap_err();
+    assert!(matches!(&refused, SnapshotError::Torn { file: torn, .. } if *torn == file));
+}
+
+#[test]
+fn file_of_another_node_with_the_same_name_is_hashed() {
+    let (other, node) = (Node::filled(1, 1, 10), Node::filled(1, 2, 20));
+    let foreign = transfer(&other.build(), &node);
+    let own = node.build();
+    let names = foreign.manifest().sst_files();
+    assert!(own.manifest().files().any(|name| names.contains_key(name)));
+    own.verify().unwrap();
+}
+
+#[test]
+fn files_that_the_receiver_holds_need_not_be_sent() {
+    for sender_omits in [true, false] {
+        let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
+        let held = transfer(&from.build(), &to);
+        from.apply(11, 20);
+        let new = from.build();
+        let signed = new.signed().encode();
+        let mut receiver = to.snapshots.receive_onto(Some(&*held), &signed, verify).unwrap();
+        let mut omitted = new.manifest().chunks();
+        for (number, chunk) in new.chunks_missing_in(sender_omits.then(|| held.manifest())) {
+            receiver.accept(number, &chunk.unwrap()).unwrap();
+            omitted -= 1;
+        }
+        let shared = held.manifest().sst_files().len() as u64;
+        assert!(shared > 0 && omitted == if sender_omits { shared } else { 0 }, "{omitted}");
+        to.state.install(&receiver.finish().unwrap(), verify).unwrap();
+        assert_eq!(to.last_row(), Some(20));
+    }
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use twinkeep_core::state::Fault;
 
 use super::{Applied, OpenError, StateDb, Store};
-use crate::disk::{self, DiskError, IoContext};
+use crate::disk::{self, DiskError};
 use crate::engine::EngineFactory;
 use crate::snapshot::{Manifest, Snapshot, SnapshotError};
 
@@ -85,9 +85,10 @@ fn place(snapshot: &Snapshot, folder: &Path) -> Result<(), DiskError> {
     for file in snapshot.manifest().files() {
         let (from, to) = (snapshot.folder().join(file), folder.join(file));
         // SST files never change, so both folders may share one. RocksDB appends to the others.
-        if !(file.ends_with(".sst") && fs::hard_link(&from, &to).is_ok()) {
-            fs::copy(&from, &to).at("copy", &from)?;
-            disk::sync_file(&to)?;
+        if file.ends_with(".sst") {
+            disk::link_or_copy(&from, &to)?;
+        } else {
+            disk::copy(&from, &to)?;
         }
     }
     disk::sync_dir(folder)

@@ -3,10 +3,12 @@
 //! The database records the index up to which it is scrubbed. A snapshot copies that record along
 //! with the files, so any node can tell whether a snapshot may still contain the material.
 
-use twinkeep_core::state::{Fault, Table};
+use twinkeep_core::state::Fault;
 
 use super::{OpenError, StateDb, damage_fault, put_meta, read_fault, unframe_meta};
 use crate::engine::{DEFAULT, Durable, Rows};
+use crate::metrics::erasure_rewrote;
+use crate::options::SCRUBBED_TABLES;
 use crate::snapshot::{Snapshot, SnapshotError};
 
 const SCRUBBED: &[u8] = &[0x03];
@@ -26,9 +28,8 @@ impl StateDb {
             return Err(Fault::new(format!("entry {index} is not applied yet")));
         }
         let failed = |error| Fault::caused("removing deleted rows from the state's files", error);
-        // The cluster table holds the wrapping keys of imports.
-        for table in [Table::Sealed, Table::Cluster] {
-            store.db.scrub(table.name()).map_err(failed)?;
+        for table in SCRUBBED_TABLES {
+            erasure_rewrote("state", store.db.scrub(table.name()).map_err(failed)?);
         }
         store.db.write(vec![put_meta(SCRUBBED, &index.to_be_bytes())], Durable::Now).map_err(failed)
     }
@@ -42,13 +43,18 @@ impl StateDb {
     }
 
     /// Returns the index that a snapshot's state was scrubbed up to when the snapshot was built.
+    /// Only the first call for a snapshot reads its files.
     ///
     /// # Errors
     /// [`SnapshotError`] when it cannot be read.
     pub fn scrubbed_in(&self, snapshot: &Snapshot) -> Result<u64, SnapshotError> {
+        if let Some(known) = snapshot.scrubbed.get() {
+            return Ok(*known);
+        }
         let rows =
             self.engine_factory.open_read_only(snapshot.folder()).map_err(OpenError::from)?;
-        Ok(scrubbed(&*rows)?)
+        let found = scrubbed(&*rows)?;
+        Ok(*snapshot.scrubbed.get_or_init(|| found))
     }
 }
 
@@ -59,3 +65,6 @@ fn scrubbed(rows: &(impl Rows + ?Sized)) -> Result<u64, Fault> {
         bytes.try_into().map_err(|_| Fault::new("the scrub marker is not 8 bytes"))?,
     ))
 }
+
+#[cfg(test)]
+mod tests;
