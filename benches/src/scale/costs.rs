@@ -33,6 +33,8 @@ const FEW_INSTANCES: u32 = 10;
 const FEW_RECORDS: u32 = 200;
 /// Deletions at each size.
 const DELETIONS: u32 = 21;
+/// The cost that has no target, because it grows with the load.
+const AFTER_LOAD: &str = "rewritten by the first erasure after loading";
 /// How long each call is repeated.
 const SAMPLING: Duration = Duration::from_secs(1);
 const LOADING_IN_FLIGHT: usize = 128;
@@ -81,10 +83,11 @@ async fn compare(
     }
     let [before, after] = costs;
     for ((name, small, unit), (_, large, _)) in before.into_iter().zip(after) {
+        let target = if name == AFTER_LOAD { Target::None } else { Target::AtMost(1.5) };
         report.add(format!("{name}, {few} {what}"), small, unit, Target::None);
         let name = format!("{name}, {many} {what}");
         report.add(name.clone(), large, unit, Target::None);
-        report.add(format!("{name}, to {few}"), large / small, "×", Target::AtMost(1.5));
+        report.add(format!("{name}, to {few}"), large / small, "×", target);
     }
     Ok(())
 }
@@ -177,20 +180,25 @@ async fn median_ms(server: &Server, call: &Call, expected: u32) -> anyhow::Resul
     Ok(median(times_ms))
 }
 
-/// Deletes some of the oldest secrets. The first deletion is erased alone, to count its bytes.
-async fn deletion_costs(nodes: &Nodes, node: &Node, step: u32) -> anyhow::Result<[Cost; 2]> {
+/// Deletes some of the oldest secrets. Their erasure also compacts what was just loaded, so one more
+/// deletion is then erased alone.
+async fn deletion_costs(nodes: &Nodes, node: &Node, step: u32) -> anyhow::Result<[Cost; 3]> {
     let (client, instance) = (nodes.client(node)?, nodes.cluster().first_instance()?);
-    // Each step starts two erasures, which must not count in the next step.
-    let finished = erasure::until_finished(nodes, node, 2 * step as usize).await?;
     let (first, before) = (step * DELETIONS, erasure::rewritten_kib(node)?);
-    client.delete_secret(deletion(&instance, secret_name(first))).await?;
-    erasure::until_finished(nodes, node, finished + 1).await?;
-    let rewritten = erasure::rewritten_kib(node)? - before;
-    let mut times_ms = Vec::new();
+    let (mut times_ms, mut index) = (Vec::new(), 0);
     for number in first + 1..first + DELETIONS {
         let sent = Instant::now();
-        client.delete_secret(deletion(&instance, secret_name(number))).await?;
+        index = client.delete_secret(deletion(&instance, secret_name(number))).await?.state_index;
         times_ms.push(sent.elapsed().as_secs_f64() * 1e3);
     }
-    Ok([("DeleteSecret", median(times_ms), "ms"), ("rewritten for one deletion", rewritten, "KiB")])
+    let after_load = erasure::finish(nodes, node, index).await? - before;
+
+    let (client, before) = (nodes.client(node)?, erasure::rewritten_kib(node)?);
+    let index = client.delete_secret(deletion(&instance, secret_name(first))).await?.state_index;
+    let for_one = erasure::finish(nodes, node, index).await? - before;
+    Ok([
+        ("DeleteSecret", median(times_ms), "ms"),
+        (AFTER_LOAD, after_load, "KiB"),
+        ("rewritten for one deletion", for_one, "KiB"),
+    ])
 }
