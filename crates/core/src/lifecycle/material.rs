@@ -4,7 +4,7 @@ use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
 use crate::key::KeySpec;
 use crate::record::{Record, SealedRecord};
-use crate::state::Table;
+use crate::state::{Table, Write};
 
 /// An import into a software instance that has begun. Row: `import/`, instance id, import id.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -116,6 +116,42 @@ impl Record for Erasure {
 
     fn row((): &()) -> Vec<u8> {
         b"erasure".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// The last log entry that asked for an erasure of whole tables. Row: `erasure-full`.
+///
+/// An [`Erasure`] alone removes only deleted rows from the files. This one also removes the earlier
+/// values of overwritten rows, at a cost in proportion to the state. No tenant may cause it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct FullErasure {
+    /// The entry's index.
+    #[n(0)]
+    pub index: u64,
+}
+
+impl FullErasure {
+    /// The tables that are rewritten.
+    pub const TABLES: [Table; 3] = [Table::Sealed, Table::Cluster, Table::Seals];
+
+    /// Has every node remove from its files what entries up to `index` deleted or overwrote. Needs
+    /// cluster version 16.
+    pub fn request(state: &mut (impl Write + ?Sized), index: u64) {
+        Self { index }.store(state);
+        Erasure { index }.store(state);
+    }
+}
+
+impl Record for FullErasure {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"erasure-full".to_vec()
     }
 
     fn own_row(&self) -> Vec<u8> {

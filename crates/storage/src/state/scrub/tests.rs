@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
-use twinkeep_core::id::{ClusterId, NodeId};
+use twinkeep_core::id::{ClusterId, InstanceId, NodeId};
+use twinkeep_core::lifecycle::FullErasure;
+use twinkeep_core::record::{Record as _, RecordKind, SealedRecord};
 use twinkeep_core::state::{Table, Write};
 
 use crate::state::Applied;
@@ -122,4 +124,41 @@ fn erasure_is_not_recorded_while_a_view_keeps_the_deleted_row() {
     state.scrub(index).unwrap();
     drop(state);
     assert!(!is_on_disk(&home, 1) && is_on_disk(&home, 2));
+}
+
+/// Stores the value of `row` under a key, and scrubs.
+fn overwrite_and_scrub(state: &StateDb, (table, key): (Table, &[u8]), row: u32, is_full: bool) {
+    let index = apply(state, [], &[]) + 1;
+    let mut transaction = state.begin();
+    transaction.put(table, key, value(row));
+    if is_full {
+        FullErasure::request(&mut transaction, index);
+    }
+    state.commit(transaction, &Applied { index, meta: Vec::new() }).unwrap();
+    state.scrub(index).unwrap();
+}
+
+#[test]
+fn erasure_removes_a_replaced_credential() {
+    let home = tempfile::tempdir().unwrap();
+    let state = open(&home);
+    let id = (RecordKind::BackendCredential, InstanceId::from_bytes([7; 16]), b"hsm".to_vec());
+    for row in [1, 2] {
+        overwrite_and_scrub(&state, (Table::Sealed, &SealedRecord::row(&id)), row, false);
+    }
+    drop(state);
+    assert!(!is_on_disk(&home, 1) && is_on_disk(&home, 2));
+}
+
+#[test]
+fn full_erasure_removes_overwritten_rows_and_is_not_repeated() {
+    for table in FullErasure::TABLES {
+        let home = tempfile::tempdir().unwrap();
+        let state = open(&home);
+        for (row, is_full) in [(1, false), (2, true), (3, false)] {
+            overwrite_and_scrub(&state, (table, b"row"), row, is_full);
+        }
+        drop(state);
+        assert_eq!([1, 2, 3].map(|row| is_on_disk(&home, row)), [false, true, true], "{table:?}");
+    }
 }
