@@ -583,9 +583,9 @@ fn admin_order_is_signed_as_documented() {
 #[test]
 fn lifecycle_commands_and_records_keep_their_encoding() {
     use twinkeep_core::lifecycle::{
-        AliasName, AliasTargets, AliasTimes, Due, Erasure, Fingerprint, Hold, HoldCause,
-        InstanceAlias, LastUsed, Lifecycle, LifecycleChange, LifecycleEdit, LifecycleRefusal,
-        OpenImport, Rotation, RotationRewind, Task,
+        AliasName, AliasTargets, AliasTimes, Due, Erasure, Fingerprint, FullErasure, Hold,
+        HoldCause, InstanceAlias, LastUsed, Lifecycle, LifecycleChange, LifecycleEdit,
+        LifecycleRefusal, OpenImport, Rotation, RotationRewind, Task,
     };
     let (key, instance) = (KeyId::from_bytes([0xa0; 16]), InstanceId::from_bytes([0x20; 16]));
     let (id, name) =
@@ -696,6 +696,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         Erasure { index: 7 },
     );
     check("lifecycle-records", &rows);
+    check("full-erasure", &FullErasure { index: 7 });
     check("rotation-rewind", &RotationRewind { after: Due { task: Task::Destroy, at_ms: 4, key } });
 }
 
@@ -1137,6 +1138,8 @@ fn secrets_policies_and_credentials() {
     commands.extend(changes.map(Command::from));
     assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::SECRETS));
     check("secret-commands", &commands);
+    let sweep = twinkeep_core::credential::CredentialSweep { next: vec![1, 2], stepped_ms: 3 };
+    check("credential-sweep", &sweep);
 
     let secret = Secret {
         instance,

@@ -64,11 +64,15 @@ impl<S: Write> Apply<'_, S> {
     pub(super) fn clock(&mut self, unix_ms: UnixMs, cluster: &ClusterRecord) -> Done {
         let before = now_ms(self.state)?;
         let now = before.max(unix_ms);
-        if now - before > DAY_MS {
+        let has_stepped = now - before > DAY_MS;
+        if has_stepped {
             Hold { id: self.index, cause: HoldCause::ClockStep }.place(self.state)?;
         }
         self.state.put(Table::Cluster, CLOCK_ROW, now.to_be_bytes().to_vec());
         self.expire_tokens(now, cluster)?;
+        if cluster.version >= ClusterVersion::SCALING {
+            self.sweep_credentials(now, has_stepped)?;
+        }
         self.continue_rewind(now)?;
         Ok(Ok(Applied::Cluster))
     }

@@ -1,9 +1,10 @@
 //! Records and revokes certificates and tokens, and sets JWT issuers.
 
 use super::{Apply, Stop, needs_version, next_revision, now_ms};
+use crate::clock::UnixMs;
 use crate::credential::{
-    Credential, CredentialChange, CredentialId, CredentialRefusal, Details, JwtIssuer, JwtIssuers,
-    Serial,
+    Credential, CredentialChange, CredentialId, CredentialRefusal, CredentialSweep, Details,
+    JwtIssuer, JwtIssuers, Serial,
 };
 use crate::id::Revision;
 use crate::name::{CallerName, IssuerName};
@@ -13,6 +14,8 @@ use crate::state::{Fault, Write};
 
 /// Most expired records that one new credential removes.
 const PRUNED_MAX: usize = 16;
+/// Most credentials that one clock tick examines.
+const SWEPT_MAX: usize = 64;
 
 impl<S: Write> Apply<'_, S> {
     pub(super) fn credential(
@@ -45,23 +48,54 @@ impl<S: Write> Apply<'_, S> {
         if let Some(known) = Credential::load(self.state, &id)? {
             return Ok(known);
         }
-        let before_ms = now_ms(self.state)?.saturating_sub(Credential::EXPIRED_KEPT_MS);
+        let now = now_ms(self.state)?;
         for old in Credential::of_caller(self.state, &details.caller, 0, PRUNED_MAX)? {
-            if let Some(row) = old
-                .index_row()
-                .filter(|_| old.details.as_ref().is_some_and(|old| old.expires_ms < before_ms))
-            {
-                self.state.delete(Credential::TABLE, &row);
-                // A certificate's record stays: it leads to its renewals, and keeps it revoked if
-                // the clock is wrong.
-                if matches!(old.id, CredentialId::Token(_)) {
-                    self.state.delete(Credential::TABLE, &old.own_row());
-                }
-            }
+            self.prune_credential(&old, now);
         }
         let new = Credential { id, details: Some(details), revoked_ms: None };
         self.save_credential(&new);
         Ok(new)
+    }
+
+    /// Removes a credential if it has been expired for long enough.
+    fn prune_credential(&mut self, old: &Credential, now: UnixMs) {
+        let before_ms = now.saturating_sub(Credential::EXPIRED_KEPT_MS);
+        let is_due = old.details.as_ref().is_some_and(|old| old.expires_ms < before_ms);
+        if let Some(row) = old.index_row().filter(|_| is_due) {
+            self.state.delete(Credential::TABLE, &row);
+            // A certificate's record stays: it leads to its renewals, and keeps it revoked if the
+            // clock is wrong.
+            if matches!(old.id, CredentialId::Token(_)) {
+                self.state.delete(Credential::TABLE, &old.own_row());
+            }
+        }
+    }
+
+    /// Prunes the next page of all credentials on a clock tick, for callers that get no new one.
+    pub(super) fn sweep_credentials(
+        &mut self,
+        now: UnixMs,
+        has_stepped: bool,
+    ) -> Result<(), Fault> {
+        let before = CredentialSweep::load(self.state, &())?.unwrap_or_default();
+        let mut sweep = before.clone();
+        // A clock that jumped may be wrong, and valid tokens must survive until it is set back.
+        if has_stepped {
+            sweep.stepped_ms = now;
+        } else if now.abs_diff(sweep.stepped_ms) >= Credential::EXPIRED_KEPT_MS {
+            let (table, prefix) = (Credential::TABLE, Credential::INDEX_PREFIX);
+            let rows = self.state.scan(table, prefix, &sweep.next, SWEPT_MAX + 1)?;
+            sweep.next = rows.get(SWEPT_MAX).map(|(key, _)| key.clone()).unwrap_or_default();
+            for (_, row) in rows.iter().take(SWEPT_MAX) {
+                for old in Credential::list(self.state, row, &[], 1)? {
+                    self.prune_credential(&old, now);
+                }
+            }
+        }
+        if sweep != before {
+            sweep.store(self.state);
+        }
+        Ok(())
     }
 
     fn save_credential(&mut self, credential: &Credential) {

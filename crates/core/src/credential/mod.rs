@@ -115,6 +115,8 @@ pub struct Details {
 impl Credential {
     /// What all rows start with.
     pub const PREFIX: &[u8] = b"credential/";
+    /// What all rows of the index by caller and expiry start with.
+    pub(crate) const INDEX_PREFIX: &[u8] = b"credential-of/";
     /// A caller with this many valid credentials cannot renew a certificate or get a token.
     pub const PER_CALLER_MAX: usize = 1024;
     /// A caller with this many that are not past [`Self::EXPIRED_KEPT_MS`] cannot renew a
@@ -134,7 +136,7 @@ impl Credential {
 
     /// Returns what the rows start with that index a caller's credentials by their expiry.
     pub(crate) fn index_prefix(caller: &CallerName) -> Vec<u8> {
-        [b"credential-of/", caller.as_str().as_bytes(), b"/"].concat()
+        [Self::INDEX_PREFIX, caller.as_str().as_bytes(), b"/"].concat()
     }
 
     pub(crate) fn index_row(&self) -> Option<Vec<u8>> {
@@ -181,6 +183,31 @@ impl Record for Credential {
 
     fn own_row(&self) -> Vec<u8> {
         Self::row(&self.id)
+    }
+}
+
+/// The progress of the clock ticks that remove expired credentials. Needs cluster version 16. Row:
+/// `credential-sweep`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct CredentialSweep {
+    /// The row of the index by caller where the next tick starts; empty for the first.
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub next: Vec<u8>,
+    /// Where the replicated clock last jumped to; 0 if it never did.
+    #[n(1)]
+    pub stepped_ms: UnixMs,
+}
+
+impl Record for CredentialSweep {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"credential-sweep".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::apply::has_backlog;
-use twinkeep_core::id::ValueId;
+use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details};
+use twinkeep_core::id::{TokenId, ValueId};
 use twinkeep_core::lifecycle::{DAY_MS, Due, LifecycleChange, Rotation, Task};
 use twinkeep_core::record::SealedBlob;
 use twinkeep_core::secret::{Create, NewVersion, SecretChange, SecretEdit, Stage, Value};
@@ -152,4 +153,52 @@ fn clock_correction_rewinds_rotations_in_steps_from_version_16() {
             tick(&mut node, START_MS);
         }
     }
+}
+
+/// Gives each of 100 callers a token. Those of the first 70 last for 30 days, the others for one.
+fn add_bearer_tokens(node: &mut Node) {
+    for number in 0..100_u8 {
+        let details = Details {
+            caller: caller(&format!("job-{number:03}")),
+            sha256: Digest([number; 32]),
+            created_by: None,
+            created_ms: START_MS,
+            expires_ms: START_MS + if number < 70 { 30 * DAY_MS } else { DAY_MS },
+            description: Default::default(),
+            renewal_of: None,
+        };
+        let id = CredentialId::Token(TokenId::from_bytes([number; 16]));
+        succeeds(node, CredentialChange::Add(id, details).into());
+    }
+}
+
+/// Ticks often enough to examine all credentials, and returns how many are left.
+fn credentials_at(node: &mut Node, unix_ms: u64) -> usize {
+    (0..3).for_each(|_| tick(node, unix_ms));
+    Credential::list(&node.state, Credential::PREFIX, &[], usize::MAX).unwrap().len()
+}
+
+#[test]
+fn expired_tokens_of_idle_callers_are_removed_from_version_16() {
+    for (version, left) in [(ClusterVersion::TENANTS, 100), (ClusterVersion::SCALING, 70)] {
+        let mut node = raised(version);
+        tick(&mut node, START_MS);
+        add_bearer_tokens(&mut node);
+        for day in 1..=8 {
+            assert_eq!(credentials_at(&mut node, START_MS + day * DAY_MS), 100, "day {day}");
+        }
+        assert_eq!(credentials_at(&mut node, START_MS + 9 * DAY_MS), left, "{version:?}");
+    }
+}
+
+#[test]
+fn tokens_survive_a_clock_that_jumps_ahead() {
+    let mut node = raised(ClusterVersion::SCALING);
+    add_bearer_tokens(&mut node);
+    let ahead_ms = START_MS + 365 * DAY_MS;
+    for day in 0..7 {
+        assert_eq!(credentials_at(&mut node, ahead_ms + day * DAY_MS), 100, "day {day}");
+    }
+    // Nobody has set the clock back.
+    assert_eq!(credentials_at(&mut node, ahead_ms + 7 * DAY_MS), 0);
 }
