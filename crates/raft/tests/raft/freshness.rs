@@ -160,8 +160,11 @@ async fn returned_lease_is_not_waited_for_even_after_a_leadership_transfer() {
     assert!(cluster.node(stopped).return_lease().await);
     assert_ne!(cluster.node(stopped).freshness(), Freshness::Fresh);
     cluster.kill(stopped);
+    cluster.wait_stopped(stopped).await;
 
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    // The stopped node now has the shortest log, so it is not chosen as the successor.
+    cluster.tick(old).await;
     cluster.node(old).prepare_successor().await;
     cluster.node(old).drain(soon()).await.unwrap();
     let others: Vec<u64> = (1..=4).filter(|node| ![old, stopped].contains(node)).collect();
