@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::Request;
 use http::request::Builder;
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
@@ -35,14 +36,19 @@ impl Site {
         Self { node, access_key_id, secret: text(&created["secretAccessKey"]).to_owned() }
     }
 
-    /// Returns the status and the body. Each request gets a new router, so a nonce may repeat.
-    async fn send(&self, request: Builder, body: &str) -> (u16, String) {
+    /// Each request gets a new router, so a nonce may repeat.
+    async fn respond(&self, request: Builder, body: &str) -> Response<String> {
         let router = twinkeep_gateway::router(&self.node.operations, Default::default());
         let request = request.body(Full::new(Bytes::from(body.to_owned()))).unwrap();
-        let response = router.oneshot(request).await.unwrap();
-        let status = response.status().as_u16();
-        let body = response.into_body().collect().await.unwrap().to_bytes();
-        (status, String::from_utf8_lossy(&body).into_owned())
+        let (head, body) = router.oneshot(request).await.unwrap().into_parts();
+        let body = body.collect().await.unwrap().to_bytes();
+        Response::from_parts(head, String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Returns the status and the body.
+    async fn send(&self, request: Builder, body: &str) -> (u16, String) {
+        let response = self.respond(request, body).await;
+        (response.status().as_u16(), response.into_body())
     }
 
     /// Calls an action of Alibaba's OpenAPI, and returns the response or the error.
@@ -304,4 +310,58 @@ async fn grant_by_another_tenant_does_not_change_an_openapi_list() {
     let list = site.openapi("ListSecrets", &[]).await;
     assert_eq!(list["TotalCount"], 1, "{list}");
     assert_eq!(list["SecretList"]["Secret"][0]["SecretName"], "db");
+}
+
+/// Returns a site on a stopped clock. `key-admin` may write once a second, and `left` times now.
+async fn rate_limited(left: usize) -> Site {
+    let site = Site::start("key-admin").await;
+    site.node.clock.stop();
+    site.node.ok("admin", "SetRateLimits", json!({"callerWritesPerS": 1})).await;
+    let key = json!({"spec": "KEY_SPEC_AES_256", "instanceId": "main"});
+    for _ in left..30 {
+        site.node.ok("key-admin", "CreateKey", key.clone()).await;
+    }
+    site
+}
+
+#[tokio::test]
+async fn rate_limited_request_gets_429_and_a_retry_delay() {
+    let (site, main) = (rate_limited(0).await, MAIN.to_string());
+    let peer = Arc::new(Peer { principal: principal("key-admin"), ..Peer::default() });
+    let native =
+        Request::post("/v1/CreateKey").header("content-type", "application/json").extension(peer);
+    let key = r#"{"spec": "KEY_SPEC_AES_256", "instanceId": "main"}"#;
+    let access_key = (site.access_key_id.as_str(), site.secret.as_str());
+    let uri = signed_uri(access_key, "1", "CreateKey", &[("DKMSInstanceId", main.as_str())]);
+    for (request, body, (header, delay), (field, code)) in [
+        (native, key, ("retry-after", "1"), ("reason", "RATE_LIMITED")),
+        (Request::get(uri), "", ("x-acs-retry-after", "1000"), ("Code", "Rejected.Throttling")),
+    ] {
+        let response = site.respond(request, body).await;
+        let error: Value = serde_json::from_str(response.body()).unwrap();
+        assert_eq!((response.status().as_u16(), text(&error[field])), (429, code), "{error}");
+        assert_eq!(response.headers()[header], delay);
+    }
+}
+
+#[tokio::test]
+async fn openapi_action_that_has_begun_waits_for_the_rate_limit() {
+    let (site, main) = (rate_limited(1).await, MAIN.to_string());
+    let params =
+        [("DKMSInstanceId", main.as_str()), ("Tags", r#"[{"TagKey":"team","TagValue":"a"}]"#)];
+    let refill_after_refusal = async {
+        while !site.node.recorded().iter().any(|record| record.operation.as_str() == "TagKey") {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        site.node.clock.advance(Duration::from_secs(1));
+        std::future::pending::<Value>().await
+    };
+    let created = tokio::select! {
+        created = site.openapi("CreateKey", &params) => created,
+        never = refill_after_refusal => never,
+    };
+    assert!(created.get("Code").is_none(), "{created}");
+    let key = json!({"keyId": created["KeyMetadata"]["KeyId"]});
+    let described = site.node.ok("key-admin", "DescribeKey", key).await;
+    assert_eq!(described["key"]["tags"], json!([{"key": "team", "value": "a"}]));
 }

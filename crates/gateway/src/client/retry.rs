@@ -30,22 +30,24 @@ fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>) -> bool {
 impl LocalClient<'_> {
     /// As [`Self::call_encoded`], with retries; returns the outcome of the last attempt. A write
     /// gets an idempotency token. If its RPC takes none, it is retried only when it was not
-    /// proposed.
+    /// proposed. An RPC that `continues_action` also waits for a rate limit, so that its action
+    /// is not left half done.
     pub(crate) async fn call_with_retries(
         &self,
         rpc: &EncodedRpc,
         mut request: Vec<u8>,
         is_write: bool,
+        continues_action: bool,
     ) -> Result<Outcome<Encoded>, DecodeError> {
         use ErrorReason as R;
         let is_repeatable = !is_write || add_token(rpc, &mut request);
         let (request, started) = (Bytes::from_owner(Zeroizing::new(request)), Instant::now());
         let may_retry = |failure: &Failure| {
-            matches!(
+            let is_transient = matches!(
                 failure.reason,
                 R::NoLeader | R::OutcomeUnknown | R::ConcurrentChange | R::KeyVersionNotReady
-            ) && (is_repeatable || failure.not_done)
-                && started.elapsed() < RETRY_FOR
+            ) || (continues_action && failure.reason == R::RateLimited);
+            is_transient && (is_repeatable || failure.not_done) && started.elapsed() < RETRY_FOR
         };
         loop {
             match self.clone().call_encoded(rpc, request.clone()).await? {

@@ -150,7 +150,8 @@ impl<'a> Session<'a> {
             "the table lacks {name} for {}",
             self.action.name
         );
-        if self.calls.fetch_add(1, Ordering::Relaxed) >= CALLS_MAX {
+        let earlier_calls = self.calls.fetch_add(1, Ordering::Relaxed);
+        if earlier_calls >= CALLS_MAX {
             return Err(Code::LIMIT.with(format!(
                 "the list takes more than {CALLS_MAX} calls; use the endpoint of one instance"
             )));
@@ -158,8 +159,10 @@ impl<'a> Session<'a> {
         let internal = || Code::INTERNAL.with(format!("{name} cannot be called"));
         let rpc = rpc_named(name).ok_or_else(internal)?;
         let is_write = self.action.kind == Kind::Write;
-        let outcome =
-            client.call_with_retries(rpc, request, is_write).await.map_err(|_| internal())?;
+        let outcome = client
+            .call_with_retries(rpc, request, is_write, earlier_calls > 0)
+            .await
+            .map_err(|_| internal())?;
         if is_write && outcome.is_ok() {
             self.client.operations().catch_up().await;
         }
