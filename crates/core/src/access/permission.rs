@@ -186,6 +186,10 @@ impl Permission {
             Self::SetSnapshotSchedule => (Administer, &[Operator], UNGATED),
             Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::DisableSnapshotSchedule => (Administer, &[Operator], UNGATED),
+            Self::DescribeRoot => {
+                (Administer, &[Admin, Operator, Auditor], ClusterVersion::ROOT_ROTATION)
+            }
+            Self::RotateRoot => (Administer, &[Admin, Operator], ClusterVersion::ROOT_ROTATION),
             Self::SetTimingProfile => (Administer, &[Operator], UNGATED),
             Self::SetRateLimits => (Administer, &[Admin], ClusterVersion::SCALING),
         }
