@@ -88,6 +88,7 @@ pub struct Builder {
     endpoints: Vec<(String, Option<String>)>,
     zone: Option<String>,
     roots: Option<Roots>,
+    node_keys: Option<Vec<[u8; 32]>>,
     identity: Option<Identity>,
     token: Option<TokenSource>,
     crypto_deadline: Duration,
@@ -109,6 +110,7 @@ impl Default for Builder {
             endpoints: Vec::new(),
             zone: None,
             roots: None,
+            node_keys: None,
             identity: None,
             token: None,
             crypto_deadline: Duration::from_secs(2),
@@ -165,6 +167,17 @@ impl Builder {
     #[must_use]
     pub fn root_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.roots = Some(Roots::File(path.into()));
+        self
+    }
+
+    /// Accepts only nodes that have one of these keys, each the SHA-256 of the
+    /// `SubjectPublicKeyInfo` in a node's `node.pem`. Use it to send unseal shares.
+    ///
+    /// The keys replace every other check of an endpoint: root certificates and the
+    /// [memory file](Self::memory_file) are not used. A proxy that terminates TLS is refused.
+    #[must_use]
+    pub fn node_keys(mut self, keys: Vec<[u8; 32]>) -> Self {
+        self.node_keys = Some(keys);
         self
     }
 
@@ -303,11 +316,14 @@ impl Builder {
     /// # Panics
     /// Outside a Tokio runtime.
     pub fn build(mut self) -> Result<Client, BuildError> {
-        let roots = self.read_roots()?;
+        let roots = if self.node_keys.is_some() { Vec::new() } else { self.read_roots()? };
         let token = self.token.as_ref().map(TokenSource::read).transpose()?.map(Arc::new);
         let credential = if token.is_some() { None } else { self.read_identity()?.map(Arc::new) };
         let fence = Arc::new(self.load_fence()?);
-        let config = tls::wary_caller(credential.clone(), &roots, Arc::clone(&fence) as _)?;
+        let config = match self.node_keys.take() {
+            Some(keys) => tls::pinned_caller(credential.clone(), keys)?,
+            None => tls::wary_caller(credential.clone(), &roots, Arc::clone(&fence) as _)?,
+        };
         let mut connector =
             Connector::new(config, self.connect_timeout).tcp_limit(self.tcp_timeout);
         if self.endpoints.is_empty() {
@@ -463,5 +479,7 @@ mod tests {
         assert!(matches!(error, BuildError::Root(_)), "{error}");
         let error = Client::builder().root_file("/nowhere").build().unwrap_err();
         assert!(error.to_string().contains("/nowhere"), "{error}");
+        let error = Client::builder().node_keys(vec![[7; 32]]).build().unwrap_err();
+        assert!(matches!(error, BuildError::NoEndpoint), "pins need no root: {error}");
     }
 }

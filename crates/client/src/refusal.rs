@@ -10,6 +10,7 @@
 //! | no certificate was presented                  | [`Fault::Missing`]        |
 //! | valid, but of another cluster                 | [`Fault::OtherCluster`]   |
 //! | valid, but of an older incarnation            | [`Fault::OldIncarnation`] |
+//! | the key is not a pinned node key              | [`Fault::NotPinned`]      |
 //! | any other certificate error                   | [`Fault::Other`]          |
 //!
 //! A node sends only a TLS alert (RFC 8446, 6.2); its logs have the details. Alerts about anything
@@ -22,7 +23,7 @@ use std::io;
 use std::iter::successors;
 
 use rustls::{AlertDescription, CertificateError, OtherError};
-use twinkeep_pki::Fenced;
+use twinkeep_pki::{Fenced, NotPinned};
 
 /// A connection to a node failed because one side refused the other's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +80,8 @@ pub enum Fault {
     },
     /// Any other certificate error, as TLS describes it.
     Other(String),
+    /// The node's key is none of [`Builder::node_keys`](crate::Builder::node_keys).
+    NotPinned,
 }
 
 impl Refusal {
@@ -108,6 +111,7 @@ impl Refusal {
             (Fault::Revoked, _) => "it was revoked",
             (Fault::NotACaller, _) => "it is not a caller certificate of the node's cluster",
             (Fault::Missing, _) => "no certificate was presented",
+            (Fault::NotPinned, _) => "its key is not a pinned node key",
             (Fault::OtherName(text) | Fault::Other(text), _) => text,
             (Fault::OtherCluster { found, known }, _) => {
                 return format!("it belongs to cluster {found}, but this client expects {known}")
@@ -157,6 +161,10 @@ impl Refusal {
             (Refuser::Client, Fault::OtherCluster { .. }) => {
                 "check the endpoints; to use another cluster, build a new client with a different \
                  memory file"
+            }
+            (Refuser::Client, Fault::NotPinned) => {
+                "the node joined after the keys were pinned, or another server responds at this \
+                 address"
             }
             (Refuser::Client, _) => {
                 "check that `root` is this cluster's endpoint root, and that the port is the \
@@ -214,6 +222,7 @@ fn by_client(error: &CertificateError) -> Fault {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             Fault::OtherName(error.to_string())
         }
+        CertificateError::Other(OtherError(why)) if why.is::<NotPinned>() => Fault::NotPinned,
         CertificateError::Other(OtherError(why)) => {
             why.downcast_ref().map_or_else(|| Fault::Other(why.to_string()), from_fence)
         }

@@ -10,6 +10,8 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
+pub use crate::share_file::{InvalidPin, as_share, share_file, share_pins};
+
 /// Size limit of a configuration, order, pass, bundle or certificate file.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Size limit of a file with a private key or another secret.
@@ -18,7 +20,6 @@ pub const SECRET_BYTES_MAX: usize = 64 << 10;
 pub const LINE_BYTES_MAX: usize = 4096;
 
 const BOM: char = '\u{feff}';
-const SHARE_PREFIX: &str = "tkshare1";
 
 /// Reads a text file, without its byte order mark.
 ///
@@ -44,9 +45,17 @@ pub fn text_from(source: impl Read) -> io::Result<String> {
 /// # Errors
 /// When the file cannot be read, is over [`SECRET_BYTES_MAX`], or is not UTF-8.
 pub fn secret(path: impl AsRef<Path>) -> io::Result<Zeroizing<String>> {
+    secret_from(File::open(path)?)
+}
+
+/// As [`secret`], from a stream.
+///
+/// # Errors
+/// As [`secret`].
+pub fn secret_from(source: impl Read) -> io::Result<Zeroizing<String>> {
     // Allocated once: a growing buffer would leave copies behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX + 1));
-    read(File::open(path)?, SECRET_BYTES_MAX, &mut bytes)?;
+    read(source, SECRET_BYTES_MAX, &mut bytes)?;
     Ok(Zeroizing::new(utf8(&bytes)?.to_owned()))
 }
 
@@ -86,14 +95,6 @@ pub fn exact_line(source: impl BufRead) -> io::Result<Zeroizing<String>> {
 #[must_use]
 pub fn without_bom(text: &str) -> &str {
     text.strip_prefix(BOM).unwrap_or(text)
-}
-
-/// Returns the unseal share in a text, or `None` if the text does not begin as a share does.
-#[must_use]
-pub fn as_share(text: &str) -> Option<&str> {
-    let share = without_bom(text).trim();
-    let prefix = share.get(..SHARE_PREFIX.len())?;
-    prefix.eq_ignore_ascii_case(SHARE_PREFIX).then_some(share)
 }
 
 /// Returns the passphrases that a text may mean, in the order to try them: the text itself, then
@@ -175,15 +176,6 @@ mod tests {
     #[test]
     fn exact_line_keeps_trailing_spaces() {
         assert_eq!(*exact_line(&b" pass word \nmore"[..]).unwrap(), " pass word ");
-    }
-
-    #[test]
-    fn share_is_recognized_with_a_mark_indentation_or_upper_case() {
-        assert_eq!(as_share("\u{feff}  TKSHARE1QQ\r\n"), Some("TKSHARE1QQ"));
-        assert_eq!(as_share("\ttkshare1qq"), Some("tkshare1qq"));
-        for other in ["", "tkshare", "correct horse", "ääääääää"] {
-            assert_eq!(as_share(other), None);
-        }
     }
 
     #[test]

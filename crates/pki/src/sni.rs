@@ -1,4 +1,4 @@
-//! Selects the certificate of an instance by the name that a client asks for.
+//! Selects a certificate by the client's hello: an instance's by its name, or the node's by ALPN.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::endpoint::instance_of;
 
 use crate::Credential;
+use crate::pinned::NODE_KEY_ALPN;
 
 /// The certificates of instances' names.
 pub trait InstanceCertificates: Debug + Send + Sync {
@@ -46,6 +47,35 @@ pub fn with_instances(
 ) -> Arc<ServerConfig> {
     let mut config = Arc::unwrap_or_clone(config);
     config.cert_resolver = Arc::new(ByName { instances, otherwise: config.cert_resolver });
+    Arc::new(config)
+}
+
+#[derive(Debug)]
+struct ByProtocol {
+    node: Arc<Credential>,
+    otherwise: Arc<dyn ResolvesServerCert>,
+}
+
+impl ResolvesServerCert for ByProtocol {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if hello.alpn().is_some_and(|mut names| names.any(|name| name == NODE_KEY_ALPN)) {
+            self.node.resolve(hello)
+        } else {
+            self.otherwise.resolve(hello)
+        }
+    }
+}
+
+/// Returns a configuration that presents the node certificate to a
+/// [pinned caller](crate::tls::pinned_caller). Apply it last, so that it takes precedence over the
+/// server name.
+#[must_use]
+pub fn with_node_certificate(
+    config: Arc<ServerConfig>,
+    node: Arc<Credential>,
+) -> Arc<ServerConfig> {
+    let mut config = Arc::unwrap_or_clone(config);
+    config.cert_resolver = Arc::new(ByProtocol { node, otherwise: config.cert_resolver });
     Arc::new(config)
 }
 

@@ -16,7 +16,9 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::CertificateDer;
 use twinkeep_core::id::{ClusterId, NodeId};
 
+use crate::certificate::SpkiSha256;
 use crate::credential::Credential;
+use crate::pinned::{NODE_KEY_ALPN, PinnedVerifier};
 use crate::verify::{
     Caller, EndpointTrust, EndpointVerifier, PeerClientVerifier, PeerRules, PeerServerVerifier,
     PeerTrust, client_chain, roots,
@@ -179,6 +181,29 @@ pub fn wary_caller(
         Some(own) => builder.with_client_cert_resolver(own),
         None => builder.with_no_client_auth(),
     }))
+}
+
+/// Makes the configuration of a caller that trusts no CA: it asks for the node certificate, and
+/// accepts only these keys.
+///
+/// # Errors
+/// [`ConfigError::Library`].
+pub fn pinned_caller(
+    own: Option<Arc<Credential>>,
+    keys: Vec<SpkiSha256>,
+) -> Result<Arc<ClientConfig>, ConfigError> {
+    let verifier = PinnedVerifier { keys, algorithms: PROVIDER.signature_verification_algorithms };
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
+        .with_protocol_versions(&[&TLS13])
+        .map_err(|_| ConfigError::Library)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = Arc::unwrap_or_clone(client(match own {
+        Some(own) => builder.with_client_cert_resolver(own),
+        None => builder.with_no_client_auth(),
+    }));
+    config.alpn_protocols.push(NODE_KEY_ALPN.to_vec());
+    Ok(Arc::new(config))
 }
 
 const ALPN: &[u8] = b"h2";

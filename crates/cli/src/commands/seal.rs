@@ -1,13 +1,14 @@
 //! `twinkeep unseal` and `twinkeep seal`. Shares and passphrases are read without echo or from a file.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use futures::future::join_all;
 use serde::Serialize;
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Fault, v1};
+use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::input;
 use twinkeep_proto::local::v1::{self as local, unseal_request};
 use zeroize::Zeroizing;
@@ -17,7 +18,7 @@ use crate::service::status::named_address;
 use crate::system::admin_socket;
 use crate::ui::exit::Advice;
 use crate::ui::output::{Show, columns, plain, said, show};
-use crate::ui::prompt::read_line;
+use crate::ui::prompt::read_lines;
 
 /// How long a sealed node has to report its id.
 const IDENTIFY_LIMIT: Duration = Duration::from_secs(2);
@@ -31,9 +32,14 @@ pub(crate) struct Unseal {
     /// Nodes to unseal, as `address:port`. Default: all configured nodes.
     #[arg(value_parser = address)]
     nodes: Vec<String>,
-    /// File with the share or passphrase. Default: standard input, or a terminal prompt.
+    /// File with the share or passphrase. Default: standard input, or a terminal prompt. If the
+    /// file has `# node-key` lines, the share is sent only to nodes with those keys.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    /// Send only to a node with this key, or with a key in the share file: the SHA-256 of the
+    /// public key in its `node.pem`. Can be repeated.
+    #[arg(long = "node-key", value_name = "HEX", value_parser = node_key, conflicts_with = "socket")]
+    node_keys: Vec<SpkiSha256>,
     /// Discard the shares submitted so far, without submitting a new one.
     #[arg(long, conflicts_with = "from")]
     forget: bool,
@@ -62,22 +68,39 @@ fn address(text: &str) -> Result<String, &'static str> {
     if matches!(port, Some(Ok(_))) { Ok(text.to_owned()) } else { Err("expected ADDRESS:PORT") }
 }
 
+fn node_key(text: &str) -> Result<SpkiSha256, &'static str> {
+    let mut key = [0; 32];
+    hex::decode_to_slice(text.trim(), &mut key).map_err(|_| "expected 64 hex digits")?;
+    Ok(key)
+}
+
 impl Unseal {
     /// Gives each node the secret.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         if let Some(socket) = &self.socket {
             return unseal_at(context, socket, read_secret(self.from)?).await;
         }
-        let (client, configured) = context.connect()?;
+        let connect =
+            |keys: &[SpkiSha256]| context.connect_with((!keys.is_empty()).then(|| keys.to_vec()));
+        // A wrong context is reported before anybody types a share.
+        if self.from.is_none() && io::stdin().is_terminal() {
+            connect(&self.node_keys)?;
+        }
+        let mut keys = self.node_keys;
         let request = if self.forget {
             v1::UnsealRequest { forget_shares: true, ..Default::default() }
         } else {
             let secret = read_secret(self.from)?;
-            match input::as_share(&secret) {
+            keys.extend(&secret.pins);
+            match secret.share() {
                 Some(share) => v1::UnsealRequest { share: share.to_owned(), ..Default::default() },
-                None => v1::UnsealRequest { passphrase: secret.to_string(), ..Default::default() },
+                None => v1::UnsealRequest {
+                    passphrase: secret.first_line().to_owned(),
+                    ..Default::default()
+                },
             }
         };
+        let (client, configured) = connect(&keys)?;
         let nodes = if self.nodes.is_empty() { configured } else { self.nodes };
         let call = async |node: Client| {
             let response = node.unseal(request.clone()).await?;
@@ -87,6 +110,7 @@ impl Unseal {
             })
         };
         let unsealed = report(context, each(&client, &nodes, call).await?);
+        let unsealed = advise(unsealed, is_not_pinned, NOT_PINNED);
         advise(unsealed, is_connection_refused, CONNECTION_REFUSED)
     }
 }
@@ -98,6 +122,23 @@ fn advise(
     advice: Advice,
 ) -> anyhow::Result<()> {
     done.map_err(|error| if is_of_kind(&error) { error.context(advice) } else { error })
+}
+
+/// What to do about an endpoint whose key is not pinned.
+const NOT_PINNED: Advice = Advice {
+    what: "nothing was sent to an endpoint whose key is not pinned",
+    hint: "if the node joined after the share was issued, get its key on its host with `openssl \
+         x509 -in node.pem -noout -pubkey | openssl pkey -pubin -outform DER | sha256sum` and pass \
+         it with `--node-key`, or run `twinkeep unseal --socket <data directory>/admin.sock` there",
+};
+
+fn is_not_pinned(error: &anyhow::Error) -> bool {
+    error.chain().find_map(|cause| cause.downcast_ref()).is_some_and(is_unpinned_endpoint)
+}
+
+fn is_unpinned_endpoint(error: &twinkeep_client::Error) -> bool {
+    use twinkeep_client::Error::CertificateRefused;
+    matches!(error, CertificateRefused { refusal, .. } if refusal.fault == Fault::NotPinned)
 }
 
 /// What to do about a node that opens no endpoint.
@@ -115,14 +156,10 @@ fn is_connection_refused(error: &anyhow::Error) -> bool {
 }
 
 /// Gives the secret to the node behind a socket.
-async fn unseal_at(
-    context: &Context,
-    socket: &Path,
-    text: Zeroizing<String>,
-) -> anyhow::Result<()> {
-    let secret = match input::as_share(&text) {
+async fn unseal_at(context: &Context, socket: &Path, given: Secret) -> anyhow::Result<()> {
+    let secret = match given.share() {
         Some(share) => unseal_request::Secret::Share(share.to_owned()),
-        None => unseal_request::Secret::Passphrase(text.to_string()),
+        None => unseal_request::Secret::Passphrase(given.first_line().to_owned()),
     };
     let channel = admin_socket::connect(socket).await?;
     let request = local::UnsealRequest { secret: Some(secret) };
@@ -314,9 +351,32 @@ impl Show for NodeResults {
 /// its comment, and PEM.
 const NON_SHARE_PREFIXES: [&str; 3] = ["AGE-SECRET-KEY-", "# public key: age1", "-----BEGIN "];
 
-fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
-    let secret = read_line(path, "share or passphrase")?;
-    let visible = input::without_bom(&secret).trim_start();
+/// A share or passphrase, and the node keys that its file pins.
+struct Secret {
+    text: Zeroizing<String>,
+    pins: Vec<SpkiSha256>,
+}
+
+impl Secret {
+    fn share(&self) -> Option<&str> {
+        input::as_share(&self.text)?.lines().next().map(str::trim_end)
+    }
+
+    fn first_line(&self) -> &str {
+        self.text.lines().next().unwrap_or_default()
+    }
+}
+
+/// Tells whether a text may be a share file. A share behind a label counts too: it would be sent as
+/// a passphrase, and must keep its pins.
+fn may_have_pins(text: &str) -> bool {
+    input::without_bom(text).trim_start().starts_with('#')
+        || text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"tkshare"))
+}
+
+fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Secret> {
+    let text = read_lines(path, "share or passphrase", may_have_pins)?;
+    let visible = input::without_bom(&text).trim_start();
     if visible.is_empty() {
         bail!("no share and no passphrase was given");
     }
@@ -326,7 +386,8 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Zeroizing<String>> {
              provide a share, which starts with `tkshare1`, or the passphrase"
         );
     }
-    Ok(secret)
+    let pins = if may_have_pins(&text) { input::share_pins(&text) } else { Ok(Vec::new()) };
+    Ok(Secret { pins: pins.context("cannot use the share file")?, text })
 }
 
 #[cfg(test)]
@@ -388,6 +449,29 @@ mod tests {
     }
 
     #[test]
+    fn pins_are_read_with_the_share_and_passphrases_keep_their_comment_sign() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str| {
+            std::fs::write(file.path(), text).unwrap();
+            read_secret(Some(file.path().to_owned()))
+        };
+        let pin = format!("# node-key 1 {}\n", "07".repeat(32));
+        for (start, share) in [
+            ("tkshare1qq\r\nmore\n", Some("tkshare1qq")),
+            ("\n# Ann\ntkshare1qq\n", Some("tkshare1qq")),
+            ("Ann: tkshare1qq\n", None),
+        ] {
+            let secret = read(&format!("{start}{pin}")).unwrap();
+            assert_eq!(secret.share(), share, "{start}");
+            assert_eq!(secret.pins, [[7; 32]], "{start}");
+        }
+        let secret = read("#pass # word \nmore").unwrap();
+        assert_eq!((secret.share(), secret.first_line()), (None, "#pass # word"));
+        let refused = read("tkshare1qq\n# node-key 1 07").err().unwrap();
+        assert!(format!("{refused:#}").contains("line 2 is not a valid pin"), "{refused:#}");
+    }
+
+    #[test]
     fn file_that_is_not_a_share_is_not_sent() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
@@ -397,7 +481,7 @@ mod tests {
             "-----BEGIN PRIVATE KEY-----\nQQQQ\n",
         ] {
             std::fs::write(&path, other).unwrap();
-            let refused = read_secret(Some(path.clone())).unwrap_err().to_string();
+            let refused = read_secret(Some(path.clone())).err().unwrap().to_string();
             assert!(refused.contains("tkshare1") && !refused.contains("QQQ"), "{refused}");
         }
     }

@@ -141,6 +141,30 @@ impl Context {
 
     /// Makes the client, and returns the addresses that were configured.
     pub(crate) fn connect(&self) -> anyhow::Result<(Client, Vec<String>)> {
+        self.connect_with(None)
+    }
+
+    /// Makes a client that accepts only nodes with one of these keys, and calls only `node` if it
+    /// is given.
+    pub(crate) fn pinned_client(
+        &self,
+        keys: Vec<[u8; 32]>,
+        node: Option<&str>,
+    ) -> anyhow::Result<Client> {
+        let (client, _) = self.connect_with(Some(keys))?;
+        match node {
+            Some(address) => {
+                client.at(address).with_context(|| format!("`{address}` is not a valid address"))
+            }
+            None => Ok(client),
+        }
+    }
+
+    /// As [`Self::connect`]. `node_keys` replace the root certificates.
+    pub(crate) fn connect_with(
+        &self,
+        node_keys: Option<Vec<[u8; 32]>>,
+    ) -> anyhow::Result<(Client, Vec<String>)> {
         let config = self.overlaid(self.load(self.context.as_deref())?.1);
         if config.endpoints.is_empty() {
             bail!(
@@ -151,7 +175,10 @@ impl Context {
         }
         let addresses: Vec<_> = config.endpoints.iter().map(|node| node.address.clone()).collect();
         let certificate = config.certificate.clone().unwrap_or_default();
-        let built = config.builder().build();
+        let built = match node_keys {
+            Some(keys) => config.builder().node_keys(keys).build(),
+            None => config.builder().build(),
+        };
         let mut client = built.map_err(|error| not_built(error, &certificate))?;
         if let Some(address) = self.pinned() {
             // A client of one node learns of the leader and would call it too.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use twinkeep_pki::input::{exact_line, secret_line, without_bom};
+use twinkeep_pki::input::{exact_line, secret_from, secret_line, without_bom};
 use zeroize::Zeroizing;
 
 use super::exit::Usage;
@@ -17,17 +17,35 @@ const LINES_MAX: usize = 64;
 /// Reads a secret from the first non-blank line of a file or of the input, or asks for `what` on
 /// the terminal.
 pub(crate) fn read_line(path: Option<PathBuf>, what: &str) -> anyhow::Result<Zeroizing<String>> {
+    read_lines(path, what, |_| false)
+}
+
+/// As [`read_line`], but also returns the rest of a file or pipe if `has_more` says so of the first
+/// line.
+pub(crate) fn read_lines(
+    path: Option<PathBuf>,
+    what: &str,
+    has_more: fn(&str) -> bool,
+) -> anyhow::Result<Zeroizing<String>> {
+    let read = |source: &mut dyn BufRead| -> io::Result<Zeroizing<String>> {
+        let first = first_line(&mut *source)?;
+        if !has_more(&first) {
+            return Ok(first);
+        }
+        let rest = secret_from(source)?;
+        Ok(Zeroizing::new([first.as_str(), "\n", rest.as_str()].concat()))
+    };
     let secret = match path {
         Some(path) => {
             let file = File::open(&path);
-            first_line(io::BufReader::new(
+            read(&mut io::BufReader::new(
                 file.with_context(|| format!("cannot read {}", path.display()))?,
             ))
         }
         None if io::stdin().is_terminal() => {
             ask(what).map(|line| Zeroizing::new(line.trim_end().to_owned()))
         }
-        None => first_line(io::stdin().lock()),
+        None => read(&mut io::stdin().lock()),
     };
     secret.with_context(|| format!("cannot read the {what}"))
 }

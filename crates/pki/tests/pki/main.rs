@@ -6,4 +6,5 @@ mod authority;
 mod common;
 mod credential;
 mod handshake;
+mod pinned;
 mod server;

@@ -26,7 +26,7 @@ use twinkeep_gateway::Readiness;
 use twinkeep_outbound::Guard;
 use twinkeep_pki::net::Listener;
 use twinkeep_pki::proxy::BehindProxies;
-use twinkeep_pki::sni::{InstanceCertificates, with_instances};
+use twinkeep_pki::sni::{InstanceCertificates, with_instances, with_node_certificate};
 use twinkeep_pki::supplied::SuppliedCertificate;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
 use twinkeep_raft::Freshness;
@@ -472,6 +472,7 @@ impl DataNode<'_> {
         let caller_roots = [cluster.roots.caller.clone().into()];
         let grpc_tls =
             with_instances(tls::endpoint(endpoint, &caller_roots, cluster.id)?, instances);
+        let grpc_tls = with_node_certificate(grpc_tls, Arc::clone(&self.assembly.credential));
         let limits =
             Limits { connections_max: Connections::grpc_and_https(config).0, ..Limits::default() };
         let traced = TraceCalls::of(config, TraceStart::Sampled);
