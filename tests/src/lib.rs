@@ -1,12 +1,14 @@
 //! Whole clusters of real processes, started as a user starts them: `twinkeep dev up` in a folder of the
 //! test's own, on free ports. Two copies of the tests run side by side without meeting.
 
+pub mod ceremony;
 pub mod clocks;
 mod isolation;
 pub mod network;
 mod process;
 mod programs;
 pub mod prometheus;
+pub mod shamir;
 mod shell;
 pub mod writes;
 
@@ -368,7 +370,13 @@ impl Cluster {
         Ok(endpoint.connect_with_connector(Connector::new(tls, Duration::from_secs(1))).await?)
     }
 
-    fn builder_of<'a>(&self, caller: &str, nodes: impl IntoIterator<Item = &'a Node>) -> Builder {
+    /// Returns a builder for a caller's client of some nodes.
+    #[must_use]
+    pub fn builder_of<'a>(
+        &self,
+        caller: &str,
+        nodes: impl IntoIterator<Item = &'a Node>,
+    ) -> Builder {
         let file = |ending: &str| self.path("callers").join(format!("{caller}.{ending}"));
         let mut builder = Client::builder()
             .root_file(self.path("callers").join("endpoint-root.pem"))

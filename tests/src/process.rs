@@ -10,9 +10,9 @@ use crate::{Cluster, Node, program};
 /// Pause between two looks at a process that is to end.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The process of a node; it is killed when this is dropped.
+/// The process of a node or a script; it is killed when this is dropped.
 #[derive(Debug)]
-pub struct Process(Child);
+pub struct Process(pub(crate) Child);
 
 impl Cluster {
     /// Starts a node without waiting for what becomes of it. What it says is added to its [`Cluster::messages`].

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use crate::{Cluster, Node, program, text};
+use crate::{Cluster, Node, Process, program, text};
 
 /// Longest wait of [`eventually`].
 const EVENTUALLY_MAX: Duration = Duration::from_secs(40);
@@ -46,6 +46,11 @@ impl Cluster {
             "`{script}`: expected {code} and `{words}`: {ran:?}"
         );
         Ok(ran)
+    }
+
+    /// Starts a command in the background. Dropping the result sends it SIGKILL.
+    pub fn spawn_command(&self, command: &str) -> anyhow::Result<Process> {
+        Ok(Process(self.bash(&format!("exec {command}"))?.stdin(Stdio::null()).spawn()?))
     }
 
     /// Kills a node and starts it again after a bash script, which may set limits and variables. Does not wait for it.
