@@ -131,7 +131,9 @@ pub(crate) fn never_proposed(error: &CallError) -> bool {
             return true;
         }
         // Returned before the first of those steps.
-        CallError::Cluster(ClusterError::Control(ControlError::AskLeader(_))) => return true,
+        CallError::Cluster(
+            ClusterError::Control(ControlError::AskLeader(_)) | ClusterError::RootNotHeld,
+        ) => return true,
         _ => return false,
     };
     match error {
@@ -139,7 +141,8 @@ pub(crate) fn never_proposed(error: &CallError) -> bool {
         | ControlError::AskLeader(_)
         | ControlError::Sealed
         | ControlError::Busy { .. }
-        | ControlError::Stopping => true,
+        | ControlError::Stopping
+        | ControlError::EpochChanged => true,
         ControlError::Unknown | ControlError::Lagging { .. } | ControlError::Fault(_) => false,
     }
 }

@@ -308,7 +308,7 @@ pub enum CallError {
     Refused(#[from] Refusal),
     /// The replicated state could not be read or changed.
     #[error(transparent)]
-    Control(#[from] ControlError),
+    Control(ControlError),
     /// A record was neither sealed nor opened.
     #[error(transparent)]
     Vault(#[from] VaultError),
@@ -330,7 +330,7 @@ pub enum CallError {
     ImportSpent(String),
     /// The cluster was not changed.
     #[error(transparent)]
-    Cluster(#[from] ClusterError),
+    Cluster(ClusterError),
     /// There is no certificate.
     #[error(transparent)]
     Issue(#[from] IssueError),
@@ -498,6 +498,25 @@ impl From<SecretRefusal> for CallError {
 impl From<twinkeep_xks::InvalidSetting> for CallError {
     fn from(invalid: twinkeep_xks::InvalidSetting) -> Self {
         Invalid::Text { field: invalid.field, problem: invalid.problem.to_owned() }.into()
+    }
+}
+
+impl From<ControlError> for CallError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            // The gate then checks the caller again, and repeats the handler under the new keys.
+            ControlError::EpochChanged => Self::ConcurrentChange,
+            error => Self::Control(error),
+        }
+    }
+}
+
+impl From<ClusterError> for CallError {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::Control(ControlError::EpochChanged) => Self::ConcurrentChange,
+            error => Self::Cluster(error),
+        }
     }
 }
 

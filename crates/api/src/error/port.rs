@@ -47,6 +47,9 @@ pub enum ControlError {
     /// The node is shutting down. Nothing was proposed.
     #[error("this node is shutting down; call another node")]
     Stopping,
+    /// The root key was switched after the change was prepared. Nothing was changed.
+    #[error("the root key was rotated during the call; retry the call")]
+    EpochChanged,
     /// The state store failed.
     #[error(transparent)]
     Fault(#[from] Fault),
@@ -152,6 +155,25 @@ pub enum ClusterError {
          node"
     )]
     AlreadySaving,
+    /// This node does not hold the staged root key.
+    #[error(
+        "this node does not hold the staged root key; call another node. If none holds it, run \
+         `twinkeep cluster rotate-root` with --restage"
+    )]
+    RootNotHeld,
+    /// Data nodes did not prove that they hold the staged root key.
+    #[error(
+        "these data nodes do not hold the staged root key: {}. Start and unseal them, or remove \
+         them. A routine rotation can skip them with --without, if another voter holds the key",
+        listed(.0)
+    )]
+    NodesNotReady(Vec<NodeId>),
+    /// The passphrase for the next root key is missing or unsuitable.
+    #[error("passphrase: {0}")]
+    BadPassphrase(String),
+    /// The HSM seal of the next root key was not created.
+    #[error("cannot create the HSM seal of the new root key: {0}; fix it, or use --drop-hsm-seal")]
+    HsmSeal(String),
     /// The node or a library failed.
     #[error("the node failed")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -193,4 +215,8 @@ pub enum IssueError {
     /// The library or the store failed.
     #[error("issuing failed")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }

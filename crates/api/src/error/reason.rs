@@ -86,6 +86,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::SecretPendingDeletion
         | R::JwksUnavailable
         | R::HsmRejected
+        | R::NodesNotReady
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
         R::RequestTooLarge | R::QuotaExceeded | R::Throttled | R::RateLimited => {
@@ -102,6 +103,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::AuditUnavailable
         | R::AuditBacklogFull
         | R::NodeSlow
+        | R::RootKeyNotHeld
         | R::NodeUnavailable => Code::Unavailable,
         R::DeadlineExceeded => Code::DeadlineExceeded,
         R::ChecksumMismatch => Code::DataLoss,
@@ -373,6 +375,7 @@ impl Coded for ControlError {
             Self::Sealed => R::Sealed,
             Self::Lagging { .. } => R::StaleState,
             Self::Busy { .. } | Self::Stopping => R::NodeUnavailable,
+            Self::EpochChanged => R::ConcurrentChange,
             Self::Fault(_) => R::Internal,
         }
     }
@@ -423,7 +426,10 @@ impl Coded for ClusterError {
             | Self::SealNotSaved(_)
             | Self::NoSuccessor(_)
             | Self::NotDrained { .. } => R::ClusterState,
-            Self::BadRequest(_) => R::InvalidField,
+            Self::BadRequest(_) | Self::BadPassphrase(_) => R::InvalidField,
+            Self::RootNotHeld => R::RootKeyNotHeld,
+            Self::NodesNotReady(_) => R::NodesNotReady,
+            Self::HsmSeal(_) => R::HsmRejected,
             Self::BadUnsealSecret(_) => R::InvalidUnsealSecret,
             Self::AlreadySaving => R::Throttled,
             Self::Failed(_) => R::Internal,

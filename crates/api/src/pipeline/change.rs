@@ -11,6 +11,7 @@ use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::idempotency::TokenRecord;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
+use twinkeep_core::root::RootState;
 use twinkeep_proto::v1::PendingZone;
 
 use crate::error::{CallError, ControlError, Invalid};
@@ -149,6 +150,9 @@ impl Changes {
         token: Option<Token>,
         command: Command,
     ) -> Result<Done, CallError> {
+        // In this order: a switch of the root key that revokes the caller after the check also
+        // ends this epoch.
+        let epoch = self.control.epoch()?;
         self.still_allowed(call).await?;
         let is_indexed = INDEXED.contains(&call.permission());
         // `apply` would repeat the earlier outcome too, but the record would claim a new change.
@@ -156,7 +160,7 @@ impl Changes {
             return Ok(earlier);
         }
         let proposal = Proposal { actor: Some(call.caller().clone()), token, command };
-        let committed = self.control.propose(proposal, call.deadline()).await?;
+        let committed = self.control.propose_in(epoch, proposal, call.deadline()).await?;
         if is_indexed && matches!(committed.outcome, Outcome::Applied(_)) {
             let index = committed.reached.index;
             call.audit_record().annotate(|fields| fields.detail("state-index", index));
@@ -279,7 +283,8 @@ impl Changes {
         let id = (token.token, call.caller().clone());
         let record = TokenRecord::load(&*self.control.view(), &id)?;
         let Some(record) = record else { return Ok(None) };
-        if record.token != *token {
+        let switch = RootState::current(&*self.control.view())?.switch;
+        if !record.matches(token, switch.map(|(_, at_ms)| at_ms)) {
             return Err(Refusal::TokenReused.into());
         }
         let reached = self.control.acknowledged(call.deadline()).await?;

@@ -12,10 +12,12 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::machine::Machine;
 use twinkeep_core::name::{CallerName, ZoneName};
-use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::record::{ClusterVersion, CommandKey};
 use twinkeep_core::recovery::LastEntry;
+use twinkeep_core::root::{RootLabel, RootOrder, Starter};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_core::topology::NodeRole;
+use twinkeep_envelope::SecretBytes;
 use zeroize::Zeroizing;
 
 use super::{Committed, Reached};
@@ -112,6 +114,37 @@ pub trait ClusterControl: Send + Sync {
         deadline: Instant,
     ) -> Result<RaisedVersion, ClusterError>;
 
+    /// Generates the next root key with its seals, shares and recovery bundle, and stages it.
+    /// Returns once this node has applied the change and holds the key. Dropping the future does
+    /// not cancel the work.
+    ///
+    /// # Errors
+    /// [`ClusterError::BadPassphrase`] and [`ClusterError::HsmSeal`], and as
+    /// [`ClusterControl::promote`].
+    async fn stage_root(
+        &self,
+        actor: &CallerName,
+        stage: Stage,
+        deadline: Instant,
+    ) -> Result<Reached, ClusterError>;
+
+    /// Switches to the staged root key, if every data node outside `without` proves that it holds
+    /// the key. Returns once this node has applied the switch.
+    ///
+    /// # Errors
+    /// [`ClusterError::RootNotHeld`] and [`ClusterError::NodesNotReady`], and as
+    /// [`ClusterControl::promote`].
+    async fn switch_root(
+        &self,
+        actor: &CallerName,
+        confirmations: Vec<Approval>,
+        without: &[NodeId],
+        deadline: Instant,
+    ) -> Result<Reached, ClusterError>;
+
+    /// Returns the command key of the staged root key that this node holds, if any.
+    fn staged_root(&self) -> Option<CommandKey>;
+
     /// Takes a copy of the whole state that holds every change acknowledged before the call. One at
     /// a time.
     ///
@@ -171,6 +204,23 @@ pub struct RaisedVersion {
     pub reached: Reached,
 }
 
+/// A root key rotation to stage.
+#[derive(Debug)]
+pub struct Stage {
+    /// The order.
+    pub order: RootOrder,
+    /// The current operators' signatures over the order.
+    pub approvals: Vec<Approval>,
+    /// The caller, who may also cancel or restage the ceremony.
+    pub starter: Starter,
+    /// The staged key to replace, when the same order is staged again.
+    pub replaces: Option<CommandKey>,
+    /// The new passphrase of a passphrase seal. `None` uses `unseal.passphrase-file`.
+    pub passphrase: Option<SecretBytes>,
+    /// The new administrator's signing request, PEM, if the order recovers from a compromise.
+    pub admin_csr_pem: Option<String>,
+}
+
 /// A snapshot of the whole state that is being downloaded.
 pub struct SavedSnapshot {
     /// The cluster.
@@ -181,6 +231,8 @@ pub struct SavedSnapshot {
     pub index: u64,
     /// When it was saved.
     pub saved_ms: UnixMs,
+    /// The root key whose recovery bundle decrypts it; `None` for the first one.
+    pub root: Option<RootLabel>,
     /// About how long the file will be.
     pub bytes: u64,
     /// The file, in chunks of at most 1 MiB. Dropping the stream cancels the download.

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::command::Proposal;
-use twinkeep_core::id::NodeId;
+use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::outcome::Outcome;
+use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::replication::{Durability, Mode};
-use twinkeep_core::state::{Read, RowMark};
+use twinkeep_core::state::{Fault, Read, RowMark};
 
 use crate::error::ControlError;
 
@@ -35,6 +36,15 @@ pub trait ControlPlane: Send + Sync {
 
     /// Returns the index of the last log entry that this node has applied.
     fn applied_index(&self) -> u64;
+
+    /// Returns the epoch of this node's state. Each root key rotation increments it.
+    ///
+    /// # Errors
+    /// [`Fault`] if the state cannot be read.
+    fn epoch(&self) -> Result<Epoch, Fault> {
+        let cluster = ClusterRecord::load(&*self.view(), &())?;
+        Ok(cluster.map_or(Epoch::FIRST, |cluster| cluster.epoch))
+    }
 
     /// Returns a number that moves whenever the row changes, or for the mark of a group of
     /// instances or audit destinations, whenever any row of the group does. The default moves with
@@ -100,13 +110,27 @@ pub trait ControlPlane: Send + Sync {
     /// the deadline.
     async fn wait_usable(&self, index: u64, deadline: Instant) -> bool;
 
-    /// Signs a change, sends it to the leader and waits for the outcome.
+    /// Signs a change, sends it to the leader and waits for the outcome. If the root key is
+    /// switched meanwhile, the change is signed again, so use [`ControlPlane::propose_in`] for a
+    /// caller's change.
     ///
     /// # Errors
     /// [`ControlError::NoLeader`], [`ControlError::Sealed`] and [`ControlError::Busy`] when nothing
     /// was proposed; [`ControlError::Unknown`] when the change may or may not be applied.
     async fn propose(
         &self,
+        proposal: Proposal,
+        deadline: Instant,
+    ) -> Result<Committed, ControlError>;
+
+    /// As [`ControlPlane::propose`], but the change takes effect only in `epoch`. Read the epoch
+    /// before checking the caller: the switch of a root key may revoke that caller.
+    ///
+    /// # Errors
+    /// [`ControlError::EpochChanged`], and as [`ControlPlane::propose`].
+    async fn propose_in(
+        &self,
+        epoch: Epoch,
         proposal: Proposal,
         deadline: Instant,
     ) -> Result<Committed, ControlError>;

@@ -115,6 +115,12 @@ pub trait Vault: Signer + Send + Sync {
         id: &AccessKeyId,
     ) -> Result<Option<SecretBytes>, VaultError>;
 
+    /// Seals a record again under the current epoch, with the same location and revision.
+    ///
+    /// # Errors
+    /// [`VaultError`]; [`VaultError::Damaged`] for a record that does not open.
+    fn rewrap(&self, state: &dyn Read, record: &SealedRecord) -> Result<SealedRecord, VaultError>;
+
     /// Returns the keyed digest of a request (`twinkeep-request-v1`), the same on every node.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ impl HandleStream<op::SaveSnapshot> for Cluster {
     ) -> Result<ResponseStream<op::SaveSnapshot>, CallError> {
         call.on_cluster()?;
         let saved = self.cluster.save_snapshot(call.deadline()).await?;
-        let SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, data } = saved;
+        let SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, data, .. } = saved;
         let metadata = v1::SavedSnapshot {
             cluster_id: cluster.to_string(),
             incarnation: incarnation.get(),

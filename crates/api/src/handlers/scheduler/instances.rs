@@ -65,7 +65,8 @@ impl Scheduler {
                         CallError::Refused(
                             Refusal::RevisionMismatch { .. } | Refusal::Lifecycle(_),
                         )
-                        | CallError::Control(_),
+                        | CallError::Control(_)
+                        | CallError::ConcurrentChange,
                     ) => {}
                     Err(error) => {
                         tracing::warn!(instance = %id, task, %error, "scheduled work failed and will be retried");

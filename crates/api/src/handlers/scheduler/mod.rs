@@ -172,7 +172,8 @@ impl Scheduler {
                             CallError::Refused(
                                 Refusal::RevisionMismatch { .. } | Refusal::Lifecycle(_),
                             )
-                            | CallError::Control(_),
+                            | CallError::Control(_)
+                            | CallError::ConcurrentChange,
                         ) => {}
                         Err(error) => {
                             tracing::warn!(%key, %task, %error, "scheduled work failed and will be retried");

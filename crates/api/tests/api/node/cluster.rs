@@ -6,27 +6,31 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use twinkeep_api::ports::{
     Admit, Admitted, Certificate, ClusterControl, ClusterError, Committed, ControlError,
     ControlPlane as _, Diagnosis, LeadershipChange, LeadershipStatus, NodeStatus, PeerDiagnosis,
-    PeerHealth, RaisedVersion, Reached, SavedSnapshot, Topology, TopologyEndpoint, UnsealProgress,
-    UnsealSecret,
+    PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint,
+    UnsealProgress, UnsealSecret,
 };
+use twinkeep_core::admission::Approval;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::record::{ClusterVersion, CommandKey};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::timing::TimingProfile;
 
 use super::{CLUSTER, MemoryControl, START_MS, TestVault};
 
 pub(crate) struct FakeCluster {
-    vault: Arc<TestVault>,
-    control: Arc<MemoryControl>,
+    pub(super) vault: Arc<TestVault>,
+    pub(super) control: Arc<MemoryControl>,
+    /// The staged root key that this node holds. A restart would clear it.
+    pub(crate) staged: Mutex<Option<CommandKey>>,
     pub(crate) topology: watch::Sender<Topology>,
 }
 
@@ -40,7 +44,7 @@ impl FakeCluster {
             draining: false,
         };
         let topology = Topology { endpoints: vec![endpoint], leader: Some(NodeId::FIRST) };
-        Self { vault, control, topology: watch::Sender::new(topology) }
+        Self { vault, control, staged: Mutex::default(), topology: watch::Sender::new(topology) }
     }
 
     fn progress(&self) -> UnsealProgress {
@@ -84,6 +88,29 @@ impl ClusterControl for FakeCluster {
         Ok(RaisedVersion { from: ClusterVersion(1), to, reached })
     }
 
+    async fn stage_root(
+        &self,
+        actor: &CallerName,
+        stage: Stage,
+        _: Instant,
+    ) -> Result<Reached, ClusterError> {
+        self.stage(actor, stage)
+    }
+
+    async fn switch_root(
+        &self,
+        actor: &CallerName,
+        confirmations: Vec<Approval>,
+        _: &[NodeId],
+        _: Instant,
+    ) -> Result<Reached, ClusterError> {
+        self.switch(actor, confirmations)
+    }
+
+    fn staged_root(&self) -> Option<CommandKey> {
+        self.staged.lock().clone()
+    }
+
     async fn save_snapshot(&self, _: Instant) -> Result<SavedSnapshot, ClusterError> {
         if self.vault.is_sealed() {
             return Err(ControlError::Sealed.into());
@@ -94,6 +121,7 @@ impl ClusterControl for FakeCluster {
             incarnation: Incarnation::FIRST,
             index: self.control.applied_index(),
             saved_ms: START_MS,
+            root: self.label(),
             bytes: 8,
             data: stream::iter(pieces).boxed(),
         })

@@ -20,7 +20,7 @@ use twinkeep_core::command::{
 use twinkeep_core::id::{Epoch, Incarnation, InstanceId, KeyId, NodeId, Revision};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::name::InstanceName;
-use twinkeep_core::outcome::{Applied, Outcome};
+use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{
     Binding, ClusterRecord, ClusterVersion, CommandKey, InstanceKind, InstanceRecord, KeyRecord,
     NodeRecord, Operator, Record as _, Roots,
@@ -237,9 +237,11 @@ impl MemoryControl {
         let index = self.applied.load(Ordering::Relaxed) + 1;
         let not_after_ms = twinkeep_core::apply::now_ms(&**state).unwrap() + Batch::TTL_MS;
         let batch = Batch { not_after_ms, commands: vec![proposal] }.to_bytes();
+        let cluster = ClusterRecord::load(&**state, &()).unwrap();
+        let epoch = cluster.map_or(Epoch::FIRST, |cluster| cluster.epoch);
         let signed = SignedBatch {
             incarnation: Incarnation::FIRST,
-            epoch: Epoch::FIRST,
+            epoch,
             signer: NodeId::FIRST,
             batch,
             signature: [0; 64],
@@ -370,6 +372,24 @@ impl ControlPlane for MemoryControl {
     }
 
     async fn propose(&self, proposal: Proposal, _: Instant) -> Result<Committed, ControlError> {
+        self.queue().await?;
+        self.commit_in(self.epoch()?, proposal)
+    }
+
+    async fn propose_in(
+        &self,
+        epoch: Epoch,
+        proposal: Proposal,
+        _: Instant,
+    ) -> Result<Committed, ControlError> {
+        self.queue().await?;
+        self.commit_in(epoch, proposal)
+    }
+}
+
+impl MemoryControl {
+    /// Runs what happens while a proposal is queued.
+    async fn queue(&self) -> Result<(), ControlError> {
         if self.no_leader.load(Ordering::Relaxed) {
             return Err(ControlError::NoLeader);
         }
@@ -378,7 +398,19 @@ impl ControlPlane for MemoryControl {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.run_once(&self.before_next);
-        Ok(self.commit(proposal))
+        Ok(())
+    }
+
+    fn commit_in(&self, epoch: Epoch, proposal: Proposal) -> Result<Committed, ControlError> {
+        if self.epoch()? != epoch {
+            return Err(ControlError::EpochChanged);
+        }
+        match self.commit(proposal) {
+            Committed { outcome: Outcome::Refused(Refusal::EpochChanged), .. } => {
+                Err(ControlError::EpochChanged)
+            }
+            committed => Ok(committed),
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod cluster;
 mod control;
 mod hsms;
 mod json;
+mod root;
 mod vault;
 
 use std::path::Path;

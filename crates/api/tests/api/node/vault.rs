@@ -1,7 +1,7 @@
 //! Seals records by the real envelope, all under one key: the hierarchy above is the keyring's
 //! matter.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use twinkeep_api::ports::{Vault, VaultError};
@@ -9,7 +9,7 @@ use twinkeep_audit::signed::{PublicKey, Signer};
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::audit::Destination;
 use twinkeep_core::id::{
-    DestinationId, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision,
+    DestinationId, Epoch, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber, Revision,
 };
 use twinkeep_core::record::{
     Digest, InstanceRecord, KeyVersionRecord, Record as _, RecordKind, SealedBlob, SealedRecord,
@@ -26,6 +26,8 @@ type Hook = Box<dyn FnOnce() + Send>;
 pub(crate) struct TestVault {
     /// Odd while sealed.
     seals: AtomicU64,
+    /// How often the root key was switched.
+    switches: AtomicU32,
     /// Runs once, before the next key is opened.
     while_opening: Mutex<Option<Hook>>,
     /// Runs once, after the next key was opened.
@@ -33,7 +35,9 @@ pub(crate) struct TestVault {
     pub(crate) opened: AtomicU64,
 }
 
-const WRAP: Wrap = Wrap { level: WrapLevel::Instance, key: [0x30; 16], version: 1 };
+fn wrap(epoch: u32) -> Wrap {
+    Wrap { level: WrapLevel::Instance, key: [0x30; 16], version: epoch }
+}
 
 impl TestVault {
     pub(crate) fn seal(&self) {
@@ -43,6 +47,15 @@ impl TestVault {
     pub(crate) fn unseal(&self) {
         let seals = self.seals.load(Ordering::Acquire);
         self.seals.store((seals | 1) + 1, Ordering::Release);
+    }
+
+    /// Seals further records under this epoch.
+    pub(crate) fn follow(&self, epoch: Epoch) {
+        self.switches.store(epoch.get() - 1, Ordering::Release);
+    }
+
+    fn epoch(&self) -> u32 {
+        self.switches.load(Ordering::Acquire) + 1
     }
 
     pub(crate) fn is_sealed(&self) -> bool {
@@ -64,15 +77,25 @@ impl TestVault {
         Ok(OpenKey::build(|bytes| bytes.fill(0x42)))
     }
 
-    fn seal_record(
+    pub(crate) fn seal_record(
         &self,
         kind: RecordKind,
         instance: InstanceId,
         record_key: Vec<u8>,
         secret: &SecretBytes,
     ) -> Result<SealedRecord, VaultError> {
+        self.seal_in(self.epoch(), (kind, instance, record_key), secret)
+    }
+
+    /// Seals the first revision of a record under an epoch.
+    pub(crate) fn seal_in(
+        &self,
+        epoch: u32,
+        (kind, instance, record_key): (RecordKind, InstanceId, Vec<u8>),
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
         let blank = SealedBlob::from_envelope(Vec::new());
-        let mut record = SealedRecord {
+        let record = SealedRecord {
             kind,
             instance,
             record_key,
@@ -80,9 +103,18 @@ impl TestVault {
             schema: 1,
             blob: blank,
         };
+        self.fill(record, epoch, secret)
+    }
+
+    fn fill(
+        &self,
+        mut record: SealedRecord,
+        epoch: u32,
+        secret: &SecretBytes,
+    ) -> Result<SealedRecord, VaultError> {
         let sealed = twinkeep_envelope::record::seal(
             &self.key()?,
-            &WRAP,
+            &wrap(epoch),
             &binding(&record),
             secret.danger_expose(),
         );
@@ -201,7 +233,8 @@ impl Vault for TestVault {
         }
         self.opened.fetch_add(1, Ordering::Relaxed);
         let key = self.key()?;
-        let opened = twinkeep_envelope::record::open(&key, &WRAP, &binding(record), &record.blob);
+        let wrap = wrap(record.blob.epoch().unwrap_or(1));
+        let opened = twinkeep_envelope::record::open(&key, &wrap, &binding(record), &record.blob);
         let hook = self.after_opening.lock().take();
         if let Some(hook) = hook {
             hook();
@@ -219,9 +252,14 @@ impl Vault for TestVault {
         self.seal_record(RecordKind::InstanceKey, InstanceId::CLUSTER, record_key, &secret)
     }
 
+    fn rewrap(&self, state: &dyn Read, record: &SealedRecord) -> Result<SealedRecord, VaultError> {
+        self.fill(record.clone(), self.epoch(), &self.open_material(state, record)?)
+    }
+
     fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {
         let mut digest = [0; 32];
         digest[..4].copy_from_slice(&crc32c::crc32c(request).to_be_bytes());
+        digest[4..8].copy_from_slice(&(self.epoch() - 1).to_be_bytes());
         Ok(Digest(digest))
     }
 
