@@ -33,6 +33,7 @@ pub mod apply;
 mod approval;
 pub mod audit;
 pub mod backup;
+pub mod ca;
 mod cbor;
 mod checked_text;
 mod cidr;

@@ -2,6 +2,7 @@
 
 use crate::access_point::AccessPointRefusal;
 use crate::admission::AdmissionOrder;
+use crate::ca::CaRefusal;
 use crate::clock::{UnixMs, Utc};
 use crate::credential::CredentialRefusal;
 use crate::external::ExternalRefusal;
@@ -452,6 +453,14 @@ pub enum Refusal {
     )]
     #[n(51)]
     BucketOverlaps(#[n(0)] String),
+    /// It has to do with a CA rotation.
+    #[error(transparent)]
+    #[n(62)]
+    Ca(
+        #[n(0)]
+        #[from]
+        CaRefusal,
+    ),
 }
 
 impl Refusal {

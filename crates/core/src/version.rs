@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::SCALING;
+    pub const NEWEST: Self = Self::ROOT_ROTATION;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -62,6 +62,8 @@ impl ClusterVersion {
     /// Keeps the cost of a write independent of the cluster's size: expiry at the write rate, one
     /// row per access point, and rate limits for control calls.
     pub const SCALING: Self = Self(16);
+    /// Adds the rotation of the CAs ([`crate::ca`]), the root key and the operators.
+    pub const ROOT_ROTATION: Self = Self(17);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

@@ -1112,6 +1112,7 @@ fn secrets_policies_and_credentials() {
         expires_ms: 2,
         description: description.clone(),
         renewal_of: Some(serial),
+        generation: None,
     };
     let issuer = |keys| JwtIssuer {
         issuer: "i".into(),

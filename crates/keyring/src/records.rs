@@ -9,6 +9,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use ring::rand::SystemRandom;
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::audit::Destination;
+use twinkeep_core::ca;
 use twinkeep_core::id::{
     ClusterId, DestinationId, Epoch, InstanceId, InstanceKeyVersion, KeyId, KeyVersionNumber,
     Revision,
@@ -69,13 +70,13 @@ impl CaName {
     /// All CAs.
     pub const ALL: [Self; 3] = [Self::Nodes, Self::Callers, Self::Endpoints];
 
-    /// Returns the logical record key. These bytes are stored.
-    #[must_use]
-    pub fn record_key(self) -> &'static [u8] {
+    /// Returns the name in the record key; see [`ca::key_id`].
+    fn as_str(self) -> &'static str {
+        let [nodes, callers, endpoints] = ca::NAMES;
         match self {
-            Self::Nodes => b"nodes",
-            Self::Callers => b"callers",
-            Self::Endpoints => b"endpoints",
+            Self::Nodes => nodes,
+            Self::Callers => callers,
+            Self::Endpoints => endpoints,
         }
     }
 }
@@ -208,10 +209,11 @@ impl Keyring {
     pub fn seal_ca_key(
         &self,
         name: CaName,
+        generation: u32,
         revision: Revision,
         private_key: &SecretBytes,
     ) -> Result<SealedRecord, RecordError> {
-        let record_key = name.record_key().to_vec();
+        let (_, _, record_key) = ca::key_id(name.as_str(), generation);
         let secret = private_key.danger_expose();
         self.seal_for_cluster(RecordKind::AuthorityKey, record_key, revision, secret)
     }
@@ -221,9 +223,9 @@ impl Keyring {
         &self,
         state: &(impl Read + ?Sized),
         name: CaName,
+        generation: u32,
     ) -> Result<Option<SecretBytes>, RecordError> {
-        let record_id = (RecordKind::AuthorityKey, InstanceId::CLUSTER, name.record_key().to_vec());
-        let record = SealedRecord::load(state, &record_id)?;
+        let record = SealedRecord::load(state, &ca::key_id(name.as_str(), generation))?;
         record.map(|record| self.open_for_cluster(&record)).transpose()
     }
 

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use futures::future::select_ok;
 use rustls::ServerConfig;
 use tokio::sync::mpsc::Permit;
@@ -33,10 +34,27 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Connections that wait between accepting and a lane, and between a lane and its server.
 const READY_MAX: usize = 64;
 
+/// The TLS configuration of a listener. It can be replaced while the listener runs.
+#[derive(Clone, Debug)]
+pub struct ServerTls(Arc<ArcSwap<ServerConfig>>);
+
+impl ServerTls {
+    /// Sets the configuration of new connections. Open connections are not affected.
+    pub fn replace(&self, config: Arc<ServerConfig>) {
+        self.0.store(config);
+    }
+}
+
+impl From<Arc<ServerConfig>> for ServerTls {
+    fn from(config: Arc<ServerConfig>) -> Self {
+        Self(Arc::new(ArcSwap::new(config)))
+    }
+}
+
 /// Accepts connections and does their handshakes side by side, in tasks of their own on this
 /// runtime.
 #[must_use]
-pub fn incoming(listener: impl Listener, config: Arc<ServerConfig>, limits: Limits) -> Incoming {
+pub fn incoming(listener: impl Listener, config: impl Into<ServerTls>, limits: Limits) -> Incoming {
     let mut lanes = lanes(listener, config, limits, 1);
     lanes.remove(0).incoming()
 }
@@ -45,7 +63,7 @@ pub fn incoming(listener: impl Listener, config: Arc<ServerConfig>, limits: Limi
 #[must_use]
 pub fn lanes(
     listener: impl Listener,
-    config: Arc<ServerConfig>,
+    config: impl Into<ServerTls>,
     limits: Limits,
     count: usize,
 ) -> Vec<Lane> {
@@ -61,10 +79,10 @@ pub fn lanes(
     let span = info_span!("accept", local = ?listener.local_addr().ok());
     let accepting = tokio::spawn(acceptor.accept_all(listener).instrument(span.clone()));
     let accepting = Arc::new(AcceptTask(accepting.abort_handle()));
-    let acceptor = TlsAcceptor::from(config);
+    let tls: ServerTls = config.into();
     let lane = |(_, accepted)| Lane {
         accepted,
-        acceptor: acceptor.clone(),
+        tls: tls.clone(),
         limits,
         span: span.clone(),
         accepting: Arc::clone(&accepting),
@@ -75,7 +93,7 @@ pub fn lanes(
 /// The connections of one thread. When all lanes are gone, nothing is accepted any more.
 pub struct Lane {
     accepted: mpsc::Receiver<Accepted>,
-    acceptor: TlsAcceptor,
+    tls: ServerTls,
     limits: Limits,
     span: tracing::Span,
     accepting: Arc<AcceptTask>,
@@ -132,11 +150,12 @@ impl Lane {
     /// called in.
     #[must_use]
     pub fn incoming(self) -> Incoming {
-        let Self { mut accepted, acceptor, limits, span, accepting } = self;
+        let Self { mut accepted, tls, limits, span, accepting } = self;
         let (sender, ready) = mpsc::channel(READY_MAX);
         let greet_all = async move {
             while let Some(accepted) = accepted.recv().await {
-                let greeting = greet(acceptor.clone(), limits, accepted, sender.clone());
+                let acceptor = TlsAcceptor::from(tls.0.load_full());
+                let greeting = greet(acceptor, limits, accepted, sender.clone());
                 tokio::spawn(greeting.in_current_span());
             }
         };

@@ -27,11 +27,14 @@ use rcgen::{
 };
 use rustls_pki_types::{CertificateDer, DnsName, ServerName};
 use time::OffsetDateTime;
+use twinkeep_core::ca;
 use twinkeep_core::clock::Utc;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{ClusterRecord, Roots};
+use twinkeep_core::state::{Fault, Read};
 
-use crate::certificate::{parse, sha256, unix};
+use crate::certificate::{GENERATION_PREFIX, parse, sha256, unix};
 use crate::identity::Identity;
 use crate::key::{KeyError, PrivateKey, PublicKey};
 
@@ -47,6 +50,9 @@ pub trait Purpose: sealed::Sealed {
     const NAMES_HOSTS: bool;
     /// The extended key usages of root and certificates.
     const USAGES: &'static [ExtendedKeyUsagePurpose];
+
+    /// Selects this CA's root certificate.
+    fn root_of(roots: Roots) -> CertificateDer<'static>;
 }
 
 /// Certifies nodes to each other.
@@ -62,19 +68,34 @@ pub struct Callers;
 pub struct Endpoints;
 
 macro_rules! purpose {
-    ($name:ident, $text:literal, $hosts:literal, [$($usage:ident),*]) => {
+    ($name:ident, $field:ident, $hosts:literal, [$($usage:ident),*]) => {
         impl sealed::Sealed for $name {}
         impl Purpose for $name {
-            const NAME: &'static str = $text;
+            const NAME: &'static str = stringify!($field);
             const NAMES_HOSTS: bool = $hosts;
             const USAGES: &'static [ExtendedKeyUsagePurpose] =
                 &[$(ExtendedKeyUsagePurpose::$usage),*];
+
+            fn root_of(roots: Roots) -> CertificateDer<'static> {
+                roots.$field.into()
+            }
         }
     };
 }
-purpose!(Nodes, "node", false, [ServerAuth, ClientAuth]);
-purpose!(Callers, "caller", false, [ClientAuth]);
-purpose!(Endpoints, "endpoint", true, [ServerAuth]);
+purpose!(Nodes, node, false, [ServerAuth, ClientAuth]);
+purpose!(Callers, caller, false, [ClientAuth]);
+purpose!(Endpoints, endpoint, true, [ServerAuth]);
+
+/// Returns the trusted root certificates of one CA, the issuing one first.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn trusted_roots<P: Purpose>(
+    state: &(impl Read + ?Sized),
+    cluster: &ClusterRecord,
+) -> Result<Vec<CertificateDer<'static>>, Fault> {
+    Ok(ca::trusted(state, cluster)?.into_iter().map(|set| P::root_of(set.roots)).collect())
+}
 
 /// From when until when a certificate is valid, unix seconds, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,9 +207,22 @@ where
     /// [`AuthorityError::Key`] or [`AuthorityError::Library`] when the library fails,
     /// [`AuthorityError::Validity`] when X.509 cannot write the times.
     pub fn create(cluster: ClusterId, validity: Validity) -> Result<Self, AuthorityError> {
+        Self::create_generation(cluster, 0, validity)
+    }
+
+    /// Creates the CA of a generation. From generation 1, the root's subject has the common name
+    /// `generation N`, which each certificate repeats as its issuer.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn create_generation(
+        cluster: ClusterId,
+        generation: u32,
+        validity: Validity,
+    ) -> Result<Self, AuthorityError> {
         let key = PrivateKey::generate().map_err(Self::key_error)?;
         let mut params = params(validity, u64::MAX)?;
-        params.distinguished_name = Self::subject(cluster);
+        params.distinguished_name = Self::subject(cluster, generation);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.extended_key_usages = P::USAGES.to_vec();
@@ -241,10 +275,13 @@ where
         self.not_after_unix
     }
 
-    fn subject(cluster: ClusterId) -> DistinguishedName {
+    fn subject(cluster: ClusterId, generation: u32) -> DistinguishedName {
         let mut subject = DistinguishedName::new();
         subject.push(DnType::OrganizationName, format!("Twinkeep {} authority", P::NAME));
         subject.push(DnType::OrganizationalUnitName, cluster.to_string());
+        if generation > 0 {
+            subject.push(DnType::CommonName, format!("{GENERATION_PREFIX}{generation}"));
+        }
         subject
     }
 

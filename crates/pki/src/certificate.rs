@@ -13,6 +13,9 @@ use crate::identity::{Identity, InvalidIdentity};
 /// SHA-256 over a DER-encoded `SubjectPublicKeyInfo`, 32 bytes: names a key across certificates.
 pub type SpkiSha256 = [u8; 32];
 
+/// Precedes the generation in the common name of a CA.
+pub(crate) const GENERATION_PREFIX: &str = "generation ";
+
 /// Why a certificate is not one of ours.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCertificate {
@@ -43,6 +46,8 @@ pub struct Facts {
     pub not_after_unix: u64,
     /// The last 16 bytes of the serial number, which is all of one that the cluster issued.
     pub serial: Serial,
+    /// The generation of the CA that the certificate names as its issuer.
+    pub generation: u32,
 }
 
 impl Facts {
@@ -60,6 +65,7 @@ impl Facts {
             .for_each(|(ours, theirs)| *ours = *theirs);
         Ok(Self {
             serial: Serial(serial),
+            generation: issuer_generation(&x509).unwrap_or(0),
             identity: only_uri(&x509)?.parse()?,
             spki_sha256: sha256(x509.public_key().raw),
             not_before_unix: unix(x509.validity().not_before)?,
@@ -101,6 +107,11 @@ pub(crate) fn sha256(spki: &[u8]) -> SpkiSha256 {
 pub(crate) fn unix(time: x509_parser::time::ASN1Time) -> Result<u64, InvalidCertificate> {
     // Times before 1970 fit no field of ours and no certificate that we issue.
     u64::try_from(time.timestamp()).map_err(|_| InvalidCertificate::Encoding)
+}
+
+fn issuer_generation(x509: &X509Certificate<'_>) -> Option<u32> {
+    let name = x509.issuer().iter_common_name().next()?.as_str().ok()?;
+    name.strip_prefix(GENERATION_PREFIX)?.parse().ok()
 }
 
 fn only_uri<'a>(x509: &X509Certificate<'a>) -> Result<&'a str, InvalidCertificate> {

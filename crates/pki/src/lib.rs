@@ -45,9 +45,9 @@ pub mod tls;
 mod toml_depth;
 pub mod verify;
 
-pub use acceptor::{Incoming, Lane, incoming, lanes};
+pub use acceptor::{Incoming, Lane, ServerTls, incoming, lanes};
 pub use admin_order::AdminOrderFile;
-pub use authority::{Authority, Callers, Endpoints, Nodes, Validity};
+pub use authority::{Authority, Callers, Endpoints, Nodes, Validity, trusted_roots};
 pub use certificate::Facts;
 pub use connect::Connector;
 pub use credential::Credential;

@@ -79,6 +79,12 @@ impl PeerTls {
         Self::new(Arc::clone(&self.own), self.roots.clone(), self.rules.cluster, trust)
     }
 
+    /// Returns the same with other roots of the node CA.
+    #[must_use]
+    pub fn with_roots(&self, roots: Vec<CertificateDer<'static>>) -> Self {
+        Self { roots, ..self.clone() }
+    }
+
     /// Makes the configuration of the peer port: the caller has to be a trusted node.
     ///
     /// # Errors

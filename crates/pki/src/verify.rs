@@ -31,6 +31,12 @@ use crate::tls::ConfigError;
 pub trait PeerTrust: Send + Sync + 'static {
     /// Tells whether a node with this key belongs to the cluster now.
     fn trusts(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &SpkiSha256) -> bool;
+
+    /// Tells whether this very key is recorded for the node. Its certificate is then accepted from
+    /// an unknown CA, so that a node that missed a CA rotation can rejoin.
+    fn pins(&self, _node: NodeId, _incarnation: Incarnation, _spki_sha256: &SpkiSha256) -> bool {
+        false
+    }
 }
 
 impl<F> PeerTrust for F
@@ -130,6 +136,28 @@ impl PeerRules {
             Err(Refusal::Untrusted(identity))
         }
     }
+
+    /// Returns the node of a certificate, given the result of checking its chain. A pinned key
+    /// needs no known issuer: the handshake signature proves that the peer has that key.
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: Result<(), rustls::Error>,
+        now: UnixTime,
+    ) -> Result<NodeId, rustls::Error> {
+        match chain {
+            Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))
+                if self.is_pinned(certificate, now) => {}
+            chain => chain?,
+        }
+        Ok(self.admit(certificate)?)
+    }
+
+    fn is_pinned(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+        let Ok(facts) = Facts::of(certificate) else { return false };
+        let Identity::Node { node, incarnation, .. } = facts.identity else { return false };
+        facts.valid_at(now.as_secs()) && self.trust.pins(node, incarnation, &facts.spki_sha256)
+    }
 }
 
 fn of_cluster(cluster: ClusterId, identity: Identity) -> Result<Identity, Refusal> {
@@ -184,12 +212,12 @@ macro_rules! signatures_by_chain {
     };
 }
 
-/// Checks chains as webpki does, and then by a rule of ours.
+/// Implements a verifier of client certificates with the type's own `verify` method.
 macro_rules! client_verifier {
-    ($name:ident, $shown:literal, |$this:ident, $certificate:ident| $check:expr) => {
+    ($name:ident) => {
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str($shown)
+                f.write_str(stringify!($name))
             }
         }
 
@@ -212,10 +240,8 @@ macro_rules! client_verifier {
                 intermediates: &[CertificateDer<'_>],
                 now: UnixTime,
             ) -> Result<ClientCertVerified, rustls::Error> {
-                let verified = self.chain.verify_client_cert(certificate, intermediates, now)?;
-                let ($this, $certificate) = (self, certificate);
-                $check?;
-                Ok(verified)
+                self.verify(certificate, intermediates, now)?;
+                Ok(ClientCertVerified::assertion())
             }
 
             signatures_by_chain!();
@@ -229,9 +255,19 @@ pub(crate) struct PeerClientVerifier {
     pub(crate) rules: Arc<PeerRules>,
 }
 
-client_verifier!(PeerClientVerifier, "PeerClientVerifier", |this, certificate| this
-    .rules
-    .admit(certificate));
+impl PeerClientVerifier {
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let chain = self.chain.verify_client_cert(certificate, intermediates, now);
+        self.rules.verify(certificate, chain.map(drop), now).map(drop)
+    }
+}
+
+client_verifier!(PeerClientVerifier);
 
 /// Lets callers of this cluster call; a certificate is requested and may be missing.
 pub(crate) struct Caller {
@@ -240,6 +276,18 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Ignores intermediates. webpki does not enforce a root's path length, so the key of an old CA
+    /// could otherwise sign an intermediate that has the name of a later generation.
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        self.chain.verify_client_cert(certificate, &[], now)?;
+        Ok(self.admit(certificate)?)
+    }
+
     fn admit(&self, certificate: &CertificateDer<'_>) -> Result<(), Refusal> {
         match of_cluster(self.cluster, Facts::of(certificate)?.identity)? {
             Identity::Caller { .. } => Ok(()),
@@ -248,7 +296,7 @@ impl Caller {
     }
 }
 
-client_verifier!(Caller, "Caller", |this, certificate| this.admit(certificate));
+client_verifier!(Caller);
 
 /// Checks chain and host of an endpoint as any caller does, and then whether it may be called.
 #[derive(Debug)]
@@ -318,14 +366,14 @@ impl ServerCertVerifier for PeerServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        verify_server_cert_signed_by_trust_anchor(
+        let chain = verify_server_cert_signed_by_trust_anchor(
             &ParsedCertificate::try_from(certificate)?,
             &self.roots,
             intermediates,
             now,
             self.provider.signature_verification_algorithms.all,
-        )?;
-        let found = self.rules.admit(certificate)?;
+        );
+        let found = self.rules.verify(certificate, chain, now)?;
         match self.expected {
             Some(expected) if expected != found => {
                 Err(Refusal::OtherNode { expected, found }.into())

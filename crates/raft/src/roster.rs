@@ -211,6 +211,10 @@ impl PeerTrust for Roster {
             }
         }
     }
+
+    fn pins(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &[u8; 32]) -> bool {
+        self.trusts(node, incarnation, spki_sha256)
+    }
 }
 
 #[cfg(test)]

@@ -187,7 +187,7 @@ fn stored_secrets(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<Canary>>
     }
     ensure!(secrets.len() > 60, "only {} key versions are stored", secrets.len());
     for name in CaName::ALL {
-        let key = keyring.open_ca_key(&state, name)?.context("an authority has no key")?;
+        let key = keyring.open_ca_key(&state, name, 0)?.context("an authority has no key")?;
         secrets.push(Canary::new("authority key", private_bytes(key.danger_expose())));
     }
     Ok(secrets)

@@ -85,6 +85,8 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ExternalKeyUnsuitable
         | R::SecretPendingDeletion
         | R::JwksUnavailable
+        | R::CaRotationState
+        | R::OldCertificatesInUse
         | R::HsmRejected
         | R::NodesNotReady
         | R::ImportFailed => Code::FailedPrecondition,
@@ -233,6 +235,7 @@ impl Coded for Refusal {
             Self::VersionTooLow { .. } => R::ClusterVersionTooLow,
             Self::LimitReached { .. } => R::QuotaExceeded,
             Self::BucketOverlaps(_) => R::BucketRejected,
+            Self::Ca(_) => R::CaRotationState,
             Self::Hsm(refusal) => refusal.reason(),
             Self::Lifecycle(refusal) => refusal.reason(),
             Self::Instance(refusal) => refusal.reason(),

@@ -178,6 +178,7 @@ mod tests {
         let certificate = Facts {
             identity,
             spki_sha256: [7; 32],
+            generation: 0,
             not_before_unix: 100,
             not_after_unix: 200,
             serial: twinkeep_core::credential::Serial([1; 16]),

@@ -2,6 +2,7 @@
 
 use super::{Apply, Stop, needs_version, next_revision, now_ms};
 use crate::clock::UnixMs;
+use crate::command::MinVersion as _;
 use crate::credential::{
     Credential, CredentialChange, CredentialId, CredentialRefusal, CredentialSweep, Details,
     JwtIssuer, JwtIssuers, Serial,
@@ -9,7 +10,7 @@ use crate::credential::{
 use crate::id::Revision;
 use crate::name::{CallerName, IssuerName};
 use crate::outcome::{Applied, Refusal};
-use crate::record::{ClusterRecord, ClusterVersion, Record};
+use crate::record::{ClusterRecord, Record};
 use crate::state::{Fault, Write};
 
 /// Most expired records that one new credential removes.
@@ -23,7 +24,7 @@ impl<S: Write> Apply<'_, S> {
         change: CredentialChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::SECRETS)?;
+        needs_version(cluster, change.min_version())?;
         let changed = match change {
             CredentialChange::Add(id, details) => {
                 if matches!(id, CredentialId::Token(_)) {

@@ -12,6 +12,7 @@ mod access_points;
 mod aliases;
 mod audit;
 mod backup;
+mod ca;
 mod cluster;
 mod credentials;
 mod defaults;
@@ -274,6 +275,7 @@ impl<S: Write> Apply<'_, S> {
                 Stop::done(self.access_point(*change, &cluster))
             }
             (Command::Backup(change), Some(cluster)) => Stop::done(self.backup(*change, &cluster)),
+            (Command::Ca(change), Some(cluster)) => Stop::done(self.change_cas(*change, cluster)),
             (Command::Audit(change), Some(cluster)) => {
                 Stop::done(self.audit(*change, actor, &cluster))
             }

@@ -14,7 +14,8 @@ use crate::access_key::AccessKeyChange;
 use crate::access_point::{AccessPointEdit, NamedPolicy, Template};
 use crate::audit::{AuditChange, AuditEdit};
 use crate::backup::BackupEdit;
-use crate::credential::{CredentialChange, CredentialId, KeySource};
+use crate::ca::CaEdit;
+use crate::credential::{CredentialChange, CredentialId, Details, KeySource};
 use crate::external::{Connectivity, ExternalChange, ExternalEdit};
 use crate::freshness::WhenStale;
 use crate::hsm::{Connection, HsmChange, Offer};
@@ -413,9 +414,26 @@ impl MinVersion for Condition {
 impl MinVersion for CredentialChange {
     fn min_version(&self) -> V {
         match self {
-            Self::Add(id, _) | Self::Revoke { id, .. } => highest!(V::SECRETS, id),
-            Self::Renew { .. } | Self::SetIssuer(_, None, _) => V::SECRETS,
+            Self::Add(id, details) => highest!(V::SECRETS, id, details),
+            Self::Revoke { id, details, .. } => highest!(V::SECRETS, id, details),
+            Self::Renew { new, old } => highest!(V::SECRETS, new.1, old.1),
+            Self::SetIssuer(_, None, _) => V::SECRETS,
             Self::SetIssuer(_, Some(issuer), _) => highest!(V::SECRETS, issuer.keys),
+        }
+    }
+}
+
+impl MinVersion for Details {
+    fn min_version(&self) -> V {
+        self.generation.map_or(V::FIRST, |_| V::ROOT_ROTATION)
+    }
+}
+
+impl MinVersion for CaEdit {
+    fn min_version(&self) -> V {
+        match self {
+            Self::Start { keys, .. } => highest!(V::ROOT_ROTATION, keys),
+            Self::Swap | Self::DropOther => V::ROOT_ROTATION,
         }
     }
 }

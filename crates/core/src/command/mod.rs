@@ -16,6 +16,7 @@ use crate::access_point::AccessPointChange;
 use crate::admission::Approval;
 use crate::audit::AuditChange;
 use crate::backup::BackupChange;
+use crate::ca::CaChange;
 use crate::clock::{UnixMs, Utc};
 pub use crate::create::{CreateInstance, CreateKey};
 use crate::credential::CredentialChange;
@@ -268,6 +269,9 @@ pub enum Command {
         #[n(1)]
         expected: Option<Revision>,
     },
+    /// A step of a CA rotation.
+    #[n(41)]
+    Ca(#[n(0)] Box<CaChange>),
 }
 
 impl Command {
@@ -313,6 +317,7 @@ impl Command {
             Self::Backup(change) => change.edit.min_version(),
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
             Self::SetRateLimits { .. } => V::SCALING,
+            Self::Ca(change) => change.edit.min_version(),
         }
     }
 
@@ -354,6 +359,7 @@ impl Command {
             Self::Network { .. } => ("change the network", None),
             Self::Audit(change) => change.summary(),
             Self::Backup(change) => change.summary(),
+            Self::Ca(change) => change.summary(),
             Self::External(change) => change.summary(),
             Self::AccessKey(change) => change.summary(),
             Self::Secret(change) => change.summary(),
@@ -381,6 +387,7 @@ from_change! {
     Audit(AuditChange),
     Backup(BackupChange),
     Binding(BindingChange),
+    Ca(CaChange),
     Credential(CredentialChange),
     External(ExternalChange),
     Hsm(HsmChange),

@@ -110,6 +110,10 @@ pub struct Details {
     /// For a renewed certificate, the one that an admin issued at the start of its chain.
     #[n(6)]
     pub renewal_of: Option<Serial>,
+    /// The generation of the CA that issued the certificate; `None` for generation 0 and for
+    /// tokens. Needs cluster version 17.
+    #[n(7)]
+    pub generation: Option<u32>,
 }
 
 impl Credential {

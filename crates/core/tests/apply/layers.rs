@@ -34,6 +34,7 @@ fn imports_point_to_lower_layers() {
         "admission",
         "audit",
         "backup",
+        "ca",
         "create",
         "credential",
         "external",

@@ -257,6 +257,7 @@ fn long_expired_certificate_still_leads_to_its_renewals() {
             expires_ms,
             description: Default::default(),
             renewal_of: None,
+            generation: None,
         };
         (Serial([number; 16]), details)
     };

@@ -136,11 +136,11 @@ fn ca_keys_decrypt_by_name() {
     let secret = |byte| SecretBytes::copy_of(&[byte; 80]);
     for (name, byte) in CaName::ALL.into_iter().zip(1..) {
         let keyring = cluster.keyring();
-        let record = keyring.seal_ca_key(name, Revision::FIRST, &secret(byte)).unwrap();
+        let record = keyring.seal_ca_key(name, 0, Revision::FIRST, &secret(byte)).unwrap();
         record.store(&mut cluster.state);
     }
     for (name, byte) in CaName::ALL.into_iter().zip(1..) {
-        let opened = cluster.keyring().open_ca_key(&cluster.state, name).unwrap();
+        let opened = cluster.keyring().open_ca_key(&cluster.state, name, 0).unwrap();
         assert!(opened.unwrap().same_as(&secret(byte)), "{name:?}");
     }
 }
@@ -150,12 +150,12 @@ fn ca_keys_cannot_be_swapped() {
     let mut cluster = Cluster::new();
     let keyring = cluster.keyring();
     let secret = SecretBytes::copy_of(&[1; 80]);
-    let mut moved = keyring.seal_ca_key(CaName::Callers, Revision::FIRST, &secret).unwrap();
-    moved.record_key = CaName::Nodes.record_key().to_vec();
+    let mut moved = keyring.seal_ca_key(CaName::Callers, 0, Revision::FIRST, &secret).unwrap();
+    moved.record_key = b"nodes".to_vec();
     moved.store(&mut cluster.state);
-    let opened = cluster.keyring().open_ca_key(&cluster.state, CaName::Nodes);
+    let opened = cluster.keyring().open_ca_key(&cluster.state, CaName::Nodes, 0);
     assert!(matches!(opened, Err(RecordError::Damaged(RecordKind::AuthorityKey))));
-    let absent = cluster.keyring().open_ca_key(&cluster.state, CaName::Endpoints);
+    let absent = cluster.keyring().open_ca_key(&cluster.state, CaName::Endpoints, 0);
     assert!(absent.unwrap().is_none());
 }
 

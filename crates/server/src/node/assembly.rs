@@ -308,7 +308,12 @@ struct MemberOrAdmitted {
 
 impl PeerTrust for MemberOrAdmitted {
     fn trusts(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &SpkiSha256) -> bool {
-        if self.roster.trusts(node, incarnation, spki_sha256) || incarnation > self.incarnation {
+        incarnation > self.incarnation || self.pins(node, incarnation, spki_sha256)
+    }
+
+    /// The key of a later incarnation's node is unknown, so only the CA can vouch for it.
+    fn pins(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &SpkiSha256) -> bool {
+        if self.roster.trusts(node, incarnation, spki_sha256) {
             return true;
         }
         let admission = Admission::load(&self.state.latest(), spki_sha256);

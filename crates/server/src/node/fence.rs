@@ -194,6 +194,10 @@ impl PeerTrust for FenceTarget {
     fn trusts(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &SpkiSha256) -> bool {
         (node, incarnation, spki_sha256) == (self.node, self.incarnation, &self.spki_sha256)
     }
+
+    fn pins(&self, node: NodeId, incarnation: Incarnation, spki_sha256: &SpkiSha256) -> bool {
+        self.trusts(node, incarnation, spki_sha256)
+    }
 }
 
 /// Fences excluded nodes until the process exits.

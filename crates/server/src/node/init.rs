@@ -21,16 +21,14 @@ use twinkeep_core::freshness::{LEASE_MAX, LEASE_MIN};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{
-    Binding, ClusterRecord, ClusterVersion, NodeRecord, Operator, Roots, SealedRecord,
-};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Operator};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_keyring::{
-    CaName, InitOptions, InitOutput, Keyring, NewSeal, OperatorKey, Quorum, initialize,
+    InitOptions, InitOutput, Keyring, NewSeal, OperatorKey, Quorum, initialize,
 };
-use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem};
+use twinkeep_pki::{PublicKey, Validity, pem};
 use twinkeep_proto::local::v1::local_service_server::{LocalService, LocalServiceServer};
 use twinkeep_proto::local::v1::{
     DescribeClusterRequest, DescribeClusterResponse, GoAloneRequest, GoAloneResponse, InitRequest,
@@ -45,6 +43,7 @@ use super::{node_key, random};
 use crate::config::Config;
 use crate::host::Host;
 use crate::identity::{DataDir, Identity};
+use crate::ports::authorities::Authorities;
 use crate::ports::issuer::NODE_LIFETIME;
 
 /// Lifetime of the CAs' root certificates: ten years.
@@ -281,7 +280,8 @@ impl InitPlan {
         let cluster = ClusterId::from_bytes(random()?);
         let founded = self.found(cluster)?;
         let now_ms = host.clock().unix_ms();
-        let authorities = Authorities::create(cluster, now_ms / 1000)?;
+        let authorities =
+            Authorities::create(cluster, 0, Validity::starting(now_ms / 1000, ROOT_LIFETIME))?;
         let genesis_key = founded.keyring.command_key();
         let trust = Trust { cluster, genesis_key: genesis_key.public };
         let identity = Identity::new(&trust, NodeId::FIRST, NodeId::FIRST);
@@ -308,7 +308,7 @@ impl InitPlan {
             },
             node,
             seals: founded.seals,
-            sealed: [founded.sealed, authorities.sealed(&founded.keyring)?].concat(),
+            sealed: [founded.sealed, authorities.sealed(&founded.keyring, 0)?].concat(),
             admin: Binding {
                 caller: self.admin,
                 grants: vec![Grant { role: Role::Admin, scope: Scope::Cluster }],
@@ -380,45 +380,6 @@ impl InitPlan {
         let certificate =
             authorities.callers.issue_caller(&self.admin_key, self.admin.clone(), validity)?;
         Ok(pem::certificates(&[certificate]))
-    }
-}
-
-/// The three CAs of a new cluster.
-struct Authorities {
-    nodes: Authority<Nodes>,
-    callers: Authority<Callers>,
-    endpoints: Authority<Endpoints>,
-}
-
-impl Authorities {
-    fn create(cluster: ClusterId, now_unix: u64) -> anyhow::Result<Self> {
-        let validity = Validity::starting(now_unix, ROOT_LIFETIME);
-        Ok(Self {
-            nodes: Authority::create(cluster, validity)?,
-            callers: Authority::create(cluster, validity)?,
-            endpoints: Authority::create(cluster, validity)?,
-        })
-    }
-
-    fn roots(&self) -> Roots {
-        Roots {
-            node: self.nodes.root().to_vec(),
-            caller: self.callers.root().to_vec(),
-            endpoint: self.endpoints.root().to_vec(),
-        }
-    }
-
-    fn sealed(&self, keyring: &Keyring) -> anyhow::Result<Vec<SealedRecord>> {
-        let keys = [
-            (CaName::Nodes, self.nodes.private_key()),
-            (CaName::Callers, self.callers.private_key()),
-            (CaName::Endpoints, self.endpoints.private_key()),
-        ];
-        let seal = |(name, key): (CaName, &twinkeep_pki::PrivateKey)| {
-            let secret = SecretBytes::copy_of(key.danger_pkcs8());
-            Ok(keyring.seal_ca_key(name, Revision::FIRST, &secret)?)
-        };
-        keys.into_iter().map(seal).collect()
     }
 }
 

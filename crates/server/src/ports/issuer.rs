@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twinkeep_api::ports::{CallerIssuer, IssueError, Issued, VaultError};
+use twinkeep_core::ca::{self, CaSet};
 use twinkeep_core::clock::Clock;
-use twinkeep_core::id::{ClusterId, NodeId};
+use twinkeep_core::id::NodeId;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_core::state::{Fault, Read};
-use twinkeep_keyring::{CaName, Keyring};
+use twinkeep_keyring::CaName;
 use twinkeep_pki::authority::{AuthorityError, Purpose};
-use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem};
+use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 
 use super::vault::{NodeVault, vault_error};
 
@@ -50,40 +51,29 @@ impl Issuer {
 
     /// Loads the node CA.
     pub(crate) fn nodes(&self, state: &dyn Read) -> Result<Authority<Nodes>, IssueError> {
-        self.open(state, CaName::Nodes, |cluster| cluster.roots.node.clone())
+        self.open(state, CaName::Nodes)
     }
 
     /// Loads the endpoint CA.
     pub(crate) fn endpoints(&self, state: &dyn Read) -> Result<Authority<Endpoints>, IssueError> {
-        self.open(state, CaName::Endpoints, |cluster| cluster.roots.endpoint.clone())
+        self.open(state, CaName::Endpoints)
     }
 
     fn callers(&self, state: &dyn Read) -> Result<Authority<Callers>, IssueError> {
-        self.open(state, CaName::Callers, |cluster| cluster.roots.caller.clone())
+        self.open(state, CaName::Callers)
     }
 
-    fn open<P: Purpose>(
-        &self,
-        state: &dyn Read,
-        name: CaName,
-        root: impl Fn(&ClusterRecord) -> Vec<u8>,
-    ) -> Result<Authority<P>, IssueError> {
+    /// Loads a CA of the issuing generation.
+    fn open<P: Purpose>(&self, state: &dyn Read, name: CaName) -> Result<Authority<P>, IssueError> {
         let keyring = self.vault.keyring().map_err(issue_error)?;
         let cluster = cluster(state)?;
-        open_authority(state, &keyring, name, cluster.id, root(&cluster))
+        let missing = || failed(Fault::new("the cluster has no such CA"));
+        let issuing = ca::trusted(state, &cluster).map_err(failed)?.into_iter().next();
+        let CaSet { generation, roots } = issuing.ok_or_else(missing)?;
+        let key = keyring.open_ca_key(state, name, generation);
+        let key = key.map_err(|e| issue_error(vault_error(e)))?.ok_or_else(missing)?;
+        Authority::load(cluster.id, P::root_of(roots), key.danger_expose()).map_err(failed)
     }
-}
-
-fn open_authority<P: Purpose>(
-    state: &dyn Read,
-    keyring: &Keyring,
-    name: CaName,
-    cluster: ClusterId,
-    root: Vec<u8>,
-) -> Result<Authority<P>, IssueError> {
-    let key = keyring.open_ca_key(state, name).map_err(|e| issue_error(vault_error(e)))?;
-    let key = key.ok_or_else(|| failed(Fault::new("the cluster has no such CA")))?;
-    Authority::load(cluster, root.into(), key.danger_expose()).map_err(failed)
 }
 
 fn cluster(state: &dyn Read) -> Result<ClusterRecord, IssueError> {
@@ -128,11 +118,11 @@ impl CallerIssuer for Issuer {
                 error => failed(error),
             },
         )?;
-        let endpoint_root = cluster(state)?.roots.endpoint.into();
+        let endpoint_roots = trusted_roots::<Endpoints>(state, &cluster(state)?).map_err(failed)?;
         Ok(Issued {
             facts: twinkeep_pki::Facts::of(&certificate).map_err(failed)?,
             certificate_chain_pem: pem::certificates(&[certificate]),
-            endpoint_trust_pem: pem::certificates(&[endpoint_root]),
+            endpoint_trust_pem: pem::certificates(&endpoint_roots),
             not_after_unix_ms: validity.not_after_unix().saturating_mul(1000),
         })
     }

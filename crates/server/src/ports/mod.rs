@@ -1,5 +1,6 @@
 //! Production implementations of the traits (ports) that the API services depend on.
 
+pub(crate) mod authorities;
 pub(crate) mod cluster;
 pub(crate) mod control;
 pub(crate) mod diagnosis;

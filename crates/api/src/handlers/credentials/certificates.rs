@@ -30,6 +30,7 @@ fn details(facts: &Facts, caller: &CallerName, created_by: Option<&CallerName>) 
         expires_ms: facts.not_after_unix.saturating_mul(1000),
         description: Description::default(),
         renewal_of: None,
+        generation: (facts.generation > 0).then_some(facts.generation),
     }
 }
 

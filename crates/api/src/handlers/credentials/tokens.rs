@@ -52,6 +52,7 @@ impl Handle<op::CreateToken> for Credentials {
             expires_ms: created_ms.saturating_add(lifetime_ms),
             description,
             renewal_of: None,
+            generation: None,
         };
         let (mut recorded, reached) =
             self.propose(call, CredentialChange::Add(CredentialId::Token(id), details)).await?;

@@ -334,6 +334,7 @@ pub(crate) fn facts(identity: Identity, seed: &str) -> Facts {
     Facts {
         identity,
         spki_sha256: [9; 32],
+        generation: 0,
         not_before_unix: START_MS / 1000 - 10,
         not_after_unix: START_MS / 1000 + 3600,
         serial: twinkeep_core::credential::Serial(*digest.as_ref().first_chunk().unwrap()),
