@@ -39,6 +39,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("GenerateAndExportDataKey", Command("crypto export-data-key")),
     ("ExportDataKey", Command("crypto export-data-key")),
     ("ConfirmKeyDeletions", Command("cluster confirm-deletions")),
+    ("ListExposure", Command("cluster root-key")),
     ("EnableInstance", Command("instance enable")),
     ("UpgradeInstance", Command("instance upgrade")),
     ("RenewInstance", Command("instance renew")),

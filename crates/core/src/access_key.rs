@@ -36,7 +36,8 @@ impl AccessKey {
     pub const PER_CALLER_MAX: usize = 8;
     /// How long a revoked one is kept at least.
     pub const REVOKED_KEPT_MS: u64 = 7 * DAY_MS;
-    const PREFIX: &[u8] = b"access-key/";
+    /// What all rows start with.
+    pub const PREFIX: &[u8] = b"access-key/";
 
     /// Reads all AccessKeys, ordered by id.
     ///

@@ -251,6 +251,12 @@ pub enum CallError {
         /// Why not.
         why: &'static str,
     },
+    /// A secret would be encrypted under a key version that an attacker may know.
+    #[error(
+        "key {0} was exposed in a compromise and cannot be rotated, so it encrypts no more secrets; \
+         create a new key, and move the secret to it with `twinkeep secret re-encrypt`"
+    )]
+    KeyExposed(KeyId),
     /// The key is for something else.
     #[error("key {key} is for {usage}; this call requires a key for {wanted}")]
     WrongUsage {

@@ -59,6 +59,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::KeyDestroyed
         | R::DeletionProtected
         | R::KeyNotRotatable
+        | R::KeyExposed
         | R::KeyVersionExhausted
         | R::LastAdmin
         | R::ClusterVersionTooLow
@@ -150,6 +151,7 @@ impl Coded for CallError {
             }
             Self::IncorrectMaterial(_) => R::IncorrectKeyMaterial,
             Self::NotRotatable { .. } => R::KeyNotRotatable,
+            Self::KeyExposed(_) => R::KeyExposed,
             Self::OwnAdmin | Self::OwnLockout(_) => R::LastAdmin,
             Self::ClocksDisagree { .. } | Self::UnsuitableTiming(_) => R::ClusterState,
             Self::NotConnected(_) => R::HsmRejected,

@@ -105,6 +105,17 @@ impl Actor {
         .await
     }
 
+    /// Records the rotation of a key that a compromise exposed, and waits until the record is
+    /// synced.
+    pub(crate) async fn record_exposed_rotation(
+        &self,
+        ports: &Ports,
+        key: &KeyRecord,
+    ) -> Result<(), CallError> {
+        let version = vec![Resource::Key { id: key.id, version: Some(key.primary) }];
+        write(ports, self.record(ports, key.instance, "ExposedKeyRotation", version, "OK")).await
+    }
+
     /// Records the end of a secret's recovery window, and waits until the record is synced.
     pub(crate) async fn record_secret_deletion(
         &self,

@@ -183,6 +183,7 @@ impl Permission {
             Self::CreateClientKey => (Administer, &[Admin], UNGATED),
             Self::DeleteClientKey => (Administer, &[Admin], UNGATED),
             Self::ListClientKeys => (Administer, &[Admin, Auditor], UNGATED),
+            Self::ListExposure => (Administer, &[Admin, Auditor], ClusterVersion::ROOT_ROTATION),
             Self::SetSnapshotSchedule => (Administer, &[Operator], UNGATED),
             Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::DisableSnapshotSchedule => (Administer, &[Operator], UNGATED),

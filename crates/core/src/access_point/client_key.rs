@@ -68,7 +68,8 @@ pub struct ClientKey {
 impl ClientKey {
     /// Most client keys of one access point, including expired ones.
     pub const PER_ACCESS_POINT_MAX: usize = 3;
-    const PREFIX: &[u8] = b"client-key/";
+    /// What all rows start with.
+    pub const PREFIX: &[u8] = b"client-key/";
 
     /// Reads the client keys of one access point or of all, ordered by id.
     ///

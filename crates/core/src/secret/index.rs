@@ -101,6 +101,9 @@ pub struct KeySecretCount {
 }
 
 impl KeySecretCount {
+    /// What all rows start with.
+    pub const PREFIX: &[u8] = b"secret-key/";
+
     /// Reads the count of a key.
     ///
     /// # Errors
@@ -115,7 +118,7 @@ impl Record for KeySecretCount {
     type Id = KeyId;
 
     fn row(key: &KeyId) -> Vec<u8> {
-        [b"secret-key/".as_slice(), key.as_bytes()].concat()
+        [Self::PREFIX, key.as_bytes()].concat()
     }
 
     fn own_row(&self) -> Vec<u8> {

@@ -173,7 +173,8 @@ pub struct Version {
 }
 
 impl Secret {
-    const PREFIX: &[u8] = b"secret/";
+    /// What all rows start with.
+    pub const PREFIX: &[u8] = b"secret/";
 
     fn prefix(instance: InstanceId) -> Vec<u8> {
         [Self::PREFIX, instance.as_bytes()].concat()

@@ -3,6 +3,7 @@
 mod clock;
 mod deletions;
 mod diagnose;
+mod exposure;
 mod members;
 mod rate_limits;
 mod seal;

@@ -2,7 +2,8 @@
 
 use twinkeep_core::id::ValueId;
 use twinkeep_core::key::KeyUsage;
-use twinkeep_core::record::{KeyRecord, SealedBlob};
+use twinkeep_core::record::{BackendKind, KeyRecord, SealedBlob};
+use twinkeep_core::root::RootState;
 use twinkeep_core::secret::{SecretName, Value};
 use twinkeep_crypto::{generate_data_key, secret_value};
 use twinkeep_envelope::Context;
@@ -11,6 +12,7 @@ use zeroize::Zeroizing;
 
 use super::{Crypto, KeyRequest, Version};
 use crate::error::CallError;
+use crate::handlers::keys::is_exposed;
 use crate::handlers::material::random_id;
 use crate::limits::Work;
 use crate::pipeline::Authorized;
@@ -26,6 +28,7 @@ impl Crypto {
     ) -> Result<Value, CallError> {
         let id = ValueId::from_bytes(random_id()?);
         let binding = Value::binding(key.resource().instance, name, id);
+        self.check_not_exposed(key).await?;
         let ready = self
             .ready(
                 key,
@@ -53,6 +56,23 @@ impl Crypto {
             data_key: SealedBlob::from_envelope(data_key),
             ciphertext: SealedBlob::from_envelope(ciphertext),
         }))
+    }
+
+    /// Refuses a software key whose primary version predates a compromise.
+    async fn check_not_exposed(
+        &self,
+        key: &Authorized<'_, Cached<KeyRecord>>,
+    ) -> Result<(), CallError> {
+        let records = key.call().records();
+        let exposed_before = RootState::current(&*records.control().view())?.exposed_before;
+        let Some(exposed_before) = exposed_before else { return Ok(()) };
+        key.check_enabled()?;
+        let primary = records.primary(key.resource())?;
+        if primary.backend == BackendKind::Software && is_exposed(&primary, exposed_before) {
+            return Err(CallError::KeyExposed(primary.key));
+        }
+        // Until a rotation is durable, `ready` chooses the version before it, which may be exposed.
+        self.durable(key.call(), &primary).await
     }
 
     pub(crate) async fn decrypt_secret(

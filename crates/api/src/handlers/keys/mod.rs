@@ -4,6 +4,7 @@ mod aliases;
 mod change;
 mod create;
 mod default_key;
+mod exposed;
 mod import;
 mod lifecycle;
 mod list;
@@ -17,6 +18,7 @@ use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
+pub(crate) use self::exposed::{is_exposed, rotate_exposed_secret_keys};
 pub(crate) use self::rotate::prepare_rotation;
 pub(crate) use self::secrets::{held_by_secrets, secret_keys_due};
 use crate::error::CallError;

@@ -134,7 +134,14 @@ impl Secrets {
         let (applied, reached) = match self.changes.replay(call, token.as_ref()).await? {
             Some(earlier) => earlier,
             None => {
-                let write = Box::pin(prepare).await?;
+                let write = match Box::pin(prepare).await {
+                    Err(CallError::KeyExposed(key)) => {
+                        Box::pin(self.keys.rotate_exposed(call, key)).await?;
+                        // The gate runs the handler again.
+                        return Err(CallError::ConcurrentChange);
+                    }
+                    prepared => prepared?,
+                };
                 self.changes.propose_with_retries(call, token, &|| write.command(call)).await?
             }
         };

@@ -237,6 +237,8 @@ request!(SetRateLimitsRequest, |m, a| {
 response!(SetRateLimitsResponse);
 request!(ConfirmKeyDeletionsRequest, |m, a| a.detail("hold", m.hold_id));
 response!(ConfirmKeyDeletionsResponse);
+request!(ListExposureRequest, |_m, _a| ());
+response!(ListExposureResponse);
 request!(SaveSnapshotRequest, |_m, _a| ());
 response!(SaveSnapshotResponse);
 request!(SetSnapshotScheduleRequest, |m, a| {
