@@ -14,7 +14,7 @@ use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table
 /// below.
-const READS: [&str; 33] = [
+const READS: [&str; 34] = [
     "GetSecretValue",
     "DescribeSecret",
     "ListSecrets",
@@ -34,6 +34,7 @@ const READS: [&str; 33] = [
     "DescribeAudit",
     "DescribeNetwork",
     "ListAliases",
+    "ListExposure",
     "DescribeKey",
     "ListKeys",
     "DescribeInstance",

@@ -1,0 +1,203 @@
+//! What a compromise of the root key exposes, and that no secret is written under it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twinkeep_api::ports::ControlPlane as _;
+use twinkeep_audit::call::PrincipalKind;
+use twinkeep_core::id::{KeyId, KeyVersionNumber};
+use twinkeep_core::key::KeyEvent;
+use twinkeep_core::record::{BackendKind, KeyVersionRecord, Origin, Record as _};
+use twinkeep_core::root::RootState;
+use twinkeep_core::secret::{self, Secret};
+use twinkeep_envelope::ciphertext::Header;
+use twinkeep_proto::v1::KeySpec;
+
+use crate::lifecycle::pass_days;
+use crate::node::{Json, MAIN, base64};
+
+/// Returns a node and a key, under which `app` has written the secret `db`.
+async fn start() -> (Json, String) {
+    let node = Json::start().await;
+    node.template("app", "main", "secret-admin", &[]).await;
+    node.template("app", "main", "encrypt-only", &[]).await;
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    node.ok("app", "CreateSecret", json!({"name": "db", "keyId": key, "value": base64("old")}))
+        .await;
+    (node, key)
+}
+
+/// Rotates the root key and marks what came before as exposed. Unlike a real recovery, this keeps
+/// the test's callers.
+fn compromise(node: &Json) {
+    node.cluster.rotate_root();
+    node.control.write(|state| {
+        let root = RootState::current(&*state).unwrap();
+        RootState { exposed_before: root.switch.map(|(index, _)| index), ..root }.store(state);
+    });
+    pass_days(node, 1);
+}
+
+fn new_value() -> Value {
+    json!({"name": "db", "value": base64("new")})
+}
+
+/// Returns the key version that wraps the newest value of a secret.
+fn wrapping_version(node: &Json, name: &str) -> u32 {
+    let view = node.control.view();
+    let secret = Secret::load(&*view, &(MAIN, name.parse().unwrap())).unwrap().unwrap();
+    let value = secret::Value::load(&*view, &secret.versions.last().unwrap().value);
+    Header::parse(value.unwrap().unwrap().data_key.as_bytes()).unwrap().version().unwrap().get()
+}
+
+fn first_version(node: &Json, key: &str) -> KeyVersionRecord {
+    let id = (key.parse::<KeyId>().unwrap(), KeyVersionNumber::FIRST);
+    KeyVersionRecord::load(&*node.control.view(), &id).unwrap().unwrap()
+}
+
+/// Returns the pages of the list, each entry as `KIND name: detail`.
+async fn pages(node: &Json, planned: bool) -> Vec<Vec<String>> {
+    let (mut pages, mut token) = (Vec::new(), String::new());
+    loop {
+        let request = json!({"planned": planned, "pageToken": token});
+        let page = node.ok("auditor", "ListExposure", request).await;
+        let line = |entry: &Value| {
+            let [kind, name, detail] =
+                ["kind", "name", "detail"].map(|field| entry[field].as_str().unwrap());
+            format!("{} {name}: {detail}", kind.trim_start_matches("EXPOSURE_KIND_"))
+        };
+        pages.push(page["entries"].as_array().into_iter().flatten().map(line).collect());
+        token = page["nextPageToken"].as_str().unwrap_or("").to_owned();
+        if token.is_empty() {
+            return pages;
+        }
+    }
+}
+
+fn has(lines: &[String], start: &str, end: &str) -> bool {
+    lines.iter().any(|line| line.starts_with(start) && line.ends_with(end))
+}
+
+#[tokio::test]
+async fn exposed_key_is_rotated_once_before_it_encrypts_a_secret() {
+    let (node, key) = start().await;
+    node.ok("app", "CreateSecret", json!({"name": "default", "value": base64("old")})).await;
+    node.cluster.rotate_root();
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_eq!(wrapping_version(&node, "db"), 1, "a routine rotation exposes nothing");
+
+    compromise(&node);
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_eq!(wrapping_version(&node, "db"), 2);
+    node.ok("app", "CreateSecret", json!({"name": "b", "keyId": key, "value": base64("b")})).await;
+    node.ok("app", "CreateSecret", json!({"name": "c", "value": base64("c")})).await;
+    assert_eq!((wrapping_version(&node, "b"), wrapping_version(&node, "c")), (2, 2));
+
+    let first = node.ok("app", "GetSecretValue", json!({"name": "db", "versionId": "v1"})).await;
+    assert_eq!(first["value"], base64("old"));
+    let mut rotations = node.recorded();
+    rotations.retain(|call| call.operation.as_str() == "ExposedKeyRotation");
+    assert_eq!(rotations.len(), 2, "{rotations:?}");
+    assert!(rotations.iter().all(|call| call.principal.kind == PrincipalKind::Cluster));
+}
+
+/// Other encryptions use the previous version until a rotation is durable.
+#[tokio::test]
+async fn secret_waits_until_the_rotation_of_its_exposed_key_is_durable() {
+    let (node, _) = start().await;
+    compromise(&node);
+    let before = node.control.applied();
+    node.control.mark_durable(before);
+    let mark = async {
+        while node.control.applied() == before {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        node.control.mark_durable(u64::MAX);
+    };
+    tokio::join!(node.ok("app", "PutSecretValue", new_value()), mark);
+    assert_eq!(wrapping_version(&node, "db"), 2);
+}
+
+#[tokio::test]
+async fn exposed_key_that_cannot_be_rotated_encrypts_no_secret() {
+    let (node, key) = start().await;
+    let imported =
+        KeyVersionRecord { origin: Some(Origin::External), ..first_version(&node, &key) };
+    node.control.write(|state| imported.store(state));
+    compromise(&node);
+    node.fails("app", "PutSecretValue", new_value(), "KEY_EXPOSED", "secret re-encrypt").await;
+    node.control.move_key(&key, KeyEvent::Disable);
+    assert_eq!(node.reason("app", "PutSecretValue", new_value()).await, "KEY_DISABLED");
+    node.control.move_key(&key, KeyEvent::Enable);
+
+    let new = node.key(KeySpec::Aes256).await.key_id;
+    node.ok("app", "ReEncryptSecret", json!({"name": "db", "keyId": new})).await;
+    node.ok("app", "PutSecretValue", new_value()).await;
+}
+
+#[tokio::test]
+async fn list_shows_what_a_recovery_would_affect_and_then_what_stays_exposed() {
+    let (node, key) = start().await;
+    node.ok("admin", "CreateToken", json!({"caller": "app"})).await;
+    node.ok("admin", "CreateAccessKey", json!({"caller": "app"})).await;
+    let in_hsm = node.key(KeySpec::Aes256).await.key_id;
+    let moved = KeyVersionRecord { backend: BackendKind::Pkcs11, ..first_version(&node, &in_hsm) };
+    node.control.write(|state| moved.store(state));
+    let before = pages(&node, false).await.concat();
+    for (start, end) in [
+        ("TOKEN ", ": app"),
+        ("ACCESS_KEY ", ": app"),
+        (format!("KEY_VERSION {key}").as_str(), "version 1, primary"),
+        ("SECRET db", "version v1"),
+        ("CLUSTER_ACCESS admin", "role admin"),
+    ] {
+        assert!(has(&before, start, end), "{start}: {before:#?}");
+    }
+    assert!(!has(&before, "CLUSTER_ACCESS app", ""), "{before:#?}");
+    assert!(before.iter().all(|line| !line.contains(&in_hsm)), "{before:#?}");
+
+    compromise(&node);
+    let new = node.key(KeySpec::Aes256).await.key_id;
+    node.ok("app", "ReEncryptSecret", json!({"name": "db", "keyId": new})).await;
+    node.ok("key-admin", "RotateKey", json!({"keyId": key})).await;
+    let exposed = |mut lines: Vec<String>| {
+        lines.retain(|line| !line.starts_with("CLUSTER_ACCESS"));
+        lines
+    };
+    let version = format!("KEY_VERSION {key}: version 1");
+    let after = exposed(pages(&node, false).await.concat());
+    assert_eq!(after, [version.as_str(), "SECRET db: version v1"]);
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_eq!(exposed(pages(&node, false).await.concat()), [version]);
+
+    let planned = pages(&node, true).await.concat();
+    assert!(has(&planned, "TOKEN ", "") && has(&planned, "SECRET db", "v2"), "{planned:#?}");
+    assert!(has(&planned, &format!("KEY_VERSION {new}"), "primary"), "{planned:#?}");
+}
+
+#[tokio::test]
+async fn pages_are_bounded_and_list_each_entry_once() {
+    let (node, key) = start().await;
+    let first = first_version(&node, &key);
+    // Versions in an HSM are read, but not listed.
+    node.control.write(|state| {
+        for number in 2..=4000 {
+            let backend = if number <= 700 { BackendKind::Software } else { BackendKind::Pkcs11 };
+            let number = KeyVersionNumber::new(number).unwrap();
+            KeyVersionRecord { number, backend, ..first.clone() }.store(state);
+        }
+    });
+    let pages = pages(&node, false).await;
+    let sizes: Vec<_> = pages.iter().map(Vec::len).collect();
+    assert_eq!((sizes.len(), sizes[0], sizes[1]), (3, 500, 200), "{sizes:?}");
+    let lines = pages.concat();
+    assert_eq!(lines.iter().collect::<BTreeSet<_>>().len(), lines.len());
+    assert!(has(&lines, "SECRET db", ""));
+
+    for token in ["!", "_w"] {
+        let reason = node.reason("auditor", "ListExposure", json!({"pageToken": token})).await;
+        assert_eq!(reason, "INVALID_PAGE_TOKEN", "{token}");
+    }
+}
