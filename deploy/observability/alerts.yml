@@ -165,6 +165,38 @@ groups:
         annotations:
           summary: 'The {{ $labels.certificate }} certificate of {{ $labels.node }} expires in {{ $value | humanizeDuration }}'
           runbook_url: docs/runbook.md#certificate-ends
+      - alert: TwinkeepCaEnds
+        expr: min(twinkeep_api_ca_left_seconds{job="twinkeep"}) < 34560000
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A CA expires within 400 days'
+          runbook_url: docs/runbook.md#ca-ends
+      - alert: TwinkeepCaEndsSoon
+        expr: min(twinkeep_api_ca_left_seconds{job="twinkeep"}) < 2592000
+        for: 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A CA expires within 30 days, or has expired'
+          runbook_url: docs/runbook.md#ca-ends-soon
+      - alert: TwinkeepAdminCertificateEnds
+        expr: min(twinkeep_api_admin_certificate_left_seconds{job="twinkeep"}) < 2592000
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The last certificate of an admin expires within 30 days'
+          runbook_url: docs/runbook.md#admin-certificate-ends
+      - alert: TwinkeepRootKeyOld
+        expr: max(twinkeep_api_root_key_age_seconds{job="twinkeep"}) > 63072000
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The root key is over two years old'
+          runbook_url: docs/runbook.md#root-key-old
       - alert: TwinkeepFilesRunOut
         expr: twinkeep_server_open_files{job="twinkeep"} > 6000
         for: 5m

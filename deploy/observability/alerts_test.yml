@@ -314,6 +314,38 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations: { summary: 'An instance expires within 3 days, or has expired', runbook_url: docs/runbook.md#instance-expires-soon }
 
+  - name: the CAs, an admin certificate and the root key get old
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_ca_left_seconds{job="twinkeep", node="a1", ca="node"}', values: '34600000x99 34500000x99 86400x99' }
+      - { series: 'twinkeep_api_admin_certificate_left_seconds{job="twinkeep", node="a1"}', values: '2600000x99 2500000x199' }
+      - { series: 'twinkeep_api_root_key_age_seconds{job="twinkeep", node="a1"}', values: '63000000x99 63100000x199' }
+    alert_rule_test:
+      - { eval_time: 90m, alertname: TwinkeepCaEnds }
+      - eval_time: 190m
+        alertname: TwinkeepCaEnds
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'A CA expires within 400 days', runbook_url: docs/runbook.md#ca-ends }
+      - { eval_time: 190m, alertname: TwinkeepCaEndsSoon }
+      - eval_time: 290m
+        alertname: TwinkeepCaEndsSoon
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: 'A CA expires within 30 days, or has expired', runbook_url: docs/runbook.md#ca-ends-soon }
+      - { eval_time: 90m, alertname: TwinkeepAdminCertificateEnds }
+      - eval_time: 190m
+        alertname: TwinkeepAdminCertificateEnds
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'The last certificate of an admin expires within 30 days', runbook_url: docs/runbook.md#admin-certificate-ends }
+      - { eval_time: 90m, alertname: TwinkeepRootKeyOld }
+      - eval_time: 190m
+        alertname: TwinkeepRootKeyOld
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 'The root key is over two years old', runbook_url: docs/runbook.md#root-key-old }
+
   - name: an audit bucket is down
     interval: 1m
     input_series:

@@ -49,6 +49,13 @@ pub const BACKUP_AGE_SECONDS: &str = "twinkeep_api_backup_age_seconds";
 /// The age above which that snapshot is overdue.
 pub const BACKUP_AGE_LIMIT_SECONDS: &str = "twinkeep_api_backup_age_limit_seconds";
 
+/// Time until an issuing CA expires.
+pub const CA_LEFT_SECONDS: &str = "twinkeep_api_ca_left_seconds";
+/// Time until the first admin has no valid certificate.
+pub const ADMIN_CERTIFICATE_LEFT_SECONDS: &str = "twinkeep_api_admin_certificate_left_seconds";
+/// Age of the root key.
+pub const ROOT_KEY_AGE_SECONDS: &str = "twinkeep_api_root_key_age_seconds";
+
 /// Fetches of JWT issuers' keys.
 pub const JWKS_FETCHES_TOTAL: &str = "twinkeep_api_jwks_fetches_total";
 
@@ -123,6 +130,16 @@ pub fn describe() {
         "Control calls refused by a rate limit, by `limit`: `caller-writes`, `caller-reads`, \
          `instance-writes` or `instance-reads`"
     );
+    describe_gauge!(
+        CA_LEFT_SECONDS,
+        "Time until an issuing CA expires, by `ca`: `node`, `caller` or `endpoint`"
+    );
+    describe_gauge!(
+        ADMIN_CERTIFICATE_LEFT_SECONDS,
+        "Time until the first cluster-wide admin's last valid certificate expires; infinite if \
+         no such certificate is known"
+    );
+    describe_gauge!(ROOT_KEY_AGE_SECONDS, "Time since the root key was created or last rotated");
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Crypto stream messages in flight");
 }

@@ -5,9 +5,12 @@
 
 use aws_lc_rs::digest;
 use rustls_pki_types::CertificateDer;
-use twinkeep_core::credential::Serial;
+use twinkeep_core::credential::{Details, Serial};
+use twinkeep_core::name::{CallerName, Description};
+use twinkeep_core::record::Digest;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
+use crate::authority::Validity;
 use crate::identity::{Identity, InvalidIdentity};
 
 /// SHA-256 over a DER-encoded `SubjectPublicKeyInfo`, 32 bytes: names a key across certificates.
@@ -73,6 +76,21 @@ impl Facts {
         })
     }
 
+    /// Returns what the cluster records of a caller's certificate.
+    #[must_use]
+    pub fn details(&self, caller: &CallerName, created_by: Option<&CallerName>) -> Details {
+        Details {
+            caller: caller.clone(),
+            sha256: Digest(self.spki_sha256),
+            created_by: created_by.cloned(),
+            created_ms: without_skew_ms(self.not_before_unix),
+            expires_ms: self.not_after_unix.saturating_mul(1000),
+            description: Description::default(),
+            renewal_of: None,
+            generation: (self.generation > 0).then_some(self.generation),
+        }
+    }
+
     /// Tells whether the certificate is valid at that time, both ends included.
     #[must_use]
     pub fn valid_at(&self, now_unix: u64) -> bool {
@@ -87,6 +105,25 @@ impl Facts {
 /// [`InvalidCertificate::Encoding`].
 pub fn end_unix(certificate: &CertificateDer<'_>) -> Result<u64, InvalidCertificate> {
     unix(parse(certificate)?.validity().not_after)
+}
+
+/// Returns the first second of a certificate's validity, unix seconds.
+///
+/// # Errors
+/// [`InvalidCertificate::Encoding`].
+pub fn start_unix(certificate: &CertificateDer<'_>) -> Result<u64, InvalidCertificate> {
+    unix(parse(certificate)?.validity().not_before)
+}
+
+/// Returns when the cluster created a DER-encoded certificate, in unix milliseconds; `None` if it
+/// does not decode.
+#[must_use]
+pub fn created_ms(der: &[u8]) -> Option<u64> {
+    start_unix(&der.into()).ok().map(without_skew_ms)
+}
+
+fn without_skew_ms(not_before_unix: u64) -> u64 {
+    not_before_unix.saturating_add(Validity::CLOCK_SKEW.as_secs()).saturating_mul(1000)
 }
 
 /// Reads a certificate that fills the bytes to their end.

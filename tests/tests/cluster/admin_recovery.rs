@@ -54,6 +54,7 @@ async fn enough_operators_create_a_new_admin_and_every_attempt_is_audited() -> a
     cluster.succeeds(&recover("ann", &["ann/1", "ann/2"]))?;
     let ann = twinkeep_as(&cluster, "ann")?;
     eventually(|| cluster.succeeds(&format!("{ann} access issue-certificate bob --out bob")))?;
+    eventually(|| cluster.succeeds(&format!("{ann} access list-certificates ann | grep -w ann")))?;
 
     let a1 = cluster.node("a1")?.client_address;
     let records = cluster

@@ -37,6 +37,8 @@ pub(crate) struct Caches {
     pub(crate) quotas: quota::Quotas,
     pub(crate) rate_limiter: rate_limiter::RateLimiter,
     pub(crate) peers: peers::Peers,
+    /// The cluster-wide admins, as of the scheduler's last scan of all bindings.
+    pub(crate) admins: parking_lot::Mutex<Option<Vec<twinkeep_core::name::CallerName>>>,
     pub(crate) delivery: Arc<twinkeep_delivery::Delivery>,
 }
 
@@ -50,6 +52,7 @@ impl Caches {
             delivery: Arc::clone(&ports.delivery),
             retries: keyed_locks::KeyedLocks::default(),
             usage: UsedKeys::default(),
+            admins: parking_lot::Mutex::default(),
             quotas: quota::Quotas::default(),
             rate_limiter: rate_limiter::RateLimiter::default(),
             peers: peers::Peers::new(ports.cluster.status().node),

@@ -26,6 +26,7 @@ mod cluster;
 mod credentials;
 mod crypto;
 mod default_instances;
+mod expiry;
 mod exposure;
 mod front_ends;
 mod hsm_assignment;

@@ -71,8 +71,8 @@ impl FromStr for CredentialId {
 
 /// A certificate or token. Row of the cluster table: `credential/`, id.
 ///
-/// A certificate without a record was issued before cluster version 13, or by `init` or the
-/// recovery of admin access. It is valid.
+/// A certificate without a record was issued before cluster version 13, or by `init` or an
+/// admin recovery without a quorum. It is valid.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Credential {
     /// Its id.
@@ -128,6 +128,8 @@ impl Credential {
     pub const RECENT_MAX: usize = 4096;
     /// How long a record is kept at least after it has expired.
     pub const EXPIRED_KEPT_MS: u64 = 7 * DAY_MS;
+    /// Lifetime of the admin certificate from `init`.
+    pub const FIRST_ADMIN_LIFETIME_MS: u64 = 365 * DAY_MS;
 
     /// Returns the first certificate of its chain of renewals; for a token, the token.
     #[must_use]
@@ -157,8 +159,11 @@ impl Credential {
 
     /// Reads up to `limit` credentials of a caller that expire at `from_ms` or later, earliest
     /// first.
-    pub(crate) fn of_caller(
-        state: &impl Read,
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of_caller(
+        state: &(impl Read + ?Sized),
         caller: &CallerName,
         from_ms: UnixMs,
         limit: usize,

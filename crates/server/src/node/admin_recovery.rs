@@ -13,12 +13,13 @@ use twinkeep_audit::{Text, Wait};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::credential::{CredentialChange, CredentialId};
 use twinkeep_core::id::{InstanceId, RequestId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
-use twinkeep_core::record::{Binding, ClusterRecord, Record as _};
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_keyring::CommandVerifier;
-use twinkeep_pki::AdminOrderFile;
+use twinkeep_pki::{AdminOrderFile, Facts};
 use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
 
 use super::assembly::Assembly;
@@ -27,6 +28,8 @@ use super::assembly::Assembly;
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Longest wait for the cluster to commit the grant.
 const GRANT_MAX: Duration = Duration::from_secs(10);
+/// Longest wait for the cluster to record the certificate.
+const RECORD_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the cluster record.
 pub(super) fn cluster(assembly: &Assembly) -> Result<ClusterRecord, Status> {
@@ -117,6 +120,9 @@ async fn make_admin(
     let issued = issued
         .map_err(|error| Status::failed_precondition(format!("{:#}", anyhow::Error::new(error))))?;
     grant_admin(assembly, caller).await?;
+    if cluster(assembly)?.version >= ClusterVersion::SECRETS {
+        record_certificate(assembly, caller, &issued.facts).await;
+    }
     Ok(RecoverAdminResponse {
         certificate_chain_pem: issued.certificate_chain_pem,
         endpoint_root_pem: issued.endpoint_trust_pem,
@@ -145,6 +151,21 @@ async fn grant_admin(assembly: &Assembly, caller: &CallerName) -> Result<(), Sta
         Outcome::Applied(_) => Ok(()),
         Outcome::Refused(refusal) => Err(Status::aborted(not_granted(&refusal))),
     }
+}
+
+/// Records the certificate, so that it is listed and its expiry is reported. It is also valid
+/// without a record, so recovery still needs no quorum.
+async fn record_certificate(assembly: &Assembly, caller: &CallerName, facts: &Facts) {
+    let id = CredentialId::Certificate(facts.serial);
+    let command = CredentialChange::Add(id, facts.details(caller, None)).into();
+    let proposal = Proposal { actor: Some(caller.clone()), token: None, command };
+    let committed = assembly.control.propose(proposal, Instant::now() + RECORD_MAX).await;
+    let error = match committed.map(|committed| committed.outcome) {
+        Ok(Outcome::Applied(_)) => return,
+        Ok(Outcome::Refused(refusal)) => refusal.to_string(),
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(%caller, error, "the recovered certificate is valid, but may not be recorded");
 }
 
 fn unaudited(error: impl Display) -> Status {

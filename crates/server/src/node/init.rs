@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::command::{Batch, Command, Genesis, Proposal};
+use twinkeep_core::credential::Credential;
 use twinkeep_core::freshness::{LEASE_MAX, LEASE_MIN};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId, Revision};
 use twinkeep_core::name::{CallerName, ZoneName};
@@ -49,7 +50,7 @@ use crate::ports::issuer::NODE_LIFETIME;
 /// Lifetime of the CAs' root certificates: ten years.
 const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Lifetime of the first administrator's certificate: one year.
-const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
+const ADMIN_LIFETIME: Duration = Duration::from_millis(Credential::FIRST_ADMIN_LIFETIME_MS);
 /// Timeout for the first election and the genesis command.
 const GENESIS_MAX: Duration = Duration::from_secs(30);
 /// Minimum length of a passphrase, in characters.

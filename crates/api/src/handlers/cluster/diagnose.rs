@@ -9,10 +9,10 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::tenancy::callers_without_defaults;
 use twinkeep_outbound::AllowList;
-use twinkeep_pki::certificate::end_unix;
 use twinkeep_proto::v1;
 
 use super::Cluster;
+use super::expiry::{expiry, find_admins};
 use crate::error::CallError;
 use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
@@ -30,6 +30,12 @@ impl Handle<op::Diagnose> for Cluster {
     ) -> Result<v1::DiagnoseResponse, CallError> {
         call.on_cluster()?;
         let control = self.changes.control();
+        let known = self.caches.admins.lock().clone();
+        let admins = match known {
+            Some(admins) => admins,
+            None => find_admins(control).await?,
+        };
+        let expiry = expiry(&*control.view(), &admins, self.clock.unix_ms())?;
         let record = ClusterRecord::load(&*control.view(), &())?;
         let record = record.ok_or_else(|| CallError::Missing("the cluster record".to_owned()))?;
         let (node, machine) = (self.cluster.status(), self.cluster.diagnose());
@@ -61,7 +67,9 @@ impl Handle<op::Diagnose> for Cluster {
             disk_free_bytes,
             peers: machine.peers.into_iter().map(peer).collect(),
             certificates: machine.certificates.into_iter().map(certificate).collect(),
-            authorities: ca_expiries(&record),
+            authorities: expiry.cas.into_iter().map(ca).collect(),
+            admin_certificates: expiry.admins.into_iter().map(admin).collect(),
+            root_key_created_unix_ms: expiry.root_created_ms,
             cluster_version_max: ClusterVersion::NEWEST.0,
             operators: u32::try_from(record.operators.len()).unwrap_or(u32::MAX),
             approvals_min: record.approvals_min.into(),
@@ -156,16 +164,12 @@ fn certificate(certificate: Certificate) -> v1::CertificateEnd {
     v1::CertificateEnd { kind: kind.to_owned(), not_after_unix_s: not_after_unix }
 }
 
-/// Returns when the cluster's CAs expire. A CA that does not decode is skipped: every connection
-/// would already report that.
-fn ca_expiries(cluster: &ClusterRecord) -> Vec<v1::CertificateEnd> {
-    let roots = &cluster.roots;
-    let all = [("node", &roots.node), ("caller", &roots.caller), ("endpoint", &roots.endpoint)];
-    let end = |(kind, der): (&'static str, &Vec<u8>)| {
-        let not_after_unix = end_unix(&der.as_slice().into()).ok()?;
-        Some(certificate(Certificate { kind, not_after_unix }))
-    };
-    all.into_iter().filter_map(end).collect()
+fn ca((kind, not_after_unix): (&'static str, u64)) -> v1::CertificateEnd {
+    certificate(Certificate { kind, not_after_unix })
+}
+
+fn admin((caller, not_after_unix_s): (String, u64)) -> v1::AdminCertificateEnd {
+    v1::AdminCertificateEnd { caller, not_after_unix_s }
 }
 
 fn millis(time: Duration) -> u64 {

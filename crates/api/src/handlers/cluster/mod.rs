@@ -3,6 +3,7 @@
 mod clock;
 mod deletions;
 mod diagnose;
+pub(super) mod expiry;
 mod exposure;
 mod members;
 mod rate_limits;

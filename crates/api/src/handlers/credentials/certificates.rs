@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details};
-use twinkeep_core::name::{CallerName, Description};
-use twinkeep_core::record::{ClusterVersion, Digest, Record as _};
-use twinkeep_pki::authority::Validity;
+use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pki::{Facts, Identity, pem};
 use twinkeep_proto::v1;
 
@@ -17,22 +16,6 @@ use crate::parse::field;
 use crate::pipeline::change::{Changes, Effect};
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle, Proof};
-
-fn details(facts: &Facts, caller: &CallerName, created_by: Option<&CallerName>) -> Details {
-    Details {
-        caller: caller.clone(),
-        sha256: Digest(facts.spki_sha256),
-        created_by: created_by.cloned(),
-        created_ms: facts
-            .not_before_unix
-            .saturating_add(Validity::CLOCK_SKEW.as_secs())
-            .saturating_mul(1000),
-        expires_ms: facts.not_after_unix.saturating_mul(1000),
-        description: Description::default(),
-        renewal_of: None,
-        generation: (facts.generation > 0).then_some(facts.generation),
-    }
-}
 
 /// Records a certificate that an admin has issued, if the cluster version allows it. Returns the
 /// log index of the record, or 0.
@@ -49,7 +32,7 @@ pub(crate) async fn record_issued(
     }
     let change = CredentialChange::Add(
         CredentialId::Certificate(facts.serial),
-        details(facts, caller, Some(call.caller())),
+        facts.details(caller, Some(call.caller())),
     );
     let (_, reached) = changes.propose(call, None, change.into()).await?.applied()?;
     changes.caught_up(call, reached).await?;
@@ -69,7 +52,7 @@ impl Handle<op::RenewCertificate> for Credentials {
             .peer
             .certificate()
             .ok_or(Invalid::Missing { field: "the client certificate", hint })?;
-        let old = details(facts, call.caller(), None);
+        let old = facts.details(call.caller(), None);
         let longest = Duration::from_millis(old.expires_ms.saturating_sub(old.created_ms))
             .min(CERTIFICATE_LIFETIME_MAX);
         let lifetime =
@@ -89,7 +72,7 @@ impl Handle<op::RenewCertificate> for Credentials {
             &request.csr_pem,
             lifetime,
         )?;
-        let new = (issued.facts.serial, details(&issued.facts, call.caller(), Some(call.caller())));
+        let new = (issued.facts.serial, issued.facts.details(call.caller(), Some(call.caller())));
         let (mut recorded, reached) =
             self.propose(call, CredentialChange::Renew { new, old: (facts.serial, old) }).await?;
         Ok(v1::RenewCertificateResponse {
@@ -121,7 +104,7 @@ impl Handle<op::RevokeCertificate> for Credentials {
             let facts = chain.first().and_then(|first| Facts::of(first).ok());
             match facts.as_ref().map(|facts| (facts, &facts.identity)) {
                 Some((facts, Identity::Caller { cluster: own, name })) if *own == cluster => {
-                    Ok((facts.serial, Some(details(facts, name, None))))
+                    Ok((facts.serial, Some(facts.details(name, None))))
                 }
                 _ => Err("this is no caller certificate of this cluster".to_owned()),
             }

@@ -4,6 +4,7 @@
 //! Each command names the key's revision, and `apply` checks again that a destruction is due. Work
 //! therefore happens once, whichever nodes believe that they lead.
 
+mod expiry;
 mod instances;
 mod secrets;
 mod snapshots;
@@ -14,7 +15,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, join4, join5};
+use futures::future::{join, join_all, join4, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
@@ -64,7 +65,7 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
     let all = join5(
         scheduler.advance_clock(),
         scheduler.follow_state(),
-        scheduler.report_usage(),
+        join(scheduler.report_usage(), scheduler.report_expiry()),
         join4(
             scheduler.run_instance_tasks(),
             scheduler.delete_secrets(),

@@ -22,8 +22,13 @@ const NODE_LIMIT: Duration = Duration::from_secs(2);
 const RENEWED_NOTICE_DAYS: u64 = 14;
 /// The same for the caller's own, which nobody renews.
 const CALLER_NOTICE_DAYS: u64 = 14;
-/// The same for authorities: everything that they signed ends with them.
-const CA_NOTICE_DAYS: u64 = 180;
+/// The same for other admins, as the alert `admin-certificate-ends`.
+const ADMIN_NOTICE_DAYS: u64 = 30;
+/// The same for CAs, as the alert `ca-ends`: soon afterwards, they cannot issue a certificate for
+/// 397 days.
+const CA_NOTICE_DAYS: u64 = 400;
+/// The same for an HSM's security domain.
+const DOMAIN_NOTICE_DAYS: u64 = 180;
 
 /// Asks every data node of a status, and reads the caller's certificate.
 pub(super) async fn facts(
@@ -50,6 +55,7 @@ pub(super) async fn facts(
     // All nodes say the same of the cluster: they read it from the replicated state.
     let any = responses.iter().flatten().next();
     certificates.extend(any.iter().flat_map(|any| &any.authorities).map(ca_certificate));
+    certificates.extend(any.iter().flat_map(|any| &any.admin_certificates).map(admin_certificate));
     certificates.extend(any.iter().flat_map(|any| &any.hsms).filter_map(security_domain));
     let nodes = seen
         .iter()
@@ -73,6 +79,9 @@ pub(super) async fn facts(
         approvals_min: any.map_or(0, |any| any.approvals_min),
         dev: any.is_some_and(|any| any.dev),
         certificates,
+        root_key_created_unix: any
+            .map(|any| any.root_key_created_unix_ms / 1000)
+            .filter(|unix| *unix != 0),
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),
     };
     Ok((facts, responses.into_iter().flatten().collect()))
@@ -169,7 +178,7 @@ fn security_domain(said: &v1::DescribeHsmResponse) -> Option<Certificate> {
             said.instance.as_ref()?.instance_id
         ),
         not_after_unix: said.cluster.as_ref()?.security_domain.as_ref()?.not_after_unix_ms / 1000,
-        notice_days: CA_NOTICE_DAYS,
+        notice_days: DOMAIN_NOTICE_DAYS,
         hint: "renew it following the HSM vendor's instructions, then run `twinkeep instance hsm \
              reconnect --security-domain`",
     })
@@ -222,8 +231,21 @@ fn ca_certificate(certificate: &v1::CertificateEnd) -> Certificate {
         whose: format!("the CA for {} certificates", certificate.kind),
         not_after_unix: certificate.not_after_unix_s,
         notice_days: CA_NOTICE_DAYS,
-        hint: "all certificates that this CA signed expire with it; plan a new cluster, or an \
-             upgrade to a release that rotates CAs",
+        hint: "all certificates that this CA signed expire with it; replace the CAs with `twinkeep \
+             cluster rotate-ca start`, see runbook.md, ca-ends",
+    }
+}
+
+fn admin_certificate(certificate: &v1::AdminCertificateEnd) -> Certificate {
+    Certificate {
+        whose: match certificate.caller.as_str() {
+            "" => "the admin certificate from `twinkeep init`".to_owned(),
+            name => format!("the last certificate of the admin {name}"),
+        },
+        not_after_unix: certificate.not_after_unix_s,
+        notice_days: ADMIN_NOTICE_DAYS,
+        hint: "its holder can run `twinkeep access renew-certificate`; see runbook.md, \
+             admin-certificate-ends",
     }
 }
 

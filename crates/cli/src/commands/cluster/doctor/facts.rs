@@ -28,8 +28,10 @@ pub(super) struct Facts {
     pub(super) approvals_min: u32,
     /// Whether it is a cluster for trying things out.
     pub(super) dev: bool,
-    /// The certificates of authorities and security domains, and the caller's own.
+    /// The certificates of CAs, admins and security domains, and the caller's own.
     pub(super) certificates: Vec<Certificate>,
+    /// When the root key came into use, unix seconds; `None` if no node said.
+    pub(super) root_key_created_unix: Option<u64>,
     /// The time, unix seconds.
     pub(super) now_unix: u64,
 }

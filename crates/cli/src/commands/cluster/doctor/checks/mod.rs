@@ -6,6 +6,7 @@ mod callers;
 mod external;
 mod hsms;
 mod rate_limits;
+mod root_age;
 mod settings;
 mod timing;
 
@@ -90,6 +91,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(settings::findings(facts));
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
+    all.extend(root_age::finding(facts));
     all.extend(operators(facts).or_else(|| bundle(facts)));
     all.sort_by_key(|finding| finding.level);
     all
@@ -613,14 +615,14 @@ fn operators(facts: &Facts) -> Option<Finding> {
         "the cluster has {operators} operator: if that operator's key is lost, the recovery \
          bundle cannot be decrypted"
     );
-    let hint = "operators are set at cluster initialization; specify at least two next time";
+    let hint = "add an operator with `twinkeep operator change`";
     Some(match facts.dev {
         true => note("few-operators", text, hint),
         false => warning("few-operators", text, hint),
     })
 }
 
-/// A note and not a warning: operators cannot be changed, so the finding could never be fixed.
+/// A note and not a warning: a cluster with two operators has no other choice.
 fn bundle(facts: &Facts) -> Option<Finding> {
     let all = facts.operators.filter(|all| *all == facts.approvals_min && !facts.dev)?;
     let text = format!(
@@ -628,7 +630,7 @@ fn bundle(facts: &Facts) -> Option<Finding> {
          admit a node: one lost key makes these impossible"
     );
     let hint = "keep a backup of each operator's key in a separate location, and test the backups with \
-         `twinkeep recovery verify`";
+         `twinkeep recovery verify`; `twinkeep operator change` adds operators";
     Some(note("bundle-no-slack", text, hint))
 }
 

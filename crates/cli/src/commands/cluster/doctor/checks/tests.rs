@@ -99,6 +99,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         approvals_min: 2,
         dev: false,
         certificates: vec![end("the authority of node certificates", 3_000, 180)],
+        root_key_created_unix: Some(NOW),
         now_unix: NOW,
     }
 }
