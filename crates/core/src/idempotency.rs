@@ -2,6 +2,7 @@
 //!
 //! A repeated command returns this outcome. It holds ids, but never a secret that was shown once.
 
+use crate::access::Permission;
 use crate::clock::UnixMs;
 use crate::name::CallerName;
 use crate::outcome::Outcome;
@@ -28,6 +29,20 @@ pub struct TokenRecord {
 impl TokenRecord {
     /// How long an outcome is kept, in milliseconds: a day.
     pub const TTL_MS: u64 = 24 * 60 * 60 * 1000;
+
+    /// Tells whether a token repeats this record's request. `switched_ms` is the time of the last
+    /// root key switch.
+    ///
+    /// A switch changes the key of request digests, so the digest of an earlier record is ignored.
+    /// A join's digest is always compared: it has no key, and names the recipient of the root key.
+    #[must_use]
+    pub fn matches(&self, token: &Token, switched_ms: Option<UnixMs>) -> bool {
+        let created_ms = self.expires_ms.saturating_sub(Self::TTL_MS);
+        let has_old_digest = token.operation != Permission::AdmitNode
+            && switched_ms.is_some_and(|switched_ms| created_ms <= switched_ms);
+        (self.token.token, self.token.operation) == (token.token, token.operation)
+            && (self.token.digest == token.digest || has_old_digest)
+    }
 
     /// Returns the row in the expiry index: the expiry, u64 big-endian, then the record's own row.
     #[must_use]

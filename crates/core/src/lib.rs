@@ -63,6 +63,7 @@ pub mod rate_limit;
 pub mod record;
 pub mod recovery;
 pub mod replication;
+pub mod root;
 pub mod rules;
 pub mod secret;
 mod signing;

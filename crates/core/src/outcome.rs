@@ -19,6 +19,7 @@ use crate::record::{
     Reservation,
 };
 use crate::replication::Mode;
+use crate::root::RootRefusal;
 use crate::secret::SecretRefusal;
 use crate::topology::Misplaced;
 
@@ -254,7 +255,9 @@ pub enum Refusal {
         now_ms: UnixMs,
     },
     /// The name is none of the operators'.
-    #[error("`{0}` is not an operator of this cluster; operators are set at initialization")]
+    #[error(
+        "`{0}` is not an operator of this cluster; `twinkeep cluster root-key` lists the operators"
+    )]
     #[n(26)]
     NoOperator(#[n(0)] CallerName),
     /// One person would count as two.
@@ -461,6 +464,18 @@ pub enum Refusal {
         #[from]
         CaRefusal,
     ),
+    /// It has to do with a root key rotation.
+    #[error(transparent)]
+    #[n(63)]
+    Root(
+        #[n(0)]
+        #[from]
+        RootRefusal,
+    ),
+    /// The command was signed, or one of its records was sealed, under an earlier root key.
+    #[error("the root key was rotated while the change was in progress; try again")]
+    #[n(64)]
+    EpochChanged,
 }
 
 impl Refusal {

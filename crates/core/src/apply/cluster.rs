@@ -10,6 +10,7 @@ use crate::outcome::{Applied, Refusal};
 use crate::rate_limit::{RateLimits, RateLimitsRecord};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation};
 use crate::replication::set_usable_up_to;
+use crate::root::RootState;
 use crate::state::{Fault, Read, Table, Write};
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing, check_join};
@@ -103,6 +104,11 @@ impl<S: Write> Apply<'_, S> {
             if admission.expires_ms > unix_ms.saturating_add(Admission::TTL_MAX_MS) {
                 self.state.delete(Admission::TABLE, &admission.own_row());
             }
+        }
+        // Idempotency records from before a root key switch are matched without their digest.
+        let root = RootState::current(self.state)?;
+        if let Some((index, _)) = root.switch.filter(|(_, at_ms)| *at_ms > unix_ms) {
+            RootState { switch: Some((index, unix_ms)), ..root }.store(self.state);
         }
         // An HSM object that is reserved for longer than an import's day would not be cleaned up in
         // time.

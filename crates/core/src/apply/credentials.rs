@@ -99,7 +99,7 @@ impl<S: Write> Apply<'_, S> {
         Ok(())
     }
 
-    fn save_credential(&mut self, credential: &Credential) {
+    pub(super) fn save_credential(&mut self, credential: &Credential) {
         credential.store(self.state);
         if let Some(row) = credential.index_row() {
             self.state.put(Credential::TABLE, &row, credential.own_row());

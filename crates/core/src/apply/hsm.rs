@@ -267,6 +267,7 @@ impl<S: Write> Apply<'_, S> {
         mut cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
         check_revision(cluster.revision, expected)?;
+        self.check_no_ceremony()??;
         let seals = SealRecord::all(self.state)?;
         let is_by_hsm = |seal: &SealRecord| matches!(seal.kind, SealKind::Hsm(_));
         let fits = |(seal, root): &(SealRecord, SealedRecord)| {

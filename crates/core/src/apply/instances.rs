@@ -2,7 +2,7 @@
 
 use super::{Apply, Done, check_when_stale, needs_version, now_ms, refuse};
 use crate::create::CreateInstance;
-use crate::id::{InstanceId, InstanceKeyVersion, Revision};
+use crate::id::{Epoch, InstanceId, InstanceKeyVersion, Revision};
 use crate::instance::{KeyCount, Settings};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
@@ -72,7 +72,10 @@ impl<S: Write> Apply<'_, S> {
         if cluster.version >= ClusterVersion::INSTANCES {
             KeyCount { instance: new.id, keys: 0 }.store(self.state);
         }
-        new.sealed.store(self.state);
+        // From the second epoch, an instance's key is derived from the epoch key.
+        if cluster.epoch == Epoch::FIRST {
+            new.sealed.store(self.state);
+        }
         instance.save(self.state)?;
         Ok(Ok(Applied::Instance(Box::new(instance))))
     }

@@ -28,6 +28,9 @@ impl<S: Write> Apply<'_, S> {
         if let Err(refusal) = order.check(approvals, cluster, now, self.verifier) {
             return refuse(refusal);
         }
+        if let Err(refusal) = self.check_no_ceremony()? {
+            return refuse(refusal);
+        }
         let AdmissionOrder { spki_sha256, role, zone, expires_ms, .. } = order;
         let nodes = NodeRecord::all(self.state)?;
         if nodes.iter().any(|node| node.spki_sha256 == spki_sha256) {

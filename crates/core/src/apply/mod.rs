@@ -14,6 +14,7 @@ mod audit;
 mod backup;
 mod ca;
 mod cluster;
+mod compromise;
 mod credentials;
 mod defaults;
 mod external;
@@ -30,6 +31,7 @@ mod policies;
 mod release;
 mod replication;
 mod rewind;
+mod root;
 mod secret_keys;
 mod secrets;
 mod tokens;
@@ -43,12 +45,13 @@ pub use crate::clock::now_ms;
 use crate::command::{Batch, Command, Proposal, SignedBatch};
 use crate::control::{Guarantee, is_off};
 use crate::freshness::WhenStale;
-use crate::id::{ClusterId, InstanceId, Revision};
+use crate::id::{ClusterId, Epoch, InstanceId, Revision};
 use crate::idempotency::TokenRecord;
 use crate::outcome::{Applied, Outcome, Refusal};
 use crate::record::{
     ClusterRecord, ClusterVersion, NodeRecord, Record, RecordKind, SealedRecord, Token,
 };
+use crate::root::RootState;
 use crate::signing::SignatureVerifier;
 use crate::state::{Fault, Read, Write};
 use crate::topology::{NodeRole, Standing};
@@ -88,7 +91,8 @@ pub fn apply_entry(
     }
     let signed_ms = batch.not_after_ms.saturating_sub(Batch::TTL_MS);
     let mut outcomes = Vec::with_capacity(batch.commands.len());
-    let mut apply = Apply { state, index, signed_ms, verifier, cached_cluster: cluster };
+    let epoch = signed.epoch;
+    let mut apply = Apply { state, index, epoch, signed_ms, verifier, cached_cluster: cluster };
     for proposal in batch.commands {
         outcomes.push(apply.proposal(proposal)?);
     }
@@ -146,6 +150,8 @@ impl Stop {
 struct Apply<'a, S> {
     state: &'a mut S,
     index: u64,
+    /// The epoch whose key signed the batch.
+    epoch: Epoch,
     /// When the batch was signed, by its signer's clock.
     signed_ms: UnixMs,
     verifier: &'a dyn SignatureVerifier,
@@ -163,7 +169,7 @@ impl<S: Write> Apply<'_, S> {
         if let Some(record) = TokenRecord::load(self.state, &id)?
             && !is_off(Guarantee::Idempotency)
         {
-            return Ok(repeated(record, &token));
+            return repeated(&*self.state, record, &token);
         }
         let outcome = self.outcome(proposal)?;
         if self.is_settled(&outcome)? {
@@ -185,6 +191,9 @@ impl<S: Write> Apply<'_, S> {
             None => ClusterRecord::load(self.state, &())?,
             cached => cached,
         };
+        if initialized.as_ref().is_some_and(|cluster| self.is_outdated(&command, cluster.epoch)) {
+            return refuse(Refusal::EpochChanged);
+        }
         match (command, initialized) {
             (Command::Genesis(genesis), None) => self.genesis(*genesis),
             (Command::Genesis(_), Some(_)) => refuse(Refusal::AlreadyInitialized),
@@ -276,10 +285,21 @@ impl<S: Write> Apply<'_, S> {
             }
             (Command::Backup(change), Some(cluster)) => Stop::done(self.backup(*change, &cluster)),
             (Command::Ca(change), Some(cluster)) => Stop::done(self.change_cas(*change, cluster)),
+            (Command::Root(change), Some(cluster)) => {
+                Stop::done(self.change_root(*change, cluster))
+            }
             (Command::Audit(change), Some(cluster)) => {
                 Stop::done(self.audit(*change, actor, &cluster))
             }
         }
+    }
+
+    /// Tells whether a command follows a root key switch in the same batch, or holds a record under
+    /// an old key. Refusing these ensures that the records left to re-wrap only become fewer.
+    fn is_outdated(&self, command: &Command, current: Epoch) -> bool {
+        let is_old = |record: &SealedRecord| record.blob.epoch() != Some(current.get());
+        current > Epoch::FIRST
+            && (self.epoch != current || command.sealed().into_iter().any(is_old))
     }
 
     /// Tells whether a repetition is to change nothing: the caller has what they asked for. So has
@@ -299,8 +319,10 @@ impl<S: Write> Apply<'_, S> {
 }
 
 /// Answers a repetition: the first outcome for the same request, a refusal for another one.
-fn repeated(record: TokenRecord, token: &Token) -> Outcome {
-    if record.token == *token { record.outcome } else { Outcome::Refused(Refusal::TokenReused) }
+fn repeated(state: &impl Read, record: TokenRecord, token: &Token) -> Result<Outcome, Fault> {
+    let switched_ms = RootState::current(state)?.switch.map(|(_, at_ms)| at_ms);
+    let is_same = record.matches(token, switched_ms);
+    Ok(if is_same { record.outcome } else { Outcome::Refused(Refusal::TokenReused) })
 }
 
 /// Tells whether a sealed record is the first of the logical key that a command creates.

@@ -14,6 +14,7 @@
 //! | the batch, exactly as proposed | m |
 
 use super::Command;
+use crate::cbor::decode_exact;
 use crate::clock::UnixMs;
 use crate::id::{ClusterId, Epoch, Incarnation, NodeId};
 use crate::name::CallerName;
@@ -118,18 +119,6 @@ impl Batch {
         }
         Ok(batch)
     }
-}
-
-/// Decodes a value that the bytes hold and nothing else.
-fn decode_exact<T: for<'b> minicbor::Decode<'b, ()>>(
-    bytes: &[u8],
-) -> Result<T, minicbor::decode::Error> {
-    let mut decoder = minicbor::Decoder::new(bytes);
-    let value = decoder.decode()?;
-    if decoder.position() != bytes.len() {
-        return Err(minicbor::decode::Error::message("bytes follow the value"));
-    }
-    Ok(value)
 }
 
 /// A command with the caller who asked for it.

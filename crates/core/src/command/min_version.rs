@@ -32,6 +32,7 @@ use crate::record::{
     SealedRecord,
 };
 use crate::replication::Mode;
+use crate::root::{Canceller, RootChange, Staged, Wrapped};
 use crate::secret::{SecretChange, SecretEdit};
 use crate::tenancy::BindingEdit;
 use crate::timing::TimingProfile;
@@ -120,6 +121,8 @@ by_variant! {
         Put | Stage | Update | ScheduleDeletion | Restore | ForceDelete | DeleteDue => SECRETS,
         ReEncrypt => TENANTS,
     }
+
+    Canceller { Starter | Approver => ROOT_ROTATION, }
 }
 
 impl MinVersion for V {
@@ -464,6 +467,35 @@ impl MinVersion for BackupEdit {
         match self {
             Self::Set(_, secret) => highest!(V::BACKUPS, secret),
             Self::Disable | Self::Saved(_) | Self::Failed(_) => V::BACKUPS,
+        }
+    }
+}
+
+impl MinVersion for RootChange {
+    fn min_version(&self) -> V {
+        match self {
+            Self::Stage { staged, .. } => staged.min_version(),
+            Self::Cancel { by, .. } => by.min_version(),
+            Self::Rewrap { records, .. } => highest!(V::ROOT_ROTATION, records),
+            Self::Switch { .. } | Self::Retire => V::ROOT_ROTATION,
+        }
+    }
+}
+
+impl MinVersion for Staged {
+    fn min_version(&self) -> V {
+        let Self { handout, approvals: _, starter: _, seals, sealed, reset } = self;
+        let roles = handout.order.members.iter().map(|member| member.role.min_version());
+        let ca_keys = reset.as_ref().map(|reset| reset.keys.min_version());
+        roles.fold(highest!(V::ROOT_ROTATION, seals, sealed, ca_keys), V::max)
+    }
+}
+
+impl MinVersion for Wrapped {
+    fn min_version(&self) -> V {
+        match self {
+            Self::Record(_) | Self::Fingerprint(_) => self.sealed().min_version(),
+            Self::Import(import) => import.min_version(),
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod batch;
 mod min_version;
+mod sealed;
 
 pub use self::batch::{Batch, Proposal, SignedBatch};
 pub(crate) use self::min_version::MinVersion;
@@ -32,6 +33,7 @@ use crate::network::NetworkEdit;
 use crate::policy::PolicyChange;
 use crate::record::{ClusterRecord, ClusterVersion, NodeRecord, SealRecord, SealedRecord};
 use crate::replication::Mode;
+use crate::root::RootChange;
 use crate::secret::SecretChange;
 pub use crate::signing::{Purpose, SignatureVerifier, Signer};
 use crate::tenancy::BindingChange;
@@ -272,6 +274,9 @@ pub enum Command {
     /// A step of a CA rotation.
     #[n(41)]
     Ca(#[n(0)] Box<CaChange>),
+    /// A step of a root key rotation.
+    #[n(42)]
+    Root(#[n(0)] Box<RootChange>),
 }
 
 impl Command {
@@ -318,6 +323,7 @@ impl Command {
             Self::SetTimingProfile { to, .. } => highest!(V::TIMING_PROFILES, to),
             Self::SetRateLimits { .. } => V::SCALING,
             Self::Ca(change) => change.edit.min_version(),
+            Self::Root(change) => change.min_version(),
         }
     }
 
@@ -360,6 +366,7 @@ impl Command {
             Self::Audit(change) => change.summary(),
             Self::Backup(change) => change.summary(),
             Self::Ca(change) => change.summary(),
+            Self::Root(change) => change.summary(),
             Self::External(change) => change.summary(),
             Self::AccessKey(change) => change.summary(),
             Self::Secret(change) => change.summary(),
@@ -394,6 +401,7 @@ from_change! {
     Instance(InstanceChange),
     Lifecycle(LifecycleChange),
     Policy(PolicyChange),
+    Root(RootChange),
     Secret(SecretChange),
 }
 

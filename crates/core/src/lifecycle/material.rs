@@ -26,9 +26,10 @@ pub struct OpenImport {
 impl OpenImport {
     /// Most open imports of an instance.
     pub const MAX: usize = 64;
+    pub(crate) const PREFIX: &[u8] = b"import/";
 
     pub(crate) fn prefix(instance: InstanceId) -> Vec<u8> {
-        [b"import/".as_slice(), instance.as_bytes()].concat()
+        [Self::PREFIX, instance.as_bytes()].concat()
     }
 }
 
@@ -57,6 +58,8 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
+    pub(crate) const PREFIX: &[u8] = b"fingerprint/";
+
     /// Returns the version number that fingerprints are sealed for. No key reaches it.
     #[must_use]
     pub fn version() -> KeyVersionNumber {
@@ -69,7 +72,7 @@ impl Record for Fingerprint {
     type Id = KeyId;
 
     fn row(key: &KeyId) -> Vec<u8> {
-        [b"fingerprint/".as_slice(), key.as_bytes()].concat()
+        [Self::PREFIX, key.as_bytes()].concat()
     }
 
     fn own_row(&self) -> Vec<u8> {

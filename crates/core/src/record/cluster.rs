@@ -65,7 +65,7 @@ pub struct ClusterRecord {
     /// The epoch whose keys seal and sign now.
     #[n(3)]
     pub epoch: Epoch,
-    /// The command keys of all epochs that may still sign.
+    /// The command key of the current epoch. A root key rotation replaces it.
     #[n(4)]
     pub command_keys: Vec<CommandKey>,
     /// The certificate authorities' certificates.

@@ -88,7 +88,7 @@ pub struct InstanceRecord {
     /// Its connection status.
     #[n(3)]
     pub status: InstanceStatus,
-    /// The instance key that seals new records.
+    /// Always 1. The version of the instance key that seals new records is the current epoch.
     #[n(4)]
     pub key_version: InstanceKeyVersion,
     /// Who created it.

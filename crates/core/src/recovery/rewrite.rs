@@ -13,6 +13,7 @@ use crate::record::{
     ReplicationRecord, SealRecord, SealedRecord,
 };
 use crate::replication::{Mode, set_usable_up_to};
+use crate::root::Staged;
 use crate::signing::SignatureVerifier;
 use crate::state::{Fault, Read, Table, Write};
 use crate::topology::{Misplaced, NodeRole, Placement, Standing};
@@ -182,7 +183,7 @@ pub fn restore(
     }
     let (id, nodes) = (fresh_node_id(state)?, NodeRecord::all(state)?);
     remove(state, nodes, &[], now_ms)?;
-    delete_admissions(state)?;
+    delete_open_orders(state)?;
     let first = NodeRecord {
         id,
         role: NodeRole::Data,
@@ -249,7 +250,7 @@ fn admit(
     survivors: &[NodeRecord],
     begins: Incarnation,
 ) -> Result<NodeRecord, Fault> {
-    delete_admissions(state)?;
+    delete_open_orders(state)?;
     let mut recorded = survivors.iter().zip(&order.survivors);
     let (first, Survivor { node, .. }) = recorded.next().expect("checked: somebody goes on");
     let first = NodeRecord {
@@ -289,8 +290,9 @@ fn replace_seals(
     Ok(())
 }
 
-/// Deletes unused admissions, because their passes name the previous incarnation.
-fn delete_admissions(state: &mut impl Write) -> Result<(), Fault> {
+/// Deletes unused admissions and a staged root key, because they name the previous incarnation.
+fn delete_open_orders(state: &mut impl Write) -> Result<(), Fault> {
+    state.delete(Staged::TABLE, &Staged::row(&()));
     for open in Admission::all(state)? {
         state.delete(Admission::TABLE, &open.own_row());
     }

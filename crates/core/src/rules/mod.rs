@@ -10,6 +10,7 @@ mod approvals;
 mod buckets;
 mod instances;
 mod network;
+mod root;
 mod secrets;
 
 pub use self::addresses::moved;

@@ -47,6 +47,7 @@ fn imports_point_to_lower_layers() {
         "policy",
         "rate_limit",
         "replication",
+        "root",
         "secret",
         "tenancy",
         "topology",
