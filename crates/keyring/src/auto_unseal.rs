@@ -113,6 +113,22 @@ impl Keyring {
         Ticket(derive(self.root(), label::TICKET, &holder.to_bytes()))
     }
 
+    /// Proves on one TLS connection that `holder` is unsealed, when it requests a staged root key.
+    ///
+    /// The proof of possession cannot serve here: any member can request one on its own connection,
+    /// and send it back.
+    #[must_use]
+    pub fn prove_unsealed(&self, holder: Holder, exporter: &Exporter) -> [u8; 32] {
+        let context = [&holder.to_bytes()[..], exporter].concat();
+        *derive(self.root(), label::STAGED, &context).danger_expose()
+    }
+
+    /// Verifies the result of [`Self::prove_unsealed`] in constant time.
+    #[must_use]
+    pub fn verify_unsealed(&self, holder: Holder, exporter: &Exporter, proof: &[u8]) -> bool {
+        self.prove_unsealed(holder, exporter).ct_eq(proof).into()
+    }
+
     /// Encrypts the root key under a host's credential.
     pub fn wrap_root(
         &self,

@@ -7,6 +7,9 @@
 //! | instance key | epoch key, level 2    | cluster id, epoch                     | `InstanceKey` |
 //! | key material | instance key, level 3 | instance id, instance key version     | `KeyMaterial` |
 //!
+//! An instance key's version is its epoch. Only version 1 is a record; later versions are derived
+//! from their epoch key, so that a root key rotation replaces them all at once.
+//!
 //! CA keys and other cluster-wide secrets are wrapped by the epoch key. All plaintexts are raw
 //! bytes (schema 1); root, epoch and instance keys have 32 bytes.
 //!
@@ -83,7 +86,7 @@ pub struct Keyring {
     pub(crate) cluster: ClusterId,
     pub(crate) current: Epoch,
     root: ProtectedKey,
-    epochs: BTreeMap<Epoch, ProtectedKey>,
+    pub(crate) epochs: BTreeMap<Epoch, ProtectedKey>,
     pub(crate) instances: Mutex<InstanceKeys>,
     pub(crate) arena: Arena,
 }
@@ -113,11 +116,7 @@ impl Keyring {
         let cluster = ClusterRecord::load(state, &())?.ok_or(UnsealError::NotInitialized)?;
         let id = (RecordKind::RootKey, InstanceId::CLUSTER, key.id().0.to_vec());
         let record = SealedRecord::load(state, &id)?.ok_or(UnsealError::NoRootKey)?;
-        let root = open_record(key.key(), &key.wrap(), cluster.id, &record)
-            .ok()
-            .and_then(|root| OpenKey::from_slice(root.danger_expose()))
-            .ok_or(UnsealError::Damaged("root key"))?;
-        Self::with_root(state, &cluster, root, arena)
+        Self::with_root(state, &cluster, open_root(key, cluster.id, &record)?, arena)
     }
 
     /// Unseals the stored keyring with the root key itself, as received when joining or recovered
@@ -139,21 +138,39 @@ impl Keyring {
     ) -> Result<Self, UnsealError> {
         let prefix = SealedRecord::kind_prefix(RecordKind::EpochKey);
         let records = SealedRecord::list(state, &prefix, &[], EPOCHS_MAX + 1)?;
-        if records.len() > EPOCHS_MAX {
-            return Err(UnsealError::TooManyEpochs);
-        }
-        let wrap = root_wrap(&root, cluster.id);
-        let mut epochs = BTreeMap::new();
-        for record in &records {
-            let (epoch, key) = open_epoch(&root, &wrap, cluster.id, record)?;
-            epochs.insert(epoch, ProtectedKey::new(key, &arena)?);
-        }
-        check_epochs(&epochs, cluster)?;
-        let root = ProtectedKey::new(root, &arena)?;
-        Ok(Self::new(cluster.id, cluster.epoch, root, epochs, arena))
+        let public =
+            *cluster.command_key(cluster.epoch).ok_or(UnsealError::NoEpochKey(cluster.epoch))?;
+        let current = CommandKey { epoch: cluster.epoch, public };
+        Self::from_records(cluster.id, &current, &records, root, arena)
     }
 
-    fn new(
+    /// Unwraps the epoch keys among `records`, and checks the current one against its command key.
+    pub(crate) fn from_records(
+        cluster: ClusterId,
+        current: &CommandKey,
+        records: &[SealedRecord],
+        root: OpenKey,
+        arena: Arena,
+    ) -> Result<Self, UnsealError> {
+        let records = records.iter().filter(|record| record.kind == RecordKind::EpochKey);
+        if records.clone().count() > EPOCHS_MAX {
+            return Err(UnsealError::TooManyEpochs);
+        }
+        let wrap = root_wrap(&root, cluster);
+        let mut epochs = BTreeMap::new();
+        for record in records {
+            let (epoch, key) = open_epoch(&root, &wrap, cluster, record)?;
+            epochs.insert(epoch, ProtectedKey::new(key, &arena)?);
+        }
+        let key = epochs.get(&current.epoch).ok_or(UnsealError::NoEpochKey(current.epoch))?;
+        if signing::public_key(key, cluster, current.epoch) != current.public {
+            return Err(UnsealError::OtherCommandKey(current.epoch));
+        }
+        let root = ProtectedKey::new(root, &arena)?;
+        Ok(Self::new(cluster, current.epoch, root, epochs, arena))
+    }
+
+    pub(crate) fn new(
         cluster: ClusterId,
         current: Epoch,
         root: ProtectedKey,
@@ -256,19 +273,14 @@ fn open_epoch(
     Ok((epoch, key))
 }
 
-/// Checks the unwrapped epoch keys against the public command keys in the cluster record.
-fn check_epochs(
-    epochs: &BTreeMap<Epoch, ProtectedKey>,
-    cluster: &ClusterRecord,
-) -> Result<(), UnsealError> {
-    if !epochs.contains_key(&cluster.epoch) || cluster.command_key(cluster.epoch).is_none() {
-        return Err(UnsealError::NoEpochKey(cluster.epoch));
-    }
-    for recorded in &cluster.command_keys {
-        let Some(key) = epochs.get(&recorded.epoch) else { continue };
-        if signing::public_key(key, cluster.id, recorded.epoch) != recorded.public {
-            return Err(UnsealError::OtherCommandKey(recorded.epoch));
-        }
-    }
-    Ok(())
+/// Unwraps the root key from its record under a seal.
+pub(crate) fn open_root(
+    key: &SealKey,
+    cluster: ClusterId,
+    record: &SealedRecord,
+) -> Result<OpenKey, UnsealError> {
+    open_record(key.key(), &key.wrap(), cluster, record)
+        .ok()
+        .and_then(|root| OpenKey::from_slice(root.danger_expose()))
+        .ok_or(UnsealError::Damaged("root key"))
 }

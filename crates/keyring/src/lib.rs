@@ -18,6 +18,8 @@
 //! - **A node that restores a saved snapshot** recovers the root key from the recovery bundle
 //!   ([`saved`]).
 //!
+//! A root key rotation replaces it with its [successor](Keyring::successor).
+//!
 //! The unsealed keyring is held in the node's [`KeyringSlot`]. Sealing the node drops the keyring,
 //! which wipes every key. A process must call [`self_test()`] before it loads any key.
 //!
@@ -38,6 +40,7 @@ mod protected;
 mod random;
 mod records;
 pub mod recovery;
+pub mod rotation;
 pub mod saved;
 pub mod seal;
 mod self_test;
@@ -55,6 +58,7 @@ pub use keyring::{EPOCHS_MAX, GenerateError, Keyring, UnsealError};
 pub use operator::{InvalidOperatorKey, OperatorKey};
 pub use records::{CaName, RecordError};
 pub use recovery::Bundle;
+pub use rotation::{Package, Received, RotationError};
 pub use seal::SealKey;
 pub use seal::progress::{OfferError, Step, UnsealProgress};
 pub use seal::share::ShareText;

@@ -17,6 +17,7 @@ use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
 use twinkeep_core::recovery::RecoveryOrder;
+use twinkeep_core::root::{Handout, RootOrder};
 use twinkeep_envelope::kdf::derive;
 
 use crate::label;
@@ -100,6 +101,25 @@ impl Identity {
     #[must_use]
     pub fn approve_admin(&self, operator: CallerName, order: &AdminOrder) -> Approval {
         self.approve_message(operator, &order.message())
+    }
+
+    /// Signs an order to rotate the root key, as the named operator.
+    #[must_use]
+    pub fn approve_root(&self, operator: CallerName, order: &RootOrder) -> Approval {
+        self.approve_message(operator, &order.message())
+    }
+
+    /// Signs the cancellation of an order that the named operator approved.
+    #[must_use]
+    pub fn cancel_root(&self, operator: CallerName, order: &RootOrder) -> Approval {
+        self.approve_message(operator, &order.cancellation())
+    }
+
+    /// Signs that the named person has a handout's files. Call it only after [`Self::receive`] has
+    /// succeeded and the files are stored.
+    #[must_use]
+    pub fn confirm(&self, name: CallerName, handout: &Handout) -> Approval {
+        self.approve_message(name, &handout.order.confirmation(&handout.keys))
     }
 
     fn approve_message(&self, operator: CallerName, message: &[u8]) -> Approval {

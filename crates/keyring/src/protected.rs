@@ -13,6 +13,11 @@ impl ProtectedKey {
     pub(crate) fn new(key: OpenKey, arena: &Arena) -> Result<Self, ArenaError> {
         arena.protect(|slot| slot.copy_from_slice(key.danger_expose())).map(Self)
     }
+
+    /// Copies the key to ordinary memory, where it is wiped when the copy is dropped.
+    pub(crate) fn danger_copy(&self) -> OpenKey {
+        OpenKey::build(|key| key.copy_from_slice(self.danger_expose()))
+    }
 }
 
 impl ExposeKey for ProtectedKey {

@@ -18,12 +18,14 @@ use twinkeep_core::record::{
     InstanceRecord, KeyVersionRecord, Record as _, RecordKind, SealedRecord,
 };
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_envelope::kdf::derive;
 use twinkeep_envelope::record::{self, InvalidRecord, RecordBinding, Wrap, WrapLevel};
 use twinkeep_envelope::{ExposeKey, OpenKey, RandomnessFailed, SealError, SecretBytes};
 use twinkeep_sysmem::ArenaError;
 
 use crate::instances::InstanceKeys;
 use crate::keyring::Keyring;
+use crate::label;
 use crate::protected::ProtectedKey;
 
 /// The schema of all plaintexts: raw bytes.
@@ -83,6 +85,7 @@ impl CaName {
 
 impl Keyring {
     /// Generates the first key of a new instance, and returns it wrapped by the current epoch key.
+    /// The command that creates an instance always has it, but it is stored only in epoch 1.
     pub fn new_instance_key(&self, instance: &InstanceId) -> Result<SealedRecord, RecordError> {
         let key = OpenKey::generate(&SystemRandom::new())?;
         let record_key = InstanceRecord::instance_key(instance, InstanceKeyVersion::FIRST);
@@ -99,11 +102,9 @@ impl Keyring {
         revision: Revision,
         material: &SecretBytes,
     ) -> Result<SealedRecord, RecordError> {
-        let wrapping = self.instance_key(state, instance.id, instance.key_version)?;
-        let wrap = instance_wrap(instance.id, instance.key_version);
         let record_key = KeyVersionRecord::material_key(key, number);
         let record_id = (RecordKind::KeyMaterial, instance.id, record_key);
-        seal_record(&*wrapping, &wrap, self.cluster, record_id, revision, material.danger_expose())
+        self.seal_for_instance(state, record_id, revision, material)
     }
 
     /// Unwraps the material of a key version.
@@ -123,17 +124,7 @@ impl Keyring {
         instance: &InstanceRecord,
         password: &SecretBytes,
     ) -> Result<SealedRecord, RecordError> {
-        let wrapping = self.instance_key(state, instance.id, instance.key_version)?;
-        let wrap = instance_wrap(instance.id, instance.key_version);
-        let record_id = credential_id(instance.id);
-        seal_record(
-            &*wrapping,
-            &wrap,
-            self.cluster,
-            record_id,
-            instance.revision,
-            password.danger_expose(),
-        )
+        self.seal_for_instance(state, credential_id(instance.id), instance.revision, password)
     }
 
     /// Reads and decrypts the password of an instance's HSM; `None` if none is stored.
@@ -185,6 +176,45 @@ impl Keyring {
     ) -> Result<Option<SecretBytes>, RecordError> {
         let record = SealedRecord::load(state, &AccessKey::secret_id(id))?;
         record.map(|record| self.open_for_cluster(&record)).transpose()
+    }
+
+    /// Encrypts a record again with the current epoch key, or with its instance's key of the current
+    /// epoch. The location and the revision stay. The result is decrypted and compared, because it
+    /// will replace the only copy.
+    pub fn rewrap(
+        &self,
+        state: &(impl Read + ?Sized),
+        record: &SealedRecord,
+    ) -> Result<SealedRecord, RecordError> {
+        let is_cluster_wide = record.instance == InstanceId::CLUSTER;
+        let open = |record: &SealedRecord| match is_cluster_wide {
+            true => self.open_for_cluster(record),
+            false => self.open_for_instance(state, record.kind, record),
+        };
+        let plaintext = open(record)?;
+        let SealedRecord { kind, instance, record_key, revision, .. } = record.clone();
+        let new = match is_cluster_wide {
+            true => self.seal_for_cluster(kind, record_key, revision, plaintext.danger_expose()),
+            false => {
+                self.seal_for_instance(state, (kind, instance, record_key), revision, &plaintext)
+            }
+        }?;
+        if open(&new)?.same_as(&plaintext) { Ok(new) } else { Err(RecordError::Damaged(kind)) }
+    }
+
+    /// Encrypts a record with its instance's key of the current epoch.
+    fn seal_for_instance(
+        &self,
+        state: &(impl Read + ?Sized),
+        record_id: RecordId,
+        revision: Revision,
+        plaintext: &SecretBytes,
+    ) -> Result<SealedRecord, RecordError> {
+        let instance = record_id.1;
+        let version = InstanceKeyVersion::new(self.current.get()).expect("an epoch is not zero");
+        let key = self.instance_key(state, instance, version)?;
+        let wrap = instance_wrap(instance, version);
+        seal_record(&*key, &wrap, self.cluster, record_id, revision, plaintext.danger_expose())
     }
 
     fn open_for_instance(
@@ -243,16 +273,31 @@ impl Keyring {
         if let Some(key) = self.instance_cache().get(&(instance, version)) {
             return Ok(key);
         }
+        let epoch = Epoch::new(version.get()).expect("a version is not zero");
+        let key = if epoch == Epoch::FIRST {
+            self.stored_instance_key(state, instance)?
+        } else {
+            let parent = self.epoch_key(epoch).ok_or(RecordError::NoEpochKey(epoch))?;
+            derive(parent, label::INSTANCE, instance.as_bytes())
+        };
+        let key = Arc::new(ProtectedKey::new(key, &self.arena)?);
+        self.instance_cache().insert((instance, version), key.clone());
+        Ok(key)
+    }
+
+    fn stored_instance_key(
+        &self,
+        state: &(impl Read + ?Sized),
+        instance: InstanceId,
+    ) -> Result<OpenKey, RecordError> {
+        let version = InstanceKeyVersion::FIRST;
         let record_key = InstanceRecord::instance_key(&instance, version);
         let record_id = (RecordKind::InstanceKey, InstanceId::CLUSTER, record_key);
         let record = SealedRecord::load(state, &record_id)?
             .ok_or(RecordError::NoInstanceKey(instance, version))?;
         let plaintext = self.open_for_cluster(&record)?;
-        let key = OpenKey::from_slice(plaintext.danger_expose())
-            .ok_or(RecordError::Damaged(RecordKind::InstanceKey))?;
-        let key = Arc::new(ProtectedKey::new(key, &self.arena)?);
-        self.instance_cache().insert((instance, version), key.clone());
-        Ok(key)
+        OpenKey::from_slice(plaintext.danger_expose())
+            .ok_or(RecordError::Damaged(RecordKind::InstanceKey))
     }
 
     /// Encrypts a cluster-wide record with the current epoch key.

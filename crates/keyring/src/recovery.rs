@@ -30,13 +30,13 @@ use subtle::ConstantTimeEq as _;
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{CommandKey, Operator, SealId};
-use twinkeep_envelope::{ExposeKey as _, OpenKey, RandomnessFailed};
+use twinkeep_envelope::{OpenKey, RandomnessFailed};
 use zeroize::Zeroizing;
 
 use crate::keyring::Keyring;
 use crate::random::random_bytes;
 use crate::seal::check_value;
-use crate::seal::share::Share;
+use crate::seal::share::{Share, ShareText, recombine};
 use crate::shamir::{Quorum, combine};
 
 /// First line of a bundle's file.
@@ -113,6 +113,9 @@ pub enum BundleError {
         /// The operator's name.
         operator: CallerName,
     },
+    /// The shares did not give the root key back.
+    #[error("the bundle's shares do not reconstruct the root key")]
+    SelfCheck,
     /// Encryption failed.
     #[error("cannot encrypt a share")]
     Encrypt(#[from] age::EncryptError),
@@ -203,9 +206,13 @@ impl Bundle {
         let recipients = check_operators(operators, quorum)?;
         let random = SystemRandom::new();
         let set = SealId(random_bytes(&random)?);
-        let root = OpenKey::build(|key| key.copy_from_slice(keyring.root().danger_expose()));
-        let split = Share::split(&root, set, quorum, &random)?;
-        let shares = split
+        let root = keyring.root().danger_copy();
+        let texts: Vec<_> =
+            Share::split(&root, set, quorum, &random)?.iter().map(Share::to_text).collect();
+        if !recombine(&texts, quorum).is_some_and(|key| key.same_as(&root)) {
+            return Err(BundleError::SelfCheck);
+        }
+        let shares = texts
             .iter()
             .zip(operators.iter().zip(&recipients))
             .map(|(share, (operator, recipient))| encrypt(share, operator, recipient))
@@ -273,7 +280,7 @@ impl Bundle {
             if points.len() == threshold {
                 break;
             }
-            let Some(text) = decrypt(encrypted, identities) else { continue };
+            let Some(text) = decrypt(&encrypted.age, identities) else { continue };
             let wrong = || RecoveryError::WrongShare(encrypted.operator.clone());
             let share = Share::parse(&text).map_err(|_| wrong())?;
             let known = points.iter().any(|point: &crate::shamir::Point| point.x == share.point.x);
@@ -317,18 +324,18 @@ fn check_operators(
 }
 
 fn encrypt(
-    share: &Share,
+    share: &ShareText,
     operator: &Operator,
     recipient: &age::x25519::Recipient,
 ) -> Result<EncryptedShare, BundleError> {
-    let age = age::encrypt(recipient, share.to_text().danger_expose().as_bytes())?;
+    let age = age::encrypt(recipient, share.danger_expose().as_bytes())?;
     Ok(EncryptedShare { operator: operator.name.clone(), recipient: recipient.to_string(), age })
 }
 
-/// Returns the share's text if one of the identities can decrypt it.
-fn decrypt(share: &EncryptedShare, identities: &[Identity]) -> Option<Zeroizing<String>> {
+/// Returns the text of an age file if one of the identities can decrypt it.
+pub(crate) fn decrypt(file: &[u8], identities: &[Identity]) -> Option<Zeroizing<String>> {
     identities.iter().find_map(|identity| {
-        let plaintext = Zeroizing::new(age::decrypt(&identity.0, &share.age).ok()?);
+        let plaintext = Zeroizing::new(age::decrypt(&identity.0, file).ok()?);
         Some(Zeroizing::new(std::str::from_utf8(&plaintext).unwrap_or_default().to_owned()))
     })
 }

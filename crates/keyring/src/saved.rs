@@ -6,16 +6,20 @@
 //!
 //! | offset | size | field                                             |
 //! |-------:|-----:|---------------------------------------------------|
-//! | 0      | 8    | `TWKSAVE`, format 0x01                            |
+//! | 0      | 8    | `TWKSAVE`, format 0x01 or 0x02                    |
 //! | 8      | 16   | cluster id                                        |
 //! | 24     | 8    | incarnation                                       |
 //! | 32     | 8    | index of the last log entry in it                 |
 //! | 40     | 8    | when it was saved, milliseconds since 1970        |
 //! | 48     | 32   | salt, random                                      |
+//! | 80     | 4    | format 2: the root key's epoch                    |
+//! | 84     | 4    | format 2: the rest of its [`RootLabel`]           |
 //!
-//! `data key = KDF(root key, "twinkeep-saved-v1", these 80 bytes)`. The header is not encrypted, so
-//! that an operator can find the right file. It is authenticated once the file has been opened with
-//! the root key. The tests have golden bytes.
+//! Format 2 is written once the root key has been rotated.
+//!
+//! `data key = KDF(root key, "twinkeep-saved-v1", header)`. The header is not encrypted, so that an
+//! operator can find the right file and bundle. It is authenticated once the file has been opened
+//! with the root key. The tests have golden bytes.
 //!
 //! This module does I/O only through the reader or writer that it is given. The only secret in
 //! memory is the file's key, because the records in a snapshot are themselves encrypted.
@@ -24,7 +28,8 @@ use std::io::{self, Read, Write};
 
 use ring::rand::SystemRandom;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::id::{ClusterId, Incarnation};
+use twinkeep_core::id::{ClusterId, Epoch, Incarnation};
+use twinkeep_core::root::RootLabel;
 use twinkeep_envelope::file::{
     self, BadPreface, ChunkSize, Metadata, Opener, PRELUDE_LEN, Preface, SealError, Sealer,
 };
@@ -36,7 +41,9 @@ use crate::label;
 use crate::random::random_bytes;
 
 const MAGIC: [u8; 8] = *b"TWKSAVE\x01";
+const MAGIC_LABELED: [u8; 8] = *b"TWKSAVE\x02";
 const SALT_LEN: usize = 32;
+/// Length of the header without a label.
 const HEADER_LEN: usize = 48 + SALT_LEN;
 
 /// Identifies the state in a saved snapshot.
@@ -50,6 +57,8 @@ pub struct SnapshotInfo {
     pub index: u64,
     /// When it was saved, by the clock of the node that saved it.
     pub saved_ms: UnixMs,
+    /// The root key that decrypts it; `None` for the cluster's first one.
+    pub root: Option<RootLabel>,
 }
 
 /// Why a saved snapshot cannot be read.
@@ -79,32 +88,43 @@ pub enum SavedError {
 }
 
 impl SnapshotInfo {
-    fn encode(&self, salt: &[u8; SALT_LEN]) -> [u8; HEADER_LEN] {
-        let mut out = [0; HEADER_LEN];
-        out[..8].copy_from_slice(&MAGIC);
+    fn encode(&self, salt: &[u8; SALT_LEN]) -> Vec<u8> {
+        let mut out = vec![0; HEADER_LEN];
+        out[..8].copy_from_slice(if self.root.is_some() { &MAGIC_LABELED } else { &MAGIC });
         out[8..24].copy_from_slice(self.cluster.as_bytes());
         out[24..32].copy_from_slice(&self.incarnation.get().to_be_bytes());
         out[32..40].copy_from_slice(&self.index.to_be_bytes());
         out[40..48].copy_from_slice(&self.saved_ms.to_be_bytes());
         out[48..].copy_from_slice(salt);
+        if let Some(RootLabel { epoch, check }) = self.root {
+            out.extend_from_slice(&epoch.get().to_be_bytes());
+            out.extend_from_slice(&check);
+        }
         out
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes: &[u8; HEADER_LEN] = bytes.try_into().ok()?;
+        let (bytes, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
         let number = |at: usize| {
             let number: [u8; 8] = bytes[at..at + 8].try_into().expect("the slice has 8 bytes");
             u64::from_be_bytes(number)
         };
-        if bytes[..8] != MAGIC {
+        let root = if bytes[..8] == MAGIC_LABELED {
+            let (epoch, check) = rest.split_first_chunk::<4>()?;
+            let epoch = Epoch::new(u32::from_be_bytes(*epoch)).ok()?;
+            Some(RootLabel { epoch, check: check.try_into().ok()? })
+        } else if bytes[..8] == MAGIC && rest.is_empty() {
+            None
+        } else {
             return None;
-        }
+        };
         let cluster = bytes[8..24].try_into().expect("the slice has 16 bytes");
         Some(Self {
             cluster: ClusterId::from_bytes(cluster),
             incarnation: Incarnation::new(number(24)).ok()?,
             index: number(32),
             saved_ms: number(40),
+            root,
         })
     }
 }

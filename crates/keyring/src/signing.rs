@@ -8,7 +8,8 @@ use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublic
 use ring::hmac;
 use twinkeep_core::command::{Batch, Purpose, SignatureVerifier, SignedBatch, Signer};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
-use twinkeep_core::record::Digest;
+use twinkeep_core::record::{CommandKey, Digest};
+use twinkeep_core::root::Handover;
 use twinkeep_envelope::kdf::derive;
 use twinkeep_envelope::{ExposeKey, OpenKey};
 
@@ -41,16 +42,34 @@ impl Keyring {
         SignedBatch { incarnation, epoch, signer: node, batch, signature }
     }
 
+    /// Signs the next epoch's command key, so that nodes that miss the switch can trust it.
+    #[must_use]
+    pub fn hand_over(&self, to: &CommandKey) -> Handover {
+        let pair = key_pair(self.current_key(), self.cluster, self.current);
+        let signature = pair.sign(&Handover::message(self.cluster, to));
+        let signature = signature.as_ref().try_into().expect("Ed25519 signatures have 64 bytes");
+        Handover { to: to.clone(), signature }
+    }
+
     /// Signs an audit manifest or pruning marker, and returns the public key with the signature.
     /// The key signs nothing else.
     #[must_use]
     pub fn sign_audit(&self, document: &[u8]) -> ([u8; 32], [u8; SIGNATURE_LEN]) {
+        let pair = self.audit_pair();
+        let signature = pair.sign(document);
+        (public_of(&pair), signature.as_ref().try_into().expect("Ed25519 signatures have 64 bytes"))
+    }
+
+    /// Returns the public key that verifies [`Self::sign_audit`].
+    #[must_use]
+    pub fn audit_key(&self) -> [u8; 32] {
+        public_of(&self.audit_pair())
+    }
+
+    fn audit_pair(&self) -> Ed25519KeyPair {
         let context =
             [self.cluster.as_bytes().as_slice(), &self.current.get().to_be_bytes()].concat();
-        let pair = pair_of(&derive(self.current_key(), label::AUDIT, &context));
-        let public =
-            pair.public_key().as_ref().try_into().expect("Ed25519 public keys have 32 bytes");
-        (public, pair.sign(document).as_ref().try_into().expect("Ed25519 signatures have 64 bytes"))
+        pair_of(&derive(self.current_key(), label::AUDIT, &context))
     }
 
     /// Digests a request, to distinguish a retry from a different call with the same idempotency
@@ -85,7 +104,10 @@ pub(crate) fn sign(
 
 /// Returns the public key of an epoch's command key.
 pub(crate) fn public_key(epoch_key: &impl ExposeKey, cluster: ClusterId, epoch: Epoch) -> [u8; 32] {
-    let pair = key_pair(epoch_key, cluster, epoch);
+    public_of(&key_pair(epoch_key, cluster, epoch))
+}
+
+fn public_of(pair: &Ed25519KeyPair) -> [u8; 32] {
     pair.public_key().as_ref().try_into().expect("Ed25519 public keys have 32 bytes")
 }
 

@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 
 use crate::random::random_bytes;
 use crate::seal::{SealKey, check_value};
-use crate::shamir::{Point, Quorum, split};
+use crate::shamir::{Point, Quorum, combine, split};
 
 const HRP: Hrp = Hrp::parse_unchecked("tkshare");
 const FORMAT: u8 = 1;
@@ -130,6 +130,16 @@ pub fn create(
     let kind = SealKind::Shamir { threshold: quorum.threshold(), shares: quorum.shares() };
     let seal = SealRecord { id, kind, kcv: check_value(&key, id) };
     Ok((seal, SealKey::new(id, key), shares.iter().map(Share::to_text).collect()))
+}
+
+/// Recovers a key from all texts of a new set, to check them before they are handed out. Returns
+/// `None` unless each run of a threshold of them gives the same key.
+pub(crate) fn recombine(texts: &[ShareText], quorum: Quorum) -> Option<OpenKey> {
+    let points = texts.iter().map(|text| Some(Share::parse(text.danger_expose()).ok()?.point));
+    let points: Vec<Point> = points.collect::<Option<_>>()?;
+    let mut keys = points.windows(quorum.threshold().into()).map(combine);
+    let first = keys.next()?;
+    keys.all(|key| key.same_as(&first)).then_some(first)
 }
 
 #[cfg(test)]

@@ -51,6 +51,14 @@ impl Quorum {
         Ok(Self { threshold, shares })
     }
 
+    /// Returns a quorum in which each share equals the secret, for development.
+    pub(crate) fn any_of(shares: u8) -> Result<Self, InvalidQuorum> {
+        if !(1..=Self::SHARES_MAX).contains(&shares) {
+            return Err(InvalidQuorum { threshold: 1, shares });
+        }
+        Ok(Self { threshold: 1, shares })
+    }
+
     /// Returns the number of shares needed to reconstruct the secret.
     #[must_use]
     pub fn threshold(&self) -> u8 {

@@ -15,6 +15,7 @@ const INFO: SnapshotInfo = SnapshotInfo {
     incarnation: Incarnation::FIRST,
     index: 77,
     saved_ms: 1_800_000_000_000,
+    root: None,
 };
 
 fn chunk() -> usize {
