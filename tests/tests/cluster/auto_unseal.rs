@@ -199,7 +199,11 @@ async fn sealed_node_stays_sealed_until_people_unseal_it() -> anyhow::Result<()>
 }
 
 /// Requests the root key from a1 with another node's certificate, and returns why that fails.
-async fn refusal(cluster: &Cluster, name: &str, ticket: &Ticket) -> anyhow::Result<String> {
+pub(crate) async fn refusal(
+    cluster: &Cluster,
+    name: &str,
+    ticket: &Ticket,
+) -> anyhow::Result<String> {
     let data = cluster.data(cluster.node(name)?);
     let own = Credential::from_files_at_any_time(data.join("node.pem"), data.join("node.key"))?;
     let roots = pem::read_certificates(&fs::read(data.join("node-root.pem"))?)?;

@@ -11,6 +11,7 @@ mod backups;
 mod ceremony;
 mod certificates;
 mod clocks;
+mod compromise;
 mod external;
 mod health;
 mod hosts;

@@ -153,7 +153,7 @@ fn leaks_in_memory(pid: i32, search: &Search) -> anyhow::Result<Vec<Leak>> {
     Ok(found)
 }
 
-fn root_key(cluster: &Cluster) -> anyhow::Result<OpenKey> {
+pub(crate) fn root_key(cluster: &Cluster) -> anyhow::Result<OpenKey> {
     let bundle = std::fs::read_to_string(cluster.path("callers").join("recovery-bundle"))?;
     let identity = |name: &str| {
         let text = std::fs::read_to_string(cluster.path(name))?;
