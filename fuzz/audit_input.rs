@@ -13,6 +13,10 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     }
     let _ = twinkeep_audit::verify(&log, None);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    if let Ok(keys) = twinkeep_audit::signed::PublicKey::all(text) {
+        let printed: String = keys.iter().map(|key| key.to_pem()).collect();
+        assert_eq!(twinkeep_audit::signed::PublicKey::all(&printed), Ok(keys));
+    }
     let _ = (text.parse::<twinkeep_outbound::Rule>(), text.parse::<twinkeep_audit::signed::PublicKey>());
     let path = format!("snapshots/clu-{}/{text}", "0".repeat(32));
     for path in [text, &path] {

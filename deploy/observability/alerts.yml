@@ -182,12 +182,12 @@ groups:
           summary: 'A CA expires within 30 days, or has expired'
           runbook_url: docs/runbook.md#ca-ends-soon
       - alert: TwinkeepAdminCertificateEnds
-        expr: min(twinkeep_api_admin_certificate_left_seconds{job="twinkeep"}) < 2592000
+        expr: min(twinkeep_api_admin_certificate_left_seconds{job="twinkeep"}) < 1209600
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: 'The last certificate of an admin expires within 30 days'
+          summary: 'The last certificate of an admin expires within 14 days'
           runbook_url: docs/runbook.md#admin-certificate-ends
       - alert: TwinkeepRootKeyOld
         expr: max(twinkeep_api_root_key_age_seconds{job="twinkeep"}) > 63072000

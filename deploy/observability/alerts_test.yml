@@ -318,7 +318,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'twinkeep_api_ca_left_seconds{job="twinkeep", node="a1", ca="node"}', values: '34600000x99 34500000x99 86400x99' }
-      - { series: 'twinkeep_api_admin_certificate_left_seconds{job="twinkeep", node="a1"}', values: '2600000x99 2500000x199' }
+      - { series: 'twinkeep_api_admin_certificate_left_seconds{job="twinkeep", node="a1"}', values: '1300000x99 1200000x199' }
       - { series: 'twinkeep_api_root_key_age_seconds{job="twinkeep", node="a1"}', values: '63000000x99 63100000x199' }
     alert_rule_test:
       - { eval_time: 90m, alertname: TwinkeepCaEnds }
@@ -338,7 +338,7 @@ tests:
         alertname: TwinkeepAdminCertificateEnds
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: 'The last certificate of an admin expires within 30 days', runbook_url: docs/runbook.md#admin-certificate-ends }
+            exp_annotations: { summary: 'The last certificate of an admin expires within 14 days', runbook_url: docs/runbook.md#admin-certificate-ends }
       - { eval_time: 90m, alertname: TwinkeepRootKeyOld }
       - eval_time: 190m
         alertname: TwinkeepRootKeyOld

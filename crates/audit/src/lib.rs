@@ -24,6 +24,7 @@ mod frame;
 mod gaps;
 mod head_file;
 mod json;
+pub mod key_change;
 mod log;
 pub mod metrics;
 mod pruned;

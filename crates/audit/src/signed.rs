@@ -25,6 +25,26 @@ const PEM_END: &str = "-----END PUBLIC KEY-----";
 pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
+    /// Most keys in one file.
+    pub const PER_FILE_MAX: usize = 1024;
+
+    /// Reads every key of a file, and ignores the text around them.
+    ///
+    /// # Errors
+    /// [`InvalidKeys`] if there is none, too many, or any that is malformed.
+    pub fn all(text: &str) -> Result<Vec<Self>, InvalidKeys> {
+        let blocks = text.split(PEM_BEGIN).skip(1).take(Self::PER_FILE_MAX + 1);
+        let keys: Option<Vec<_>> = blocks.map(Self::from_block).collect();
+        keys.filter(|keys| (1..=Self::PER_FILE_MAX).contains(&keys.len())).ok_or(InvalidKeys)
+    }
+
+    /// Parses what follows the first line of a PEM block.
+    fn from_block(text: &str) -> Option<Self> {
+        let (body, _) = text.split_once(PEM_END)?;
+        let der = STANDARD.decode(body.split_whitespace().collect::<String>()).ok()?;
+        der.strip_prefix(&SPKI_PREFIX)?.try_into().ok().map(Self)
+    }
+
     /// Returns the key in PEM.
     #[must_use]
     pub fn to_pem(&self) -> String {
@@ -48,19 +68,20 @@ impl FromStr for PublicKey {
     type Err = InvalidKey;
 
     fn from_str(text: &str) -> Result<Self, InvalidKey> {
-        let (_, rest) = text.split_once(PEM_BEGIN).ok_or(InvalidKey)?;
-        let (body, rest) = rest.split_once(PEM_END).ok_or(InvalidKey)?;
-        if rest.contains(PEM_BEGIN) {
-            return Err(InvalidKey);
+        match Self::all(text).as_deref() {
+            Ok([key]) => Ok(*key),
+            _ => Err(InvalidKey),
         }
-        let der = STANDARD.decode(body.split_whitespace().collect::<String>());
-        let der = der.map_err(|_| InvalidKey)?;
-        der.strip_prefix(&SPKI_PREFIX)
-            .and_then(|key| key.try_into().ok())
-            .map(Self)
-            .ok_or(InvalidKey)
     }
 }
+
+/// A text that is not a list of [`PublicKey`]s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected 1 to {} Ed25519 public keys in PEM, as `twinkeep audit public-key --all` prints them",
+    PublicKey::PER_FILE_MAX
+)]
+pub struct InvalidKeys;
 
 /// Signs with the cluster's audit key.
 pub trait Signer {
@@ -175,10 +196,22 @@ mod tests {
     }
 
     #[test]
-    fn file_with_two_public_keys_is_refused() {
+    fn two_public_keys_do_not_parse_as_one() {
         let (one, other) = (PublicKey([1; 32]), PublicKey([2; 32]));
         assert_eq!(one.to_pem().parse::<PublicKey>(), Ok(one));
         let both = format!("{}{}", one.to_pem(), other.to_pem());
         assert_eq!(both.parse::<PublicKey>(), Err(InvalidKey));
+    }
+
+    #[test]
+    fn key_file_is_read_whole_or_refused() {
+        let keys = [PublicKey([1; 32]), PublicKey([2; 32])];
+        let text = keys.map(|key| format!("# a comment\r\n{}", key.to_pem())).concat();
+        assert_eq!(PublicKey::all(&text), Ok(keys.to_vec()));
+        let (cut, unended) = (&text[..text.len() - 5], text.replacen(PEM_END, "", 1));
+        let too_many = keys[0].to_pem().repeat(PublicKey::PER_FILE_MAX + 1);
+        for bad in ["", "# a comment", cut, unended.as_str(), too_many.as_str()] {
+            assert_eq!(PublicKey::all(bad), Err(InvalidKeys));
+        }
     }
 }

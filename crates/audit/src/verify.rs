@@ -39,17 +39,17 @@ pub struct Unreadable {
 /// # Errors
 /// [`Unreadable`] if the directory cannot be read; everything else is a finding.
 pub fn verify(path: &Path, anchor: Option<Head>) -> Result<Report, Unreadable> {
-    verify_signed(path, anchor, None)
+    verify_signed(path, anchor, &[])
 }
 
-/// As [`verify`], and checks that a pruning marker was signed by `key`.
+/// As [`verify`], and checks that a pruning marker was signed by one of `keys`, if there are any.
 ///
 /// # Errors
 /// As [`verify`].
 pub fn verify_signed(
     path: &Path,
     anchor: Option<Head>,
-    key: Option<PublicKey>,
+    keys: &[PublicKey],
 ) -> Result<Report, Unreadable> {
     let unreadable = |source| Unreadable { path: path.to_owned(), source };
     let directory = Directory::open(path).map_err(unreadable)?;
@@ -60,7 +60,7 @@ pub fn verify_signed(
     let mut reader = Reader {
         report: Report { in_use, ..Report::default() },
         anchor,
-        key,
+        keys: keys.to_vec(),
         marker: None,
         next: 1,
         owner: None,
@@ -124,7 +124,8 @@ impl Run {
 struct Reader {
     report: Report,
     anchor: Option<Head>,
-    key: Option<PublicKey>,
+    /// The trusted keys; without any, a marker's key is not checked.
+    keys: Vec<PublicKey>,
     marker: Option<Marker>,
     /// The segment that should come next.
     next: u64,
@@ -158,16 +159,16 @@ impl Reader {
         else {
             return Ok(());
         };
-        if self.key.is_some_and(|trusted| trusted != key) {
+        let is_key_checked = !self.keys.is_empty();
+        if is_key_checked && !self.keys.contains(&key) {
             return Err(format!("it is signed by another key, {key}"));
         }
         let head: Head = marker.head.parse().map_err(|_| "its head is malformed")?;
         if marker.last_segment >= self.next {
             let (last_segment, time) = (marker.last_segment, marker.time.clone());
-            self.report.pruned =
-                Some(PrunedPart { last_segment, head, time, is_key_checked: self.key.is_some() });
+            self.report.pruned = Some(PrunedPart { last_segment, head, time, is_key_checked });
             self.anchor.take_if(|anchor| {
-                *anchor == head || (self.key.is_some() && anchor.sequence < head.sequence)
+                *anchor == head || (is_key_checked && anchor.sequence < head.sequence)
             });
             (self.next, self.end, self.run) =
                 (last_segment.saturating_add(1), Some(head), Run::Unknown);

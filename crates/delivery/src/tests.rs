@@ -41,6 +41,8 @@ struct World {
     started: Instant,
     ahead_ms: AtomicU64,
     calls: AtomicU64,
+    /// Selects the audit key.
+    key_seed: Mutex<u8>,
 }
 
 impl Clock for World {
@@ -55,7 +57,7 @@ impl Clock for World {
 
 impl Signer for World {
     fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
-        let pair = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[*self.key_seed.lock(); 32]).unwrap();
         Some((
             PublicKey(pair.public_key().as_ref().try_into().unwrap()),
             pair.sign(message).as_ref().try_into().unwrap(),
@@ -107,6 +109,7 @@ impl World {
             started: Instant::now(),
             ahead_ms,
             calls,
+            key_seed: Mutex::new(1),
         })
     }
 
@@ -160,7 +163,7 @@ impl World {
     }
 
     async fn verify(&self, bucket: &str, range: Range) -> Report {
-        verify(&self.bucket(bucket), self.sign(b"").unwrap().0, range).await.unwrap()
+        verify(&self.bucket(bucket), &[self.sign(b"").unwrap().0], range).await.unwrap()
     }
 
     /// Returns the numbers of the delivered calls that match, in the order of the search.
@@ -447,7 +450,7 @@ async fn every_kind_of_tampering_fails_verification() {
         remove(&files(&world.path("a")));
         saved.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
     }
-    assert!(!verify(&world.bucket("a"), PublicKey([9; 32]), range).await.unwrap().intact);
+    assert!(!verify(&world.bucket("a"), &[PublicKey([9; 32])], range).await.unwrap().intact);
 
     // A lifecycle rule has deleted the first period.
     remove(&[manifests[0].clone(), records[0].clone()]);
@@ -626,7 +629,7 @@ async fn stored_bucket_still_verifies() {
     assert!(report.intact && report.trails[0].records == 4800, "{report:?}");
     assert_eq!(world.search("a", Filter::default()).await.len(), 4800);
     let log =
-        twinkeep_audit::verify_signed(&world.path("log-1"), None, Some(world.sign(b"").unwrap().0))
+        twinkeep_audit::verify_signed(&world.path("log-1"), None, &[world.sign(b"").unwrap().0])
             .unwrap();
     assert!(log.is_intact() && log.pruned.is_some(), "{log}");
     assert!(

@@ -1,4 +1,4 @@
-//! Checks a bucket with nothing but the cluster's public key.
+//! Checks a bucket with nothing but the cluster's public keys.
 //!
 //! Every manifest's signature and name, every object's hash, each node's chain of manifests, and that every node named in a manifest
 //! has a chain that is as recent as the others. Removing the newest manifests of *all* nodes looks like a trail that is not
@@ -71,6 +71,8 @@ pub struct Trail {
 struct Link {
     manifest: Manifest,
     sha256: String,
+    /// The key that signed it.
+    key: PublicKey,
     /// Records in its objects; `None` if one of those is missing or changed.
     records: Option<u64>,
 }
@@ -81,23 +83,31 @@ fn time(unix_ms: u64) -> String {
     rfc3339(unix_ms.saturating_mul(1_000_000))
 }
 
-/// Verifies the trails in a bucket.
+/// Verifies the trails in a bucket. `keys` are the cluster's audit keys, one for each root key.
 ///
 /// # Errors
 /// When the bucket cannot be read. Everything else is a finding.
-pub async fn verify(bucket: &Bucket, key: PublicKey, range: Range) -> Result<Report, BucketError> {
-    let report = verify_once(bucket, key, range).await?;
+pub async fn verify(
+    bucket: &Bucket,
+    keys: &[PublicKey],
+    range: Range,
+) -> Result<Report, BucketError> {
+    let report = verify_once(bucket, keys, range).await?;
     let is_starting = |trail: &Trail| trail.manifests < trail.nodes.len() as u64;
     if report.trails.is_empty() || report.trails.iter().any(is_starting) {
         // Delivery may have been enabled a moment ago.
         tokio::time::sleep(UPLOAD_WAIT).await;
-        return verify_once(bucket, key, range).await;
+        return verify_once(bucket, keys, range).await;
     }
     Ok(report)
 }
 
-async fn verify_once(bucket: &Bucket, key: PublicKey, range: Range) -> Result<Report, BucketError> {
-    let mut check = Check { bucket, key, range, report: Report::default() };
+async fn verify_once(
+    bucket: &Bucket,
+    keys: &[PublicKey],
+    range: Range,
+) -> Result<Report, BucketError> {
+    let mut check = Check { bucket, keys, range, report: Report::default() };
     for scope in bucket.folders().await? {
         if !name::is_scope(&scope) {
             // A query over `*/records` would read them.
@@ -119,7 +129,7 @@ async fn verify_once(bucket: &Bucket, key: PublicKey, range: Range) -> Result<Re
 
 struct Check<'a> {
     bucket: &'a Bucket,
-    key: PublicKey,
+    keys: &'a [PublicKey],
     range: Range,
     report: Report,
 }
@@ -146,7 +156,7 @@ impl Check<'_> {
         }
         let mut trails: BTreeMap<String, Chains> = BTreeMap::new();
         for (name, size) in &manifests {
-            let Some((manifest, sha256)) = self.manifest(name, *size).await? else { continue };
+            let Some((manifest, sha256, key)) = self.manifest(name, *size).await? else { continue };
             if self.range.since_ms.is_some_and(|since_ms| manifest.end_unix_ms < since_ms) {
                 for object in &manifest.objects {
                     objects.remove(&object.name);
@@ -162,6 +172,7 @@ impl Check<'_> {
             chain.push(Link {
                 manifest: Manifest { objects: Vec::new(), ..manifest },
                 sha256,
+                key,
                 records,
             });
         }
@@ -170,7 +181,7 @@ impl Check<'_> {
             tokio::time::sleep(UPLOAD_WAIT).await;
             for later in self.bucket.list(&Kind::Manifests.folder(scope)).await? {
                 if manifests.binary_search(&later).is_err()
-                    && let Some((manifest, _)) = self.manifest(&later.0, later.1).await?
+                    && let Some((manifest, ..)) = self.manifest(&later.0, later.1).await?
                 {
                     for object in &manifest.objects {
                         objects.remove(&object.name);
@@ -191,12 +202,12 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Returns a manifest with its hash, if it is in range and valid.
+    /// Returns a manifest with its hash and its key, if it is in range and valid.
     async fn manifest(
         &mut self,
         name: &str,
         size: u64,
-    ) -> Result<Option<(Manifest, String)>, BucketError> {
+    ) -> Result<Option<(Manifest, String, PublicKey)>, BucketError> {
         if !self.is_in_range(name, SLACK_MS) {
             return Ok(None);
         }
@@ -208,11 +219,13 @@ impl Check<'_> {
         let sha256 = sha256(&bytes);
         let problem = match signed::open::<Manifest>(&bytes) {
             Err(error) => error.to_string(),
-            Ok((_, key)) if key != self.key => format!("it is signed by another key, {key}"),
+            Ok((_, key)) if !self.keys.contains(&key) => format!(
+                "it is signed by another key, {key}; after a root key rotation, give the keys from `twinkeep audit public-key --all`"
+            ),
             Ok((manifest, _)) if manifest.name(&sha256) != name => {
                 format!("it was moved from {}", manifest.name(&sha256))
             }
-            Ok((manifest, _)) => return Ok(Some((manifest, sha256))),
+            Ok((manifest, key)) => return Ok(Some((manifest, sha256, key))),
         };
         self.find(format!("{name} is invalid: {problem}"));
         Ok(None)
@@ -307,7 +320,10 @@ impl Check<'_> {
     fn chain(&mut self, whose: &str, chain: &[Link], trail: &mut Trail) -> u64 {
         let (mut complete_ms, mut is_unbroken, mut before) =
             (trail.from_unix_ms, true, None::<&Link>);
+        // Whoever had an earlier root key can still sign with its audit key.
+        let mut replaced = Vec::new();
         for link in chain {
+            replaced.extend(before.map(|before| before.key).filter(|key| *key != link.key));
             let Manifest { number, start_unix_ms, end_unix_ms, .. } = link.manifest;
             let expected = before.map_or(1, |before| before.manifest.number + 1);
             let problem = match before {
@@ -323,6 +339,9 @@ impl Check<'_> {
                 _ if link.manifest.previous.as_ref() != before.map(|before| &before.sha256) => {
                     Some(format!("manifest {number} does not continue the previous one"))
                 }
+                Some(before) if before.key != link.key && replaced.contains(&link.key) => Some(
+                    format!("manifest {number} is signed by a key that was replaced, {}", link.key),
+                ),
                 _ => None,
             };
             let gaps = &link.manifest.gaps;

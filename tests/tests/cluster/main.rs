@@ -24,6 +24,7 @@ mod lifecycle;
 mod membership;
 mod minio;
 mod observability;
+mod pins;
 mod private_names;
 mod quotas;
 mod read_your_writes;

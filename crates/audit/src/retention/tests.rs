@@ -27,7 +27,7 @@ fn numbers(log: &Log) -> Vec<u64> {
 }
 
 fn findings(path: &Path) -> Vec<Finding> {
-    verify_signed(path, None, Some(SIGNER.key())).unwrap().findings
+    verify_signed(path, None, &[SIGNER.key()]).unwrap().findings
 }
 
 #[test]
@@ -114,12 +114,13 @@ fn pruning_verifies_and_deleting_does_not() {
     settle(&log, SMALL, 0);
     let kept = numbers(&log);
     assert!(kept[0] > 0 && kept == (kept[0]..100).collect::<Vec<_>>());
-    let report = verify_signed(directory.path(), Some(early), Some(SIGNER.key())).unwrap();
+    let report =
+        verify_signed(directory.path(), Some(early), &[PublicKey([9; 32]), SIGNER.key()]).unwrap();
     assert!(report.is_intact() && report.pruned.is_some(), "{report}");
     // Without the key, anybody could have written a marker that covers the saved head.
     assert!(!verify(directory.path(), Some(early)).unwrap().is_intact());
     assert!(verify(directory.path(), None).unwrap().to_string().contains("--public-key"));
-    let other = verify_signed(directory.path(), None, Some(PublicKey([9; 32]))).unwrap();
+    let other = verify_signed(directory.path(), None, &[PublicKey([9; 32])]).unwrap();
     assert!(matches!(other.findings[0], Finding::Marker { .. }), "{other}");
 
     let oldest = report.pruned.unwrap().last_segment + 1;

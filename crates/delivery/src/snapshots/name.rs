@@ -1,10 +1,12 @@
-//! Names of objects: `snapshots/CLUSTER/20270115T080000Z_incarnation-1_index-42.snapshot`.
+//! Names of objects: `snapshots/CLUSTER/20270115T080000Z_incarnation-1_index-42.snapshot`. After a
+//! root key rotation, `_root-LABEL` precedes the extension.
 
 use std::fmt;
 
 use time::OffsetDateTime;
 use time::macros::format_description;
 use twinkeep_core::id::{ClusterId, Incarnation};
+use twinkeep_core::root::RootLabel;
 
 /// Outside the folders of audit delivery, so that both can share a URL.
 pub(super) const ROOT: &str = "snapshots";
@@ -24,6 +26,8 @@ pub struct Name {
     pub index: u64,
     /// When the snapshot was taken, in seconds since 1970.
     pub saved_s: u64,
+    /// The root key whose recovery bundle decrypts it; `None` for the cluster's first.
+    pub root: Option<RootLabel>,
 }
 
 impl Name {
@@ -33,7 +37,12 @@ impl Name {
         let (cluster, file) = path.strip_prefix(ROOT)?.strip_prefix('/')?.split_once('/')?;
         let (_, position) = file.strip_suffix(".snapshot")?.split_once("_incarnation-")?;
         let (incarnation, index) = position.split_once("_index-")?;
+        let (index, root) = match index.split_once("_root-") {
+            Some((index, label)) => (index, Some(label.parse().ok()?)),
+            None => (index, None),
+        };
         let name = Self {
+            root,
             cluster: cluster.parse().ok()?,
             incarnation: incarnation.parse().ok()?,
             index: index.parse().ok()?,
@@ -61,6 +70,10 @@ impl fmt::Display for Name {
             .unwrap_or(OffsetDateTime::UNIX_EPOCH)
             .format(format_description!("[year][month][day]T[hour][minute][second]Z"))
             .expect("a time has all these fields");
-        write!(f, "{time}_incarnation-{}_index-{}.snapshot", self.incarnation, self.index)
+        write!(f, "{time}_incarnation-{}_index-{}", self.incarnation, self.index)?;
+        if let Some(root) = self.root {
+            write!(f, "_root-{root}")?;
+        }
+        f.write_str(".snapshot")
     }
 }

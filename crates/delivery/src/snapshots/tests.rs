@@ -14,6 +14,7 @@ fn name(cluster: u8, incarnation: u64, index: u64, saved_s: u64) -> Name {
         incarnation: Incarnation::new(incarnation).unwrap(),
         index,
         saved_s,
+        root: None,
     }
 }
 
@@ -45,6 +46,9 @@ fn only_exact_names_are_snapshots() {
         "01".repeat(16)
     );
     assert_eq!(Name::parse(&path), Some(name(1, 2, 42, 1_800_000_000)));
+    let labelled = Name { root: "2-9fb2a169".parse().ok(), ..name(1, 2, 42, 1_800_000_000) };
+    assert_eq!(labelled.path(), path.replace("-42", "-42_root-2-9fb2a169"));
+    assert_eq!(Name::parse(&labelled.path()), Some(labelled));
     for (from, to) in [
         ("-42", "-042"),
         ("-42", "-+42"),
@@ -52,6 +56,8 @@ fn only_exact_names_are_snapshots() {
         ("Z_", "Z_kept_"),
         (".snapshot", ".snapshot#1"),
         ("-2_", "-0_"),
+        ("-42", "-42_root-"),
+        ("-42", "-42_root-2-9FB2A169"),
     ] {
         assert_eq!(Name::parse(&path.replace(from, to)), None, "{to}");
     }

@@ -14,6 +14,32 @@ async fn every_node_delivers_a_first_manifest_without_a_flush() {
 }
 
 #[tokio::test]
+async fn trail_may_change_its_key_but_not_return_to_an_earlier_one() {
+    let world = World::new(&[1]);
+    let id = world.enable(A, "a", Policy::DEFAULT);
+    let node = Node::start(&world, 1);
+    let deliver_with = async |seed: u8| {
+        *world.key_seed.lock() = seed;
+        world.ahead_ms.fetch_add(60_000, Ordering::SeqCst);
+        node.record(A, 1, 0).await;
+        node.flush(id).await;
+        world.sign(b"").unwrap().0
+    };
+    let keys = [deliver_with(1).await, deliver_with(2).await];
+    let bucket = world.bucket("a");
+    let report = verify(&bucket, &keys, Range::default()).await.unwrap();
+    assert!(report.intact && report.trails[0].records == 2, "{report:?}");
+
+    deliver_with(1).await;
+    let report = verify(&bucket, &keys, Range::default()).await.unwrap();
+    assert!(!report.intact && report.findings[0].contains("was replaced"), "{report:?}");
+
+    tokio::time::pause();
+    let report = verify(&bucket, &keys[1..], Range::default()).await.unwrap();
+    assert!(report.findings[0].contains("public-key --all"), "{report:?}");
+}
+
+#[tokio::test]
 async fn verification_waits_for_first_manifests() {
     let world = World::new(&[1]);
     let id = world.enable(A, "a", Policy::DEFAULT);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use twinkeep_audit::Head;
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_pki::text::plain;
 
 /// Checks the audit log in a folder.
@@ -16,19 +17,22 @@ pub(crate) struct AuditVerify {
     /// truncation.
     #[arg(long)]
     head: Option<Head>,
-    /// The cluster's audit key, from `twinkeep audit public-key`. A pruning marker must be signed
-    /// by it.
+    /// The cluster's audit keys, from `twinkeep audit public-key --all`. A pruning marker must be
+    /// signed by one of them. Can be repeated.
     #[arg(long, value_name = "FILE")]
-    public_key: Option<PathBuf>,
+    public_key: Vec<PathBuf>,
 }
 
 impl AuditVerify {
     /// Checks the log and prints what is wrong with it.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let read = |path: &PathBuf| anyhow::Ok(twinkeep_pki::input::text(path)?.parse()?);
-        let key = self.public_key.as_ref().map(read).transpose().context("--public-key")?;
+        let mut keys = Vec::new();
+        for path in &self.public_key {
+            let text = twinkeep_pki::input::text(path).context("--public-key")?;
+            keys.extend(PublicKey::all(&text).context("--public-key")?);
+        }
         let report =
-            twinkeep_audit::verify_signed(&self.folder, self.head, key).with_context(|| {
+            twinkeep_audit::verify_signed(&self.folder, self.head, &keys).with_context(|| {
                 format!("{} cannot be checked", plain(&self.folder.to_string_lossy()))
             })?;
         crate::program::ignore_broken_pipe(writeln!(io::stdout(), "{report}"))?;

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
+use twinkeep_core::root::RootLabel;
 use twinkeep_keyring::Bundle;
 use twinkeep_pki::input;
 
@@ -36,6 +37,7 @@ impl RecoveryVerify {
             "the bundle was decrypted with the keys of {}; the root key's check value matches",
             names.join(", ")
         );
+        println!("it decrypts the snapshots of root key {}", RootLabel::of(&bundle.command_key));
         Ok(())
     }
 }

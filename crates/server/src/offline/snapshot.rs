@@ -18,6 +18,7 @@ use twinkeep_core::clock::Clock as _;
 use twinkeep_core::id::{Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record};
 use twinkeep_core::recovery::FirstNode;
+use twinkeep_core::root::RootLabel;
 use twinkeep_core::topology::Standing;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::saved::{SavedFile, SavedReader, SnapshotInfo};
@@ -82,6 +83,14 @@ impl SnapshotArgs {
             about.cluster,
             bundle.cluster
         );
+        let label = RootLabel::of(&bundle.command_key);
+        ensure!(
+            about.root == (label.epoch != Epoch::FIRST).then_some(label),
+            "{} was saved under root key {}, but the recovery bundle belongs to root key {label}; \
+             use the bundle that was current when the snapshot was saved",
+            self.file.display(),
+            root_key(&about)
+        );
         let content = file.open(&root).with_context(cannot)?;
         Ok(OpenedSnapshot { bundle, root, about, content })
     }
@@ -111,11 +120,20 @@ fn saved_by(about: &SnapshotInfo) -> NodeIdentity {
 }
 
 fn describe(about: &SnapshotInfo) -> String {
-    let SnapshotInfo { cluster, incarnation, index, saved_ms } = about;
+    let SnapshotInfo { cluster, incarnation, index, saved_ms, .. } = about;
     let saved = humantime::format_rfc3339_seconds(
         std::time::UNIX_EPOCH + std::time::Duration::from_millis(*saved_ms),
     );
-    format!("cluster {cluster}, incarnation {incarnation}, up to log entry {index}, saved {saved}")
+    format!(
+        "cluster {cluster}, incarnation {incarnation}, up to log entry {index}, saved {saved}, \
+         root key {}",
+        root_key(about)
+    )
+}
+
+/// Returns the label of a snapshot's root key. Snapshots under the first one carry none.
+fn root_key(about: &SnapshotInfo) -> String {
+    about.root.map_or_else(|| Epoch::FIRST.to_string(), |label| label.to_string())
 }
 
 /// Decrypts and verifies a whole saved snapshot in a separate process, and writes nothing.

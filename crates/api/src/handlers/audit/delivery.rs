@@ -1,12 +1,14 @@
 //! DescribeAudit, EnableAuditDelivery, DisableAuditDelivery, FlushAudit and SetAuditRetention.
 
 use futures::future::join_all;
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::access::Resource;
 use twinkeep_core::audit::{
     AuditChange, AuditEdit, Bucket, Destination, Policy, Retention, Settings,
 };
 use twinkeep_core::id::{DestinationId, InstanceId};
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::root::Rotation;
 use twinkeep_crypto::random;
 use twinkeep_delivery::{Access, Progress};
 use twinkeep_envelope::SecretBytes;
@@ -20,6 +22,9 @@ use crate::parse::field;
 use crate::parse::reference::InstanceRef;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
+
+/// Most key changes whose signatures fit into a response.
+const SIGNED_KEY_CHANGES_MAX: usize = 64;
 
 pub(super) fn resource(scope: InstanceId) -> Resource {
     match scope {
@@ -200,9 +205,28 @@ impl Handle<op::DescribeAudit> for AuditLog {
                 .sign(&[])
                 .map(|(key, _)| key.to_pem())
                 .unwrap_or_default(),
+            key_changes: key_changes(
+                &Rotation::history(&*self.changes.control().view())?,
+                call.sees(Resource::Cluster),
+            ),
             state_index: 0,
         })
     }
+}
+
+/// The signatures name operators and nodes, which an instance's auditor may not see.
+fn key_changes(history: &[Rotation], with_signatures: bool) -> Vec<v1::AuditKeyChange> {
+    let signed_from = history.len().saturating_sub(SIGNED_KEY_CHANGES_MAX);
+    let change = |(at, rotation): (usize, &Rotation)| v1::AuditKeyChange {
+        former_public_key_pem: PublicKey(rotation.keys.former_audit_key).to_pem(),
+        public_key_pem: PublicKey(rotation.keys.audit_key).to_pem(),
+        changed_unix_ms: rotation.at_ms,
+        rotation: match with_signatures && at >= signed_from {
+            true => rotation.to_bytes().into(),
+            false => bytes::Bytes::new(),
+        },
+    };
+    history.iter().enumerate().map(change).collect()
 }
 
 impl Handle<op::EnableAuditDelivery> for AuditLog {

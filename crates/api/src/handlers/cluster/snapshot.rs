@@ -17,13 +17,14 @@ impl HandleStream<op::SaveSnapshot> for Cluster {
     ) -> Result<ResponseStream<op::SaveSnapshot>, CallError> {
         call.on_cluster()?;
         let saved = self.cluster.save_snapshot(call.deadline()).await?;
-        let SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, data, .. } = saved;
+        let SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, root, data } = saved;
         let metadata = v1::SavedSnapshot {
             cluster_id: cluster.to_string(),
             incarnation: incarnation.get(),
             index,
             saved_unix_ms: saved_ms,
             bytes,
+            root_key: root.map(|label| label.to_string()).unwrap_or_default(),
         };
         let first = v1::SaveSnapshotResponse {
             snapshot: Some(metadata),

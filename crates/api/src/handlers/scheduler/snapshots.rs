@@ -156,9 +156,9 @@ impl Scheduler {
     }
 
     async fn upload_snapshot(&self, plan: &Plan, writer: &Writer) -> Result<Stored, CallError> {
-        let SavedSnapshot { cluster, incarnation, index, saved_ms, data, .. } =
+        let SavedSnapshot { cluster, incarnation, index, saved_ms, root, data, .. } =
             self.ports.cluster.save_snapshot(Instant::now() + DEADLINE_DEFAULT).await?;
-        let name = Name { cluster, incarnation, index, saved_s: saved_ms / 1000 };
+        let name = Name { cluster, incarnation, index, saved_s: saved_ms / 1000, root };
         // The empty piece adds a check just before the object is completed.
         let data = data
             .chain(stream::iter([Ok(Bytes::new())]))

@@ -2,6 +2,7 @@
 
 pub(crate) mod bucket;
 mod delivery;
+mod public_key;
 mod retention;
 mod search;
 mod status;
@@ -11,13 +12,9 @@ mod verify;
 
 use std::process::ExitCode;
 
-use anyhow::Context as _;
-use twinkeep_client::v1;
-
 pub(crate) use self::delivery::flush_before_removal;
 use self::delivery::{Disable, Enable, Scope};
 use crate::context::Context;
-use crate::ui::output::{Format, document, print};
 
 /// Search, deliver and verify audit records.
 #[derive(Debug, clap::Subcommand)]
@@ -38,7 +35,12 @@ pub(crate) enum Audit {
     Destinations,
     Retention(retention::Retention),
     /// Print the public key that verifies manifests and pruning markers, in PEM.
-    PublicKey,
+    PublicKey {
+        /// Also print the keys from before each root key rotation. With a cluster-wide role, verify
+        /// and show who approved each new key.
+        #[arg(long)]
+        all: bool,
+    },
 }
 
 impl Audit {
@@ -54,25 +56,9 @@ impl Audit {
             Self::Flush => delivery::flush(context, &context.client()?, &Scope::All).await,
             Self::Destinations => status::show_destinations(context).await,
             Self::Retention(retention) => retention.run(context).await,
-            Self::PublicKey => public_key(context).await,
+            Self::PublicKey { all } => public_key::run(context, all).await,
         }?;
         Ok(ExitCode::SUCCESS)
-    }
-}
-
-async fn public_key(context: &Context) -> anyhow::Result<()> {
-    let describe = async |node: twinkeep_client::Client| {
-        node.any_state().describe_audit(v1::DescribeAuditRequest::default()).await
-    };
-    let responses = context.client()?.at_every_node(describe).await?;
-    let mut keys = responses
-        .into_iter()
-        .filter_map(|(_, response)| response.ok()?.public_key_pem.parse().ok());
-    let key: twinkeep_audit::signed::PublicKey =
-        keys.next().context("every node is sealed; run `twinkeep unseal`")?;
-    match context.format() {
-        Format::Table => Ok(print(key.to_pem().as_bytes())?),
-        format => document(format, &serde_json::json!({ "public_key_pem": key.to_pem() })),
     }
 }
 

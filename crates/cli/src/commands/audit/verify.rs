@@ -24,9 +24,9 @@ pub(crate) struct Verify {
     /// The URL that delivery was enabled with. Needs --public-key.
     #[arg(long, value_name = "URL", conflicts_with = "folder", requires = "public_key")]
     bucket: Option<String>,
-    /// The cluster's audit key, from `twinkeep audit public-key`.
+    /// The cluster's audit keys, from `twinkeep audit public-key --all`. Can be repeated.
     #[arg(long, value_name = "FILE")]
-    public_key: Option<PathBuf>,
+    public_key: Vec<PathBuf>,
     /// Check only this instance's own trail, by id.
     #[arg(long, value_name = "ID", conflicts_with = "folder")]
     instance: Option<InstanceId>,
@@ -42,16 +42,19 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let (Some(url), Some(path)) = (&self.bucket, &self.public_key) else {
+        let Some(url) = &self.bucket else {
             let key = self.public_key.into_iter().flat_map(|path| ["--public-key".into(), path]);
             let arguments = ["audit-verify".into()].into_iter().chain(self.folder).chain(key);
             return programs::twinkeepd(format, "report", arguments.map(PathBuf::into_os_string));
         };
-        let read = || anyhow::Ok(input::text(path)?.parse::<PublicKey>()?);
-        let key = read().with_context(|| format!("cannot read {}", shown(path)))?;
+        let mut keys = Vec::new();
+        for path in &self.public_key {
+            let read = || anyhow::Ok(PublicKey::all(&input::text(path)?)?);
+            keys.extend(read().with_context(|| format!("cannot read {}", shown(path)))?);
+        }
         values::warn_if_future(self.since);
         let range = Range { instance: self.instance, since_ms: self.since, until_ms: self.until };
-        let report = twinkeep_delivery::verify(&self.credential.open(url)?, key, range)
+        let report = twinkeep_delivery::verify(&self.credential.open(url)?, &keys, range)
             .await
             .context("cannot read the bucket")?;
         show(format, &report)?;

@@ -21,12 +21,15 @@ use crate::context::Context;
 use crate::system::draft::Draft;
 use crate::system::interrupt;
 use crate::system::programs::twinkeepd;
-use crate::ui::output::{Show, show, time};
+use crate::ui::output::{Show, plain, show, time};
 
 /// How long a node may take to create the snapshot and start sending it, unless `--timeout` is set.
 const CREATION_MAX: Duration = Duration::from_secs(60);
 /// How often a long copy says how far it is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Shown as the label of a snapshot from before the first root key rotation, which has none.
+const FIRST_ROOT_KEY: &str = "1";
 
 /// Saves and restores copies of the whole cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -56,7 +59,7 @@ pub(crate) enum Snapshot {
 pub(crate) struct EncryptedSnapshot {
     /// The saved snapshot.
     file: PathBuf,
-    /// The cluster's recovery bundle.
+    /// The recovery bundle that was current when the snapshot was saved.
     #[arg(long, value_name = "FILE")]
     bundle: PathBuf,
     /// An operator's key file. Repeat until the bundle's threshold is met.
@@ -202,6 +205,11 @@ async fn receive(
         incarnation: about.incarnation,
         index: about.index,
         saved_unix_ms: about.saved_unix_ms,
+        root_key: if about.root_key.is_empty() {
+            FIRST_ROOT_KEY.to_owned()
+        } else {
+            about.root_key
+        },
         bytes,
     })
 }
@@ -215,18 +223,21 @@ struct Saved {
     incarnation: u64,
     index: u64,
     saved_unix_ms: u64,
+    root_key: String,
     bytes: u64,
 }
 
 impl Show for Saved {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Self { file, node, cluster_id, incarnation, index, saved_unix_ms, bytes } = self;
+        let Self { file, node, cluster_id, incarnation, index, saved_unix_ms, root_key, bytes } =
+            self;
         writeln!(
             out,
             "saved {} ({bytes} bytes) from {node}: cluster {cluster_id}, incarnation {incarnation}, up to log entry \
-             {index}, {}",
+             {index}, {}, root key {}",
             file.display(),
-            time(*saved_unix_ms)
+            time(*saved_unix_ms),
+            plain(root_key)
         )?;
         writeln!(
             out,

@@ -20,10 +20,9 @@ const NODE_LIMIT: Duration = Duration::from_secs(2);
 /// Days before the end of a certificate that something is to be done: as the alert `certificate-ends`, for those that
 /// nodes renew by themselves.
 const RENEWED_NOTICE_DAYS: u64 = 14;
-/// The same for the caller's own, which nobody renews.
+/// The same for the caller's own and the admins', which nobody renews. It is less than half of
+/// their default lifetime.
 const CALLER_NOTICE_DAYS: u64 = 14;
-/// The same for other admins, as the alert `admin-certificate-ends`.
-const ADMIN_NOTICE_DAYS: u64 = 30;
 /// The same for CAs, as the alert `ca-ends`: soon afterwards, they cannot issue a certificate for
 /// 397 days.
 const CA_NOTICE_DAYS: u64 = 400;
@@ -243,7 +242,7 @@ fn admin_certificate(certificate: &v1::AdminCertificateEnd) -> Certificate {
             name => format!("the last certificate of the admin {name}"),
         },
         not_after_unix: certificate.not_after_unix_s,
-        notice_days: ADMIN_NOTICE_DAYS,
+        notice_days: CALLER_NOTICE_DAYS,
         hint: "its holder can run `twinkeep access renew-certificate`; see runbook.md, \
              admin-certificate-ends",
     }

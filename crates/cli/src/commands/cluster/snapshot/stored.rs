@@ -13,6 +13,7 @@ use twinkeep_core::id::ClusterId;
 use twinkeep_delivery::Bucket;
 use twinkeep_delivery::snapshots::{self, Stored};
 
+use super::FIRST_ROOT_KEY;
 use crate::commands::audit::bucket::Credential;
 use crate::system::draft::Draft;
 use crate::ui::exit::Usage;
@@ -116,6 +117,7 @@ struct Entry {
     incarnation: u64,
     index: u64,
     saved_unix_ms: u64,
+    root_key: String,
     bytes: u64,
 }
 
@@ -127,6 +129,9 @@ impl Entry {
             incarnation: name.incarnation.get(),
             index: name.index,
             saved_unix_ms: name.saved_ms(),
+            root_key: name
+                .root
+                .map_or_else(|| FIRST_ROOT_KEY.to_owned(), |label| label.to_string()),
             bytes,
         }
     }
@@ -142,10 +147,12 @@ impl Show for Listing {
         if self.snapshots.is_empty() {
             return writeln!(out, "{NONE_FOUND}");
         }
-        let row = |one: &Entry| [one.cluster_id.clone(), one.name.clone(), one.bytes.to_string()];
+        let row = |one: &Entry| {
+            [one.cluster_id.clone(), one.name.clone(), one.bytes.to_string(), one.root_key.clone()]
+        };
         columns(
             out,
-            ["CLUSTER", "NAME", "BYTES"],
+            ["CLUSTER", "NAME", "BYTES", "BUNDLE"],
             &self.snapshots.iter().map(row).collect::<Vec<_>>(),
         )
     }
@@ -160,11 +167,12 @@ struct Downloaded {
 
 impl Show for Downloaded {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Entry { cluster_id, incarnation, index, saved_unix_ms, bytes, .. } = &self.snapshot;
+        let Entry { cluster_id, incarnation, index, saved_unix_ms, root_key, bytes, .. } =
+            &self.snapshot;
         let (file, saved) = (shown(&self.file), time(*saved_unix_ms));
         writeln!(
             out,
-            "downloaded {file} ({bytes} bytes): cluster {cluster_id}, incarnation {incarnation}, up to log entry {index}, {saved}"
+            "downloaded {file} ({bytes} bytes): cluster {cluster_id}, incarnation {incarnation}, up to log entry {index}, {saved}, root key {root_key}"
         )?;
         writeln!(
             out,
@@ -183,7 +191,10 @@ mod tests {
     fn newest_snapshot_is_the_default_only_if_unambiguous() {
         let stored = |cluster, index, saved_s| {
             let (cluster, incarnation) = (ClusterId::from_bytes([cluster; 16]), Incarnation::FIRST);
-            Stored { name: snapshots::Name { cluster, incarnation, index, saved_s }, bytes: 1 }
+            Stored {
+                name: snapshots::Name { cluster, incarnation, index, saved_s, root: None },
+                bytes: 1,
+            }
         };
         let (old, new) = (stored(1, 1, 10), stored(1, 2, 20));
         assert_eq!(select(&[old, new], None).unwrap(), new);
