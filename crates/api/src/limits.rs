@@ -25,6 +25,12 @@ pub const DATA_KEY_BYTES_DEFAULT: usize = 32;
 pub const RANDOM_BYTES_MAX: usize = 64 * 1024;
 /// Longest certificate signing request, PEM. One for RSA-4096 has about 1,800.
 pub const CSR_BYTES_MAX: usize = 16 * 1024;
+/// Most certificates of the other CA generation whose use a node remembers.
+pub const OLD_CERTIFICATES_MAX: usize = 4096;
+/// How long the use of such a certificate blocks the retirement of its CA.
+pub const OLD_CERTIFICATE_USE_WINDOW: Duration = Duration::from_secs(3600);
+/// Most callers that DescribeCas lists.
+pub const OLD_CALLERS_LISTED_MAX: usize = 200;
 /// Longest share or passphrase.
 pub const UNSEAL_SECRET_BYTES_MAX: usize = 1024;
 /// Exact length of an idempotency token.

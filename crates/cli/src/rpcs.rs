@@ -100,6 +100,8 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("SetClusterClock", Command("cluster set-clock")),
     ("SetTimingProfile", Command("cluster set-timing")),
     ("SetRateLimits", Command("cluster rate-limits")),
+    ("DescribeCas", Command("cluster rotate-ca status")),
+    ("RotateCa", Command("cluster rotate-ca start")),
     ("DescribeRoot", Command("cluster root-key")),
     ("StageRoot", Command("cluster rotate-root")),
     ("SwitchRoot", Command("cluster rotate-root")),

@@ -3,13 +3,22 @@
 //! [`ClusterRecord::roots`] always holds the generation that issues certificates. During a rotation,
 //! [`CaRecord`] holds one other trusted generation. See ADR 65.
 
-use crate::clock::UnixMs;
+use std::time::Duration;
+
+use crate::clock::{DAY_MS, UnixMs};
 use crate::id::{InstanceId, Revision};
 use crate::record::{ClusterRecord, Record, RecordKind, Roots, SealedRecord};
 use crate::state::{Fault, Read, Table};
 
 /// The CAs, as the record keys of their private keys name them.
 pub const NAMES: [&str; 3] = ["nodes", "callers", "endpoints"];
+
+/// The lifetime of new CAs, unless another is requested.
+pub const LIFETIME_DAYS_DEFAULT: u32 = 3650;
+/// Shortest lifetime of new CAs: they must outlive a caller certificate of 397 days.
+pub const LIFETIME_DAYS_MIN: u32 = 400;
+/// Longest lifetime of new CAs.
+pub const LIFETIME_DAYS_MAX: u32 = 7300;
 
 /// The root certificates of one generation.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -115,6 +124,18 @@ pub enum CaRefusal {
     #[error("this CA generation was already used; start the rotation again")]
     #[n(3)]
     GenerationUsed,
+}
+
+/// Returns the lifetime of new CAs; 0 days selects the default.
+///
+/// # Errors
+/// The allowed range, as text.
+pub fn lifetime(days: u32) -> Result<Duration, &'static str> {
+    let days = if days == 0 { LIFETIME_DAYS_DEFAULT } else { days };
+    if !(LIFETIME_DAYS_MIN..=LIFETIME_DAYS_MAX).contains(&days) {
+        return Err("give 400 to 7300 days, or 0 for the default of 3650");
+    }
+    Ok(Duration::from_millis(u64::from(days) * DAY_MS))
 }
 
 /// Returns the id of the record with a CA's private key. `name` is one of [`NAMES`].

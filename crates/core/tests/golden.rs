@@ -569,6 +569,38 @@ fn rate_limits_keep_their_bytes() {
 }
 
 #[test]
+fn ca_rotation_keeps_its_bytes() {
+    use twinkeep_core::ca::{CaChange, CaEdit, CaRecord, CaRefusal, CaSet, key_id};
+    use twinkeep_core::credential::Details;
+    use twinkeep_core::record::Record as _;
+
+    let roots = Roots { node: vec![1], caller: vec![2], endpoint: vec![3] };
+    let (set, revision) = (CaSet { generation: 2, roots }, Revision::FIRST);
+    let start = CaEdit::Start { set: set.clone(), keys: vec![sealed()], first_created_ms: 4 };
+    let commands = [start, CaEdit::Swap, CaEdit::DropOther]
+        .map(|edit| Command::from(CaChange { edit, expected: Some(revision) }));
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(17)));
+    check("ca-commands", &commands);
+
+    let record = CaRecord { issuing: 1, other: Some(set), last: 3, first_created_ms: 4, revision };
+    assert_eq!(record.own_row(), b"cas");
+    assert_eq!(key_id("nodes", 0).2, b"nodes");
+    assert_eq!(key_id("nodes", 258).2, b"nodes/\0\0\x01\x02");
+    let details = Details {
+        caller: caller(),
+        sha256: Digest([6; 32]),
+        created_by: None,
+        created_ms: 1,
+        expires_ms: 2,
+        description: Description::default(),
+        renewal_of: None,
+        generation: Some(2),
+    };
+    let refusals = [CaRefusal::InProgress, CaRefusal::NotStarted, CaRefusal::GenerationUsed];
+    check("ca-records", &(record, details, refusals.map(Refusal::from)));
+}
+
+#[test]
 fn admin_order_is_signed_as_documented() {
     let order = twinkeep_core::admin_recovery::AdminOrder {
         cluster: ClusterId::from_bytes([0x10; 16]),

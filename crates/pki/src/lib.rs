@@ -58,5 +58,7 @@ pub use node_list::NodeList;
 pub use order::OrderFile;
 pub use pinned::NotPinned;
 pub use recovery_order::RecoveryOrderFile;
+pub use rustls::ServerConfig;
+pub use rustls_pki_types::CertificateDer;
 pub use server::{ConnectInfo, Limits};
 pub use verify::{EndpointTrust, Fenced, PeerTrust};

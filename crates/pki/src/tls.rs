@@ -6,6 +6,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use arc_swap::ArcSwap;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
@@ -56,7 +57,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 #[derive(Clone)]
 pub struct PeerTls {
     own: Arc<Credential>,
-    roots: Vec<CertificateDer<'static>>,
+    /// Shared by all clones.
+    roots: Arc<ArcSwap<Vec<CertificateDer<'static>>>>,
     rules: Arc<PeerRules>,
 }
 
@@ -70,19 +72,20 @@ impl PeerTls {
         cluster: ClusterId,
         trust: Arc<dyn PeerTrust>,
     ) -> Self {
+        let roots = Arc::new(ArcSwap::from_pointee(roots));
         Self { own, roots, rules: Arc::new(PeerRules { cluster, trust }) }
     }
 
     /// Returns the same with others who are trusted.
     #[must_use]
     pub fn trusting(&self, trust: Arc<dyn PeerTrust>) -> Self {
-        Self::new(Arc::clone(&self.own), self.roots.clone(), self.rules.cluster, trust)
+        Self { rules: Arc::new(PeerRules { cluster: self.rules.cluster, trust }), ..self.clone() }
     }
 
-    /// Returns the same with other roots of the node CA.
-    #[must_use]
-    pub fn with_roots(&self, roots: Vec<CertificateDer<'static>>) -> Self {
-        Self { roots, ..self.clone() }
+    /// Replaces the roots of the node CA, also in all clones. Configurations that were built earlier
+    /// keep theirs.
+    pub fn set_roots(&self, roots: Vec<CertificateDer<'static>>) {
+        self.roots.store(Arc::new(roots));
     }
 
     /// Makes the configuration of the peer port: the caller has to be a trusted node.
@@ -90,7 +93,7 @@ impl PeerTls {
     /// # Errors
     /// [`ConfigError`] when a root is unusable.
     pub fn server(&self) -> Result<Arc<ServerConfig>, ConfigError> {
-        let chain = client_chain(&self.roots, &PROVIDER, false)?;
+        let chain = client_chain(&self.roots.load_full(), &PROVIDER, false)?;
         let rules = Arc::clone(&self.rules);
         server(Arc::new(PeerClientVerifier { chain, rules }), Arc::<Credential>::clone(&self.own))
     }
@@ -103,7 +106,7 @@ impl PeerTls {
     /// [`ConfigError`] when a root is unusable.
     pub fn client(&self, expected: Option<NodeId>) -> Result<Arc<ClientConfig>, ConfigError> {
         let verifier = PeerServerVerifier {
-            roots: Arc::new(roots(&self.roots)?),
+            roots: Arc::new(roots(&self.roots.load_full())?),
             provider: Arc::clone(&PROVIDER),
             rules: Arc::clone(&self.rules),
             expected,

@@ -57,6 +57,15 @@ pub enum CallError {
     /// The change would remove the caller's own ability to manage access.
     #[error("this would lock you out: {0}")]
     OwnLockout(&'static str),
+    /// The step does not suit the phase of the CA rotation.
+    #[error("{0}")]
+    CaPhase(&'static str),
+    /// Callers depend on the CAs that would no longer be trusted.
+    #[error(
+        "callers such as {0} still depend on the CAs that would no longer be trusted; list them \
+         with `twinkeep cluster rotate-ca status` and renew their certificates, or set force (--force)"
+    )]
+    OldCertificatesInUse(twinkeep_core::name::CallerName),
     /// Several of the caller's instances have a secret of this name.
     #[error("secret {0} exists in several instances; give instance_id (--instance)")]
     AmbiguousSecret(twinkeep_core::secret::SecretName),
@@ -411,6 +420,12 @@ pub enum Unauthenticated {
     /// The certificate or token is revoked.
     #[error("credential {0} is revoked")]
     Revoked(twinkeep_core::credential::CredentialId),
+    /// The certificate's CA is no longer trusted.
+    #[error(
+        "the certificate's CA was retired; reconnect with a renewed certificate, or ask an admin \
+         for a new one (`twinkeep access issue-certificate`)"
+    )]
+    RetiredCa,
     /// This node cannot verify the token. Another node may be able to.
     #[error("{0}")]
     Unverifiable(&'static str),

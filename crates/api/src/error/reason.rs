@@ -153,6 +153,8 @@ impl Coded for CallError {
             Self::NotRotatable { .. } => R::KeyNotRotatable,
             Self::KeyExposed(_) => R::KeyExposed,
             Self::OwnAdmin | Self::OwnLockout(_) => R::LastAdmin,
+            Self::CaPhase(_) => R::CaRotationState,
+            Self::OldCertificatesInUse(_) => R::OldCertificatesInUse,
             Self::ClocksDisagree { .. } | Self::UnsuitableTiming(_) => R::ClusterState,
             Self::NotConnected(_) => R::HsmRejected,
             Self::ImportSpent(_) => R::ImportFailed,
@@ -182,7 +184,7 @@ impl Coded for Unauthenticated {
             Self::NoCertificate => R::NoCredential,
             Self::NotACaller | Self::OtherCluster | Self::Signature(_) => R::InvalidCredential,
             Self::NotValidNow | Self::TokenExpired => R::CredentialExpired,
-            Self::Revoked(_) => R::CredentialRevoked,
+            Self::Revoked(_) | Self::RetiredCa => R::CredentialRevoked,
             Self::Unverifiable(_) => R::NodeUnavailable,
         }
     }

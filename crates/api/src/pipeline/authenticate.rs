@@ -20,7 +20,7 @@ use crate::ports::Freshness;
 use crate::state::Caches;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::jwts::Verified;
-use crate::state::records::{Cached, Records};
+use crate::state::records::{Cached, CallerCas, Records};
 
 const UNKNOWN_TOKEN: Unauthenticated =
     Unauthenticated::Signature("the bearer token is unknown or incomplete");
@@ -37,11 +37,25 @@ pub(crate) struct Authenticated {
 /// The credential, with the state that validated it.
 #[derive(Clone)]
 pub(crate) enum Proof {
-    Certificate(Serial, Cached<bool>),
+    /// Its serial number, whether it is revoked, and its CA.
+    Certificate(Serial, Cached<bool>, IssuedBy),
     Token(Cached<Credential>),
     Jwt(Arc<Verified>, Cached<JwtIssuers>),
     AccessKey(AccessKeyId),
     ClientKey(Cached<ParsedClientKey>),
+}
+
+/// The generation of a certificate's CA, with the state that trusted it.
+#[derive(Clone)]
+pub(crate) struct IssuedBy {
+    pub(crate) generation: u32,
+    trusted: Cached<CallerCas>,
+}
+
+impl IssuedBy {
+    fn holds(&self, records: &Records) -> Result<bool, Fault> {
+        Ok(records.is_current(&self.trusted) || records.caller_cas()?.trusts(self.generation))
+    }
 }
 
 impl Authenticated {
@@ -66,10 +80,22 @@ impl Authenticated {
             if *is_revoked {
                 return Err(Unauthenticated::Revoked(id).into());
             }
+            // TLS checked the CA only when the connection was opened.
+            let (generation, trusted) = (facts.generation, caches.records.caller_cas()?);
+            if !trusted.trusts(generation) {
+                return Err(Unauthenticated::RetiredCa.into());
+            }
+            if trusted.other == Some(generation) {
+                caches.old_callers.note(generation, facts.serial, &name, now_ms);
+            }
             return Ok(Self {
                 name,
                 expires_ms: Some(facts.not_after_unix.saturating_mul(1000)),
-                proof: Proof::Certificate(facts.serial, is_revoked),
+                proof: Proof::Certificate(
+                    facts.serial,
+                    is_revoked,
+                    IssuedBy { generation, trusted },
+                ),
             });
         };
         let bearer = &*bearer.0;
@@ -97,9 +123,10 @@ impl Authenticated {
     /// Tells whether the credential is still accepted, apart from its expiry.
     pub(super) fn holds(&self, records: &Records) -> Result<bool, Fault> {
         Ok(match &self.proof {
-            Proof::Certificate(serial, seen) => {
-                records.is_current(seen)
-                    || !*records.is_revoked(CredentialId::Certificate(*serial))?
+            Proof::Certificate(serial, seen, issued_by) => {
+                let id = CredentialId::Certificate(*serial);
+                (records.is_current(seen) || !*records.is_revoked(id)?)
+                    && issued_by.holds(records)?
             }
             Proof::Token(seen) => {
                 records.is_current(seen)

@@ -497,7 +497,7 @@ impl Gate {
     ) -> Result<Duration, Unauthenticated> {
         if matches!(authenticated.holds(&self.caches.records), Ok(false)) {
             return Err(Unauthenticated::Signature(
-                "the credential was revoked, or its JWT issuer has changed",
+                "the credential was revoked, its CA was retired, or its JWT issuer has changed",
             ));
         }
         authenticated.time_left(peer, self.cluster, self.clock.unix_ms())

@@ -325,6 +325,8 @@ pub struct Diagnosis {
     pub peers: Vec<PeerDiagnosis>,
     /// Its own certificates.
     pub certificates: Vec<Certificate>,
+    /// The generation of the CA that issued its endpoint certificate.
+    pub endpoint_generation: u32,
     /// The last entry of its log; `None` while that is empty.
     pub log_end: Option<LastEntry>,
     /// Whether it takes part in votes and acknowledgements.

@@ -1,8 +1,10 @@
-//! Certificates for callers.
+//! Certificates for callers, and new CAs.
 
 use std::time::Duration;
 
+use twinkeep_core::ca::CaSet;
 use twinkeep_core::name::CallerName;
+use twinkeep_core::record::SealedRecord;
 use twinkeep_core::state::Read;
 
 use crate::error::IssueError;
@@ -20,6 +22,17 @@ pub trait CallerIssuer: Send + Sync {
         csr_pem: &str,
         lifetime: Duration,
     ) -> Result<Issued, IssueError>;
+
+    /// Creates a generation of the three CAs. Returns their roots and their wrapped private keys.
+    ///
+    /// # Errors
+    /// [`IssueError`].
+    fn new_cas(
+        &self,
+        state: &dyn Read,
+        generation: u32,
+        lifetime: Duration,
+    ) -> Result<(CaSet, Vec<SealedRecord>), IssueError>;
 }
 
 /// An issued certificate and its trust anchors.

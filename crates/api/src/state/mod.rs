@@ -7,6 +7,7 @@ pub(crate) mod caller;
 pub(crate) mod client_key;
 pub(crate) mod jwts;
 pub(crate) mod keyed_locks;
+pub(crate) mod old_callers;
 pub(crate) mod open_keys;
 pub(crate) mod page;
 pub(crate) mod peers;
@@ -33,6 +34,7 @@ pub(crate) struct Caches {
     pub(crate) open_keys: OpenKeys,
     pub(crate) jwts: jwts::Jwts,
     pub(crate) usage: UsedKeys,
+    pub(crate) old_callers: old_callers::OldCallers,
     pub(crate) retries: keyed_locks::KeyedLocks<RetryQueue>,
     pub(crate) quotas: quota::Quotas,
     pub(crate) rate_limiter: rate_limiter::RateLimiter,
@@ -52,6 +54,7 @@ impl Caches {
             delivery: Arc::clone(&ports.delivery),
             retries: keyed_locks::KeyedLocks::default(),
             usage: UsedKeys::default(),
+            old_callers: old_callers::OldCallers::default(),
             admins: parking_lot::Mutex::default(),
             quotas: quota::Quotas::default(),
             rate_limiter: rate_limiter::RateLimiter::default(),

@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicU32;
 
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::access_point::{ClientKey, ClientKeyId};
+use twinkeep_core::ca::CaRecord;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
 use twinkeep_core::instance::KeyCount;
@@ -47,6 +48,7 @@ pub(crate) struct Records {
     control: Arc<dyn ControlPlane>,
     cluster_version: Cache<ClusterRecord, ClusterVersion>,
     rate_limits: Cache<RateLimitsRecord, RateLimits>,
+    caller_cas: Cache<CaRecord, CallerCas>,
     keys: Cache<KeyRecord, KeyRecord>,
     versions: Cache<KeyVersionRecord, KeyVersionRecord>,
     instances: Cache<InstanceRecord, InstanceRecord>,
@@ -70,6 +72,19 @@ pub(crate) struct Records {
 }
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
+
+/// The trusted generations of the caller CA.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CallerCas {
+    issuing: u32,
+    pub(crate) other: Option<u32>,
+}
+
+impl CallerCas {
+    pub(crate) fn trusts(&self, generation: u32) -> bool {
+        generation == self.issuing || Some(generation) == self.other
+    }
+}
 
 /// A record, and the state of its row when it was read.
 pub(crate) struct Cached<V> {
@@ -135,6 +150,7 @@ impl Records {
             control: Arc::clone(&ports.control),
             cluster_version: Bounded::new("cluster_version", 1),
             rate_limits: Bounded::new("rate_limits", 1),
+            caller_cas: Bounded::new("caller_cas", 1),
             keys: Bounded::with_budget("keys", budget.keys, |key: &Cached<KeyRecord>| {
                 budget::key_bytes(key)
             }),
@@ -179,6 +195,17 @@ impl Records {
         let limits =
             self.fetch_row(&self.rate_limits, &(), |_: &RateLimitsRecord| Tenant::NONE, or_none)?;
         Ok(*limits.expect("every row gives limits"))
+    }
+
+    pub(crate) fn caller_cas(&self) -> Result<Cached<CallerCas>, Fault> {
+        let or_first = |record: Option<CaRecord>| {
+            Some(record.map_or_else(CallerCas::default, |record| CallerCas {
+                issuing: record.issuing,
+                other: record.other.map(|other| other.generation),
+            }))
+        };
+        let cas = self.fetch_row(&self.caller_cas, &(), |_: &CaRecord| Tenant::NONE, or_first)?;
+        Ok(cas.expect("every row gives generations"))
     }
 
     pub(crate) fn key(&self, id: KeyId) -> Result<Option<Cached<KeyRecord>>, Fault> {

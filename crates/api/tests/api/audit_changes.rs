@@ -14,7 +14,7 @@ use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table
 /// below.
-const READS: [&str; 34] = [
+const READS: [&str; 35] = [
     "GetSecretValue",
     "DescribeSecret",
     "ListSecrets",
@@ -42,6 +42,7 @@ const READS: [&str; 34] = [
     "ListRoleBindings",
     "GetStatus",
     "Diagnose",
+    "DescribeCas",
     "ListMembers",
     "WatchTopology",
     "SaveSnapshot",
@@ -227,6 +228,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "SetClusterClock" SetClusterClockRequest {} => "from-unix-ms/1* to-unix-ms/1*";
         "SetTimingProfile" SetTimingProfileRequest { profile: "wide-area" } => "force/false from-profile/default to-profile/wide-area";
         "SetRateLimits" SetRateLimitsRequest { instance_writes_per_s: 500_u32, caller_reads_per_s: 0_u32 } => "instance-writes-per-s/500 caller-reads-per-s/0";
+        "RotateCa" RotateCaRequest { step: v1::CaStep::Start, lifetime_days: 400_u32 } => "step/START force/false lifetime-days/400 changed/true issuing-generation/0";
         "AssignHsm" AssignHsmRequest { instance_id: main.clone(), zones: vec![site.clone()], user: "kmsuser" }
             => format!("{main} zone/a endpoint/hsm-a hsm-user/kmsuser");
         "ConnectHsm" ConnectHsmRequest { instance_id: main.clone(), zones: vec![site], user: "kmsuser", password: "canary" }

@@ -22,6 +22,7 @@ mod audit_replay;
 mod batch;
 mod bucket_urls;
 mod caches;
+mod cas;
 mod cluster;
 mod credentials;
 mod crypto;

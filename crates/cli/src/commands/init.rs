@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use serde::Serialize;
 use tonic::Code;
+use twinkeep_core::ca;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::{PrivateKey, pem};
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
@@ -20,6 +21,7 @@ use crate::system::interrupt::Interrupts;
 use crate::system::private::{private_folder, write_private};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, show};
+use crate::ui::parse::ca_lifetime_days;
 
 /// Bytes that have to fit into the folder of what is shown once: some files of a few hundred bytes each, and 255 shares
 /// at most.
@@ -62,6 +64,10 @@ pub(crate) struct Init {
     /// 200 ms away, with slower failover.
     #[arg(long, default_value_t)]
     timing_profile: TimingProfile,
+    /// The lifetime of the cluster's CAs, 400 to 7300 days. `twinkeep cluster rotate-ca` replaces
+    /// them.
+    #[arg(long, value_name = "DAYS", default_value_t = ca::LIFETIME_DAYS_DEFAULT, value_parser = ca_lifetime_days)]
+    ca_lifetime_days: u32,
     /// The initial cluster version, if nodes with an older release will join. Default: the newest
     /// version.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
@@ -113,6 +119,7 @@ impl Init {
             freshness_lease_ms: self.freshness_lease_ms,
             timing_profile: self.timing_profile.to_string(),
             cluster_version: self.cluster_version,
+            ca_lifetime_days: self.ca_lifetime_days,
             ..InitRequest::default()
         };
         let (socket, folder) = (self.socket, self.out);

@@ -202,6 +202,11 @@ impl Context {
         Ok(self.overlaid(self.load(self.context.as_deref())?.1).certificate)
     }
 
+    /// Returns the file of the root certificates that verify the endpoints, if one is configured.
+    pub(crate) fn root_file(&self) -> anyhow::Result<Option<PathBuf>> {
+        Ok(self.overlaid(self.load(self.context.as_deref())?.1).root)
+    }
+
     /// Returns the files of the caller's certificate and key, unless it calls with a token.
     pub(crate) fn identity_files(&self) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
         let config = self.overlaid(self.load(self.context.as_deref())?.1);

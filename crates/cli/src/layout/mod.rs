@@ -76,6 +76,10 @@ pub(crate) struct Settings {
     #[arg(long, value_parser = TimingProfile::ALL.map(TimingProfile::name))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timing_profile: Option<String>,
+    /// Lifetime of the CAs, as in `init`. New clusters only.
+    #[arg(long, value_name = "DAYS", value_parser = crate::ui::parse::ca_lifetime_days)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ca_lifetime_days: Option<u32>,
     /// Cluster version, as in `init`. New clusters only.
     #[arg(long, hide = true, default_value_t = 0)]
     #[serde(default)]
@@ -115,6 +119,7 @@ impl Default for Settings {
             otlp_endpoint: None,
             freshness_lease_ms: 5_000,
             timing_profile: None,
+            ca_lifetime_days: None,
             cluster_version: 0,
             fail_back_after_ms: 30_000,
             namespaces: None,
@@ -350,6 +355,11 @@ impl Layout {
     /// Returns the length of the cluster's freshness leases, in milliseconds.
     pub(crate) fn freshness_lease_ms(&self) -> u32 {
         self.settings.freshness_lease_ms
+    }
+
+    /// Returns the lifetime of the first CAs; 0 for the default.
+    pub(crate) fn ca_lifetime_days(&self) -> u32 {
+        self.settings.ca_lifetime_days.unwrap_or(0)
     }
 
     /// Returns the initial timing profile; empty for the default.

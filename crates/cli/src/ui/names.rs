@@ -78,6 +78,7 @@ macro_rules! named {
 
 named! {
     CredentialType "CREDENTIAL_TYPE_" "credential type";
+    CaPhase "CA_PHASE_" "phase";
     AccessPointPermission "ACCESS_POINT_PERMISSION_" "permission";
     AuditOverflow "AUDIT_OVERFLOW_" "action";
     KeySpec "KEY_SPEC_" "key spec";

@@ -80,6 +80,12 @@ pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("omit `--base64` for binary input")
 }
 
+/// Parses the lifetime of new CAs.
+pub(crate) fn ca_lifetime_days(text: &str) -> Result<u32, &'static str> {
+    let days = text.parse().unwrap_or(u32::MAX);
+    twinkeep_core::ca::lifetime(days).map(|_| days)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -193,6 +193,10 @@ impl Permission {
             Self::RotateRoot => (Administer, &[Admin, Operator], ClusterVersion::ROOT_ROTATION),
             Self::SetTimingProfile => (Administer, &[Operator], UNGATED),
             Self::SetRateLimits => (Administer, &[Admin], ClusterVersion::SCALING),
+            Self::DescribeCas => {
+                (Administer, &[Admin, Operator, Auditor], ClusterVersion::ROOT_ROTATION)
+            }
+            Self::RotateCa => (Administer, &[Admin], ClusterVersion::ROOT_ROTATION),
         }
     }
 

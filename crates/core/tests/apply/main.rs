@@ -7,6 +7,7 @@ mod access_points;
 mod addresses;
 mod approvals;
 mod backup;
+mod cas;
 mod costs;
 mod external;
 mod growth;

@@ -160,6 +160,21 @@ fn ca_keys_cannot_be_swapped() {
 }
 
 #[test]
+fn ca_key_cannot_be_moved_to_another_generation() {
+    let mut cluster = Cluster::new();
+    let secret = SecretBytes::copy_of(&[1; 80]);
+    let keyring = cluster.keyring();
+    let mut record = keyring.seal_ca_key(CaName::Nodes, 1, Revision::FIRST, &secret).unwrap();
+    record.store(&mut cluster.state);
+    record.record_key = twinkeep_core::ca::key_id("nodes", 2).2;
+    record.store(&mut cluster.state);
+    let open =
+        |generation| cluster.keyring().open_ca_key(&cluster.state, CaName::Nodes, generation);
+    assert!(open(1).unwrap().unwrap().same_as(&secret));
+    assert!(matches!(open(2), Err(RecordError::Damaged(RecordKind::AuthorityKey))));
+}
+
+#[test]
 fn page_token_key_survives_a_restart_and_differs_between_keyrings() {
     let (cluster, other) = (Cluster::new(), Cluster::new());
     let reopened = Keyring::open(&cluster.state, &cluster.seal_key(), arena()).unwrap();

@@ -5,6 +5,7 @@
 mod authority;
 mod common;
 mod credential;
+mod generations;
 mod handshake;
 mod pinned;
 mod server;

@@ -276,7 +276,7 @@ async fn serve_peers(
         connections_max: Connections::allowed(config).peers,
         ..Limits::default()
     };
-    let connections = incoming(listener, tls.server()?, limits);
+    let connections = incoming(listener, super::trust::peer_port(assembly, data, tls)?, limits);
     let server = Server::builder()
         .tcp_nodelay(true)
         // A peer that loses power does not close its connections.

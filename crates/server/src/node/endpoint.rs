@@ -13,6 +13,7 @@ use twinkeep_pki::{Credential, pem};
 use super::assembly::Assembly;
 use super::load_or_create_key;
 use super::renewal::is_due;
+use super::trust::is_superseded;
 use crate::config::Config;
 use crate::identity::DataDir;
 
@@ -34,6 +35,7 @@ pub(crate) fn credential(
     if let Ok(stored) = Credential::from_files(&chain, &key, now_unix)
         && !is_due(config, &stored, now_unix)
         && !is_outdated(config, &stored)
+        && !is_superseded(assembly, &stored)
     {
         return Ok(Arc::new(stored));
     }

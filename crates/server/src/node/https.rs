@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
-use twinkeep_core::record::ClusterRecord;
 use twinkeep_pki::net::network;
 use twinkeep_pki::proxy::BehindProxies;
 use twinkeep_pki::sni::{InstanceCertificates, with_instances};
 use twinkeep_pki::supplied::SuppliedCertificate;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
 
+use super::assembly::Assembly;
+use super::trust;
 use crate::config::{Config, listen_error};
 use crate::resource_limits::Connections;
 
@@ -33,7 +34,7 @@ pub(super) fn supplied_certificate(
 /// Listens, and returns one lane of connections for each thread; none without `https.address`.
 pub(super) async fn listen(
     config: &Config,
-    cluster: &ClusterRecord,
+    assembly: &Assembly,
     endpoint: Arc<Credential>,
     supplied: Option<Arc<SuppliedCertificate>>,
     instances: Arc<dyn InstanceCertificates>,
@@ -45,15 +46,18 @@ pub(super) async fn listen(
         .await
         .map_err(|error| listen_error("https.address", address, &error))?;
     let listener = BehindProxies { listener, proxies: config.api.trusted_proxies.clone() };
-    let roots = [cluster.roots.caller.clone().into()];
-    let tls = match supplied {
-        Some(supplied) => tls::https(supplied, &roots, cluster.id)?,
-        None => tls::https(endpoint, &roots, cluster.id)?,
-    };
+    let cluster = assembly.me.cluster;
+    let tls = trust::caller_port(assembly, move |roots| {
+        let tls = match supplied.clone() {
+            Some(supplied) => tls::https(supplied, roots, cluster)?,
+            None => tls::https(Arc::<Credential>::clone(&endpoint), roots, cluster)?,
+        };
+        Ok(with_instances(tls, Arc::clone(&instances)))
+    })?;
     tracing::info!(%address, "serving HTTPS");
     let limits =
         Limits { connections_max: Connections::grpc_and_https(config).1, ..Limits::default() };
-    Ok(lanes(listener, with_instances(tls, instances), limits, config.api.threads()))
+    Ok(lanes(listener, tls, limits, config.api.threads()))
 }
 
 async fn reload_on_hangup(supplied: Arc<SuppliedCertificate>) {

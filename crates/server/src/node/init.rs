@@ -16,6 +16,7 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::apply::Trust;
+use twinkeep_core::ca;
 use twinkeep_core::command::{Batch, Command, Genesis, Proposal};
 use twinkeep_core::credential::Credential;
 use twinkeep_core::freshness::{LEASE_MAX, LEASE_MIN};
@@ -47,8 +48,6 @@ use crate::identity::{DataDir, Identity};
 use crate::ports::authorities::Authorities;
 use crate::ports::issuer::NODE_LIFETIME;
 
-/// Lifetime of the CAs' root certificates: ten years.
-const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Lifetime of the first administrator's certificate: one year.
 const ADMIN_LIFETIME: Duration = Duration::from_millis(Credential::FIRST_ADMIN_LIFETIME_MS);
 /// Timeout for the first election and the genesis command.
@@ -196,6 +195,7 @@ struct InitPlan {
     /// `None` takes the default.
     freshness_lease_ms: Option<u32>,
     timing: TimingProfile,
+    ca_lifetime: Duration,
     preferred_zone: Option<ZoneName>,
 }
 
@@ -265,6 +265,9 @@ impl InitPlan {
             version: version(request.cluster_version)?,
             freshness_lease_ms: lease_ms(request.freshness_lease_ms)?,
             timing,
+            ca_lifetime: ca::lifetime(request.ca_lifetime_days)
+                .map_err(anyhow::Error::msg)
+                .context("ca_lifetime_days")?,
             preferred_zone: (!zone.is_empty())
                 .then(|| ZoneName::parse(&zone))
                 .transpose()
@@ -282,7 +285,7 @@ impl InitPlan {
         let founded = self.found(cluster)?;
         let now_ms = host.clock().unix_ms();
         let authorities =
-            Authorities::create(cluster, 0, Validity::starting(now_ms / 1000, ROOT_LIFETIME))?;
+            Authorities::create(cluster, 0, Validity::starting(now_ms / 1000, self.ca_lifetime))?;
         let genesis_key = founded.keyring.command_key();
         let trust = Trust { cluster, genesis_key: genesis_key.public };
         let identity = Identity::new(&trust, NodeId::FIRST, NodeId::FIRST);

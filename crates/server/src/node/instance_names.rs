@@ -17,6 +17,7 @@ use twinkeep_pki::sni::InstanceCertificates;
 use twinkeep_pki::{Credential, PrivateKey};
 
 use super::assembly::Assembly;
+use super::trust::is_superseded;
 use crate::config::{Config, listen_error};
 
 /// How long an instance's certificate is valid. It is replaced after half of that.
@@ -89,6 +90,7 @@ impl InstanceCertificates for Certificates {
         let is_fresh = |credential: &Arc<Credential>| {
             let from = credential.facts().not_before_unix;
             (from..from + LIFETIME.as_secs() / 2).contains(&now_unix)
+                && !is_superseded(&self.assembly, credential)
         };
         // A sealed node cannot issue a certificate, and keeps using the cached one.
         if !issued.get(&instance).is_some_and(is_fresh) {

@@ -26,6 +26,7 @@ mod peer_connection;
 pub(crate) mod possession;
 mod renewal;
 mod serve;
+mod trust;
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Renews the node certificate (presented to peers) and the endpoint certificate (presented to
-//! callers) at half their lifetime, or when they are not valid.
+//! callers) at half their lifetime, when they are not valid, or when other CAs have begun to issue.
 //!
 //! An unsealed data node issues both for itself. A witness or a sealed node requests its node
 //! certificate from the data nodes, one after another. The key stays the same, because the node's
@@ -17,6 +17,7 @@ use twinkeep_proto::peer::v1::RenewCertificateRequest;
 
 use super::assembly::Assembly;
 use super::peer_connection::PeerConnection;
+use super::trust::is_superseded;
 use super::{endpoint, node_key};
 use crate::config::Config;
 use crate::identity::DataDir;
@@ -83,7 +84,8 @@ impl Renewal {
     pub(crate) async fn run_for_node(self) {
         let mut last_attempt = None;
         loop {
-            self.until_due(&self.assembly.credential, &mut last_attempt, || false).await;
+            let is_outdated = || is_superseded(&self.assembly, &self.assembly.credential);
+            self.until_due(&self.assembly.credential, &mut last_attempt, is_outdated).await;
             log_renewal("node", self.renew_node().await);
         }
     }
@@ -99,7 +101,11 @@ impl Renewal {
         }
         let mut last_attempt = None;
         loop {
-            let is_outdated = || endpoint::is_outdated(&self.config, &credential);
+            let is_outdated = || {
+                let can_issue = !self.assembly.unsealer.is_sealed();
+                endpoint::is_outdated(&self.config, &credential)
+                    || (can_issue && is_superseded(&self.assembly, &credential))
+            };
             self.until_due(&credential, &mut last_attempt, is_outdated).await;
             log_renewal("endpoint", self.renew_endpoint(&credential));
         }
@@ -173,9 +179,10 @@ impl Renewal {
         self.data.write("node.pem", chain.as_bytes())?;
         self.assembly.credential.reload(self.now_unix())?;
         self.assembly.node().redial();
+        let new = self.assembly.credential.facts();
         ensure!(
-            self.assembly.credential.facts().not_after_unix != former.not_after_unix,
-            "the node CA expires at the same time, and no certificate outlives it"
+            (new.not_after_unix, new.generation) != (former.not_after_unix, former.generation),
+            "the node CA expires at the same time, and no certificate outlives it; see `twinkeep cluster rotate-ca --help`"
         );
         Ok(())
     }

@@ -216,6 +216,9 @@ async fn serve_callers(
         stop.cancelled().await;
         return Ok(());
     }
+    if root.is_some() {
+        stop.run_until_cancelled(super::trust::catch_up(assembly)).await;
+    }
     let node = DataNode { config, data, assembly, cluster: &cluster, shutdown };
     let hsm_seal = node.start_unsealing(root).await?;
     let Some(endpoint) = node.endpoint_certificate().await? else { return Ok(()) };
@@ -452,7 +455,7 @@ impl DataNode<'_> {
         let endpoint = Arc::clone(&certificates.endpoint);
         let supplied = certificates.supplied.clone();
         let https_lanes =
-            https::listen(config, cluster, endpoint, supplied, Arc::clone(&instances)).await?;
+            https::listen(config, assembly, endpoint, supplied, Arc::clone(&instances)).await?;
         Ok(Listeners { grpc, https_lanes, instances })
     }
 
@@ -469,10 +472,12 @@ impl DataNode<'_> {
         let Listeners { grpc, mut https_lanes, instances } = listeners;
         let https_router =
             config.https.address.as_ref().map(|_| twinkeep_gateway::router(operations, readiness));
-        let caller_roots = [cluster.roots.caller.clone().into()];
-        let grpc_tls =
-            with_instances(tls::endpoint(endpoint, &caller_roots, cluster.id)?, instances);
-        let grpc_tls = with_node_certificate(grpc_tls, Arc::clone(&self.assembly.credential));
+        let (cluster, node) = (cluster.id, Arc::clone(&self.assembly.credential));
+        let grpc_tls = super::trust::caller_port(self.assembly, move |roots| {
+            let tls = tls::endpoint(Arc::clone(&endpoint), roots, cluster)?;
+            let tls = with_instances(tls, Arc::clone(&instances));
+            Ok(with_node_certificate(tls, Arc::clone(&node)))
+        })?;
         let limits =
             Limits { connections_max: Connections::grpc_and_https(config).0, ..Limits::default() };
         let traced = TraceCalls::of(config, TraceStart::Sampled);

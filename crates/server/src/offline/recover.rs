@@ -25,7 +25,7 @@ use twinkeep_core::topology::Standing;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
-use twinkeep_pki::{RecoveryOrderFile, pem};
+use twinkeep_pki::{Nodes, RecoveryOrderFile, pem, trusted_roots};
 use twinkeep_raft::recovery::{PreviousIncarnation, RecoveredNode};
 use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 
@@ -290,7 +290,7 @@ pub(super) fn certify_first(
 ) -> anyhow::Result<String> {
     let state = recovered.state.latest();
     let cluster = ClusterRecord::load(&state, &())?.context("the cluster is not initialized")?;
-    let node_root = pem::certificates(&[cluster.roots.node.into()]);
+    let node_root = pem::certificates(&trusted_roots::<Nodes>(&state, &cluster)?);
     let key = node_key(data)?.public_key();
     ensure!(key.sha256() == recovered.record.spki_sha256, "node.key is not this node's key");
     let certificate = issuer.certify_node(&state, &key, recovered.record.id)?;

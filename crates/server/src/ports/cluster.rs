@@ -22,7 +22,7 @@ use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_keyring::CommandVerifier;
-use twinkeep_pki::pem;
+use twinkeep_pki::{Nodes, pem, trusted_roots};
 use twinkeep_raft::Node;
 use twinkeep_storage::StateDb;
 
@@ -155,10 +155,11 @@ impl Cluster {
         let cluster = cluster.ok_or(ControlError::NoLeader)?;
         let members = NodeRecord::all(&view).map_err(ControlError::Fault)?;
         let members = members.into_iter().filter(|node| node.standing != Standing::Removed);
+        let roots = trusted_roots::<Nodes>(&view, &cluster).map_err(ControlError::Fault)?;
         let pass = JoinPass {
             identity: self.identity.for_joining_node(node),
             certificate: self.issuer.certify_node(&view, &key, node).map_err(request_error)?,
-            node_root: pem::certificates(&[cluster.roots.node.into()]),
+            node_root: pem::certificates(&roots),
             peers: members.map(|node| PinnedPeer::of(&node)).collect(),
         };
         pass.to_toml().map_err(|error| ClusterError::Failed(error.into()))

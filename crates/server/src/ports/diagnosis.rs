@@ -64,6 +64,7 @@ impl Diagnostics {
             .into_iter()
             .chain(https.map(|not_after_unix| Certificate { kind: "https", not_after_unix }))
             .collect(),
+            endpoint_generation: self.endpoint.facts().generation,
             // An unreadable log stops the node, and the error is reported there.
             log_end: node.log_end().ok().flatten().map(|end| end.last),
             takes_part: node.is_participating(),

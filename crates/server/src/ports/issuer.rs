@@ -8,12 +8,13 @@ use twinkeep_core::ca::{self, CaSet};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{ClusterRecord, Record};
+use twinkeep_core::record::{ClusterRecord, Record, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_keyring::CaName;
 use twinkeep_pki::authority::{AuthorityError, Purpose};
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 
+use super::authorities::Authorities;
 use super::vault::{NodeVault, vault_error};
 
 /// Maximum lifetime of a node certificate. The node renews it well before expiry (`node::renewal`).
@@ -125,5 +126,19 @@ impl CallerIssuer for Issuer {
             endpoint_trust_pem: pem::certificates(&endpoint_roots),
             not_after_unix_ms: validity.not_after_unix().saturating_mul(1000),
         })
+    }
+
+    fn new_cas(
+        &self,
+        state: &dyn Read,
+        generation: u32,
+        lifetime: Duration,
+    ) -> Result<(CaSet, Vec<SealedRecord>), IssueError> {
+        let keyring = self.vault.keyring().map_err(issue_error)?;
+        let authorities =
+            Authorities::create(cluster(state)?.id, generation, self.validity(lifetime))
+                .map_err(failed)?;
+        let keys = authorities.sealed(&keyring, generation).map_err(failed)?;
+        Ok((CaSet { generation, roots: authorities.roots() }, keys))
     }
 }

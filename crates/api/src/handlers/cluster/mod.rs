@@ -1,11 +1,13 @@
 //! The cluster: `twinkeep.v1.ClusterService`.
 
+mod cas;
 mod clock;
 mod deletions;
 mod diagnose;
 pub(super) mod expiry;
 mod exposure;
 mod members;
+mod old_callers;
 mod rate_limits;
 mod seal;
 mod snapshot;
@@ -23,7 +25,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_outbound::Guard;
 
 use crate::pipeline::change::Changes;
-use crate::ports::{Backends, ClusterControl, Ports};
+use crate::ports::{Backends, CallerIssuer, ClusterControl, Ports};
 use crate::state::Caches;
 
 /// `twinkeep.v1.ClusterService`.
@@ -32,6 +34,7 @@ pub(crate) struct Cluster {
     caches: Arc<Caches>,
     cluster: Arc<dyn ClusterControl>,
     backends: Backends,
+    issuer: Arc<dyn CallerIssuer>,
     audit: Arc<Log>,
     clock: Arc<dyn Clock>,
     outbound: Arc<Guard>,
@@ -45,6 +48,7 @@ impl Cluster {
             caches,
             cluster,
             backends: ports.backends.clone(),
+            issuer: Arc::clone(&ports.issuer),
             audit: Arc::clone(&ports.audit),
             clock: Arc::clone(&ports.clock),
             outbound: Arc::clone(&ports.outbound),

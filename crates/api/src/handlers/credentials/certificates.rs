@@ -125,7 +125,7 @@ impl Handle<op::RevokeCertificate> for Credentials {
             call.audit_record().describe_change(|fields| fields.detail("named-serial", serial));
         }
         let (id, whole_chain) = (CredentialId::Certificate(serial), !request.only_this);
-        if let (Proof::Certificate(own, _), _) = call.credential() {
+        if let (Proof::Certificate(own, ..), _) = call.credential() {
             // The caller's renewal may be newer than this node's state.
             self.changes.control().catch_up(call.deadline()).await?;
             let (own, view) = (CredentialId::Certificate(*own), self.changes.control().view());

@@ -147,7 +147,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
     ) -> Result<v1::GetCallerIdentityResponse, CallError> {
         let ((proof, expires_ms), binding) = (call.credential(), call.binding());
         let (credential_type, credential_id) = match proof {
-            Proof::Certificate(serial, _) => (CredentialType::Certificate, serial.to_string()),
+            Proof::Certificate(serial, ..) => (CredentialType::Certificate, serial.to_string()),
             Proof::Token(token) => (CredentialType::Token, token.id.to_string()),
             Proof::Jwt(verified, _) => (CredentialType::Jwt, verified.issuer.to_string()),
             Proof::AccessKey(id) => (CredentialType::AccessKey, id.to_string()),

@@ -7,7 +7,7 @@ use twinkeep_core::instance::{KeyCount, endpoint};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{ClusterVersion, InstanceRecord, InstanceStatus, Record as _};
-use twinkeep_pki::pem;
+use twinkeep_pki::{Endpoints, pem, trusted_roots};
 use twinkeep_proto::v1;
 
 use super::Instances;
@@ -39,6 +39,7 @@ impl Handle<op::DescribeInstance> for Instances {
             vpcs: instance.settings.associated_vpcs().count() as u32,
         };
         let cluster = self.changes.cluster_from(ClusterVersion(0))?;
+        let roots = trusted_roots::<Endpoints>(&*self.changes.control().view(), &cluster)?;
         let endpoint = format!("https://{}", endpoint::name(instance.id, &cluster.domain));
         let https_endpoint = self.ports.https_port.map(|port| format!("{endpoint}:{port}"));
         Ok(v1::DescribeInstanceResponse {
@@ -53,7 +54,7 @@ impl Handle<op::DescribeInstance> for Instances {
                 .as_ref()
                 .map(|hsm| hsm.findings.token.clone())
                 .unwrap_or_default(),
-            ca_certificate_pem: pem::certificates(&[cluster.roots.endpoint.into()]),
+            ca_certificate_pem: pem::certificates(&roots),
             state_index: 0,
         })
     }

@@ -235,6 +235,19 @@ request!(SetRateLimitsRequest, |m, a| {
     m.caller_reads_per_s.iter().for_each(|rate| a.detail("caller-reads-per-s", rate));
 });
 response!(SetRateLimitsResponse);
+request!(DescribeCasRequest, |_m, _a| ());
+response!(DescribeCasResponse);
+request!(RotateCaRequest, |m, a| {
+    a.choice("step", m.step().as_str_name(), "CA_STEP_");
+    a.detail("force", m.force);
+    if m.lifetime_days != 0 {
+        a.detail("lifetime-days", m.lifetime_days);
+    }
+});
+response!(RotateCaResponse, |m, a| {
+    a.detail("changed", m.changed);
+    a.detail("issuing-generation", m.issuing_generation);
+});
 request!(ConfirmKeyDeletionsRequest, |m, a| a.detail("hold", m.hold_id));
 response!(ConfirmKeyDeletionsResponse);
 request!(ListExposureRequest, |_m, _a| ());

@@ -154,6 +154,7 @@ impl ClusterControl for FakeCluster {
                 machine: None,
             }],
             certificates: vec![Certificate { kind: "node", not_after_unix: START_MS / 1000 }],
+            endpoint_generation: 0,
             log_end: Some(LastEntry { term: 3, leader: 1, index: 77 }),
             takes_part: true,
             public_key: vec![4; 91],

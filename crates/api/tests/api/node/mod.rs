@@ -33,9 +33,11 @@ use twinkeep_audit::call::Call;
 use twinkeep_audit::record::Entry;
 use twinkeep_audit::{Identity as LogIdentity, Log, OpenError, Options};
 use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_core::ca::{self, CaSet};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, InstanceId, KeyId, NodeId};
 use twinkeep_core::name::{CallerName, ZoneName};
+use twinkeep_core::record::{Roots, SealedRecord};
 use twinkeep_core::state::Read;
 use twinkeep_pki::{Facts, Identity};
 use twinkeep_proto::v1;
@@ -140,7 +142,7 @@ impl TestNode {
                 Arc::clone(&outbound),
                 clock.clone(),
             ),
-            issuer: Arc::new(FakeIssuer),
+            issuer: Arc::new(FakeIssuer(Arc::clone(&vault))),
             outbound: Arc::clone(&outbound),
             https_port: None,
             clock: clock.clone(),
@@ -328,13 +330,14 @@ pub(crate) fn principal(name: &str) -> Principal {
     Principal::Certificate(facts(identity, name))
 }
 
-/// Describes a certificate whose serial number is derived from `seed`.
+/// Describes a certificate whose serial number is derived from `seed`. `NAME#gN` is of the CA
+/// generation N.
 pub(crate) fn facts(identity: Identity, seed: &str) -> Facts {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, seed.as_bytes());
     Facts {
         identity,
         spki_sha256: [9; 32],
-        generation: 0,
+        generation: seed.split_once("#g").map_or(0, |(_, number)| number.parse().unwrap()),
         not_before_unix: START_MS / 1000 - 10,
         not_after_unix: START_MS / 1000 + 3600,
         serial: twinkeep_core::credential::Serial(*digest.as_ref().first_chunk().unwrap()),
@@ -386,7 +389,7 @@ impl Clock for TestClock {
     }
 }
 
-struct FakeIssuer;
+struct FakeIssuer(Arc<TestVault>);
 
 impl CallerIssuer for FakeIssuer {
     fn issue(
@@ -409,6 +412,23 @@ impl CallerIssuer for FakeIssuer {
             endpoint_trust_pem: "endpoint root".to_owned(),
             not_after_unix_ms: START_MS + u64::try_from(lifetime.as_millis()).unwrap(),
         })
+    }
+
+    fn new_cas(
+        &self,
+        _: &dyn Read,
+        generation: u32,
+        _: Duration,
+    ) -> Result<(CaSet, Vec<SealedRecord>), IssueError> {
+        let seal = |name| {
+            let (kind, instance, record_key) = ca::key_id(name, generation);
+            let key = twinkeep_envelope::SecretBytes::copy_of(&[7; 32]);
+            self.0.seal_record(kind, instance, record_key, &key).map_err(|_| IssueError::Sealed)
+        };
+        let keys: Result<Vec<_>, IssueError> = ca::NAMES.into_iter().map(seal).collect();
+        let root = |ca: u8| vec![ca, u8::try_from(generation).unwrap()];
+        let roots = Roots { node: root(1), caller: root(2), endpoint: root(3) };
+        Ok((CaSet { generation, roots }, keys?))
     }
 }
 

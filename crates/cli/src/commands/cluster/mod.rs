@@ -11,6 +11,7 @@ mod hsm_seal;
 mod members;
 mod rate_limits;
 mod replication;
+mod rotate_ca;
 mod snapshot;
 mod status;
 mod timing;
@@ -73,6 +74,9 @@ pub(crate) enum Online {
     SetTiming(timing::SetTiming),
     /// Show or set how many control calls per second each node accepts for an instance and from a caller.
     RateLimits(rate_limits::RateLimits),
+    /// Replace the node, caller and endpoint CAs without downtime: start, switch, then retire.
+    #[command(subcommand)]
+    RotateCa(rotate_ca::RotateCa),
     ConfirmDeletions(deletions::ConfirmDeletions),
     /// Enable or disable auto-unseal with an HSM.
     #[command(subcommand)]
@@ -123,6 +127,7 @@ impl Online {
                 warn_of_zones_with_half_the_votes(&members);
                 show(format, &Members::after(&members, &client, pinned).await)
             }
+            Self::RotateCa(step) => step.run(context, &client).await,
             Self::HsmSeal(seal) => seal.run(context, &client).await,
             Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetTiming(set) => set.run(&client, format).await,

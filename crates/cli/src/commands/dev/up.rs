@@ -183,6 +183,7 @@ async fn initialize(layout: &Layout) -> anyhow::Result<()> {
         domain: "kms.internal".to_owned(),
         freshness_lease_ms: layout.freshness_lease_ms(),
         timing_profile: layout.timing_profile(),
+        ca_lifetime_days: layout.ca_lifetime_days(),
         cluster_version: layout.cluster_version(),
         preferred_zone: layout.preferred_zone().unwrap_or_default().to_owned(),
         ..InitRequest::default()
