@@ -18,11 +18,20 @@ pub const WAITING: i32 = 7;
 pub trait Shell: Sync {
     /// Runs a script to its end.
     fn run_script(&self, script: &str) -> anyhow::Result<Ran>;
+
+    /// Returns what helps to explain a failed step.
+    fn logs(&self) -> String {
+        String::new()
+    }
 }
 
 impl Shell for Cluster {
     fn run_script(&self, script: &str) -> anyhow::Result<Ran> {
         self.shell(script)
+    }
+
+    fn logs(&self) -> String {
+        self.last_messages()
     }
 }
 
@@ -167,7 +176,11 @@ impl<'a> Ceremony<'a> {
     fn exits(&self, script: &str, code: i32) -> anyhow::Result<Ran> {
         let ran = self.shell.run_script(script)?;
         let Ran { code: found, out, err } = &ran;
-        ensure!(*found == code, "`{script}` exited with {found}, not {code}:\n{out}{err}");
+        ensure!(
+            *found == code,
+            "`{script}` exited with {found}, not {code}:\n{out}{err}{}",
+            self.shell.logs()
+        );
         ensure!(!out.contains("tkshare1") && !err.contains("tkshare1"), "`{script}` shows a share");
         Ok(ran)
     }

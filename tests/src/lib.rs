@@ -403,6 +403,17 @@ impl Cluster {
         std::fs::read_to_string(self.path(&node.name).join("messages.log")).unwrap_or_default()
     }
 
+    /// Returns the end of every node's log, for the report of a failure.
+    #[must_use]
+    pub fn last_messages(&self) -> String {
+        let of = |node: &Node| {
+            let messages = self.messages(node);
+            let last: Vec<_> = messages.lines().rev().take(15).collect();
+            format!("--- {} said last (newest first):\n{}", node.name, last.join("\n"))
+        };
+        self.nodes.iter().map(of).collect::<Vec<_>>().join("\n")
+    }
+
     /// Returns a request for a new AES-256 key of the first instance.
     pub fn new_key(&self) -> anyhow::Result<v1::CreateKeyRequest> {
         Ok(v1::CreateKeyRequest {
@@ -417,11 +428,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for node in &self.nodes {
-                let messages = self.messages(node);
-                let last: Vec<_> = messages.lines().rev().take(15).collect();
-                eprintln!("--- {} said last (newest first):\n{}", node.name, last.join("\n"));
-            }
+            eprintln!("{}", self.last_messages());
         }
         // Processes of a cluster that was only half made are in no layout that was read.
         let _ = self.read_layout();

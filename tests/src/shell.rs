@@ -48,6 +48,13 @@ impl Cluster {
         Ok(ran)
     }
 
+    /// Creates a key with the command line, and returns its id. Gives up after three seconds.
+    pub fn create_key(&self) -> anyhow::Result<String> {
+        let create = "twinkeep --timeout 3 key create --output json";
+        let id = self.succeeds(&format!("{create} | grep -Eo 'key-[0-9a-f]{{32}}' | sed -n 1p"))?;
+        Ok(id.trim().to_owned())
+    }
+
     /// Starts a command in the background. Dropping the result sends it SIGKILL.
     pub fn spawn_command(&self, command: &str) -> anyhow::Result<Process> {
         Ok(Process(self.bash(&format!("exec {command}"))?.stdin(Stdio::null()).spawn()?))

@@ -5,7 +5,10 @@ use std::process::{Child, Command};
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::v1;
+use twinkeep_tests::ceremony::Ceremony;
 use twinkeep_tests::{Cluster, eventually, in_private_network};
+
+use crate::cas::CaRotation;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -60,29 +63,24 @@ async fn sdk_calls_every_action_and_shares_ciphertexts_with_grpc() -> anyhow::Re
     Ok(())
 }
 
-struct Vault(Child);
-
-impl Drop for Vault {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
-    }
+/// A Vault server that the cluster unseals. It is killed when this is dropped.
+struct Vault<'a> {
+    cluster: &'a Cluster,
+    program: &'a str,
+    server: Child,
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_vault_unseals_after_a_restart_with_one_zone_dead() -> anyhow::Result<()> {
-    let vault = tool("bin/vault")?;
-    if !in_private_network(&[&vault, "jq", "mount"])? {
-        return Ok(());
-    }
-    let cluster = Cluster::start_with(&["--sdk-credentials"]).await?;
-    cluster.until_caught_up().await?;
-    // As in production, the instance's name has an address in each zone. The mount is private to this test.
-    let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
-    let address = |node| cluster.node(node)?.https_address.context("no HTTPS address");
-    let (a, b, port) = (address("a1")?.ip(), address("b1")?.ip(), address("a1")?.port());
-    std::fs::write(cluster.path("hosts"), format!("{a} {name}\n{b} {name}\n"))?;
-    cluster.succeeds(&format!(
-        r#"mount --bind hosts /etc/hosts; . alibaba/env; cat >vault.hcl <<END
+impl<'a> Vault<'a> {
+    /// Configures, starts and initializes Vault, and stores a value in it.
+    async fn initialize(cluster: &'a Cluster, program: &'a str) -> anyhow::Result<Self> {
+        cluster.until_caught_up().await?;
+        // As in production, the instance's name has an address in each zone. The mount is private to this test.
+        let name = format!("{}.cryptoservice.kms.internal", cluster.first_instance()?);
+        let address = |node| cluster.node(node)?.https_address.context("no HTTPS address");
+        let (a, b, port) = (address("a1")?.ip(), address("b1")?.ip(), address("a1")?.port());
+        std::fs::write(cluster.path("hosts"), format!("{a} {name}\n{b} {name}\n"))?;
+        cluster.succeeds(&format!(
+            r#"mount --bind hosts /etc/hosts; . alibaba/env; cat >vault.hcl <<END
         disable_mlock = true
         storage "file" {{ path = "$PWD/vault" }}
         listener "tcp" {{
@@ -97,30 +95,95 @@ async fn slow_vault_unseals_after_a_restart_with_one_zone_dead() -> anyhow::Resu
           secret_key = "${{KMS_ACCESS_KEY_SECRET:?}}"
         }}
 END"#
-    ))?;
-    let start = || {
-        let mut command = Command::new(&vault);
+        ))?;
+        let vault = Self::start(cluster, program)?;
+        let init = "operator init -recovery-shares=1 -recovery-threshold=1 -format=json >init.json";
+        eventually(|| vault.cli(init))?;
+        cluster.succeeds("jq -j .root_token init.json >.vault-token")?;
+        eventually(|| vault.cli("secrets enable kv"))?;
+        vault.cli("write kv/plan when=dawn")?;
+        Ok(vault)
+    }
+
+    fn start(cluster: &'a Cluster, program: &'a str) -> anyhow::Result<Self> {
+        let mut command = Command::new(program);
         command
             .args(["server", "-config=vault.hcl", "-log-level=warn"])
             .current_dir(cluster.path(""));
         command.env_clear().env("HOME", cluster.path("")).env("GODEBUG", "netdns=go");
-        command.env("SSL_CERT_FILE", cluster.path("callers/endpoint-root.pem")).spawn().map(Vault)
-    };
-    let cli = |arguments: &str| {
-        cluster.succeeds(&format!(
-            "env -i HOME=\"$PWD\" VAULT_ADDR=http://127.0.0.1:8200 '{vault}' {arguments}"
-        ))
-    };
+        command.env("SSL_CERT_FILE", cluster.path("callers/endpoint-root.pem"));
+        Ok(Self { cluster, program, server: command.spawn()? })
+    }
 
-    let server = start()?;
-    eventually(|| cli("operator init -format=json | jq -j .root_token >.vault-token"))?;
-    eventually(|| cli("secrets enable kv"))?;
-    cli("write kv/plan when=dawn")?;
-    drop(server);
+    fn cli(&self, arguments: &str) -> anyhow::Result<String> {
+        self.cluster.succeeds(&format!(
+            "env -i HOME=\"$PWD\" VAULT_ADDR=http://127.0.0.1:8200 '{}' {arguments}",
+            self.program
+        ))
+    }
+
+    fn until_readable(&self) -> anyhow::Result<()> {
+        ensure!(eventually(|| self.cli("read -field=when kv/plan"))? == "dawn");
+        Ok(())
+    }
+
+    /// Seals and unseals the running server, which makes it call Decrypt.
+    fn reopen(&self) -> anyhow::Result<()> {
+        self.cli("operator seal")?;
+        self.cli("operator unseal $(jq -r '.recovery_keys_hex[0]' init.json)")?;
+        self.until_readable()
+    }
+}
+
+impl Drop for Vault<'_> {
+    fn drop(&mut self) {
+        drop(self.server.kill().and_then(|()| self.server.wait()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_vault_unseals_after_a_restart_with_one_zone_dead() -> anyhow::Result<()> {
+    let program = tool("bin/vault")?;
+    if !in_private_network(&[&program, "jq", "mount"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::start_with(&["--sdk-credentials"]).await?;
+    drop(Vault::initialize(&cluster, &program).await?);
 
     cluster.kill(cluster.zone("a"))?;
-    let _server = start()?;
-    ensure!(eventually(|| cli("read -field=when kv/plan"))? == "dawn");
-    cli("status -format=json | jq -e '.type == \"alicloudkms\"'")?;
-    Ok(())
+    let vault = Vault::start(&cluster, &program)?;
+    vault.until_readable()?;
+    vault.cli("status -format=json | jq -e '.type == \"alicloudkms\"'").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_vault_keeps_working_through_both_rotations() -> anyhow::Result<()> {
+    let program = tool("bin/vault")?;
+    if !in_private_network(&[&program, "jq", "mount"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
+    let vault = Vault::initialize(&cluster, &program).await?;
+    let (ceremony, cas) = (Ceremony::rotate_root(&cluster, "root"), CaRotation::new(&cluster));
+    ceremony.prepare()?;
+    vault.reopen().context("while a root key is staged")?;
+    ceremony.switch()?;
+    vault.reopen().context("after the root rotation")?;
+    cas.start()?;
+    vault.reopen().context("with the old CA file")?;
+
+    // Vault reads the CA file only when it starts.
+    drop(vault);
+    let vault = Vault::start(&cluster, &program)?;
+    vault.until_readable().context("with the new CA file")?;
+    cas.switch()?;
+    vault.reopen().context("after the switch of the CAs")?;
+    cas.renew(&["admin"])?;
+    cas.retire()?;
+    // An open connection would hide a certificate that Vault does not trust.
+    for node in cluster.data_nodes() {
+        cluster.twinkeep(&["dev", "kill-node", &node.name])?;
+        cluster.twinkeep(&["dev", "start-node", &node.name])?;
+    }
+    vault.reopen().context("after the retirement of the old CAs")
 }

@@ -13,6 +13,7 @@ use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{Connector, Credential, pem};
 use twinkeep_proto::peer::v1::ReleaseRootKeyRequest;
 use twinkeep_proto::peer::v1::unseal_service_client::UnsealServiceClient;
+use twinkeep_tests::ceremony::Ceremony;
 use twinkeep_tests::prometheus::get;
 use twinkeep_tests::{Cluster, Node, eventually};
 
@@ -295,4 +296,42 @@ async fn slow_restore_with_new_shares_needs_their_threshold_to_enroll_again() ->
     cluster.succeeds(&format!("{submit}-2.txt"))?;
     restart(&cluster, a1)?;
     until_decrypts(&cluster, a1)
+}
+
+/// Rotates the root key, and returns b1's enrollment file from before.
+fn rotate_root(cluster: &Cluster, file: &str) -> anyhow::Result<Vec<u8>> {
+    let enrollment = fs::read(cluster.data(cluster.node("b1")?).join(file))?;
+    eventually(|| cluster.create_key())?;
+    Ceremony::rotate_root(cluster, "root").with("--passphrase-file passphrase").complete()?;
+    Ok(enrollment)
+}
+
+/// Checks that b1 stays sealed with an earlier enrollment file.
+fn refuses(cluster: &Cluster, file: &str, enrollment: &[u8], reason: &str) -> anyhow::Result<()> {
+    let b1 = cluster.node("b1")?;
+    eventually(|| cluster.succeeds(&format!("test ! -e b1/data/next-{file}")))?;
+    cluster.kill([b1])?;
+    fs::write(cluster.data(b1).join(file), enrollment)?;
+    restart_sealed(cluster, b1, reason)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_credential_follows_a_rotation() -> anyhow::Result<()> {
+    let cluster = start("1+1+1", CREDENTIAL).await?;
+    let enrollment = rotate_root(&cluster, "unseal-root-key")?;
+    cluster.kill(cluster.nodes())?;
+    cluster.nodes().iter().try_for_each(|node| restart(&cluster, node))?;
+    cluster.data_nodes().try_for_each(|node| until_decrypts(&cluster, node))?;
+    refuses(&cluster, "unseal-root-key", &enrollment, "auto-unseal failed")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_unsealing_from_peers_follows_a_rotation() -> anyhow::Result<()> {
+    let cluster = start("1+1+1", PEERS).await?;
+    let ticket = rotate_root(&cluster, "unseal-ticket")?;
+    for node in cluster.data_nodes() {
+        restart(&cluster, node)?;
+        until_decrypts(&cluster, node)?;
+    }
+    refuses(&cluster, "unseal-ticket", &ticket, "ticket is not valid")
 }

@@ -7,7 +7,8 @@ use std::process::{Child, Command, Output, Stdio};
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
-use twinkeep_tests::{eventually, faketime, in_private_network, program, tools, unix_ms};
+use twinkeep_tests::ceremony::{Ceremony, Shell};
+use twinkeep_tests::{Ran, eventually, faketime, in_private_network, program, tools, unix_ms};
 
 /// The directory in which the fixture was written. Its configuration and state contain this path.
 const HOME: &str = "/tmp/twinkeep-fixture";
@@ -61,15 +62,9 @@ impl Fixture {
 
     /// Runs a script that must succeed, and returns its standard output.
     fn shell(&self, script: &str) -> anyhow::Result<String> {
-        let ours = program("twinkeep")?.with_file_name("");
-        let (tools, rest) = (tools()?.join("bin"), std::env::var("PATH")?);
-        let mut bash = self.command("bash");
-        bash.env("PATH", format!("{}:{}:{rest}", ours.display(), tools.display()));
-        let output = bash.args(["-e", "-c", script]).output()?;
-        let stdout = String::from_utf8(output.stdout)?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{script}: {stdout}{stderr}");
-        Ok(stdout)
+        let Ran { code, out, err } = self.run_script(script)?;
+        ensure!(code == 0, "{script}: {out}{err}");
+        Ok(out)
     }
 
     fn try_twinkeep(&self, arguments: &str) -> anyhow::Result<Output> {
@@ -234,6 +229,19 @@ impl Fixture {
     }
 }
 
+impl Shell for Fixture {
+    fn run_script(&self, script: &str) -> anyhow::Result<Ran> {
+        let ours = program("twinkeep")?.with_file_name("");
+        let (tools, rest) = (tools()?.join("bin"), std::env::var("PATH")?);
+        let mut bash = self.command("bash");
+        bash.env("PATH", format!("{}:{}:{rest}", ours.display(), tools.display()));
+        let output = bash.args(["-e", "-c", script]).output()?;
+        let code = output.status.code().with_context(|| format!("`{script}` was killed"))?;
+        let err = String::from_utf8_lossy(&output.stderr).into_owned();
+        Ok(Ran { code, out: String::from_utf8(output.stdout)?, err })
+    }
+}
+
 impl Drop for Fixture {
     fn drop(&mut self) {
         let _ = self.try_twinkeep("dev down");
@@ -302,6 +310,37 @@ fn data_of_release_0_2_0_opens_whole() -> anyhow::Result<()> {
 
     fixture.check_restores()?;
     fixture.check_snapshot("scheduled.snapshot")
+}
+
+#[test]
+fn slow_rotation_keeps_the_data_of_release_0_2_0() -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack("0.2.0", &[])? else { return Ok(()) };
+    fixture.twinkeep("dev up")?;
+    eventually(|| fixture.twinkeep("cluster raise-version --yes"))?;
+    Ceremony::rotate_root(&fixture, "root").complete()?;
+    // A restart empties the caches, so that every record is decrypted with the new keys.
+    fixture.twinkeep("dev down")?;
+    fixture.twinkeep("dev up")?;
+    eventually(|| fixture.twinkeep("crypto decrypt samples/external"))?;
+    fixture.check_samples()?;
+    fixture.check_refusals()?;
+
+    // A re-import compares the material with its fingerprint, which was re-wrapped too.
+    let emptied = fixture.try_twinkeep("crypto decrypt samples/emptied")?;
+    let refusal = String::from_utf8(emptied.stderr)?;
+    let key = refusal.find("key-").and_then(|at| refusal.get(at..at + 36));
+    let key = key.with_context(|| format!("no key is named: {refusal}"))?;
+    let other = fixture.try_twinkeep(&format!("key import samples/message --into {key}"))?;
+    ensure!(!other.status.success(), "other material was imported");
+    fixture.twinkeep(&format!("key import samples/material --into {key}"))?;
+    let plaintext = eventually(|| fixture.twinkeep("crypto decrypt samples/emptied"))?;
+    ensure!(plaintext == fixture.sample("message")?);
+
+    // Delivery continues under the new audit key.
+    eventually(|| fixture.shell("twinkeep audit flush; twinkeep instance audit flush main"))?;
+    ensure!(fixture.check_audit_buckets().is_err(), "the old audit key verifies the new manifests");
+    fixture.shell("twinkeep audit public-key >>audit.pem")?;
+    fixture.check_audit_buckets()
 }
 
 #[test]

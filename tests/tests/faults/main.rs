@@ -8,6 +8,7 @@ mod exactly_once;
 mod recovery;
 mod revocation;
 mod rollback;
+mod root_key;
 mod saturation;
 mod stalled_disk;
 mod stream_storm;

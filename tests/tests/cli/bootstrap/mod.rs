@@ -11,7 +11,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
-use twinkeep_tests::program;
+use twinkeep_tests::ceremony::Shell;
+use twinkeep_tests::{Ran, program};
 
 /// The directory in which commands are typed. Its `bin` comes first in `PATH`.
 struct Workstation(TempDir);
@@ -63,5 +64,12 @@ impl Workstation {
 
     fn succeeds(&self, commands: &str) -> anyhow::Result<String> {
         self.exits(commands, 0, &[])
+    }
+}
+
+impl Shell for Workstation {
+    fn run_script(&self, script: &str) -> anyhow::Result<Ran> {
+        let (code, out) = self.run(script)?;
+        Ok(Ran { code: code.context("the shell was killed")?, out, err: String::new() })
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{bail, ensure};
+use twinkeep_tests::ceremony::Ceremony;
 use twinkeep_tests::{eventually, in_private_network};
 
 use super::Workstation;
@@ -205,4 +206,38 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     eventually(|| shell.exits(&format!("{BOOTSTRAP} --wait 1"), 1, &["it is a member, but"]))?;
     shell.succeeds("rm -r Ann*/a2/data")?;
     shell.exits(BOOTSTRAP, 1, &["first run `twinkeep cluster remove 4`"]).map(drop)
+}
+
+#[test]
+fn slow_bootstrap_follows_an_operator_change() -> anyhow::Result<()> {
+    if !in_private_network(&["flock", "mount"])? {
+        return Ok(());
+    }
+    let hosts = Hosts::new()?;
+    let shell = &hosts.0;
+    shell.exits(BOOTSTRAP, 7, &["0 of 2"])?;
+    shell.succeeds("approve ann; approve cai")?;
+    shell.exits(BOOTSTRAP, 0, &["is ready"])?;
+
+    let key = shell.succeeds("twinkeep operator key --out dan.age 2>/dev/null")?;
+    let key = key.trim();
+    shell.succeeds(&format!("sed -i \"s|^cai = .*|dan = '{key}'|\" prod.toml"))?;
+    let (add, remove) = (format!("--add dan={key}"), "--remove cai");
+    shell.exits(BOOTSTRAP, 1, &["operator change", &add, remove])?;
+    Ceremony::new(shell, "change", format!("{OPS} operator change change {add} {remove}"))
+        .signed_by(&["ann", "bob"], &["bob", "dan"])
+        .complete()?;
+    let report = eventually(|| shell.succeeds(&format!("{BOOTSTRAP} --output json 2>messages")))?;
+    let outdated = &serde_json::from_str::<serde_json::Value>(&report)?["outdated_key_files"];
+    ensure!(outdated == true, "{report}");
+
+    // The next node needs the new operator. The former one no longer counts.
+    shell.succeeds(
+        r#"echo 'a2 = { zone = "a", address = "127.0.1.12", learner = true }' >>prod.toml"#,
+    )?;
+    shell.exits(BOOTSTRAP, 7, &["0 of 2", "none yet from ann, bob, dan"])?;
+    shell.succeeds("approve ann; approve cai")?;
+    shell.exits(BOOTSTRAP, 7, &["1 of 2 received"])?;
+    shell.succeeds("approve dan")?;
+    shell.exits(BOOTSTRAP, 0, &["learner", "is ready"]).map(drop)
 }
