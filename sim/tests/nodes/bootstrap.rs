@@ -5,11 +5,12 @@ use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,7 @@ use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
 
 use crate::world::World;
 
-const OPERATORS: [&str; 2] = ["ann", "bob"];
+pub(crate) const OPERATORS: [&str; 2] = ["ann", "bob"];
 /// As in the testbed: short enough to expire during a fault of a few seconds.
 const FRESHNESS_LEASE_MS: u32 = 2_000;
 /// How long an admission order is valid.
@@ -39,6 +40,18 @@ const JOIN_MS: u64 = 20;
 /// How long a call is retried, and the pause between two attempts.
 const TRIES_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
+/// The time until operators notice that a node has sealed itself.
+const NOTICE: Duration = Duration::from_millis(500);
+
+/// The shares of one root key.
+pub(crate) struct ShareSet {
+    /// The key's label; `None` for the first key, whose shares are tried first.
+    pub(crate) label: Option<String>,
+    pub(crate) shares: Vec<String>,
+}
+
+/// All sets that the operators have received, oldest first.
+pub(crate) type ShareSets = Arc<Mutex<Vec<ShareSet>>>;
 
 /// The operators of a new cluster.
 struct Founders {
@@ -49,35 +62,56 @@ struct Founders {
 }
 
 /// Creates a cluster of five voters with an instance, and the caller `app`, which may do everything
-/// in it.
-pub(crate) fn begin(world: &mut World) -> anyhow::Result<()> {
+/// in it. Returns the operators' keys.
+pub(crate) fn begin(world: &mut World) -> anyhow::Result<[Identity; 2]> {
     let founders = init(world).context("init")?;
     for node in &Node::ALL[1..] {
         join(world, &founders, *node).with_context(|| format!("{node} has not joined"))?;
     }
     let request = v1::PromoteNodesRequest { node_ids: vec![2, 3, 4, 5], ..Default::default() };
+    let Founders { operators, app, .. } = founders;
     let promote = move || {
-        let (app, request) = (founders.app.clone(), request.clone());
+        let (app, request) = (app.clone(), request.clone());
         async move { Ok(app.promote_nodes(request).await?) }
     };
-    world.on_client_machine(until(promote))?.map(drop)
+    world.on_client_machine(until(promote))?.map(|_| operators)
 }
 
-/// Gives a node its shares until it is unsealed.
-pub(crate) async fn unseal(data: PathBuf, shares: Arc<OnceLock<Vec<String>>>) {
-    let offer = async |share: &String| {
-        let secret = Some(local::unseal_request::Secret::Share(share.clone()));
-        let response =
-            own_socket(data.clone()).await?.unseal(local::UnsealRequest { secret }).await?;
-        anyhow::Ok(response.into_inner().sealed)
-    };
-    for share in shares.get().into_iter().flatten().cycle() {
-        match offer(share).await {
-            Ok(false) => return,
+/// Gives a sealed node its shares: the first set, until a refusal names another.
+pub(crate) async fn unseal(data: PathBuf, sets: ShareSets) {
+    let mut wanted = 0;
+    for turn in 0_usize.. {
+        let share = sets.lock().get(wanted).map(|set| set.shares[turn % set.shares.len()].clone());
+        let is_sealed = match share {
+            Some(share) => offer(data.clone(), share).await,
+            None => Ok(false),
+        };
+        match is_sealed {
             Ok(true) => {}
-            Err(_) => sleep(PAUSE).await,
+            Ok(false) => {
+                sleep(NOTICE).await;
+                // Only a rotation seals a running node.
+                while sets.lock().len() < 2 {
+                    sleep(NOTICE).await;
+                }
+            }
+            Err(error) => {
+                let refusal = error.to_string();
+                let is_named = |set: &ShareSet| {
+                    set.label.as_deref().is_some_and(|label| refusal.contains(label))
+                };
+                wanted = sets.lock().iter().position(is_named).unwrap_or(wanted);
+                sleep(PAUSE).await;
+            }
         }
     }
+}
+
+/// Submits a share, and tells whether the node is still sealed.
+async fn offer(data: PathBuf, share: String) -> anyhow::Result<bool> {
+    let secret = Some(local::unseal_request::Secret::Share(share));
+    let response = own_socket(data).await?.unseal(local::UnsealRequest { secret }).await?;
+    Ok(response.into_inner().sealed)
 }
 
 /// Initializes a cluster of one node, with an instance and a caller.
@@ -104,7 +138,8 @@ fn init(world: &mut World) -> anyhow::Result<Founders> {
         let mut socket = until(|| own_socket(data.clone())).await?;
         anyhow::Ok(socket.init(request).await?.into_inner())
     })??;
-    world.shares.get_or_init(|| std::mem::take(&mut response.shares));
+    let shares = std::mem::take(&mut response.shares);
+    world.shares.lock().push(ShareSet { label: None, shares });
     fs::write(callers.join("admin.pem"), &response.admin_certificate_pem)?;
     fs::write(callers.join("endpoint-root.pem"), &response.endpoint_root_pem)?;
     let admin = client(world, "admin")?;
@@ -113,7 +148,7 @@ fn init(world: &mut World) -> anyhow::Result<Founders> {
 }
 
 /// Returns a caller's client of the first node.
-fn client(world: &mut World, name: &str) -> anyhow::Result<Client> {
+pub(crate) fn client(world: &mut World, name: &str) -> anyhow::Result<Client> {
     let file = |name: String| world.callers().join(name);
     let builder = Client::builder()
         .root_file(file("endpoint-root.pem".to_owned()))

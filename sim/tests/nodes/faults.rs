@@ -80,6 +80,23 @@ impl<'t> Faults<'t> {
         self.wait_until_over(world)
     }
 
+    /// Returns the data node that last reported that it leads.
+    pub(crate) fn leader(&self) -> Option<Node> {
+        self.experiment.leader()
+    }
+
+    /// Kills nodes or cuts their power, and starts them again after a while.
+    pub(crate) fn take_down(mut self, world: &mut World, nodes: Vec<Node>) -> anyhow::Result<()> {
+        let kind = if world.random.random() {
+            FaultKind::PowerCut(nodes)
+        } else {
+            FaultKind::Killed(nodes)
+        };
+        let lasts = Duration::from_millis(world.random.random_range(0..2 * LASTS_MS_MAX));
+        self.begin(world, kind, now() + lasts);
+        self.wait_until_over(world)
+    }
+
     /// Starts faults one after another for `time`. They may overlap.
     pub(crate) fn overlap(mut self, world: &mut World, time: Duration) -> anyhow::Result<()> {
         let (mut next, end) = (now(), now() + time);

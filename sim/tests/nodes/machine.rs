@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -21,7 +21,7 @@ use twinkeep_server::{Host, LaneServer};
 use twinkeep_sim::disk::Disk;
 use twinkeep_storage::{Identity, LogDb, StateDb, log, state};
 
-use crate::bootstrap;
+use crate::bootstrap::{self, ShareSets};
 use crate::c_library::{START_TIME, now};
 
 /// A node's machine.
@@ -31,7 +31,7 @@ pub(crate) struct Machine {
     folder: PathBuf,
     disk: Arc<Disk>,
     /// What its operators unseal it with, once there is a cluster.
-    shares: Arc<OnceLock<Vec<String>>>,
+    shares: ShareSets,
     pub(crate) condition: Mutex<Condition>,
 }
 
@@ -61,12 +61,7 @@ impl Machine {
     /// Longest sync of a healthy disk.
     pub(crate) const SYNC_MS_MAX: u64 = 2;
 
-    pub(crate) fn new(
-        node: Node,
-        folder: PathBuf,
-        shares: Arc<OnceLock<Vec<String>>>,
-        seed: u64,
-    ) -> Self {
+    pub(crate) fn new(node: Node, folder: PathBuf, shares: ShareSets, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let booted = (now(), random.random());
         let condition = Condition {

@@ -3,8 +3,8 @@
 //! [turmoil](https://docs.rs/turmoil)'s network.
 //!
 //! The cluster is created as operators would create it ([`bootstrap`]). The callers of `make chaos`
-//! then use it during [`faults`], and the chaos checker verifies their history. A seed determines
-//! its history exactly.
+//! then use it during [`faults`], and the chaos checker verifies their history. Half of the seeds
+//! also rotate the root key ([`rotation`]). A seed determines its history exactly.
 //!
 //! Not simulated: RocksDB, threads, snapshots, paused processes. Certificates and audit logs are
 //! real files, which lose nothing.
@@ -14,6 +14,7 @@ mod c_library;
 mod faults;
 mod machine;
 mod net;
+mod rotation;
 mod world;
 
 use std::path::Path;
@@ -105,7 +106,7 @@ fn run_seed(seed: u64, log: &str, kept: Option<&Path>) -> SeedResult {
 
 /// Creates a cluster and runs it through faults. Returns the errors that a history cannot show.
 fn run_scenario(world: &mut World, seed: u64, history: &Path) -> anyhow::Result<()> {
-    bootstrap::begin(world).context("the cluster was not initialized")?;
+    let operators = bootstrap::begin(world).context("the cluster was not initialized")?;
     let (plan, callers, history) = (world.plan, world.callers(), history.to_owned());
     let begun = Begun { seed, time_s: FAULT_PHASE.as_secs(), only: None };
     let experiment = async move { Experiment::begin(plan, &callers, &history, begun).await };
@@ -114,6 +115,12 @@ fn run_scenario(world: &mut World, seed: u64, history: &Path) -> anyhow::Result<
     world.pass(WARM_UP)?;
     if world.random.random() {
         round(world, &experiment, true, |faults, world| faults.lose_zone_alone(world))?;
+    }
+    // Even and odd seeds differ in their timing profile.
+    if seed % 4 >= 2 {
+        round(world, &experiment, false, |faults, world| {
+            rotation::rotate(world, faults, operators)
+        })?;
     }
     round(world, &experiment, false, |faults, world| faults.overlap(world, FAULT_PHASE))?;
     let closing = Arc::clone(&experiment);

@@ -14,11 +14,13 @@ use futures::FutureExt as _;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use turmoil::Sim;
 use twinkeep_chaos::{Node, Plan};
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_sim::event_log::EventLog;
 
+use crate::bootstrap::ShareSets;
 use crate::c_library::{START_TIME, now, set_now};
 use crate::machine::{Machine, Process};
 use crate::net::{LATENCY_MAX, Link, Turmoil};
@@ -38,7 +40,7 @@ pub(crate) struct World {
     pub(crate) profile: TimingProfile,
     pub(crate) random: StdRng,
     /// What operators unseal with, once there is a cluster.
-    pub(crate) shares: Arc<OnceLock<Vec<String>>>,
+    pub(crate) shares: ShareSets,
     sim: Sim<'static>,
     machines: BTreeMap<Node, Arc<Machine>>,
     /// The links that have or have had a fault.
@@ -169,9 +171,17 @@ impl World {
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> anyhow::Result<T> {
-        let task = self.clients.get().context("the callers have a machine")?.spawn(work);
+        let task = self.spawn_on_client_machine(work)?;
         self.until(|_| task.is_finished())?;
         Ok(task.now_or_never().context("it is finished")??)
+    }
+
+    /// Starts `work` on the callers' machine, where it runs while time advances.
+    pub(crate) fn spawn_on_client_machine<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> anyhow::Result<JoinHandle<T>> {
+        Ok(self.clients.get().context("the callers have a machine")?.spawn(work))
     }
 
     pub(crate) fn runs(&self, node: Node) -> bool {
