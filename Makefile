@@ -74,7 +74,7 @@ bench-learners: build ## Measures throughput with 0, 2 and 4 serving learners, a
 	@scripts/setup bench
 	@$(BIN)/twinkeep-learners $(BENCH)
 
-bench-scale: build ## Measures write rates, costs in a large cluster and a busy neighbor; writes reports/bench-scale.json
+bench-scale: build ## Measures write rates, costs in a large cluster, a busy neighbor and a re-wrap; writes reports/bench-scale.json
 	@$(BIN)/twinkeep-bench scale $(BENCH)
 
 flamegraphs: build ## Writes a flame graph of each benchmark to docs/img (needs perf and root)

@@ -1,4 +1,4 @@
-//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, and their effect on another tenant.
+//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, their effect on another tenant, and the re-wrap of a root rotation.
 //!
 //! Each part gets a fresh cluster, and reports ratios of two measurements on that cluster.
 
@@ -6,6 +6,7 @@ mod costs;
 mod erasure;
 mod neighbor;
 mod rates;
+mod rewrap;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -24,7 +25,7 @@ use crate::system::cores;
 #[derive(Debug, clap::Args)]
 pub struct ScaleOptions {
     /// The parts to run, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "rates,records,instances,neighbor")]
+    #[arg(long, value_delimiter = ',', default_value = "rates,records,instances,neighbor,rewrap")]
     only: Vec<Part>,
     /// Rounds of two seconds for each kind of write in `rates`.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
@@ -35,12 +36,15 @@ pub struct ScaleOptions {
     /// The number of instances that `instances` compares with 10.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(11..=4096))]
     instances: u32,
-    /// Seconds without the neighbor, and then with it, in `neighbor`.
+    /// Seconds without the neighbor, and then with it, in `neighbor`; also the baseline of `rewrap`.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// The neighbor's writes per second; by default an instance's limit in a new cluster.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(2..=2000))]
     write_rate: u32,
+    /// The number of keys that `rewrap` re-wraps.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    rewrap_keys: u32,
     /// The nodes of each cluster, as for `twinkeep dev up`. 1+1+1 fills up sooner.
     #[arg(long, default_value = "2+2+1")]
     topology: String,
@@ -59,6 +63,8 @@ enum Part {
     Instances,
     /// Encrypt beside a tenant that writes and deletes at its rate limit
     Neighbor,
+    /// A root rotation's re-wrap, and Encrypt meanwhile
+    Rewrap,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -104,6 +110,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Records => costs::by_records(&nodes, options.records, report).await,
         Part::Instances => costs::by_instances(&nodes, options.instances, report).await,
         Part::Neighbor => neighbor::run(&nodes, options, report).await,
+        Part::Rewrap => rewrap::run(&nodes, options, report).await,
     }
 }
 

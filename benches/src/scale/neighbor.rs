@@ -24,8 +24,8 @@ use crate::system::cores;
 use crate::system::priority::HighPriority;
 
 const NEIGHBOR: &str = "neighbor";
-const ENCRYPT_INTERVAL: Duration = Duration::from_millis(2);
-const WARM_UP: Duration = Duration::from_secs(1);
+pub(super) const ENCRYPT_INTERVAL: Duration = Duration::from_millis(2);
+pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 /// Calls of one tenant in flight. Further ones are skipped.
 const IN_FLIGHT_MAX: usize = 128;
 /// The gRPC code under which the neighbor's errors are counted.
@@ -77,7 +77,7 @@ pub(super) async fn run(
 }
 
 /// Starts numbered calls at a fixed rate, and times each from when it was sent.
-async fn steadily<A, F: Future<Output = Result<A, CallError>>>(
+pub(super) async fn steadily<A, F: Future<Output = Result<A, CallError>>>(
     every: Duration,
     tally: &Tally<'_>,
     call: impl Fn(u64) -> F,

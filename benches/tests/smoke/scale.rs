@@ -9,7 +9,7 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
     let reports = tempfile::tempdir()?;
     let output = Command::new(env!("CARGO_BIN_EXE_twinkeep-bench"))
         .args(["scale", "--topology=1+1+1", "--rounds=1", "--records=1000", "--instances=20"])
-        .args(["--seconds=1", "--write-rate=20", "--reports"])
+        .args(["--seconds=1", "--write-rate=20", "--rewrap-keys=500", "--reports"])
         .arg(reports.path())
         .output()?;
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -22,6 +22,7 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
         "DeleteSecret, 1000 keys and secrets, to 100",
         "refusal without a credential, 20 instances, to 10",
         "p99 of Encrypt with the neighbor, to without",
+        "p99 of Encrypt during the re-wrap, to before",
     ] {
         let figure = figures.iter().find(|figure| figure["name"] == name);
         ensure!(figure.is_some_and(|figure| figure["value"].is_number()), "{name}: {printed}");
