@@ -106,20 +106,16 @@ impl Drill {
         })
     }
 
-    async fn root(&self) -> anyhow::Result<v1::DescribeRootResponse> {
-        Ok(self.admin.describe_root(v1::DescribeRootRequest::default()).await?)
-    }
-
-    async fn until(&self, holds: impl Fn(&v1::DescribeRootResponse) -> bool) -> anyhow::Result<()> {
-        let began = Instant::now();
-        loop {
-            let root = self.root().await;
-            if root.as_ref().is_ok_and(&holds) {
-                return Ok(());
-            }
-            ensure!(began.elapsed() < WAIT_MAX, "the step was not reached: {root:?}");
-            sleep(Duration::from_millis(5)).await;
+    /// Waits until every data node holds the staged key, so that the next kill cannot destroy it.
+    async fn until_held(&self) -> anyhow::Result<()> {
+        for node in self.cluster.data_nodes() {
+            let client = self.cluster.client_at("admin", node)?;
+            let held = until(&client, |root| {
+                root.staged.as_ref().is_some_and(|staged| !staged.handout.is_empty())
+            });
+            held.await.with_context(|| format!("{} does not fetch the staged key", node.name))?;
         }
+        Ok(())
     }
 
     /// Interrupts one ceremony at each step up to the switch.
@@ -130,7 +126,7 @@ impl Drill {
         ceremony.order()?;
         ceremony.approve()?;
 
-        let staged = self.until(|root| root.staged.is_some());
+        let staged = until(&self.admin, |root| root.staged.is_some());
         self.interrupt(&ceremony, staged, &[&old]).await.context("while staging")?;
         if is_key_lost && self.cluster.path("first/root.handout").exists() {
             ceremony.restage()?;
@@ -139,6 +135,7 @@ impl Drill {
         }
         ceremony.confirm()?;
 
+        self.until_held().await?;
         self.strike(&old).await.context("after the confirmations")?;
         if is_key_lost {
             self.cluster.fails(ceremony.command(), 4, "--restage")?;
@@ -146,12 +143,13 @@ impl Drill {
             ceremony.confirm()?;
         }
 
+        self.until_held().await?;
         let switching = async {
             sleep(switch_delay).await;
             Ok(())
         };
         self.interrupt(&ceremony, switching, &[&new, &old]).await.context("while switching")?;
-        if is_key_lost && epoch(&self.root().await?) == 1 {
+        if is_key_lost && epoch(&root(&self.admin).await?) == 1 {
             ceremony.restage()?;
             ceremony.confirm()?;
         }
@@ -163,12 +161,31 @@ impl Drill {
         let ceremony = Ceremony::rotate_root(&self.cluster, "second");
         let new = ceremony.shares();
         ceremony.prepare()?;
-        let rewrapping = self.until(|root| {
+        let rewrapping = until(&self.admin, |root| {
             epoch(root) == 3 && root.rewrap.as_ref().is_none_or(|progress| progress.done > 0)
         });
         self.interrupt(&ceremony, rewrapping, &[&new]).await.context("while re-wrapping")?;
         ceremony.switch()?;
         self.strike(&new).await.context("after the retirement")
+    }
+}
+
+async fn root(client: &Client) -> anyhow::Result<v1::DescribeRootResponse> {
+    Ok(client.describe_root(v1::DescribeRootRequest::default()).await?)
+}
+
+async fn until(
+    client: &Client,
+    holds: impl Fn(&v1::DescribeRootResponse) -> bool,
+) -> anyhow::Result<()> {
+    let began = Instant::now();
+    loop {
+        let described = root(client).await;
+        if described.as_ref().is_ok_and(&holds) {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < WAIT_MAX, "the step was not reached: {described:?}");
+        sleep(Duration::from_millis(5)).await;
     }
 }
 
