@@ -18,6 +18,7 @@ mod audit;
 mod audit_buckets;
 mod audit_changes;
 mod audit_decisions;
+mod audit_keys;
 mod audit_replay;
 mod batch;
 mod bucket_urls;
