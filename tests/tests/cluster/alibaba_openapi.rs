@@ -178,8 +178,8 @@ async fn slow_vault_keeps_working_through_both_rotations() -> anyhow::Result<()>
     vault.until_readable().context("with the new CA file")?;
     cas.switch()?;
     vault.reopen().context("after the switch of the CAs")?;
-    cas.renew(&["admin"])?;
-    cas.retire()?;
+    cas.renew(&["admin", "app"])?;
+    cas.retire("")?;
     // An open connection would hide a certificate that Vault does not trust.
     for node in cluster.data_nodes() {
         cluster.twinkeep(&["dev", "kill-node", &node.name])?;

@@ -35,15 +35,13 @@ impl<'a> CaRotation<'a> {
         })
     }
 
-    /// Needs `--force`, because the callers have used their old certificates within the last hour.
-    pub(crate) fn retire(&self) -> anyhow::Result<()> {
-        self.publish("retire --force")
+    pub(crate) fn retire(&self, options: &str) -> anyhow::Result<()> {
+        self.publish(&format!("retire {options}"))
     }
 
     fn publish(&self, step: &str) -> anyhow::Result<()> {
         self.run(&format!(
-            "twinkeep --as admin cluster rotate-ca {step} --out roots.pem
-             mv roots.pem callers/endpoint-root.pem"
+            "twinkeep --as admin cluster rotate-ca {step} --out callers/endpoint-root.pem"
         ))
     }
 
@@ -76,7 +74,8 @@ async fn slow_node_that_missed_a_ca_rotation_rejoins() -> anyhow::Result<()> {
     rotation.start()?;
     rotation.switch()?;
     rotation.renew(&["admin", "app"])?;
-    rotation.retire()?;
+    cluster.fails("twinkeep --as admin cluster rotate-ca retire", 4, "is unreachable")?;
+    rotation.retire("--force")?;
 
     // After a restart, no connection from before the retirement is left.
     cluster.nodes().iter().try_for_each(|node| cluster.restart_after(node, ""))?;
@@ -128,7 +127,7 @@ async fn slow_cluster_outlives_its_first_cas() -> anyhow::Result<()> {
     rotation.start()?;
     rotation.switch()?;
     rotation.renew(&["admin"])?;
-    rotation.retire()?;
+    rotation.retire("--force")?;
 
     serves_on(later)?;
     restart_with_clocks(&cluster, cluster.nodes())?;

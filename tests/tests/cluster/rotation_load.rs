@@ -131,11 +131,11 @@ async fn ca_rotation_fails_no_crypto_call() -> anyhow::Result<()> {
     load.during("the switch", || {
         rotation.switch()?;
         rotation.renew(&["admin"])?;
-        let refused = cluster.shell("twinkeep --as admin cluster rotate-ca retire")?;
-        ensure!(refused.code == 4 && refused.err.contains("app"), "app is not listed: {refused:?}");
-        rotation.renew(&["app"])?;
+        cluster.fails("twinkeep --as admin cluster rotate-ca retire", 4, "certificates: app")?;
         cluster.succeeds(with_old)
     })?;
-    load.during("the retirement", || rotation.retire())?;
+    // Like a restart of the application: no connection with the old certificate is left.
+    rotation.renew(&["app"])?;
+    load.during("the retirement", || rotation.retire(""))?;
     eventually(|| cluster.fails(with_old, 3, "certificate")).map(drop)
 }

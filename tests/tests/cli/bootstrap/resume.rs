@@ -223,7 +223,7 @@ fn slow_bootstrap_follows_an_operator_change() -> anyhow::Result<()> {
     let key = key.trim();
     shell.succeeds(&format!("sed -i \"s|^cai = .*|dan = '{key}'|\" prod.toml"))?;
     let (add, remove) = (format!("--add dan={key}"), "--remove cai");
-    shell.exits(BOOTSTRAP, 1, &["operator change", &add, remove])?;
+    shell.exits(BOOTSTRAP, 1, &["operator change", "--add", key, remove])?;
     Ceremony::new(shell, "change", format!("{OPS} operator change change {add} {remove}"))
         .signed_by(&["ann", "bob"], &["bob", "dan"])
         .complete()?;
