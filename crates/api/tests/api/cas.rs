@@ -81,16 +81,21 @@ async fn cancelled_generation_is_refused_and_its_number_is_not_reused() {
 #[tokio::test]
 async fn retirement_waits_for_callers_to_renew_and_then_ends_old_certificates() {
     let node = Json::start().await;
-    node.ok("admin", "IssueCallerCertificate", json!({"caller": "batch", "csrPem": csr("batch")}))
-        .await;
+    node.ok(
+        "admin",
+        "IssueCallerCertificate",
+        json!({"caller": "auditor", "csrPem": csr("auditor")}),
+    )
+    .await;
     node.ok("admin", "RotateCa", step("START")).await;
     node.ok("admin", "RotateCa", step("SWITCH")).await;
     node.ok("key-user", "GetCallerIdentity", json!({})).await;
-    let (batch, user) = (("batch".to_owned(), false, true), ("key-user".to_owned(), true, false));
-    assert_eq!(old_callers(&node).await, [batch, user.clone()]);
-    node.fails(NEW_ADMIN, "RotateCa", step("RETIRE"), "OLD_CERTIFICATES_IN_USE", "batch").await;
+    let (auditor, user) =
+        (("auditor".to_owned(), false, true), ("key-user".to_owned(), true, false));
+    assert_eq!(old_callers(&node).await, [auditor, user.clone()]);
+    node.fails(NEW_ADMIN, "RotateCa", step("RETIRE"), "OLD_CERTIFICATES_IN_USE", "auditor").await;
 
-    for name in ["batch", "key-user"] {
+    for name in ["auditor", "key-user"] {
         node.ok(name, "RenewCertificate", json!({"csrPem": csr(&format!("{name}#g1"))})).await;
     }
     assert_eq!(old_callers(&node).await, []);
@@ -109,8 +114,8 @@ async fn retirement_waits_for_callers_to_renew_and_then_ends_old_certificates() 
         "{retired}"
     );
     assert_eq!(node.control.barriers.load(Ordering::Relaxed), barriers + 1);
-    node.fails("batch", "GetCallerIdentity", json!({}), "CREDENTIAL_REVOKED", "retired").await;
-    node.ok("batch#g1", "GetCallerIdentity", json!({})).await;
+    node.fails("auditor", "GetCallerIdentity", json!({}), "CREDENTIAL_REVOKED", "retired").await;
+    node.ok("auditor#g1", "GetCallerIdentity", json!({})).await;
 }
 
 #[tokio::test]
@@ -132,5 +137,5 @@ async fn call_in_flight_fails_once_its_ca_is_retired() {
         control.apply(None, CaChange { edit: CaEdit::DropOther, expected }.into());
     });
     let encrypt = json!({"keyId": key_id, "plaintext": "eA=="});
-    assert_eq!(node.reason("key-user", "Encrypt", encrypt).await, "CREDENTIAL_REVOKED");
+    assert_eq!(node.reason("key-user", "Encrypt", encrypt).await, "CONCURRENT_CHANGE");
 }

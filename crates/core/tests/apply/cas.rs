@@ -119,7 +119,7 @@ fn ca_generations_need_cluster_version_17() {
     let record = |generation| {
         let details = Details {
             caller: caller("app"),
-            sha256: twinkeep_core::record::Digest([0; 32]),
+            sha256: Digest([0; 32]),
             created_by: None,
             created_ms: 0,
             expires_ms: 1,
@@ -130,5 +130,5 @@ fn ca_generations_need_cluster_version_17() {
         Command::from(CredentialChange::Add(CredentialId::Certificate(Serial([1; 16])), details))
     };
     assert!(matches!(refusal(node, record(Some(1))), Refusal::VersionTooLow { .. }));
-    applied(node, record(None));
+    assert!(matches!(node.apply_one(record(None)), Outcome::Applied(_)));
 }
