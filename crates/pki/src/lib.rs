@@ -1,5 +1,5 @@
 //! Certificates: SPIFFE identities, the cluster's CAs, reloadable TLS, and the orders that admit a
-//! node or recover a cluster.
+//! node, rotate the root key or recover a cluster.
 //!
 //! A certificate's identity is its only URI name ([`identity`]). Three CAs with separate roots
 //! issue for nodes, callers and endpoints ([`authority`]), so one kind of certificate can never
@@ -22,6 +22,7 @@ pub mod connect;
 mod counted;
 pub mod credential;
 mod domain;
+pub mod handout;
 pub mod identity;
 pub mod input;
 pub mod json;
@@ -35,6 +36,7 @@ pub mod pkcs12;
 pub mod proxy;
 mod read_ahead;
 mod recovery_order;
+pub mod root_order;
 pub mod server;
 mod share_file;
 pub mod sni;
@@ -58,6 +60,7 @@ pub use node_list::NodeList;
 pub use order::OrderFile;
 pub use pinned::NotPinned;
 pub use recovery_order::RecoveryOrderFile;
+pub use root_order::RootOrderFile;
 pub use rustls::ServerConfig;
 pub use rustls_pki_types::CertificateDer;
 pub use server::{ConnectInfo, Limits};
