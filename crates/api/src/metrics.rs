@@ -56,6 +56,11 @@ pub const ADMIN_CERTIFICATE_LEFT_SECONDS: &str = "twinkeep_api_admin_certificate
 /// Age of the root key.
 pub const ROOT_KEY_AGE_SECONDS: &str = "twinkeep_api_root_key_age_seconds";
 
+/// Records that are still wrapped by the keys of an earlier root key.
+pub const REWRAP_RECORDS_LEFT: &str = "twinkeep_api_rewrap_records_left";
+/// Whether a new root key waits for confirmations.
+pub const ROOT_CEREMONY_STAGED: &str = "twinkeep_api_root_ceremony_staged";
+
 /// Fetches of JWT issuers' keys.
 pub const JWKS_FETCHES_TOTAL: &str = "twinkeep_api_jwks_fetches_total";
 
@@ -140,6 +145,14 @@ pub fn describe() {
          no such certificate is known"
     );
     describe_gauge!(ROOT_KEY_AGE_SECONDS, "Time since the root key was created or last rotated");
+    describe_gauge!(
+        REWRAP_RECORDS_LEFT,
+        "Records left to re-wrap after a root key rotation, by the leader's count"
+    );
+    describe_gauge!(
+        ROOT_CEREMONY_STAGED,
+        "1 while a new root key is staged and waits for the switch"
+    );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Crypto stream messages in flight");
 }

@@ -14,6 +14,7 @@ use twinkeep_core::lifecycle::LifecycleRefusal;
 use twinkeep_core::network::NetworkRefusal;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::PolicyRefusal;
+use twinkeep_core::root::RootRefusal;
 use twinkeep_core::secret::SecretRefusal;
 use twinkeep_crypto::{Blocked, Error as BackendError, ExternalKind, InvalidInput, Unavailable};
 use twinkeep_proto::v1::ErrorReason as R;
@@ -49,7 +50,9 @@ pub(crate) const fn code_of(reason: R) -> Code {
         R::NoCredential | R::InvalidCredential | R::CredentialExpired | R::CredentialRevoked => {
             Code::Unauthenticated
         }
-        R::PermissionDenied | R::NetworkDenied | R::NotAssigned => Code::PermissionDenied,
+        R::PermissionDenied | R::NetworkDenied | R::NotAssigned | R::CeremonyNotYours => {
+            Code::PermissionDenied
+        }
         R::NotFound => Code::NotFound,
         R::AlreadyExists => Code::AlreadyExists,
         R::KeyDisabled
@@ -87,6 +90,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::SecretPendingDeletion
         | R::JwksUnavailable
         | R::CaRotationState
+        | R::CeremonyState
         | R::OldCertificatesInUse
         | R::HsmRejected
         | R::NodesNotReady
@@ -240,6 +244,18 @@ impl Coded for Refusal {
             Self::LimitReached { .. } => R::QuotaExceeded,
             Self::BucketOverlaps(_) => R::BucketRejected,
             Self::Ca(_) => R::CaRotationState,
+            Self::Root(RootRefusal::NotYours) => R::CeremonyNotYours,
+            Self::Root(RootRefusal::InvalidGroups) => R::InvalidField,
+            Self::Root(
+                RootRefusal::Outdated
+                | RootRefusal::Expired
+                | RootRefusal::MembersChanged
+                | RootRefusal::InProgress
+                | RootRefusal::NotStaged
+                | RootRefusal::TooFewConfirmations { .. }
+                | RootRefusal::NotRewrapping,
+            ) => R::CeremonyState,
+            Self::EpochChanged => R::ConcurrentChange,
             Self::Hsm(refusal) => refusal.reason(),
             Self::Lifecycle(refusal) => refusal.reason(),
             Self::Instance(refusal) => refusal.reason(),

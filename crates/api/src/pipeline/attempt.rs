@@ -162,6 +162,19 @@ impl Actor {
             .await
     }
 
+    /// Records the retirement of the keys before an epoch, and waits until the record is synced.
+    pub(crate) async fn record_retirement(
+        &self,
+        ports: &Ports,
+        epoch: twinkeep_core::id::Epoch,
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        let named =
+            Resource::Named { kind: Text::new("epoch"), name: Text::new(epoch.to_string()) };
+        write(ports, self.record(ports, InstanceId::CLUSTER, "RetireRoot", vec![named], outcome))
+            .await
+    }
+
     fn record(
         &self,
         ports: &Ports,

@@ -331,6 +331,12 @@ impl AdmittedCall {
         (&self.authenticated.proof, self.authenticated.expires_ms)
     }
 
+    /// Returns the SHA-256 of the caller's public key, if it calls with a certificate.
+    pub(crate) fn certificate_key(&self) -> Option<[u8; 32]> {
+        let has_certificate = matches!(self.authenticated.proof, Proof::Certificate(..));
+        self.audit_record.actor().principal.credential.filter(|_| has_certificate)
+    }
+
     /// Returns the details of the call that are sent to an external key manager's proxy.
     pub(crate) fn attribution(&self) -> twinkeep_xks::Attribution {
         twinkeep_xks::Attribution {

@@ -44,6 +44,7 @@ const READS: [&str; 35] = [
     "Diagnose",
     "DescribeCas",
     "ListMembers",
+    "DescribeRoot",
     "WatchTopology",
     "SaveSnapshot",
     "GetSnapshotSchedule",
@@ -152,6 +153,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "DeleteNetworkRule" DeleteNetworkRuleRequest { name: "lan" } => "network-rule/lan";
     }
     let approval = v1::Approval { operator: "ann".to_owned(), ..Default::default() };
+    let signed = v1::Approval { operator: "bob".to_owned(), ..Default::default() };
     let site = v1::HsmZone {
         zone: "a".to_owned(),
         endpoints: vec!["hsm-a".to_owned()],
@@ -229,6 +231,9 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "SetTimingProfile" SetTimingProfileRequest { profile: "wide-area" } => "force/false from-profile/default to-profile/wide-area";
         "SetRateLimits" SetRateLimitsRequest { instance_writes_per_s: 500_u32, caller_reads_per_s: 0_u32 } => "instance-writes-per-s/500 caller-reads-per-s/0";
         "RotateCa" RotateCaRequest { step: v1::CaStep::Start, lifetime_days: 400_u32 } => "step/START force/false lifetime-days/400 changed/true issuing-generation/0";
+        "StageRoot" StageRootRequest { approvals: vec![signed.clone()], restage: true, passphrase: "canary" } => "operator/bob action/restage";
+        "SwitchRoot" SwitchRootRequest { confirmations: vec![signed.clone()], without_node_ids: vec![2] } => "confirmed-by/bob without-node/2";
+        "CancelRoot" CancelRootRequest { number: 3_u64, approval: signed } => "order/3 operator/bob";
         "AssignHsm" AssignHsmRequest { instance_id: main.clone(), zones: vec![site.clone()], user: "kmsuser" }
             => format!("{main} zone/a endpoint/hsm-a hsm-user/kmsuser");
         "ConnectHsm" ConnectHsmRequest { instance_id: main.clone(), zones: vec![site], user: "kmsuser", password: "canary" }

@@ -153,7 +153,7 @@ fn member(node: &NodeRecord, own: NodeId, peers: &BTreeMap<NodeId, PeerHealth>) 
     }
 }
 
-fn approval(approval: &v1::Approval) -> Result<Approval, Invalid> {
+pub(super) fn approval(approval: &v1::Approval) -> Result<Approval, Invalid> {
     let operator = field::parse("approvals.operator", &approval.operator)?;
     let signature = approval.signature.as_ref().try_into().map_err(|_| Invalid::Text {
         field: "approvals.signature",
@@ -165,7 +165,7 @@ fn approval(approval: &v1::Approval) -> Result<Approval, Invalid> {
     Ok(Approval { operator, signature })
 }
 
-fn node(field: &'static str, number: u64) -> Result<NodeId, Invalid> {
+pub(super) fn node(field: &'static str, number: u64) -> Result<NodeId, Invalid> {
     let range = "node ids start at 1; see ListMembers";
     NodeId::new(number).map_err(|_| Invalid::OutOfRange { field, number, range })
 }

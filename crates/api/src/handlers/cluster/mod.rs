@@ -9,6 +9,7 @@ mod exposure;
 mod members;
 mod old_callers;
 mod rate_limits;
+mod root;
 mod seal;
 mod snapshot;
 mod snapshot_schedule;
@@ -38,6 +39,7 @@ pub(crate) struct Cluster {
     audit: Arc<Log>,
     clock: Arc<dyn Clock>,
     outbound: Arc<Guard>,
+    ports: Ports,
 }
 
 impl Cluster {
@@ -52,6 +54,7 @@ impl Cluster {
             audit: Arc::clone(&ports.audit),
             clock: Arc::clone(&ports.clock),
             outbound: Arc::clone(&ports.outbound),
+            ports: ports.clone(),
         }
     }
 }

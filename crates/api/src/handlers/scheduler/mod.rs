@@ -6,6 +6,7 @@
 
 mod expiry;
 mod instances;
+mod rewrap;
 mod secrets;
 mod snapshots;
 mod tasks;
@@ -15,7 +16,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all, join4, join5};
+use futures::future::{join, join_all, join3, join4, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
@@ -64,7 +65,11 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
     );
     let all = join5(
         scheduler.advance_clock(),
-        scheduler.follow_state(),
+        join3(
+            scheduler.follow_state(),
+            scheduler.report_root(),
+            Box::pin(scheduler.rewrap_records()),
+        ),
         join(scheduler.report_usage(), scheduler.report_expiry()),
         join4(
             scheduler.run_instance_tasks(),

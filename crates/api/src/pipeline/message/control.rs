@@ -248,6 +248,31 @@ response!(RotateCaResponse, |m, a| {
     a.detail("changed", m.changed);
     a.detail("issuing-generation", m.issuing_generation);
 });
+request!(DescribeRootRequest, |_m, _a| ());
+response!(DescribeRootResponse);
+request!(StageRootRequest, |m, a| {
+    a.signers("operator", &m.approvals);
+    if m.restage {
+        a.detail("action", "restage");
+    }
+}, wiping passphrase);
+response!(StageRootResponse, |m, a| m
+    .root_key
+    .iter()
+    .for_each(|key| a.detail("root-key", &key.label)));
+request!(SwitchRootRequest, |m, a| {
+    a.signers("confirmed-by", &m.confirmations);
+    m.without_node_ids.iter().take(PROMOTE_NODES_MAX).for_each(|id| a.detail("without-node", id));
+});
+response!(SwitchRootResponse, |m, a| m
+    .root_key
+    .iter()
+    .for_each(|key| a.detail("root-key", &key.label)));
+request!(CancelRootRequest, |m, a| {
+    a.detail("order", m.number);
+    a.signers("operator", m.approval.as_slice());
+});
+response!(CancelRootResponse);
 request!(ConfirmKeyDeletionsRequest, |m, a| a.detail("hold", m.hold_id));
 response!(ConfirmKeyDeletionsResponse);
 request!(ListExposureRequest, |_m, _a| ());

@@ -194,9 +194,14 @@ impl AuditFields {
     pub(super) fn admission(&mut self, request: &v1::AdmitNodeRequest) {
         self.choice("role", request.role().as_str_name(), "NODE_ROLE_");
         self.zone(&request.zone);
-        for approval in request.approvals.iter().take(ITEMS_MAX) {
-            if let Ok(operator) = CallerName::parse(&approval.operator) {
-                self.detail("operator", operator);
+        self.signers("operator", &request.approvals);
+    }
+
+    /// Adds the names in approvals or confirmations. Operators and share holders may both confirm.
+    pub(super) fn signers(&mut self, kind: &'static str, signatures: &[v1::Approval]) {
+        for signature in signatures.iter().take(2 * ITEMS_MAX) {
+            if let Ok(name) = CallerName::parse(&signature.operator) {
+                self.detail(kind, name);
             }
         }
     }
