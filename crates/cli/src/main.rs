@@ -29,7 +29,7 @@
 //! | 4         | state conflict: not found, already exists, disabled, changed concurrently |
 //! | 5         | unavailable, and nothing was changed: retry                               |
 //! | 6         | outcome unknown, the operation may have been applied: check before retrying |
-//! | 7         | `cluster bootstrap` is waiting for approvals                              |
+//! | 7         | bootstrap or a root key ceremony is waiting: run it again later           |
 //! | 126, 127  | the command of `secret exec` cannot be run, or was not found              |
 //! | 128 + n   | terminated by signal n, such as Ctrl-C; no partial file is left           |
 
@@ -134,7 +134,7 @@ enum Command {
     /// certificate.
     #[command(subcommand)]
     Recover(recover::Recover),
-    /// Generate operator keys and approve orders.
+    /// Generate operator keys, approve orders, and change the operators.
     #[command(subcommand)]
     Operator(offline::Operator),
     /// Run a local five-process development cluster.
@@ -187,7 +187,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Init(command) => command.run(context.format()).await?,
         Command::Recovery(command) => return command.run(context.format()),
         Command::Recover(command) => return command.run(context).await,
-        Command::Operator(command) => return command.run(context.format()),
+        Command::Operator(command) => return command.run(context).await,
         Command::Dev(command) => Box::pin(command.run(context.format())).await?,
         Command::Drill(command) => return Box::pin(command.run(context)).await,
         Command::Testbed(command) => command.run()?,
@@ -263,6 +263,12 @@ mod tests {
             "twinkeep operator key --out ann.age",
             "twinkeep operator key --public ann.age",
             "twinkeep operator approve --key ann.age --name ann order.toml",
+            "twinkeep operator approve --key ann.age --name ann --cancel root.order",
+            "twinkeep operator confirm --key ann.age --name ann --out keys root.handout",
+            "twinkeep operator change ceremony --remove bob --threshold 2",
+            "twinkeep cluster rotate-root ceremony --without 3 --restage",
+            "twinkeep cluster rotate-root ceremony --cancel --approval ann.cancellation",
+            "twinkeep cluster root-key",
             "twinkeep cluster order --csr node.csr --zone zone-b -o order.toml",
             "twinkeep cluster order --csr node.csr --role WITNESS --zone zone-w --lifetime 60",
             "twinkeep cluster admit order.toml --approval ann.approval --approval bob.approval",

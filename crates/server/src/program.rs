@@ -47,6 +47,8 @@ enum Command {
     OperatorKey(offline::operator::OperatorKey),
     /// Sign an order with an operator key.
     OperatorApprove(offline::operator::OperatorApprove),
+    /// Store a share of a new root key from a handout, and sign a confirmation.
+    OperatorConfirm(offline::ceremony::OperatorConfirm),
     /// Decrypt a recovery bundle with operator keys and verify the root key's check value.
     RecoveryVerify(offline::recovery::RecoveryVerify),
     /// End the current incarnation on this stopped node, then start the next one or prepare to join
@@ -119,6 +121,7 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
         }
         Command::OperatorKey(command) => command.run(),
         Command::OperatorApprove(command) => command.run(),
+        Command::OperatorConfirm(command) => command.run(),
         Command::RecoveryVerify(command) => command.run(),
         Command::RecoverApply(command) => command.run(),
         Command::RecoverUndo(command) => command.run(),

@@ -1,10 +1,12 @@
-//! `twinkeep recovery` and `twinkeep operator`: commands that need no cluster. They run subcommands
-//! of `twinkeepd`.
+//! `twinkeep recovery` and `twinkeep operator`: all but `operator change` need no cluster, and run
+//! subcommands of `twinkeepd`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use crate::commands::cluster::ChangeOperators;
+use crate::context::Context;
 use crate::system::programs::twinkeepd;
 use crate::ui::output::Format;
 
@@ -45,8 +47,8 @@ pub(crate) enum Operator {
         #[arg(long, value_name = "FILE", conflicts_with = "out")]
         public: Option<PathBuf>,
     },
-    /// Show and sign an order to admit nodes, recover the cluster or recover admin access, and
-    /// print the approval.
+    /// Show and sign an order to admit nodes, rotate the root key, recover the cluster or recover
+    /// admin access, and print the approval.
     Approve {
         /// The operator's key file.
         #[arg(long, value_name = "FILE")]
@@ -54,14 +56,34 @@ pub(crate) enum Operator {
         /// The operator's name, as registered in the cluster.
         #[arg(long)]
         name: String,
-        /// The order, from `twinkeep cluster bootstrap`, `cluster order`, `recover plan` or `recover admin-order`.
+        /// Sign the cancellation of a root key order that you approved.
+        #[arg(long)]
+        cancel: bool,
+        /// The order, from `twinkeep cluster bootstrap`, `cluster order`, `cluster rotate-root`,
+        /// `operator change`, `recover plan` or `recover admin-order`.
         order: PathBuf,
     },
+    /// Decrypt and store your share of a new root key and its recovery bundle, and print a
+    /// confirmation.
+    Confirm {
+        /// Your key file.
+        #[arg(long, value_name = "FILE")]
+        key: PathBuf,
+        /// Your name in the order.
+        #[arg(long)]
+        name: String,
+        /// Directory for the share, the recovery bundle and the audit key. Created with mode 0700.
+        #[arg(long, value_name = "FOLDER")]
+        out: PathBuf,
+        /// The handout, from `twinkeep cluster rotate-root` or `twinkeep operator change`.
+        handout: PathBuf,
+    },
+    Change(Box<ChangeOperators>),
 }
 
 impl Operator {
     /// Runs the command.
-    pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         let mut arguments: Vec<OsString> = Vec::new();
         let what = match self {
             Self::Key { out, public } => {
@@ -72,12 +94,20 @@ impl Operator {
                 }
                 "public_key"
             }
-            Self::Approve { key, name, order } => {
+            Self::Approve { key, name, cancel, order } => {
                 arguments.extend(["operator-approve".into(), "--key".into(), key.into()]);
+                arguments.extend(cancel.then(|| OsString::from("--cancel")));
                 arguments.extend(["--name".into(), name.into(), order.into()]);
                 "approval"
             }
+            Self::Confirm { key, name, out, handout } => {
+                arguments.extend(["operator-confirm".into(), "--key".into(), key.into()]);
+                arguments.extend(["--name".into(), name.into()]);
+                arguments.extend(["--out".into(), out.into(), handout.into()]);
+                "confirmation"
+            }
+            Self::Change(change) => return change.run(context).await,
         };
-        twinkeepd(format, what, arguments)
+        twinkeepd(context.format(), what, arguments)
     }
 }

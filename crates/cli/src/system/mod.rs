@@ -6,3 +6,4 @@ pub(crate) mod draft;
 pub(crate) mod interrupt;
 pub(crate) mod private;
 pub(crate) mod programs;
+pub(crate) mod work_dir;

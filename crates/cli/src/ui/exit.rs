@@ -108,6 +108,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         }
         // The message names the remedy, and another role would not help.
         (Some(error), _) if error.reason() == Some(ErrorReason::NotAssigned) => return None,
+        (Some(error), _) if error.reason() == Some(ErrorReason::CeremonyNotYours) => return None,
         (Some(Error::Denied(_)), _) => {
             "an admin can check access with `twinkeep access list` or `access explain`, and give it with `twinkeep \
              access grant` or `access put-policy`; in a development cluster add `--as admin`"

@@ -9,8 +9,9 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::name::CallerName;
 use twinkeep_keyring::recovery::Identity;
 use twinkeep_pki::order::is_recovery;
-use twinkeep_pki::{AdminOrderFile, NodeList, OrderFile, RecoveryOrderFile, input};
+use twinkeep_pki::{AdminOrderFile, NodeList, OrderFile, RecoveryOrderFile, RootOrderFile, input};
 
+use super::ceremony::sign_order;
 use crate::clock::SystemClock;
 use crate::identity::write_private;
 
@@ -63,8 +64,8 @@ pub(super) fn identity(path: &Path) -> anyhow::Result<Identity> {
         .with_context(|| format!("{} contains no operator key", path.display()))
 }
 
-/// Shows an order and signs it: to admit a node, to recover the cluster, or to recover admin
-/// access.
+/// Shows an order and signs it: to admit a node, to rotate the root key, to recover the cluster, or
+/// to recover admin access.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperatorApprove {
     /// The operator's key file.
@@ -73,8 +74,11 @@ pub(crate) struct OperatorApprove {
     /// The operator's name, as registered in the cluster.
     #[arg(long)]
     name: CallerName,
-    /// The order, from `twinkeep cluster bootstrap`, `cluster order`, `recover plan` or
-    /// `recover admin-order`.
+    /// Sign the cancellation of a root key order that you approved.
+    #[arg(long)]
+    cancel: bool,
+    /// The order, from `twinkeep cluster bootstrap`, `cluster order`, `cluster rotate-root`,
+    /// `operator change`, `recover plan` or `recover admin-order`.
     order: PathBuf,
 }
 
@@ -85,6 +89,12 @@ impl OperatorApprove {
             .with_context(|| format!("cannot read {}", self.order.display()))?;
         let refused = || format!("{} is not approved", self.order.display());
         let identity = identity(&self.key)?;
+        if self.cancel || RootOrderFile::is_one(&text) {
+            let file = RootOrderFile::parse(&text).with_context(refused)?;
+            let now_ms = SystemClock.unix_ms();
+            println!("{}", sign_order(&identity, self.name, &file, self.cancel, now_ms)?);
+            return Ok(());
+        }
         if AdminOrderFile::is_one(&text) {
             let file = AdminOrderFile::parse(&text).with_context(refused)?;
             check_not_expired(
@@ -132,7 +142,7 @@ impl OperatorApprove {
 }
 
 /// Rejects an expired order early. The cluster makes the authoritative check.
-fn check_not_expired(expires_ms: u64, now_ms: u64, writer: &str) -> anyhow::Result<()> {
+pub(super) fn check_not_expired(expires_ms: u64, now_ms: u64, writer: &str) -> anyhow::Result<()> {
     let is_valid = expires_ms > now_ms;
     anyhow::ensure!(is_valid, "the order has expired; create a new one with `{writer}`");
     Ok(())

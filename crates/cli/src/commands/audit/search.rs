@@ -56,7 +56,7 @@ pub(crate) struct Search {
 /// Takes `generate-data-key` for `GenerateDataKey`. A mistyped name would find nothing.
 fn operation(text: &str) -> Result<String, &'static str> {
     const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation ScheduledDeletion \
-        ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation \
+        ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation RetireRoot \
         ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =

@@ -11,6 +11,7 @@ mod hsm_seal;
 mod members;
 mod rate_limits;
 mod replication;
+mod root;
 mod rotate_ca;
 mod snapshot;
 mod status;
@@ -31,6 +32,7 @@ use crate::ui::exit::Usage;
 use crate::ui::output::show;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
+pub(crate) use root::ChangeOperators;
 use status::Status;
 pub(crate) use zones::Zones;
 
@@ -40,6 +42,7 @@ pub(crate) enum Cluster {
     #[command(flatten)]
     Online(Online),
     Bootstrap(bootstrap::Bootstrap),
+    RotateRoot(Box<root::RotateRoot>),
     /// Save, schedule, download, verify and restore cluster snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
@@ -77,6 +80,8 @@ pub(crate) enum Online {
     /// Replace the node, caller and endpoint CAs without downtime: start, switch, then retire.
     #[command(subcommand)]
     RotateCa(rotate_ca::RotateCa),
+    /// Show the root key, its operators and seals, and the progress of a rotation.
+    RootKey,
     ConfirmDeletions(deletions::ConfirmDeletions),
     /// Enable or disable auto-unseal with an HSM.
     #[command(subcommand)]
@@ -100,6 +105,7 @@ impl Cluster {
         match self {
             Self::Online(online) => online.run(context).await.map(|()| ExitCode::SUCCESS),
             Self::Bootstrap(bootstrap) => bootstrap.run(context.format()).await,
+            Self::RotateRoot(rotate) => rotate.run(context).await,
             Self::Snapshot(snapshot) => snapshot.run(context).await,
         }
     }
@@ -128,6 +134,7 @@ impl Online {
                 show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::RotateCa(step) => step.run(context, &client).await,
+            Self::RootKey => root::root_key(context, &client).await,
             Self::HsmSeal(seal) => seal.run(context, &client).await,
             Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetTiming(set) => set.run(&client, format).await,

@@ -13,11 +13,11 @@ use super::cluster_file::ClusterFile;
 use super::output_dir::OutputDir;
 use super::prepare::Prepared;
 use crate::commands::cluster::admission::{approvals_of, now_ms};
+use crate::system::work_dir::signature_files;
 use crate::ui::output::{plain, shown};
 
 /// A list that expires sooner leaves no time to join.
 const REMAINING_MS_MIN: u64 = 30_000;
-const FILES_MAX: usize = 256;
 
 /// Approvals by operator, then by node.
 pub(super) type Approvals = BTreeMap<String, BTreeMap<String, Approval>>;
@@ -73,11 +73,8 @@ pub(super) fn collect(
     list: &NodeList,
     folder: &Path,
 ) -> anyhow::Result<Approvals> {
-    let entries = folder.read_dir().with_context(|| format!("cannot read {}", shown(folder)))?;
-    let entries = entries.take(FILES_MAX + 1).collect::<Result<Vec<_>, _>>()?;
-    ensure!(entries.len() <= FILES_MAX, "{} has more than {FILES_MAX} files", shown(folder));
     let mut approvals = Approvals::new();
-    for path in entries.iter().map(|entry| entry.path()) {
+    for path in signature_files(folder)? {
         match read(cluster, list, &path) {
             Ok(found) => {
                 for (node, approval) in found {

@@ -33,12 +33,12 @@ use self::report::{Report, Waiting};
 use crate::commands::cluster::admission::{LIFETIME_S, LIFETIME_S_MAX};
 use crate::context::Endpoint;
 use crate::service::status::from_leader;
+use crate::system::work_dir::EXIT_WAITING;
 use crate::ui::exit::Advice;
 use crate::ui::output::{Format, said, show, shown, time};
 
 const ADMIN: &str = "admin";
 const OPS: &str = "ops";
-const EXIT_WAITING: u8 = 7;
 
 /// Set up a cluster from a cluster file: configure, initialize, join and promote its nodes.
 ///

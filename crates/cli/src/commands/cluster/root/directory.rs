@@ -1,0 +1,116 @@
+//! The files of a ceremony: its order, its handout, and the signatures that people add.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use twinkeep_core::admission::Approval;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::Operator;
+use twinkeep_core::root::{Handout, RootOrder};
+use twinkeep_pki::root_order::is_signed_by;
+use twinkeep_pki::{RootOrderFile, handout};
+
+use crate::commands::cluster::admission::approvals_of;
+use crate::system::private::private_folder;
+use crate::system::work_dir::{WorkDir, signature_files};
+use crate::ui::output::{plain, shown};
+
+/// Valid signatures, one per person.
+pub(super) type Signatures = BTreeMap<CallerName, Approval>;
+
+pub(super) struct Directory(WorkDir);
+
+impl Directory {
+    pub(super) const ORDER: &'static str = "root.order";
+    pub(super) const APPROVALS: &'static str = "approvals";
+    pub(super) const HANDOUT: &'static str = "root.handout";
+    pub(super) const CONFIRMATIONS: &'static str = "confirmations";
+
+    pub(super) fn open(path: PathBuf) -> anyhow::Result<Self> {
+        let dir = WorkDir::open(path, "ceremony")?;
+        ensure!(
+            dir.is_empty_or_has(&[Self::CONFIRMATIONS, Self::ORDER])?,
+            "{dir} contains other files; choose a new or empty directory"
+        );
+        // The first identifies the directory: bootstrap's has approvals too.
+        private_folder(&dir.path(Self::CONFIRMATIONS))?;
+        private_folder(&dir.path(Self::APPROVALS))?;
+        Ok(Self(dir))
+    }
+
+    pub(super) fn order(&self) -> anyhow::Result<Option<RootOrderFile>> {
+        let parsed = self.read(Self::ORDER)?.map(|text| RootOrderFile::parse(&text)).transpose();
+        parsed.with_context(|| format!("cannot parse {}", shown(&self.path(Self::ORDER))))
+    }
+
+    /// Returns the handout, if it belongs to the order.
+    pub(super) fn handout(&self, order: &RootOrder) -> anyhow::Result<Option<Handout>> {
+        let parsed = self.read(Self::HANDOUT)?.map(|text| handout::parse(&text)).transpose();
+        let handout = parsed.with_context(|| {
+            format!("cannot parse {}; restore it from a copy", shown(&self.path(Self::HANDOUT)))
+        })?;
+        Ok(handout.filter(|handout| handout.order == *order))
+    }
+
+    pub(super) fn approvals(&self, order: &RootOrder) -> anyhow::Result<Signatures> {
+        let signers: Vec<_> = order.approvers.members.iter().collect();
+        self.signatures(Self::APPROVALS, &order.message(), &signers)
+    }
+
+    pub(super) fn confirmations(&self, handout: &Handout) -> anyhow::Result<Signatures> {
+        let message = handout.order.confirmation(&handout.keys);
+        self.signatures(Self::CONFIRMATIONS, &message, &recipients(&handout.order))
+    }
+
+    /// Returns the valid signatures in a folder, and reports why the others do not count.
+    fn signatures(
+        &self,
+        folder: &str,
+        message: &[u8],
+        signers: &[&Operator],
+    ) -> anyhow::Result<Signatures> {
+        let mut valid = Signatures::new();
+        for path in signature_files(&self.path(folder))? {
+            let ignore = |why: String| eprintln!("ignoring {}: {}", shown(&path), plain(&why));
+            let found = read_signatures(&path).unwrap_or_else(|error| {
+                ignore(format!("{error:#}"));
+                Vec::new()
+            });
+            for signature in found {
+                let name = signature.operator.clone();
+                match signers.iter().find(|signer| signer.name == name) {
+                    Some(signer) if is_signed_by(signer, message, &signature) => {
+                        valid.insert(name, signature);
+                    }
+                    Some(_) => ignore(format!(
+                        "it is for another order or handout, or not signed with the key of {name}"
+                    )),
+                    None => ignore(format!("{name} is not among the signers that the order names")),
+                }
+            }
+        }
+        Ok(valid)
+    }
+}
+
+impl Deref for Directory {
+    type Target = WorkDir;
+
+    fn deref(&self) -> &WorkDir {
+        &self.0
+    }
+}
+
+/// Returns the new operators and share holders, each person once.
+pub(super) fn recipients(order: &RootOrder) -> Vec<&Operator> {
+    let operators = &order.operators.members;
+    let holders = order.holders.iter().flat_map(|holders| &holders.members);
+    operators.iter().chain(holders.filter(|holder| !operators.contains(holder))).collect()
+}
+
+fn read_signatures(path: &Path) -> anyhow::Result<Vec<Approval>> {
+    ensure!(path.is_file(), "it is not a file");
+    approvals_of(&path.to_string_lossy())
+}

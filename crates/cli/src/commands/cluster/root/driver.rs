@@ -1,0 +1,387 @@
+//! Runs a ceremony. Each run finds the completed steps in the directory and in the cluster, and
+//! performs every further step that it can.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use tokio::time::{Instant, sleep};
+use twinkeep_client::{Client, Error, v1};
+use twinkeep_core::admission::Approval;
+use twinkeep_core::root::{Group, Handout, RootLabel, RootOrder};
+use twinkeep_core::topology::NodeRole;
+use twinkeep_pki::{RootOrderFile, handout, root_order};
+
+use super::CeremonyOptions;
+use super::describe::{Rewrap, latest};
+use super::directory::{Directory, Signatures};
+use super::nodes::Survey;
+use super::order::{Wish, why_outdated};
+use super::report::{Report, State};
+use crate::commands::cluster::admission::{approvals_of, now_ms};
+use crate::context::Context;
+use crate::service::deadline::slow_client;
+use crate::service::idempotent;
+use crate::ui::effect::Effect;
+use crate::ui::exit::{Advice, Usage};
+use crate::ui::output::{plain, shown};
+use crate::ui::prompt::read_line;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Nodes get at least this long to fetch the staged key.
+const FETCH_WAIT_MIN: Duration = Duration::from_secs(5);
+
+pub(super) struct Ceremony<'a> {
+    context: &'a Context,
+    options: &'a CeremonyOptions,
+    dir: Directory,
+    file: RootOrderFile,
+    /// Accepts only the data nodes of the order.
+    client: Client,
+}
+
+impl<'a> Ceremony<'a> {
+    /// Takes the order from the directory. Without one, downloads the staged order or writes a new one.
+    pub(super) async fn open(
+        context: &'a Context,
+        options: &'a CeremonyOptions,
+        wish: &Wish,
+        dir: Directory,
+    ) -> anyhow::Result<Self> {
+        let file = match dir.order()? {
+            Some(file) => file,
+            None => {
+                let root = latest(context, &context.client()?).await?;
+                let file = match &root.staged {
+                    Some(staged) => download(staged, wish, &dir)?,
+                    None if options.cancel => return Err(conflict("no ceremony is staged")),
+                    None => new_order(&root, options, wish)?,
+                };
+                dir.write(&dir.path(Directory::ORDER), &file.to_text())?;
+                file
+            }
+        };
+        if let Some(option) = wish.contradiction(file.order()) {
+            let order = shown(&dir.path(Directory::ORDER));
+            let remedy = "omit the option, or use a new directory for another order";
+            return Err(Usage(format!("{option} contradicts {order}; {remedy}")).into());
+        }
+        let data = file.order().members.iter().filter(|member| member.role == NodeRole::Data);
+        let keys = data.map(|member| member.spki_sha256).collect();
+        let client = context.pinned_client(keys, None)?;
+        Ok(Self { context, options, dir, file, client })
+    }
+
+    pub(super) async fn advance(&self) -> anyhow::Result<Report> {
+        let mut report = Report::new(self.order(), &self.dir);
+        let mut root = self.describe().await?;
+        if self.rotation(&root).is_some() {
+            return self.follow_rewrap(root, report).await;
+        }
+        self.check_current(&root)?;
+        if root.staged.is_none() {
+            let approvals = self.dir.approvals(self.order())?;
+            report.approved(approvals.keys().map(ToString::to_string).collect());
+            if !is_quorum(&self.order().approvers, &approvals) {
+                return Ok(report);
+            }
+            root = self.stage(approvals.values().map(signature).collect(), false).await?;
+        }
+        let handout = self.hand_out(&mut root).await?;
+        let approvals = &self.staged(&root)?.approvals;
+        report.approved(approvals.iter().map(|approval| approval.operator.clone()).collect());
+        report.state = State::WaitingForConfirmations;
+        report.label = Some(RootLabel::of(&handout.keys.command_key).to_string());
+        report.handout = Some(self.dir.path(Directory::HANDOUT));
+        let confirmations = self.dir.confirmations(&handout)?;
+        report.confirmed(confirmations.keys().map(ToString::to_string).collect());
+        let groups = [Some(&self.order().operators), self.order().holders.as_ref()];
+        if !groups.into_iter().flatten().all(|group| is_quorum(group, &confirmations)) {
+            return Ok(report);
+        }
+        self.switch(&root, &handout, &confirmations, &mut report).await?;
+        self.follow_rewrap(self.describe().await?, report).await
+    }
+
+    pub(super) async fn cancel(&self) -> anyhow::Result<Report> {
+        let (root, number) = (self.describe().await?, self.order().number);
+        if self.rotation(&root).is_some() {
+            return Err(conflict("the root key was already switched, which cannot be undone"));
+        }
+        if root.staged.is_some() {
+            self.staged(&root)?;
+            let approval = self.options.approval.as_deref().map(approvals_of).transpose()?;
+            let approval = approval.iter().flatten().map(signature).next();
+            let request = v1::CancelRootRequest { number, approval, ..Default::default() };
+            self.client.cancel_root(request).await.context(Advice {
+                what: "the cancellation failed",
+                hint: "run it again as the caller that staged the order, or add --approval with an approver's \
+                       `twinkeep operator approve --cancel`",
+            })?;
+        } else if root.next_order_number <= number {
+            return Err(conflict(
+                "the order is not staged, so there is nothing to cancel; its approvals stay valid until it expires",
+            ));
+        }
+        let mut report = Report::new(self.order(), &self.dir);
+        report.state = State::Cancelled;
+        Ok(report)
+    }
+
+    fn order(&self) -> &RootOrder {
+        self.file.order()
+    }
+
+    async fn describe(&self) -> anyhow::Result<v1::DescribeRootResponse> {
+        let described = latest(self.context, &self.client).await;
+        described.context("cannot read the root key's state from a data node that the order names")
+    }
+
+    /// Returns the switch that carried out this order.
+    fn rotation<'r>(&self, root: &'r v1::DescribeRootResponse) -> Option<&'r v1::RootRotation> {
+        let digest = root_order::digest(self.order());
+        root.rotations.iter().find(|rotation| rotation.order_sha256[..] == digest[..])
+    }
+
+    /// Returns the staged ceremony, which must be this one.
+    fn staged<'r>(&self, root: &'r v1::DescribeRootResponse) -> anyhow::Result<&'r v1::StagedRoot> {
+        let Some(staged) = &root.staged else {
+            return Err(conflict("the order is no longer staged; run the command again"));
+        };
+        if RootOrderFile::parse(&staged.order)?.order() != self.order() {
+            return Err(conflict(format!(
+                "{} has staged another order; run this command with an empty directory to continue or cancel it",
+                staged.starter
+            )));
+        }
+        Ok(staged)
+    }
+
+    fn check_current(&self, root: &v1::DescribeRootResponse) -> anyhow::Result<()> {
+        let remedy = match root.staged {
+            Some(_) => self.staged(root).map(|_| "add --cancel, then start again")?,
+            None => "start again",
+        };
+        match why_outdated(self.order(), root, now_ms()?)? {
+            None => Ok(()),
+            Some(why) => Err(conflict(format!(
+                "{} cannot be used, because {why}; {remedy} with a new directory",
+                shown(&self.dir.path(Directory::ORDER))
+            ))),
+        }
+    }
+
+    /// Stages a key, and returns the state afterwards.
+    async fn stage(
+        &self,
+        approvals: Vec<v1::Approval>,
+        restage: bool,
+    ) -> anyhow::Result<v1::DescribeRootResponse> {
+        let path = self.options.passphrase_file.clone();
+        let passphrase = path.map(|path| read_line(Some(path), "passphrase")).transpose()?;
+        let request = || v1::StageRootRequest {
+            order: self.file.to_text(),
+            approvals: approvals.clone(),
+            restage,
+            passphrase: passphrase.as_deref().cloned().unwrap_or_default(),
+            ..Default::default()
+        };
+        let client = slow_client(self.context, &self.client);
+        let staged = idempotent::send(|| client.stage_root(request())).await;
+        let staged = staged.context(retry_advice("staging the new root key failed"))?;
+        eprintln!("staged root key {}", plain(&staged.root_key.unwrap_or_default().label));
+        self.describe().await
+    }
+
+    /// Returns the staged key's handout, which it first saves if necessary. Stages another key if
+    /// the first is lost, and updates `root`.
+    async fn hand_out(&self, root: &mut v1::DescribeRootResponse) -> anyhow::Result<Handout> {
+        let staged = self.staged(root)?;
+        let key = staged.root_key.clone().unwrap_or_default();
+        let saved = self.dir.handout(self.order())?;
+        let saved = saved.filter(|saved| saved.keys.command_key.public[..] == key.command_key[..]);
+        let survey = Survey::of(&self.client, &root.members, &key).await;
+        if survey.holder.is_none() {
+            if saved.is_some() && !self.options.restage {
+                return Err(lost(&survey));
+            }
+            eprintln!("no node holds the staged key {}; staging another", plain(&key.label));
+            let approvals = staged.approvals.clone();
+            *root = self.stage(approvals, true).await?;
+        } else if let Some(saved) = saved {
+            return Ok(saved);
+        }
+        let (_, text, _) = self.wait_for_nodes(root).await?;
+        let handout = handout::parse(&text)?;
+        ensure!(handout.order == *self.order(), "the node's handout is for another order");
+        self.dir.write(&self.dir.path(Directory::HANDOUT), &text)?;
+        Ok(handout)
+    }
+
+    /// Waits until the data nodes hold the staged key. Returns a client of one of them, its
+    /// handout, and the nodes of `--without` that lack the key.
+    async fn wait_for_nodes(
+        &self,
+        root: &v1::DescribeRootResponse,
+    ) -> anyhow::Result<(Client, String, Vec<u64>)> {
+        let key = self.staged(root)?.root_key.clone().unwrap_or_default();
+        let deadline = Instant::now() + Duration::from_secs(self.options.wait).max(FETCH_WAIT_MIN);
+        let mut report_at = Instant::now() + PROGRESS_INTERVAL;
+        loop {
+            let mut survey = Survey::of(&self.client, &root.members, &key).await;
+            let Some((client, handout)) = survey.holder.take() else { return Err(lost(&survey)) };
+            let Some(missing) = survey.missing(&self.options.without) else {
+                return Ok((client, handout, survey.lacking.into_keys().collect()));
+            };
+            if Instant::now() >= deadline {
+                return Err(conflict(format!(
+                    "not every data node holds the new root key ({missing}); start and unseal those nodes, or add \
+                     `--without NODE` for each, and run the command again"
+                )));
+            }
+            if Instant::now() >= report_at {
+                eprintln!("waiting for the nodes to hold the new root key ({})", plain(&missing));
+                report_at = Instant::now() + 5 * PROGRESS_INTERVAL;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn switch(
+        &self,
+        root: &v1::DescribeRootResponse,
+        handout: &Handout,
+        confirmations: &Signatures,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let (holder, _, lacking) = self.wait_for_nodes(root).await?;
+        let request = v1::SwitchRootRequest {
+            command_key: handout.keys.command_key.public.to_vec().into(),
+            confirmations: confirmations.values().map(signature).collect(),
+            without_node_ids: self.options.without.clone(),
+            ..Default::default()
+        };
+        let client = slow_client(self.context, &holder);
+        let switched = idempotent::send(|| client.switch_root(request.clone())).await;
+        let switched = switched.context(retry_advice("the switch to the new root key failed"))?;
+        eprintln!("switched to root key {}", RootLabel::of(&handout.keys.command_key));
+        if switched.durability() == v1::Durability::SingleZone {
+            eprintln!(
+                "warning: only one zone has stored the switch; keep the old shares and bundle until \
+                 `twinkeep cluster status` shows both zones in sync"
+            );
+        }
+        if !switched.effective_everywhere {
+            Effect::of(false, switched.pending_in).table(&mut std::io::stderr()).ok();
+        }
+        report.nodes_without_key = lacking;
+        report.former_hsm_object = Some(root.hsm_object_id.clone()).filter(|id| !id.is_empty());
+        Ok(())
+    }
+
+    /// Shows the progress after the switch until the old keys are retired or `--wait` has passed.
+    async fn follow_rewrap(
+        &self,
+        mut root: v1::DescribeRootResponse,
+        mut report: Report,
+    ) -> anyhow::Result<Report> {
+        let rotation = self.rotation(&root).context("the node does not show the switch")?.clone();
+        let mut confirmed = rotation.confirmed_by;
+        let handout = self.dir.handout(self.order())?;
+        let label = |handout: &Handout| RootLabel::of(&handout.keys.command_key).to_string();
+        if let Some(handout) = handout.filter(|handout| label(handout) == rotation.label) {
+            confirmed.extend(self.dir.confirmations(&handout)?.keys().map(ToString::to_string));
+            report.handout = Some(self.dir.path(Directory::HANDOUT));
+        }
+        report.approved(rotation.approved_by);
+        report.confirmed(confirmed);
+        (report.label, report.switch_index) = (Some(rotation.label), Some(rotation.index));
+
+        let deadline = Instant::now() + Duration::from_secs(self.options.wait);
+        let mut report_at = Instant::now() + PROGRESS_INTERVAL;
+        loop {
+            report.rewrap = root.rewrap.map(Rewrap::from);
+            let Some(rewrap) = report.rewrap.as_ref().filter(|_| Instant::now() < deadline) else {
+                break;
+            };
+            if Instant::now() >= report_at {
+                eprintln!("re-wrapping: {rewrap}");
+                report_at = Instant::now() + PROGRESS_INTERVAL;
+            }
+            sleep(POLL_INTERVAL).await;
+            root = self.client.describe_root(v1::DescribeRootRequest::default()).await?;
+        }
+        report.state = if report.rewrap.is_some() { State::Rewrapping } else { State::Complete };
+        Ok(report)
+    }
+}
+
+fn new_order(
+    root: &v1::DescribeRootResponse,
+    options: &CeremonyOptions,
+    wish: &Wish,
+) -> anyhow::Result<RootOrderFile> {
+    let order = wish.order(root, now_ms()? + options.lifetime * 1000)?;
+    if wish.holders.is_empty()
+        && let Some(holders) = &order.holders
+    {
+        eprintln!(
+            "the new shares go to the operators, {} of {} (now {} of {}); to choose other holders, start again \
+             with --holder in a new directory",
+            holders.threshold,
+            holders.members.len(),
+            root.share_threshold,
+            root.shares
+        );
+    }
+    Ok(RootOrderFile::new(order)?)
+}
+
+/// Returns the staged order, and saves its approvals.
+fn download(
+    staged: &v1::StagedRoot,
+    wish: &Wish,
+    dir: &Directory,
+) -> anyhow::Result<RootOrderFile> {
+    let file = RootOrderFile::parse(&staged.order)?;
+    let starter = plain(&staged.starter);
+    if let Some(option) = wish.contradiction(file.order()) {
+        return Err(conflict(format!(
+            "{starter} has staged an order that contradicts {option}; continue or cancel it first, without that option"
+        )));
+    }
+    eprintln!("continuing order {}, which {starter} has staged", staged.order_number);
+    let line = |one: &v1::Approval| format!("{}:{}\n", one.operator, hex::encode(&one.signature));
+    let lines: String = staged.approvals.iter().map(line).collect();
+    dir.write(&dir.path(Directory::APPROVALS).join("staged"), &lines)?;
+    Ok(file)
+}
+
+fn is_quorum(group: &Group, signatures: &Signatures) -> bool {
+    let signed = group.members.iter().filter(|person| signatures.contains_key(&person.name));
+    signed.count() >= usize::from(group.threshold)
+}
+
+fn signature(approval: &Approval) -> v1::Approval {
+    v1::Approval {
+        operator: approval.operator.to_string(),
+        signature: approval.signature.to_vec().into(),
+    }
+}
+
+fn lost(survey: &Survey) -> anyhow::Error {
+    conflict(format!(
+        "no node holds the staged root key, as after a restart of all data nodes ({}); run the command with \
+         --restage, and have everybody confirm the new handout",
+        survey.missing(&[]).unwrap_or_default()
+    ))
+}
+
+/// Returns an error with the exit code of a state conflict.
+fn conflict(message: impl Into<String>) -> anyhow::Error {
+    Error::Precondition(message.into()).into()
+}
+
+fn retry_advice(what: &'static str) -> Advice {
+    Advice { what, hint: "fix the cause, then run the command again; it finds out what was done" }
+}
