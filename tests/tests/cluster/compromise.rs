@@ -183,7 +183,7 @@ fn recover(cluster: &Cluster, stolen: &Stolen) -> anyhow::Result<()> {
     ensure!(!ca_keys.iter().any(|key| stolen.opens(key)), "the old root key opens a new CA");
 
     let unconfirmed = cluster.shell(ceremony.command())?;
-    ensure!(unconfirmed.code == WAITING && unconfirmed.err.contains("--yes"), "{unconfirmed:?}");
+    ensure!(unconfirmed.code == WAITING && unconfirmed.out.contains("--yes"), "{unconfirmed:?}");
     cluster.succeeds("twinkeep --as admin access whoami")?;
     let ceremony = ceremony.with("--yes");
     ceremony.switch()?;

@@ -46,6 +46,16 @@ impl CallerFiles<'_> {
         built.map_err(|error| super::not_built(error, &self.path("pem")))
     }
 
+    /// Makes a client that accepts only nodes with one of these keys.
+    pub(crate) fn pinned_client(
+        &self,
+        endpoints: Vec<Endpoint>,
+        keys: Vec<[u8; 32]>,
+    ) -> anyhow::Result<twinkeep_client::Client> {
+        let built = self.config(&self.folder, endpoints).builder().node_keys(keys).build();
+        built.map_err(|error| super::not_built(error, &self.path("pem")))
+    }
+
     fn config(&self, base: &Path, endpoints: Vec<Endpoint>) -> Config {
         Config {
             endpoints,

@@ -8,11 +8,12 @@ use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, CommandKey, Digest, Operator, Record as _, SealKind, SealRecord,
 };
 use twinkeep_core::root::{
-    Canceller, RootChange, RootLabel, RootOrder, RootRefusal, RootState, Rotation, Staged, Starter,
+    Canceller, Reset, RootChange, RootLabel, RootOrder, RootRefusal, RootState, Rotation, Staged,
+    Starter,
 };
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pki::order::OrderError;
-use twinkeep_pki::{RootOrderFile, handout, root_order};
+use twinkeep_pki::{RootOrderFile, handout, pem, root_order};
 use twinkeep_proto::v1;
 
 use super::Cluster;
@@ -220,7 +221,14 @@ impl Cluster {
         };
         // Nobody should be asked to confirm a key that no node holds.
         let is_held = self.cluster.staged_root().as_ref() == Some(key);
+        let reset = staged.reset.as_ref();
+        let endpoint_root =
+            |reset: &Reset| pem::certificates(&[reset.cas.roots.endpoint.as_slice().into()]);
         Ok(v1::StagedRoot {
+            admin_certificate_pem: reset
+                .map(|reset| reset.certificate_pem.clone())
+                .unwrap_or_default(),
+            endpoint_root_pem: reset.map(endpoint_root).unwrap_or_default(),
             root_key: Some(key_id(key)),
             order: RootOrderFile::new(order.clone()).map_err(invalid_order)?.to_text(),
             order_number: order.number,

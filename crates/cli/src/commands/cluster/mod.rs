@@ -80,8 +80,7 @@ pub(crate) enum Online {
     /// Replace the node, caller and endpoint CAs without downtime: start, switch, then retire.
     #[command(subcommand)]
     RotateCa(rotate_ca::RotateCa),
-    /// Show the root key, its operators and seals, and the progress of a rotation.
-    RootKey,
+    RootKey(root::ShowRootKey),
     ConfirmDeletions(deletions::ConfirmDeletions),
     /// Enable or disable auto-unseal with an HSM.
     #[command(subcommand)]
@@ -134,7 +133,7 @@ impl Online {
                 show(format, &Members::after(&members, &client, pinned).await)
             }
             Self::RotateCa(step) => step.run(context, &client).await,
-            Self::RootKey => root::root_key(context, &client).await,
+            Self::RootKey(shown) => shown.run(context, &client).await,
             Self::HsmSeal(seal) => seal.run(context, &client).await,
             Self::ConfirmDeletions(confirm) => confirm.run(&client, format).await,
             Self::SetTiming(set) => set.run(&client, format).await,

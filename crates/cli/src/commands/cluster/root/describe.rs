@@ -6,12 +6,27 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_client::{Client, Error, v1};
 
+use super::exposure::Exposure;
 use crate::context::Context;
 use crate::service::status::from_leader;
 use crate::ui::output::{Show, columns, show, time};
 
-pub(crate) async fn run(context: &Context, client: &Client) -> anyhow::Result<()> {
-    show(context.format(), &RootKey::from(latest(context, client).await?))
+/// Show the root key, its operators and seals, and the progress of a rotation.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ShowRootKey {
+    /// Instead, list what the last `rotate-root --compromised` left exposed, or what one would affect.
+    #[arg(long)]
+    exposure: bool,
+}
+
+impl ShowRootKey {
+    pub(crate) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
+        let root = latest(context, client).await?;
+        match self.exposure {
+            true => show(context.format(), &Exposure::read(client, false).await?),
+            false => show(context.format(), &RootKey::from(root)),
+        }
+    }
 }
 
 /// Describes the root key as of the leader's state, if there is a leader.

@@ -8,13 +8,13 @@ use tokio::time::{Instant, sleep};
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::root::{Group, Handout, RootLabel, RootOrder};
-use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::{RootOrderFile, handout, root_order};
 
 use super::CeremonyOptions;
+use super::compromised::Recovery;
 use super::describe::{Rewrap, latest};
 use super::directory::{Directory, Signatures};
-use super::nodes::Survey;
+use super::nodes::{Survey, data_node_keys};
 use super::order::{Wish, why_outdated};
 use super::report::{Report, State};
 use crate::commands::cluster::admission::{approvals_of, now_ms};
@@ -51,11 +51,15 @@ impl<'a> Ceremony<'a> {
         let file = match dir.order()? {
             Some(file) => file,
             None => {
-                let root = latest(context, &context.client()?).await?;
+                let client = context.client()?;
+                let root = latest(context, &client).await?;
                 let file = match &root.staged {
                     Some(staged) => download(staged, wish, &dir)?,
                     None if options.cancel => return Err(conflict("no ceremony is staged")),
-                    None => new_order(&root, options, wish)?,
+                    None => {
+                        let routine = new_order(&root, options, wish)?;
+                        options.compromise.extend(routine, context, &client, &dir).await?
+                    }
                 };
                 dir.write(&dir.path(Directory::ORDER), &file.to_text())?;
                 file
@@ -66,13 +70,22 @@ impl<'a> Ceremony<'a> {
             let remedy = "omit the option, or use a new directory for another order";
             return Err(Usage(format!("{option} contradicts {order}; {remedy}")).into());
         }
-        let data = file.order().members.iter().filter(|member| member.role == NodeRole::Data);
-        let keys = data.map(|member| member.spki_sha256).collect();
-        let client = context.pinned_client(keys, None)?;
+        let switched = match Recovery::of(context, &dir, file.order()) {
+            Some(_) if !options.without.is_empty() => {
+                let why = "a node that stays behind would trust the stolen keys";
+                return Err(Usage(format!("--without: {why}; unseal or remove it")).into());
+            }
+            Some(recovery) => recovery.client_if_switched().await,
+            None => None,
+        };
+        let client = match switched {
+            Some(client) => client,
+            None => context.pinned_client(data_node_keys(file.order()), None)?,
+        };
         Ok(Self { context, options, dir, file, client })
     }
 
-    pub(super) async fn advance(&self) -> anyhow::Result<Report> {
+    pub(super) async fn advance(mut self) -> anyhow::Result<Report> {
         let mut report = Report::new(self.order(), &self.dir);
         let mut root = self.describe().await?;
         if self.rotation(&root).is_some() {
@@ -88,6 +101,9 @@ impl<'a> Ceremony<'a> {
             root = self.stage(approvals.values().map(signature).collect(), false).await?;
         }
         let handout = self.hand_out(&mut root).await?;
+        if let Some(recovery) = self.recovery() {
+            recovery.save_credential(self.staged(&root)?)?;
+        }
         let approvals = &self.staged(&root)?.approvals;
         report.approved(approvals.iter().map(|approval| approval.operator.clone()).collect());
         report.state = State::WaitingForConfirmations;
@@ -99,7 +115,19 @@ impl<'a> Ceremony<'a> {
         if !groups.into_iter().flatten().all(|group| is_quorum(group, &confirmations)) {
             return Ok(report);
         }
+        if self.recovery().is_some() && !self.options.compromise.yes {
+            report.state = State::WaitingForYes;
+            return Ok(report);
+        }
         self.switch(&root, &handout, &confirmations, &mut report).await?;
+        if let Some(recovery) = self.recovery() {
+            let Some(client) = recovery.client_after_switch().await? else {
+                report.state = State::Rewrapping;
+                report.rewrap = Some(v1::RewrapProgress::default().into());
+                return Ok(report);
+            };
+            self.client = client;
+        }
         self.follow_rewrap(self.describe().await?, report).await
     }
 
@@ -130,6 +158,10 @@ impl<'a> Ceremony<'a> {
 
     fn order(&self) -> &RootOrder {
         self.file.order()
+    }
+
+    fn recovery(&self) -> Option<Recovery<'_>> {
+        Recovery::of(self.context, &self.dir, self.order())
     }
 
     async fn describe(&self) -> anyhow::Result<v1::DescribeRootResponse> {
@@ -274,6 +306,7 @@ impl<'a> Ceremony<'a> {
         if !switched.effective_everywhere {
             Effect::of(false, switched.pending_in).table(&mut std::io::stderr()).ok();
         }
+        report.switch_index = Some(switched.state_index);
         report.nodes_without_key = lacking;
         report.former_hsm_object = Some(root.hsm_object_id.clone()).filter(|id| !id.is_empty());
         Ok(())
@@ -310,6 +343,9 @@ impl<'a> Ceremony<'a> {
             }
             sleep(POLL_INTERVAL).await;
             root = self.client.describe_root(v1::DescribeRootRequest::default()).await?;
+        }
+        if let Some(recovery) = self.recovery() {
+            recovery.save_exposure(&self.client).await?;
         }
         report.state = if report.rewrap.is_some() { State::Rewrapping } else { State::Complete };
         Ok(report)

@@ -2,9 +2,11 @@
 //!
 //! The first two run the same ceremony (ADR 63), and differ only in the order that they write.
 
+mod compromised;
 mod describe;
 mod directory;
 mod driver;
+mod exposure;
 mod nodes;
 mod order;
 mod report;
@@ -18,7 +20,8 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
 use twinkeep_core::root::RootOrder;
 
-pub(super) use self::describe::run as root_key;
+use self::compromised::CompromiseOptions;
+pub(super) use self::describe::ShowRootKey;
 use self::directory::Directory;
 use self::driver::Ceremony;
 use self::order::{NamedKey, Wish};
@@ -33,7 +36,7 @@ const LIFETIME_S_MAX: u64 = RootOrder::TTL_MAX_MS / 1000 - 60;
 /// Run it three times with the same directory: to write the order, to stage the new key once the
 /// operators have approved, and to switch once the new shares are confirmed. It exits with code 7
 /// while it waits. Run it again to continue, also after an error or an interruption. Keys, secrets
-/// and credentials keep working.
+/// and credentials keep working, unless you give --compromised.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RotateRoot {
     #[command(flatten)]
@@ -99,6 +102,8 @@ struct CeremonyOptions {
     /// An approver's cancellation, from `twinkeep operator approve --cancel`.
     #[arg(long, value_name = "FILE|TEXT", requires = "cancel")]
     approval: Option<String>,
+    #[command(flatten)]
+    compromise: CompromiseOptions,
 }
 
 impl RotateRoot {
@@ -121,6 +126,7 @@ impl CeremonyOptions {
             holders: self.holders.clone(),
             share_threshold: self.share_threshold,
             drop_hsm_seal: self.drop_hsm_seal,
+            admin: self.compromise.admin.clone(),
             ..Wish::default()
         }
     }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::root::RootOrder;
+use twinkeep_core::topology::NodeRole;
 
 /// How long each node has to respond.
 const NODE_LIMIT: Duration = Duration::from_secs(3);
@@ -41,6 +43,12 @@ impl Survey {
         let missing: Vec<_> = missing.map(|(node, why)| format!("node {node}: {why}")).collect();
         (!missing.is_empty()).then(|| missing.join("; "))
     }
+}
+
+/// Returns the keys of the only nodes that a ceremony calls.
+pub(super) fn data_node_keys(order: &RootOrder) -> Vec<[u8; 32]> {
+    let data = order.members.iter().filter(|member| member.role == NodeRole::Data);
+    data.map(|member| member.spki_sha256).collect()
 }
 
 async fn ask(

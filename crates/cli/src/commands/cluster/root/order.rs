@@ -24,6 +24,8 @@ pub(super) struct Wish {
     pub(super) holders: Vec<Operator>,
     pub(super) share_threshold: Option<u8>,
     pub(super) drop_hsm_seal: bool,
+    /// The new admin of `--compromised`.
+    pub(super) admin: Option<CallerName>,
 }
 
 /// Parses `NAME=KEY`. Unlike clap's parsers it never quotes the value, which may be a private key.
@@ -76,6 +78,7 @@ impl Wish {
                 && self.holders.iter().all(|holder| group.members.contains(holder))
         });
         let share_threshold = holders.map(|group| group.threshold);
+        let admin = order.compromised.as_ref().map(|admin| &admin.caller);
         [
             ("--add", !self.add.iter().all(|new| operators.members.contains(new))),
             ("--remove", self.remove.iter().any(is_kept)),
@@ -83,6 +86,7 @@ impl Wish {
             ("--holder", !self.holders.is_empty() && !has_holders),
             ("--share-threshold", self.share_threshold.is_some_and(|k| Some(k) != share_threshold)),
             ("--drop-hsm-seal", self.drop_hsm_seal && order.hsm_seal),
+            ("--compromised --admin", self.admin.is_some() && self.admin.as_ref() != admin),
         ]
         .into_iter()
         .find_map(|(option, differs)| differs.then_some(option))

@@ -19,6 +19,8 @@ use crate::ui::output::{Show, time};
 pub(super) enum State {
     WaitingForApprovals,
     WaitingForConfirmations,
+    /// A recovery from a compromise is confirmed, and needs `--yes`.
+    WaitingForYes,
     Rewrapping,
     Complete,
     Cancelled,
@@ -90,9 +92,10 @@ impl Report {
     pub(super) fn exit_code(&self) -> ExitCode {
         match self.state {
             State::Complete | State::Cancelled => ExitCode::SUCCESS,
-            State::WaitingForApprovals | State::WaitingForConfirmations | State::Rewrapping => {
-                EXIT_WAITING.into()
-            }
+            State::WaitingForApprovals
+            | State::WaitingForConfirmations
+            | State::WaitingForYes
+            | State::Rewrapping => EXIT_WAITING.into(),
         }
     }
 
@@ -202,6 +205,11 @@ impl Show for Report {
         match self.state {
             State::WaitingForApprovals => self.await_approvals(out),
             State::WaitingForConfirmations => self.await_confirmations(out),
+            State::WaitingForYes => writeln!(
+                out,
+                "The new keys are confirmed. The switch revokes every credential, and stops every application.\n\
+                 Run this command with --yes to switch."
+            ),
             State::Rewrapping | State::Complete => self.after_switch(out),
             State::Cancelled => writeln!(
                 out,
