@@ -14,7 +14,7 @@ use crate::node::{MAIN, OTHER, ROLES, TestNode, WAITS, on_instance};
 
 /// RPCs outside the crypto services that change nothing. Every other one needs a row in the table
 /// below.
-const READS: [&str; 35] = [
+const READS: &[&str] = &[
     "GetSecretValue",
     "DescribeSecret",
     "ListSecrets",

@@ -1,11 +1,13 @@
 //! What a compromise of the root key exposes, and that no secret is written under it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_audit::call::PrincipalKind;
+use twinkeep_core::credential::Credential;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::record::{BackendKind, KeyVersionRecord, Origin, Record as _};
@@ -15,7 +17,7 @@ use twinkeep_envelope::ciphertext::Header;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::lifecycle::pass_days;
-use crate::node::{Json, MAIN, base64};
+use crate::node::{Json, MAIN, START_MS, base64};
 
 /// Returns a node and a key, under which `app` has written the secret `db`.
 async fn start() -> (Json, String) {
@@ -77,6 +79,33 @@ async fn pages(node: &Json, planned: bool) -> Vec<Vec<String>> {
 
 fn has(lines: &[String], start: &str, end: &str) -> bool {
     lines.iter().any(|line| line.starts_with(start) && line.ends_with(end))
+}
+
+#[tokio::test]
+async fn change_queued_before_the_switch_creates_no_credential() {
+    let node = Json::start().await;
+    let created = node.ok("admin", "CreateToken", json!({"caller": "admin"})).await;
+    let bearer = format!("Bearer {}", created["token"].as_str().unwrap());
+    let credentials =
+        || Credential::list(&*node.control.view(), Credential::PREFIX, &[], 10).unwrap();
+
+    // After a routine switch, the call runs again.
+    let cluster = Arc::clone(&node.cluster);
+    node.control.before_next(move |_| cluster.rotate_root());
+    node.ok(&bearer, "CreateToken", json!({"caller": "admin"})).await;
+
+    let (cluster, before) = (Arc::clone(&node.cluster), credentials());
+    assert_eq!(before.len(), 2);
+    node.control.before_next(move |control| {
+        for credential in before {
+            let revoked = Credential { revoked_ms: Some(START_MS), ..credential };
+            control.write(|state| revoked.store(state));
+        }
+        cluster.rotate_root();
+    });
+    assert_ne!(node.reason(&bearer, "CreateToken", json!({"caller": "admin"})).await, "OK");
+    let after = credentials();
+    assert!(after.len() == 2 && after.iter().all(|one| one.revoked_ms.is_some()), "{after:?}");
 }
 
 #[tokio::test]
