@@ -1306,3 +1306,149 @@ fn held_deletion_keeps_its_encoding() {
     let lifecycle = Lifecycle { deletion_held: true, ..Default::default() };
     check("held-deletion", &(LifecycleEdit::ForceDeletion(7), lifecycle, count, due));
 }
+
+#[test]
+fn root_rotation_keeps_its_encoding() {
+    use twinkeep_core::ca::CaSet;
+    use twinkeep_core::credential::{Details, Serial};
+    use twinkeep_core::lifecycle::{Fingerprint, OpenImport};
+    use twinkeep_core::record::Record as _;
+    use twinkeep_core::root::{
+        Canceller, Files, Group, Handout, Handover, HeldShare, Member, NewAdmin, NewKeys, Progress,
+        Reset, RootChange, RootOrder, RootRefusal as R, RootState, Rotation, Staged, Starter,
+        Wrapped,
+    };
+
+    let (cluster, CreateKey { id: key, version: id, .. }) = (cluster(), new_key());
+    let group = Group::operators_of(&cluster);
+    let order = RootOrder {
+        cluster: cluster.id,
+        incarnation: cluster.incarnation,
+        number: 3,
+        from: cluster.command_keys[0].clone(),
+        approvers: group.clone(),
+        operators: Group { threshold: 1, ..group.clone() },
+        holders: Some(group),
+        hsm_seal: true,
+        members: vec![Member { node: NodeId::FIRST, role: NodeRole::Data, spki_sha256: [4; 32] }],
+        expires_ms: 5,
+        compromised: Some(NewAdmin { caller: caller(), spki_sha256: [6; 32] }),
+    };
+    let to = CommandKey { epoch: Epoch::new(2).unwrap(), public: [7; 32] };
+    let keys = NewKeys {
+        command_key: to.clone(),
+        audit_key: [8; 32],
+        former_audit_key: [9; 32],
+        files_sha256: Digest([10; 32]),
+    };
+    let routine = RootOrder { holders: None, compromised: None, ..order.clone() };
+    check_bytes("root-order", &routine.message());
+    check_bytes("root-confirmation", &order.confirmation(&keys));
+    check_bytes("root-cancellation", &order.cancellation());
+    let message = [&b"twinkeep-handover-v1\0"[..], &[0x10; 16], &[0, 0, 0, 2], &[7; 32]].concat();
+    assert_eq!(Handover::message(cluster.id, &to), message);
+
+    let shares = vec![HeldShare { holder: caller(), age: vec![11] }];
+    let files = Files { bundle: "bundle".into(), shares };
+    let handout = Handout { order: order.clone(), keys: keys.clone(), files };
+    check_bytes("root-handout", &handout.to_bytes());
+    assert_eq!(Handout::from_bytes(&handout.to_bytes()).as_ref(), Some(&handout));
+    assert_eq!(Handout::from_bytes(&[handout.to_bytes(), vec![0]].concat()), None);
+
+    let approval = Approval { operator: caller(), signature: [12; 64] };
+    let starter = Starter { name: caller(), key: Some(Digest([13; 32])) };
+    let reset = Reset {
+        cas: CaSet { generation: 14, roots: cluster.roots.clone() },
+        keys: vec![sealed()],
+        certificate_pem: "pem".into(),
+        serial: Serial([15; 16]),
+        details: Details {
+            caller: caller(),
+            sha256: Digest([6; 32]),
+            created_by: None,
+            created_ms: 16,
+            expires_ms: 17,
+            description: Description::default(),
+            renewal_of: None,
+            generation: Some(14),
+        },
+        first_created_ms: 18,
+    };
+    let kind = SealKind::Shamir { threshold: 2, shares: 2 };
+    let staged = Staged {
+        handout,
+        approvals: vec![approval.clone()],
+        starter: starter.clone(),
+        seals: vec![SealRecord { id: SealId([19; 8]), kind, kcv: [20; 8] }],
+        sealed: vec![sealed()],
+        reset: Some(reset),
+    };
+    let handover = Handover { to: to.clone(), signature: [21; 64] };
+    let records = vec![
+        Wrapped::Record(sealed()),
+        Wrapped::Fingerprint(Fingerprint { key, sealed: sealed() }),
+        Wrapped::Import(OpenImport { id, wrapping_key: sealed(), expires_ms: 22, spec: None }),
+    ];
+    let commands = [
+        RootChange::Stage { staged: Box::new(staged.clone()), replaces: Some(to) },
+        RootChange::Cancel { number: 3, by: Canceller::Starter(starter) },
+        RootChange::Cancel { number: 3, by: Canceller::Approver(approval.clone()) },
+        RootChange::Switch { handover: handover.clone(), confirmations: vec![approval.clone()] },
+        RootChange::Rewrap { records, left: 23 },
+        RootChange::Retire,
+    ]
+    .map(Command::from);
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(17)));
+    check("root-commands", &commands);
+
+    let (approvals, confirmations) = (vec![approval], Vec::new());
+    let rotation =
+        Rotation { order, approvals, keys, confirmations, handover, index: 24, at_ms: 25 };
+    assert_eq!(Rotation::from_bytes(&rotation.to_bytes()).as_ref(), Some(&rotation));
+    let rewrap = Some(Progress { done: 26, left: Some(27) });
+    let root =
+        RootState { last_order: 3, switch: Some((24, 25)), rewrap, exposed_before: Some(24) };
+    let rows = [root.own_row(), staged.own_row(), rotation.own_row()].join(&b' ');
+    assert_eq!(rows, b"root root-staged root-rotation/\0\0\0\x02");
+    let refusals = [
+        R::Outdated,
+        R::Expired,
+        R::InvalidGroups,
+        R::MembersChanged,
+        R::InProgress,
+        R::NotStaged,
+        R::NotYours,
+        R::TooFewConfirmations { holders: 1, operators: 2 },
+        R::NotRewrapping,
+    ];
+    check("root-records", &(root, rotation, refusals.map(Refusal::from), Refusal::EpochChanged));
+}
+
+/// A record that `Command::sealed` omits could be stored under a key that is then retired. The test
+/// finds the commands at any offset of the golden files, so it also covers those added later.
+#[test]
+fn every_sealed_record_of_a_command_is_checked() {
+    use twinkeep_core::root::RootChange;
+
+    let mut checked = 0;
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    for file in std::fs::read_dir(folder).unwrap() {
+        let hex = std::fs::read_to_string(file.unwrap().path()).unwrap();
+        let byte = |at: usize| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap();
+        let bytes: Vec<u8> = (0..hex.trim().len() / 2).map(byte).collect();
+        for at in 0..bytes.len() {
+            let Ok(command) = minicbor::decode::<Command>(&bytes[at..]) else { continue };
+            // These hold records under a seal or a root key.
+            let is_exempt = match &command {
+                Command::Genesis(_) => true,
+                Command::Hsm(change) => matches!(**change, HsmChange::SetSeal { .. }),
+                Command::Root(change) => matches!(**change, RootChange::Stage { .. }),
+                _ => false,
+            };
+            let held = format!("{command:?}").matches("SealedRecord {").count();
+            assert_eq!(command.sealed().len(), if is_exempt { 0 } else { held }, "{command:?}");
+            checked += command.sealed().len();
+        }
+    }
+    assert!(checked >= 20, "only {checked} records were found");
+}

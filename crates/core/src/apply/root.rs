@@ -1,14 +1,14 @@
 //! Stages a new root key, switches to it, re-wraps the records and retires the old keys.
 //!
-//! Erasure removes only deleted rows from a node's files, so every old key must leave the state by
-//! a deletion. That also covers the overwritten values of the same row.
+//! The switch and the re-wrap overwrite sealed records, so the switch and the retirement each
+//! request a full erasure.
 
 use std::collections::BTreeSet;
 
 use super::{Apply, Stop, is_fresh, needs_version, next_revision, now_ms};
 use crate::admission::Approval;
 use crate::id::{Epoch, InstanceId};
-use crate::lifecycle::Erasure;
+use crate::lifecycle::{Erasure, FullErasure};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{
     Admission, ClusterRecord, ClusterVersion, CommandKey, Record, RecordKind, SealKind, SealRecord,
@@ -179,7 +179,7 @@ impl<S: Write> Apply<'_, S> {
             .store(self.state);
         self.state.delete(Staged::TABLE, &Staged::row(&()));
         self.delete_rows(Admission::TABLE, &[])?;
-        Erasure { index }.store(self.state);
+        FullErasure::request(self.state, index);
         Ok(())
     }
 
@@ -224,7 +224,7 @@ impl<S: Write> Apply<'_, S> {
         }
         self.delete_sealed(RecordKind::InstanceKey)?;
         RootState { rewrap: None, ..root }.store(self.state);
-        Erasure { index: self.index }.store(self.state);
+        FullErasure::request(self.state, self.index);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ mod addresses;
 mod approvals;
 mod backup;
 mod cas;
+mod compromise;
 mod costs;
 mod external;
 mod growth;
@@ -18,6 +19,7 @@ mod leadership;
 mod rate_limits;
 mod recovery;
 mod replication;
+mod root;
 mod secrets;
 mod tags;
 mod tenancy;
@@ -133,10 +135,11 @@ impl Node {
 
     fn sign(&self, signer: u64, key: &Ed25519KeyPair, commands: Vec<Proposal>) -> SignedBatch {
         let batch = Batch { not_after_ms: self.wall_ms + Batch::TTL_MS, commands }.to_bytes();
+        let cluster = ClusterRecord::load(&self.state, &()).unwrap();
         let signer = Signer {
             cluster: CLUSTER,
             incarnation: Incarnation::FIRST,
-            epoch: Epoch::FIRST,
+            epoch: cluster.map_or(Epoch::FIRST, |cluster| cluster.epoch),
             node: NodeId::new(signer).unwrap(),
         };
         let signature = key.sign(&signer.message(Purpose::Command, &batch));

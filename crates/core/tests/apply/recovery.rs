@@ -46,7 +46,7 @@ fn survivor(former: u64, node: u64) -> Survivor {
 }
 
 /// Zone b goes on; zone a and the witness are lost.
-fn order(cluster: &Node) -> RecoveryOrder {
+pub(super) fn order(cluster: &Node) -> RecoveryOrder {
     RecoveryOrder {
         cluster: CLUSTER,
         ends: Incarnation::FIRST,

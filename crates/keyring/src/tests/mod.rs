@@ -6,6 +6,7 @@ mod init;
 mod joining;
 mod records;
 mod recovering;
+mod rotation;
 mod saving;
 mod sealing;
 mod unsealing;

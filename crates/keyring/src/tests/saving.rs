@@ -124,6 +124,21 @@ fn header_has_the_documented_bytes() {
     assert_eq!(hex(&digest.as_ref()[..8]), "3b866d3a61a93ed6");
 }
 
+#[test]
+fn header_names_a_rotated_root_key() {
+    let cluster = Cluster::new();
+    let info = SnapshotInfo { root: Some("2-9fb2a169".parse().unwrap()), ..INFO };
+    let mut file = cluster.keyring().save(&info, Vec::new()).unwrap().finish().unwrap();
+    assert_eq!(&file[46..54], b"TWKSAVE\x02");
+    assert_eq!(hex(&file[46 + 80..46 + 88]), "000000029fb2a169");
+    let read = SavedFile::read(&file[..]).unwrap();
+    assert_eq!(*read.info(), info);
+    read.open(&root(&cluster)).unwrap();
+    file[46 + 87] ^= 1;
+    let relabeled = SavedFile::read(&file[..]).and_then(|file| file.open(&root(&cluster)));
+    assert!(relabeled.is_err(), "the label is authenticated");
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
