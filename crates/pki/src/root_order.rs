@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use toml::value::Datetime;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::id::{Epoch, Incarnation, NodeId};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, CommandKey, Operator};
 use twinkeep_core::root::{Group, Member, NewAdmin, RootLabel, RootOrder};
 
@@ -261,7 +262,7 @@ pub fn parse_operator(name: &str, key: &str) -> Result<Operator, OrderError> {
         && recipient.starts_with("age1")
         && recipient.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let signing_key = unhex("key", digits).ok().filter(|_| is_recipient).ok_or_else(invalid)?;
-    let name = name.parse().map_err(|e| wrong("name", e))?;
+    let name = CallerName::parse(name).map_err(|e| wrong("name", e))?;
     Ok(Operator { name, recipient: recipient.to_owned(), signing_key })
 }
 

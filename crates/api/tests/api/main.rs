@@ -49,6 +49,7 @@ mod policy_model;
 mod rate_limits;
 mod reasons;
 mod recheck;
+mod root_ceremony;
 mod rotation;
 mod scopes;
 mod secret_keys;
