@@ -39,6 +39,8 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.open("")
     user.sees(READY)
     expect(user.card("Latency").locator("path.series1")).to_have_attribute("d", re.compile(r"^M\d"))
+    user.sees("operator-1", user.card("Root key"))
+    user.sees("Generation 0", user.card("Certificate authorities"))
     user.inspect("overview")
     user.sees("in zone", user.fact("Leader"))
     lost = "a" if user.fact("Leader").inner_text().endswith("a") else "b"

@@ -8,6 +8,7 @@ mod keys;
 mod networks;
 mod overview;
 mod secrets;
+mod trust;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};

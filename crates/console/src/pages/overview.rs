@@ -24,8 +24,11 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         return Ok(page.into());
     }
     let client = r.client.any_state().with_deadline(Duration::from_secs(4));
-    let (health, network) =
-        tokio::join!(r.clusters.health(&client), client.describe_network(Default::default()));
+    let (health, network, trust) = tokio::join!(
+        r.clusters.health(&client),
+        client.describe_network(Default::default()),
+        Box::pin(super::trust::cards(&client))
+    );
     let health = health.map_err(Problem::unavailable)?;
     page.is_live = true;
     page.cards =
@@ -33,6 +36,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     page.cards.extend(health.zones.iter().map(zone));
     page.cards.extend(charts(&health.traffic));
     page.cards.extend([losses(&health.losses), findings(&health.findings)]);
+    page.cards.extend(trust);
     Ok(page.into())
 }
 

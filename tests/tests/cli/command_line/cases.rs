@@ -235,6 +235,11 @@ pub(crate) const CASES: &[Case] = &[
     one("cluster set-clock", "--yes").refuses("", 2, "--yes"),
     one("cluster set-timing", "default").refuses("wan", 2, "wide-area"),
     one("cluster rate-limits", "--as admin --defaults --caller-writes 150").refuses("--caller-writes 0", 2, "unlimited"),
+    one("cluster root-key", "--as admin").refuses(AWAY, 5, LOOK),
+    // They exit with 7 while they wait, and need a handout: cluster/root_key.
+    other("cluster rotate-root").refuses("{folder}/rotation --as admin --share-threshold 2", 2, "no shares"),
+    other("operator change").refuses("{folder}/change --as admin --remove nobody", 2, "twinkeep cluster root-key"),
+    other("operator confirm").refuses("--key {operator-key} --name operator-1 --out {folder}/x {order}", 1, "root.handout"),
     one("cluster rotate-ca start", "--as admin --out {folder}/cas.pem").refuses("--out {folder}/cas.pem --lifetime-days 30", 2, "400"),
     one("cluster rotate-ca status", "--as admin").refuses(AWAY, 5, LOOK),
     one("cluster rotate-ca cancel", "--as admin").refuses(AWAY, 5, LOOK),

@@ -281,7 +281,7 @@ impl ClusterFile {
         format!("{}/{name}", node.expand(&self.hosts.config_dir))
     }
 
-    fn approvals(&self) -> usize {
+    pub(super) fn approvals(&self) -> usize {
         self.approvals.unwrap_or(2)
     }
 

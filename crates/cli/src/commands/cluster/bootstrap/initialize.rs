@@ -15,6 +15,9 @@ use crate::context::CallerFiles;
 /// As long as the first administrator's certificate.
 const OPS_LIFETIME_S: u64 = 365 * 24 * 3600;
 
+/// The options whose values a root key ceremony can change. They are compared with the cluster.
+const CEREMONY_OPTIONS: [&str; 3] = ["--operator=", "--recovery-threshold=", "--shares="];
+
 /// Runs `init` unless that is done, and moves its output from the host to the workstation.
 pub(super) async fn initialize(
     first: &mut Prepared<'_>,
@@ -26,7 +29,7 @@ pub(super) async fn initialize(
     let staging = format!("/dev/shm/twinkeep-init-{}", hex::encode(&first.key_digest[..16]));
     let options = host.cluster.init_options();
     if first.in_cluster {
-        check_unchanged(&options, out)?;
+        check_unchanged(&options, out, &CEREMONY_OPTIONS)?;
     }
     if !out.path(OutputDir::CLUSTER_ID).exists() {
         eprintln!("{host}: initializing the cluster");
@@ -56,11 +59,18 @@ pub(super) async fn initialize(
     Ok(())
 }
 
-/// Refuses an edit that would otherwise seem to be applied.
-fn check_unchanged(options: &[String], out: &OutputDir) -> anyhow::Result<()> {
+/// Refuses an edit that would otherwise seem to be applied, except of the `ignored` options.
+pub(super) fn check_unchanged(
+    options: &[String],
+    out: &OutputDir,
+    ignored: &[&str],
+) -> anyhow::Result<()> {
     let Some(recorded) = out.read(OutputDir::INIT_OPTIONS)? else { return Ok(()) };
-    let removed = recorded.lines().filter(|old| !options.iter().any(|new| new == old));
-    let added = options.iter().filter(|new| !recorded.lines().any(|old| old == *new));
+    let counts = |option: &&str| !ignored.iter().any(|prefix| option.starts_with(prefix));
+    let before: Vec<&str> = recorded.lines().filter(counts).collect();
+    let now: Vec<&str> = options.iter().map(String::as_str).filter(counts).collect();
+    let removed = before.iter().filter(|old| !now.contains(old));
+    let added = now.iter().filter(|new| !before.contains(new));
     let changes: Vec<_> = removed
         .map(|old| format!("was {old}"))
         .chain(added.map(|new| format!("now {new}")))

@@ -10,6 +10,7 @@ mod drop_in;
 mod host;
 mod initialize;
 mod membership;
+mod operators;
 mod output_dir;
 mod prepare;
 mod report;
@@ -89,6 +90,8 @@ impl Bootstrap {
         let ops = connect(&nodes, out, wait).await?;
 
         let status = from_leader(&ops, false).await?;
+        ops.require_state_index(status.applied_index);
+        let is_rotated = operators::check(&ops, cluster, out).await?;
         let pending: Vec<_> =
             nodes.iter().filter(|node| node.find_in(&status.members).is_none()).collect();
         membership::check(&nodes, &status.members)?;
@@ -98,9 +101,9 @@ impl Bootstrap {
             let approvals = approvals::collect(cluster, &list, &approvals_dir)?;
             let approvals_min = usize::try_from(status.approvals_min)?;
             if approvals.len() < approvals_min {
-                let operators = cluster.operators.keys().cloned();
+                let names = cluster.operators.keys().cloned();
                 let (approved_by, not_approved_by) =
-                    operators.partition(|name| approvals.contains_key(name));
+                    names.partition(|name| approvals.contains_key(name));
                 let (order, expires) = (out.path(OutputDir::ORDER), time(list.first().expires_ms));
                 let waiting = Waiting {
                     approvals_min,
@@ -110,7 +113,7 @@ impl Bootstrap {
                     expires,
                     approvals_dir,
                 };
-                return Ok(Report::new(&status, &nodes, out, Some(waiting)));
+                return Ok(Report::new(&status, &nodes, out, is_rotated, Some(waiting)));
             }
             for node in pending {
                 membership::join(&ops, node, &list, &approvals, wait).await?;
@@ -123,7 +126,7 @@ impl Bootstrap {
             wait_until_serving(&ops, node, wait).await?;
         }
         membership::promote(&ops, &nodes, wait).await?;
-        Ok(Report::new(&from_leader(&ops, false).await?, &nodes, out, None))
+        Ok(Report::new(&from_leader(&ops, false).await?, &nodes, out, is_rotated, None))
     }
 }
 

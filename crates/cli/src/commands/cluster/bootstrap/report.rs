@@ -22,6 +22,8 @@ pub(super) struct Report {
     recovery_bundle: Option<PathBuf>,
     admin_context: Option<PathBuf>,
     ops_context: Option<PathBuf>,
+    /// Whether `shares` and `recovery_bundle` belong to an earlier root key.
+    outdated_key_files: bool,
     waiting_for: Option<Waiting>,
 }
 
@@ -50,6 +52,7 @@ impl Report {
         status: &v1::GetStatusResponse,
         nodes: &[Prepared<'_>],
         out: &OutputDir,
+        is_rotated: bool,
         waiting_for: Option<Waiting>,
     ) -> Self {
         let row = |prepared: &Prepared<'_>| {
@@ -69,12 +72,15 @@ impl Report {
         };
         let existing = |path: PathBuf| path.exists().then_some(path);
         let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut all| all.next().is_some());
+        let shares = Some(out.path(OutputDir::SHARES)).filter(has_files);
+        let recovery_bundle = existing(out.path(OutputDir::BUNDLE));
         Self {
             cluster_id: status.cluster_id.clone(),
             complete: waiting_for.is_none(),
             nodes: nodes.iter().map(row).collect(),
-            shares: Some(out.path(OutputDir::SHARES)).filter(has_files),
-            recovery_bundle: existing(out.path(OutputDir::BUNDLE)),
+            outdated_key_files: is_rotated && (shares.is_some() || recovery_bundle.is_some()),
+            shares,
+            recovery_bundle,
             admin_context: existing(out.caller(ADMIN).path("toml")),
             ops_context: existing(out.caller(OPS).path("toml")),
             waiting_for,
@@ -93,12 +99,19 @@ impl Show for Report {
         let rows: Vec<_> = self.nodes.iter().map(row).collect();
         columns(out, ["NAME", "NODE", "ZONE", "ROLE", "STATE", "KEY"], &rows)?;
         writeln!(out)?;
-        for (path, purpose) in [
-            (&self.shares, "give each share to a different person, and delete it here"),
-            (
-                &self.recovery_bundle,
+        let (shares, bundle) = match self.outdated_key_files {
+            false => (
+                "give each share to a different person, and delete it here",
                 "test it with `twinkeep recovery verify`, and store it off site",
             ),
+            true => (
+                "of an earlier root key; they no longer unseal the cluster",
+                "of an earlier root key; it opens only snapshots from before the first rotation",
+            ),
+        };
+        for (path, purpose) in [
+            (&self.shares, shares),
+            (&self.recovery_bundle, bundle),
             (&self.admin_context, "the administrator's context, for --config"),
             (&self.ops_context, "the context for operating the cluster"),
         ] {

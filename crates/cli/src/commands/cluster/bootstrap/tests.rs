@@ -159,3 +159,32 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn differing_operators_become_the_options_of_operator_change() {
+    use twinkeep_client::v1::{DescribeRootResponse, RootOperator};
+
+    let cluster = ClusterFile::parse(&guide(1)).unwrap();
+    let operator = |(name, key): (&String, &String)| RootOperator {
+        name: name.clone(),
+        public_key: key.clone(),
+    };
+    let mut root = DescribeRootResponse {
+        operators: cluster.operators.iter().map(operator).collect(),
+        approvals_min: u32::try_from(cluster.approvals()).unwrap(),
+        ..Default::default()
+    };
+    assert_eq!(super::operators::change_options(&cluster, &root), [""; 0]);
+
+    let RootOperator { name, public_key } = root.operators[0].clone();
+    root.operators[0].public_key = key(8);
+    root.operators.push(RootOperator { name: "zed".to_owned(), public_key: key(9) });
+    root.approvals_min += 1;
+    assert_eq!(
+        super::operators::change_options(&cluster, &root).join(" "),
+        format!(
+            "--add {name}={public_key} --remove {name} --remove zed --threshold {}",
+            cluster.approvals()
+        )
+    );
+}

@@ -56,6 +56,13 @@ pub(super) async fn facts(
     certificates.extend(any.iter().flat_map(|any| &any.authorities).map(ca_certificate));
     certificates.extend(any.iter().flat_map(|any| &any.admin_certificates).map(admin_certificate));
     certificates.extend(any.iter().flat_map(|any| &any.hsms).filter_map(security_domain));
+    let responding = seen.iter().zip(&responses).filter(|(_, response)| response.is_some());
+    let newest =
+        responding.max_by_key(|(_, response)| response.as_ref().map(|one| one.state_index));
+    let root = match newest.and_then(|((_, node), _)| node_client(client, node)) {
+        Some(node) => node.describe_root(v1::DescribeRootRequest::default()).await.ok(),
+        None => None,
+    };
     let nodes = seen
         .iter()
         .zip(&responses)
@@ -81,17 +88,22 @@ pub(super) async fn facts(
         root_key_created_unix: any
             .map(|any| any.root_key_created_unix_ms / 1000)
             .filter(|unix| *unix != 0),
+        root,
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),
     };
     Ok((facts, responses.into_iter().flatten().collect()))
 }
 
-async fn diagnose(client: &Client, node: &Seen) -> Option<v1::DiagnoseResponse> {
+fn node_client(client: &Client, node: &Seen) -> Option<Client> {
     if node.is_witness() {
         return None;
     }
     let address = node.own.as_ref().map_or(&node.client_address, |own| &own.address);
-    let client = client.at(address)?.any_state().with_deadline(NODE_LIMIT);
+    Some(client.at(address)?.any_state().with_deadline(NODE_LIMIT))
+}
+
+async fn diagnose(client: &Client, node: &Seen) -> Option<v1::DiagnoseResponse> {
+    let client = node_client(client, node)?;
     match client.diagnose(v1::DiagnoseRequest::default()).await {
         Ok(response) => Some(response),
         Err(error) => {

@@ -32,6 +32,8 @@ pub(super) struct Facts {
     pub(super) certificates: Vec<Certificate>,
     /// When the root key came into use, unix seconds; `None` if no node said.
     pub(super) root_key_created_unix: Option<u64>,
+    /// The root key's ceremony and re-wrap; `None` if no node said.
+    pub(super) root: Option<twinkeep_client::v1::DescribeRootResponse>,
     /// The time, unix seconds.
     pub(super) now_unix: u64,
 }

@@ -40,7 +40,7 @@ pub(super) async fn latest(
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Rewrap {
+pub(crate) struct Rewrap {
     done: u64,
     left: Option<u64>,
 }

@@ -7,6 +7,7 @@ mod external;
 mod hsms;
 mod rate_limits;
 mod root_age;
+mod root_ceremony;
 mod settings;
 mod timing;
 
@@ -92,6 +93,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(versions(facts));
     all.extend(facts.certificates.iter().filter_map(|c| certificate(c, None, facts.now_unix)));
     all.extend(root_age::finding(facts));
+    all.extend(root_ceremony::findings(facts));
     all.extend(operators(facts).or_else(|| bundle(facts)));
     all.sort_by_key(|finding| finding.level);
     all

@@ -100,6 +100,7 @@ pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
         dev: false,
         certificates: vec![end("the authority of node certificates", 3_000, 180)],
         root_key_created_unix: Some(NOW),
+        root: None,
         now_unix: NOW,
     }
 }
