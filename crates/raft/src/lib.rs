@@ -16,6 +16,7 @@ mod changes;
 pub mod codec;
 pub mod config;
 mod confirmations;
+mod epoch_purge;
 mod eraser;
 mod freshness;
 mod lease;

@@ -280,7 +280,9 @@ impl Outcome {
                 Self::NoLeader
             }
             Err(QueueError::Propose(ProposeError::Timeout)) => Self::Unknown,
-            Err(QueueError::Propose(ProposeError::Refused(_))) => Self::Refused,
+            Err(QueueError::EpochChanged | QueueError::Propose(ProposeError::Refused(_))) => {
+                Self::Refused
+            }
         }
     }
 }

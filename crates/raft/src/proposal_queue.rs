@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::command::{Batch, Proposal};
+use twinkeep_core::id::Epoch;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::replication::Durability;
 
@@ -82,6 +83,9 @@ pub enum QueueError {
     /// The deadline passed while the command was queued. Nothing was changed.
     #[error("too many writes are queued")]
     Busy,
+    /// The signer is in another epoch than the command requires. Nothing was changed.
+    #[error("the root key was switched while the command was queued")]
+    EpochChanged,
     /// The batch has no outcome.
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -89,10 +93,18 @@ pub enum QueueError {
 
 struct Waiting {
     proposal: Proposal,
+    /// The only epoch in which it may be signed.
+    epoch: Option<Epoch>,
     len: usize,
     deadline: Instant,
     span: Span,
     response: oneshot::Sender<Result<CommandResult, QueueError>>,
+}
+
+impl Waiting {
+    fn rejects(&self, epoch: Epoch) -> bool {
+        self.epoch.is_some_and(|required| required != epoch)
+    }
 }
 
 /// The commands of this node that wait for their batch. Clones share the queue.
@@ -126,10 +138,20 @@ impl ProposalQueue {
         proposal: Proposal,
         deadline: Instant,
     ) -> Result<CommandResult, QueueError> {
-        let began = Instant::now();
-        let result = self.decide(proposal, deadline).await;
-        self.meter.ended(&result, began.elapsed());
-        result
+        self.measured(None, proposal, deadline).await
+    }
+
+    /// As [`Self::propose`], but the command is signed in `epoch` or not at all.
+    ///
+    /// # Errors
+    /// [`QueueError::EpochChanged`], and as [`Self::propose`].
+    pub async fn propose_in(
+        &self,
+        epoch: Epoch,
+        proposal: Proposal,
+        deadline: Instant,
+    ) -> Result<CommandResult, QueueError> {
+        self.measured(Some(epoch), proposal, deadline).await
     }
 
     /// Returns how many commands wait for their batch.
@@ -138,8 +160,21 @@ impl ProposalQueue {
         self.waiting.max_capacity() - self.waiting.capacity()
     }
 
+    async fn measured(
+        &self,
+        epoch: Option<Epoch>,
+        proposal: Proposal,
+        deadline: Instant,
+    ) -> Result<CommandResult, QueueError> {
+        let began = Instant::now();
+        let result = self.decide(epoch, proposal, deadline).await;
+        self.meter.ended(&result, began.elapsed());
+        result
+    }
+
     async fn decide(
         &self,
+        epoch: Option<Epoch>,
         proposal: Proposal,
         deadline: Instant,
     ) -> Result<CommandResult, QueueError> {
@@ -148,7 +183,7 @@ impl ProposalQueue {
             return Err(QueueError::TooLarge { len, max: COMMAND_BYTES_MAX });
         }
         let (response, decided) = oneshot::channel();
-        let waiting = Waiting { proposal, len, deadline, span: trace::current(), response };
+        let waiting = Waiting { proposal, epoch, len, deadline, span: trace::current(), response };
         match timeout_at(deadline, self.waiting.send(waiting)).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => return Err(QueueError::Busy),
@@ -197,16 +232,25 @@ impl<P: Proposer> Batcher<P> {
         }
     }
 
-    /// Signs the commands whose deadline has not passed. Fails the others, or all if this node is
-    /// sealed.
+    /// Signs the commands whose deadline and epoch have not passed. Fails the others, or all if
+    /// this node is sealed.
     fn sign(&self, batch: Vec<Waiting>) -> Option<(Bytes, Vec<Waiting>, Instant)> {
         let now = Instant::now();
         let (late, batch): (Vec<_>, Vec<_>) = batch.into_iter().partition(|w| w.deadline <= now);
         fail_all(late, &QueueError::Busy);
+        let epoch = self.signer.epoch();
+        let (outdated, batch): (Vec<_>, Vec<_>) =
+            batch.into_iter().partition(|w| epoch.is_some_and(|epoch| w.rejects(epoch)));
+        fail_all(outdated, &QueueError::EpochChanged);
         let deadline = batch.iter().map(|waiting| waiting.deadline).max()?;
         let commands = batch.iter().map(|waiting| waiting.proposal.clone()).collect();
         let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.proposer.replicated_ms());
         match sign_batch(self.me, &*self.signer, &Batch { not_after_ms, commands }) {
+            // The root key was switched since the epoch was read.
+            Some(signed) if batch.iter().any(|waiting| waiting.rejects(signed.epoch)) => {
+                fail_all(batch, &QueueError::EpochChanged);
+                None
+            }
             Some(signed) => Some((signed.to_bytes().into(), batch, deadline)),
             None => {
                 fail_all(batch, &QueueError::Sealed);

@@ -16,7 +16,9 @@ use twinkeep_storage::state::InstallError;
 use twinkeep_storage::{Identity, SnapshotStore, StateDb};
 
 use crate::codec::{Applied, Malformed};
-use crate::signing::{CommandSigner, SignatureError, SnapshotSignature, VerifyContext};
+use crate::signing::{
+    CommandSigner, Lineage, NoKey, SignatureError, SnapshotSignature, VerifyContext,
+};
 use crate::stores::Stores;
 use crate::transport::NodeIdentity;
 use crate::types::{Contact, LeaderId, LogId, SnapshotMeta};
@@ -112,7 +114,8 @@ impl Snapshots {
         Ok(stored.map(SnapshotData::of).transpose()?)
     }
 
-    /// Builds, signs and stores a snapshot; `None` while this node is sealed.
+    /// Builds, signs and stores a snapshot; `None` if this node is sealed, or if the root key is
+    /// switched meanwhile.
     ///
     /// # Errors
     /// [`UnusableSnapshot`] when the disk fails.
@@ -121,13 +124,19 @@ impl Snapshots {
         let cluster = self.state.view(|state| ClusterRecord::load(state, &()))?;
         let version = cluster.map_or(0, |cluster| cluster.version.0);
         let identity = Identity { cluster: self.me.cluster, node: self.me.node };
-        let sign = |manifest: &[u8]| SnapshotSignature::sign(self.me, &*self.signer, manifest);
+        let lineage = self.state.view(|state| Lineage::of(state))?;
+        let sign = |manifest: &[u8]| {
+            // The checkpoint was taken between the two reads, so it has this lineage too.
+            if !self.state.view(|state| Lineage::of(state)).is_ok_and(|now| now == lineage) {
+                return Err(NoKey);
+            }
+            SnapshotSignature::sign(self.me, &*self.signer, lineage, manifest)
+        };
         match self.store.build(&self.state, identity, version, sign) {
             Ok(stored) => Ok(Some(SnapshotData::of(stored)?)),
             Err(SnapshotError::Empty) => {
                 Ok(Some(SnapshotData { stored: None, applied: Applied::default() }))
             }
-            // Signing fails only when this node is sealed.
             Err(SnapshotError::Signing(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }

@@ -22,6 +22,7 @@ use tonic::Status;
 use twinkeep_core::topology::NodeRole;
 
 use crate::blocking::blocking;
+use crate::epoch_purge::EpochPurge;
 use crate::eraser::Eraser;
 use crate::metrics::{self, Origin};
 use crate::node::Shared;
@@ -50,6 +51,7 @@ pub(crate) enum Source {
 /// Runs until Raft stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut eraser = Eraser::new(shared.config.erasure_deadline);
+    let mut epoch_purge = EpochPurge::default();
     loop {
         sleep(POLL_INTERVAL).await;
         if is_due(&shared)
@@ -59,6 +61,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             return;
         }
         eraser.step(&shared).await;
+        epoch_purge.step(&shared).await;
     }
 }
 
@@ -89,7 +92,8 @@ fn newest_of(shared: &Shared) -> Option<SnapshotData> {
     })
 }
 
-fn newest(shared: &Shared) -> Option<u64> {
+/// Returns the last index in the newest snapshot.
+pub(crate) fn newest(shared: &Shared) -> Option<u64> {
     newest_of(shared)?.last_log_id().map(|id| id.index)
 }
 
@@ -113,7 +117,7 @@ fn regular_source(shared: &Shared) -> Source {
     if age / 2 < shared.config.snapshot_every { Source::Builder } else { Source::Any }
 }
 
-fn can_build(shared: &Shared) -> bool {
+pub(crate) fn can_build(shared: &Shared) -> bool {
     shared.role != NodeRole::Witness && !shared.signer.is_sealed()
 }
 

@@ -16,8 +16,9 @@ use tokio::sync::watch;
 use twinkeep_core::apply::{Trust, apply_entry};
 use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::outcome::{self, Outcome};
+use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::replication::marker;
-use twinkeep_core::state::{Fault, Read, Rows, Table, Write};
+use twinkeep_core::state::{Fault, Read, RowMark, Rows, Table, Write};
 use twinkeep_storage::state::Applied as Marker;
 use twinkeep_storage::{LogDb, StateDb};
 
@@ -26,6 +27,7 @@ use crate::changes::{Changes, Touched};
 use crate::codec::Applied;
 use crate::replication::Replication;
 use crate::roster::Roster;
+use crate::signing::{CommandSigner, current_key};
 use crate::snapshot::{Snapshot, SnapshotData, Snapshots};
 use crate::types::{Entry, LogId, Outcomes, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -45,6 +47,7 @@ pub struct StateMachine {
     pub(crate) replication: Arc<Replication>,
     pub(crate) trust: Trust,
     pub(crate) verifier: Arc<dyn SignatureVerifier>,
+    pub(crate) signer: Arc<dyn CommandSigner>,
     /// How far the state is applied.
     pub(crate) applied: Applied,
     /// Publishes the index of the last applied entry; closes when the state machine is dropped.
@@ -82,6 +85,11 @@ impl StateMachine {
         }
         if let Some(last) = applied.last_log_id.filter(|_| applied != self.applied) {
             let TrackingTransaction { inner, touched } = overlay;
+            let record = || RowMark::of(ClusterRecord::TABLE, &ClusterRecord::row(&()));
+            if touched.cluster && touched.rows.contains(&record()) {
+                // Before the commit: whoever sees a new epoch in the state must find its keys.
+                self.update_signer(&inner)?;
+            }
             self.changes.begin(&touched.rows, last.index);
             self.state.commit(inner, &Marker { index: last.index, meta: applied.encode() })?;
             if touched.roster {
@@ -102,6 +110,13 @@ impl StateMachine {
         }
         for (responder, outcomes) in responses {
             responder.send(outcomes);
+        }
+        Ok(())
+    }
+
+    fn update_signer(&self, state: &impl Read) -> Result<(), Fault> {
+        if let Some(key) = current_key(state)? {
+            self.signer.follow(&key);
         }
         Ok(())
     }
@@ -189,6 +204,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let index = applied.last_log_id.map_or(0, |id| id.index);
             self.changes.begin_all(index);
             self.snapshots.install(&snapshot).map_err(io::Error::other)?;
+            self.update_signer(&self.state.latest()).map_err(io::Error::other)?;
             self.changes.end_all(index);
             let refreshed = self.state.view(|state| {
                 self.roster.refresh(state)?;

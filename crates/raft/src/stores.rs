@@ -124,6 +124,7 @@ impl Stores {
             replication: Arc::clone(&replication),
             trust: self.trust,
             verifier: Arc::clone(&self.verifier),
+            signer: Arc::clone(&self.signer),
             applied,
             applied_sender,
         };

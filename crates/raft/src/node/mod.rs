@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::SignatureVerifier;
 use twinkeep_core::control::{Guarantee, is_off};
@@ -112,6 +113,8 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) signer: Arc<dyn CommandSigner>,
     pub(crate) verifier: Arc<dyn SignatureVerifier>,
+    /// What this node trusts before it has any state.
+    pub(crate) trust: Trust,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) boot: Arc<Boot>,
     /// The last applied entry; closes when the state machine is gone.

@@ -65,7 +65,7 @@ impl Node {
         let openraft_config = Arc::new(config.openraft()?);
         let Opened { log, state_machine, applied, changes, replication, snapshots } =
             stores.open()?;
-        let Stores { me, log: disk, state, roster, verifier, signer, .. } = stores;
+        let Stores { me, log: disk, state, roster, trust, verifier, signer, .. } = stores;
         let holder = Holder::new(boot_id, disk.note(Note::SyncLease).as_deref());
         let awake = Awake::new(clock.elapsed(), Instant::now());
         let stamp = disk.note(Note::Freshness);
@@ -104,6 +104,7 @@ impl Node {
             clock,
             signer,
             verifier,
+            trust,
             refusals: Arc::default(),
             boot,
             applied,

@@ -10,12 +10,18 @@ use super::*;
 
 struct TestSigner {
     is_sealed: AtomicBool,
+    /// The epoch that it reports, and the one that it then signs in.
+    epochs: Mutex<(Epoch, Epoch)>,
 }
 
 impl CommandSigner for TestSigner {
     fn sign(&self, purpose: Purpose, _: &[u8]) -> Option<(Epoch, [u8; 64])> {
         assert_eq!(purpose, Purpose::Command);
-        (!self.is_sealed()).then_some((Epoch::FIRST, [7; 64]))
+        (!self.is_sealed()).then_some((self.epochs.lock().1, [7; 64]))
+    }
+
+    fn epoch(&self) -> Option<Epoch> {
+        Some(self.epochs.lock().0)
     }
 
     fn is_sealed(&self) -> bool {
@@ -72,7 +78,8 @@ fn queue(leader: &Arc<Leader>) -> (ProposalQueue, Arc<TestSigner>) {
         incarnation: Incarnation::FIRST,
         node: NodeId::FIRST,
     };
-    let signer = Arc::new(TestSigner { is_sealed: AtomicBool::new(false) });
+    let epochs = Mutex::new((Epoch::FIRST, Epoch::FIRST));
+    let signer = Arc::new(TestSigner { is_sealed: AtomicBool::new(false), epochs });
     (ProposalQueue::start(Arc::clone(leader), me, signer.clone(), Arc::new(FixedClock)), signer)
 }
 
@@ -161,4 +168,25 @@ async fn a_deadline_that_passes_in_flight_leaves_the_outcome_unknown() {
     let deadline = Instant::now() + Duration::from_millis(10);
     let decided = queue.propose(clock_command(1), deadline).await;
     assert_eq!(decided, Err(QueueError::Propose(ProposeError::Timeout)));
+}
+
+#[tokio::test]
+async fn command_is_never_signed_in_another_epoch() {
+    let leader = Arc::new(Leader::default());
+    let (queue, signer) = queue(&leader);
+    let (old, new) = (Epoch::FIRST, Epoch::new(2).unwrap());
+    // The switch comes between reading the epoch and signing.
+    *signer.epochs.lock() = (old, new);
+    let raced = queue.propose_in(old, clock_command(1), soon()).await;
+    assert_eq!(raced, Err(QueueError::EpochChanged));
+
+    *signer.epochs.lock() = (new, new);
+    let (outdated, current) = tokio::join!(
+        queue.propose_in(old, clock_command(2), soon()),
+        queue.propose_in(new, clock_command(3), soon()),
+    );
+    assert_eq!(outdated, Err(QueueError::EpochChanged));
+    current.unwrap();
+    let proposed: Vec<_> = leader.batches.lock().iter().flat_map(|b| b.commands.clone()).collect();
+    assert_eq!(proposed, [clock_command(3)]);
 }

@@ -95,7 +95,79 @@ fn verified(signature: &[u8], by: u64, state: &Memory) -> Result<(), SignatureEr
 }
 
 fn signed(signer: &TestSigner) -> Vec<u8> {
-    SnapshotSignature::sign(signer.0, signer, b"manifest").unwrap()
+    signed_after(signer, &[])
+}
+
+fn signed_after(signer: &TestSigner, handovers: &[Handover]) -> Vec<u8> {
+    let lineage = Lineage { epoch: signer.1, handovers: handovers.to_vec() };
+    SnapshotSignature::sign(signer.0, signer, lineage, b"manifest").unwrap()
+}
+
+fn first_epoch() -> Lineage {
+    Lineage::of(&state()).unwrap()
+}
+
+fn command_key(epoch: u32, seed: u8) -> CommandKey {
+    CommandKey { epoch: Epoch::new(epoch).unwrap(), public: public(seed) }
+}
+
+fn handover(from_seed: u8, to: CommandKey) -> Handover {
+    let signature = key(from_seed).sign(&Handover::message(me(1).cluster, &to));
+    Handover { to, signature: signature.as_ref().try_into().unwrap() }
+}
+
+fn state_with(key: CommandKey) -> Memory {
+    let mut state = state();
+    let cluster = ClusterRecord::load(&state, &()).unwrap().unwrap();
+    ClusterRecord { epoch: key.epoch, command_keys: vec![key], ..cluster }.store(&mut state);
+    state
+}
+
+#[test]
+fn snapshot_is_trusted_only_along_handovers() {
+    let signer = |epoch, seed| TestSigner(me(1), Epoch::new(epoch).unwrap(), seed);
+    let chain = [handover(7, command_key(2, 20)), handover(20, command_key(3, 30))];
+    let (second, third) = (state_with(command_key(2, 20)), state_with(command_key(3, 30)));
+    let newest = signed_after(&signer(3, 30), &chain);
+    for state in [&Memory::default(), &state(), &second, &third] {
+        verified(&newest, 1, state).unwrap();
+    }
+    // A node that joined in the last epoch pins its key.
+    let (genesis_key, empty) = (&public(30), &Memory::default());
+    let joiner = VerifyContext { me: me(3), genesis_key, state: empty, verifier: &Ed25519 };
+    SnapshotSignature::verify(&newest, NodeId::FIRST, b"manifest", &joiner).unwrap();
+
+    let refused = |signer: TestSigner, handovers: &[Handover], state: &Memory| {
+        verified(&signed_after(&signer, handovers), 1, state).unwrap_err();
+    };
+    // A link is missing, or signed by a stranger.
+    refused(signer(3, 30), &chain[1..], &state());
+    refused(signer(2, 66), &[handover(8, command_key(2, 66))], &state());
+    // The signer is not at the end of the chain, or names another epoch.
+    refused(signer(2, 20), &chain, &state());
+    refused(signer(4, 30), &chain, &state());
+    // After the switch, the old key signs neither a snapshot nor a handover.
+    refused(signer(1, 7), &[], &second);
+    refused(signer(2, 66), &[handover(7, command_key(2, 66))], &second);
+    let old = signed(&signer(1, 7));
+    SnapshotSignature::verify(&old, NodeId::FIRST, b"manifest", &joiner).unwrap_err();
+    refused(signer(2, 20), &vec![chain[0].clone(); HANDOVERS_MAX + 1], &state());
+}
+
+#[test]
+fn signature_has_a_fourth_field_only_after_a_rotation() {
+    let first = signed(&TestSigner(me(1), Epoch::FIRST, 7));
+    assert_eq!((&first[..5], first.len()), (&[0x83, 0x01, 0x01, 0x58, 0x40][..], 69));
+    let handovers = [handover(7, command_key(2, 20))];
+    let second = signed_after(&TestSigner(me(1), Epoch::new(2).unwrap(), 20), &handovers);
+    assert_eq!(second[..5], [0x84, 0x01, 0x02, 0x58, 0x40]);
+    assert_eq!(second[69..75], [0x81, 0x82, 0x82, 0x02, 0x58, 0x20]);
+}
+
+#[test]
+fn state_is_not_signed_with_the_key_of_another_epoch() {
+    let signer = TestSigner(me(1), Epoch::new(2).unwrap(), 20);
+    SnapshotSignature::sign(me(1), &signer, first_epoch(), b"manifest").unwrap_err();
 }
 
 #[test]
@@ -131,7 +203,8 @@ fn a_signature_covers_its_signer_and_its_purpose() {
     verified(&by_1, 2, &state()).unwrap_err();
     let signer = TestSigner(me(1), Epoch::FIRST, 7);
     let (epoch, signature) = signer.sign(Purpose::Command, b"manifest").unwrap();
-    let as_command = SnapshotSignature { incarnation: Incarnation::FIRST, epoch, signature };
+    let as_command =
+        SnapshotSignature { incarnation: Incarnation::FIRST, epoch, signature, handovers: None };
     verified(&minicbor::to_vec(as_command).unwrap(), 1, &state()).unwrap_err();
 }
 
@@ -150,7 +223,7 @@ fn damaged_signatures_are_refused() {
 
 #[test]
 fn a_sealed_node_signs_nothing() {
-    SnapshotSignature::sign(me(1), &SealedSigner, b"manifest").unwrap_err();
+    SnapshotSignature::sign(me(1), &SealedSigner, first_epoch(), b"manifest").unwrap_err();
     let batch = Batch { not_after_ms: 1, commands: Vec::new() };
     assert!(sign_batch(me(1), &SealedSigner, &batch).is_none());
 }

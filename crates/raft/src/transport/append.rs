@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Status, Streaming};
+use twinkeep_core::command::{Batch, Command, SignedBatch};
 use twinkeep_proto::peer::v1 as pb;
 
 use super::admission::{self, malformed};
@@ -64,6 +65,7 @@ impl PeerServer {
         let starts_generation = self.check_starts(header.as_ref())?;
         self.remember(from, acknowledged)?;
         let below = self.leader_below(&request.vote)?;
+        self.check_genesis(&request)?;
         let is_truncated = self.truncate_at_unrecorded_node(&mut request)?;
         // Ignore a lease from the witness, which does not know what is acknowledged. A promise that
         // a deposed leader made while it led remains valid.
@@ -71,6 +73,35 @@ impl PeerServer {
             self.shared.take_lease(wire::lease_in(lease));
         }
         Ok(Admitted { from, request, is_truncated, starts_generation, below })
+    }
+
+    /// Refuses a log whose first command was not signed by the key that this node pinned.
+    ///
+    /// A node that joined after a root key rotation would apply that whole log as refusals. This
+    /// must be an error, not a truncation: the leader purges no entries that are in flight, and
+    /// sends a snapshot only once it has purged.
+    fn check_genesis(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+        // The first command records a node.
+        if !self.shared.roster.records().is_empty() {
+            return Ok(());
+        }
+        let first = request.entries.iter().find_map(|entry| match &entry.payload {
+            Payload::Normal(batch) => Some(&batch.0),
+            Payload::Blank | Payload::Membership(_) => None,
+        });
+        let Some(Ok(signed)) = first.map(|bytes| SignedBatch::from_bytes(bytes)) else {
+            return Ok(());
+        };
+        let is_genesis = Batch::from_bytes(&signed.batch).is_ok_and(|batch| {
+            batch.commands.iter().any(|proposal| matches!(proposal.command, Command::Genesis(_)))
+        });
+        let (trust, verifier) = (&self.shared.trust, &*self.shared.verifier);
+        if is_genesis && !signed.is_signed_by(&trust.genesis_key, trust.cluster, verifier) {
+            return Err(Status::unavailable(
+                "this node trusts a later command key than the log's first, and waits for a snapshot",
+            ));
+        }
+        Ok(())
     }
 
     /// Builds a response, unless a new start became known since the request was admitted.

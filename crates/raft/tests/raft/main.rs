@@ -17,6 +17,7 @@ mod leadership;
 mod membership;
 mod peer_confirmation;
 mod rollback;
+mod root_rotation;
 mod snapshots;
 mod suite;
 mod witness;

@@ -26,7 +26,9 @@ use twinkeep_core::command::{
 };
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, KeyId, KeyVersionNumber, NodeId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome};
-use twinkeep_core::record::{Binding, ClusterRecord, KeyVersionRecord, NodeRecord, Record as _};
+use twinkeep_core::record::{
+    Binding, ClusterRecord, CommandKey, KeyVersionRecord, NodeRecord, Record as _,
+};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{
@@ -46,11 +48,14 @@ pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
 /// The command key of the first epoch.
 pub(crate) static KEY: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap());
+/// The command key after a root key rotation.
+pub(crate) static NEXT_KEY: LazyLock<Ed25519KeyPair> =
+    LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[10; 32]).unwrap());
 /// A key that the cluster does not know.
 pub(crate) static UNKNOWN_KEY: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[8; 32]).unwrap());
 /// The only operator's key, which signs approvals of admissions.
-static OPERATOR: LazyLock<Ed25519KeyPair> =
+pub(crate) static OPERATOR: LazyLock<Ed25519KeyPair> =
     LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[9; 32]).unwrap());
 
 pub(crate) fn public(key: &Ed25519KeyPair) -> [u8; 32] {
@@ -69,11 +74,17 @@ impl SignatureVerifier for Ed25519 {
 pub(crate) struct TestSigner {
     node: NodeId,
     pub(crate) is_sealed: AtomicBool,
+    is_rotated: AtomicBool,
 }
 
 impl TestSigner {
     pub(crate) fn new(node: u64, is_sealed: bool) -> Arc<Self> {
-        Arc::new(Self { node: id(node), is_sealed: AtomicBool::new(is_sealed) })
+        let (is_sealed, is_rotated) = (AtomicBool::new(is_sealed), AtomicBool::new(false));
+        Arc::new(Self { node: id(node), is_sealed, is_rotated })
+    }
+
+    fn key(&self) -> &'static Ed25519KeyPair {
+        if self.is_rotated.load(Ordering::SeqCst) { &NEXT_KEY } else { &KEY }
     }
 }
 
@@ -82,12 +93,25 @@ impl CommandSigner for TestSigner {
         if self.is_sealed.load(Ordering::Relaxed) {
             return None;
         }
-        Some((Epoch::FIRST, sign_with(&KEY, self.node, purpose, payload)))
+        let key = self.key();
+        Some((epoch_of(key), sign_with(key, self.node, purpose, payload)))
+    }
+
+    fn epoch(&self) -> Option<Epoch> {
+        (!self.is_sealed()).then(|| epoch_of(self.key()))
+    }
+
+    fn follow(&self, current: &CommandKey) {
+        self.is_rotated.store(current.public == public(&NEXT_KEY), Ordering::SeqCst);
     }
 
     fn is_sealed(&self) -> bool {
         self.is_sealed.load(Ordering::Relaxed)
     }
+}
+
+fn epoch_of(key: &Ed25519KeyPair) -> Epoch {
+    if public(key) == public(&NEXT_KEY) { Epoch::new(2).unwrap() } else { Epoch::FIRST }
 }
 
 pub(crate) fn sign_with(
@@ -96,7 +120,7 @@ pub(crate) fn sign_with(
     purpose: Purpose,
     payload: &[u8],
 ) -> [u8; 64] {
-    let (cluster, incarnation, epoch) = (CLUSTER, Incarnation::FIRST, Epoch::FIRST);
+    let (cluster, incarnation, epoch) = (CLUSTER, Incarnation::FIRST, epoch_of(key));
     let message = Signer { cluster, incarnation, epoch, node }.message(purpose, payload);
     key.sign(&message).as_ref().try_into().unwrap()
 }
@@ -129,7 +153,7 @@ fn signed_for(
         .collect();
     let batch = Batch { not_after_ms: u64::MAX, commands }.to_bytes();
     let signature = sign_with(key, id(node), Purpose::Command, &batch);
-    let (incarnation, epoch, signer) = (Incarnation::FIRST, Epoch::FIRST, id(node));
+    let (incarnation, epoch, signer) = (Incarnation::FIRST, epoch_of(key), id(node));
     SignedBatch { incarnation, epoch, signer, batch, signature }.to_bytes().into()
 }
 
@@ -215,6 +239,8 @@ pub(crate) struct Machine {
     address: SocketAddr,
     /// The nodes that its join response named: the members at that time.
     pins: Vec<Pin>,
+    /// The command key that it trusts before it has any state.
+    pub(crate) pinned_key: [u8; 32],
     pub(crate) test_signer: Arc<TestSigner>,
     pub(crate) wall_clock: Arc<TestClock>,
 }
@@ -377,8 +403,18 @@ impl Cluster {
             spki_sha256: member.spki_sha256,
         });
         let (pins, wall_clock) = (pins.collect(), Arc::default());
-        let machine =
-            Machine { number, role, record, folder, key, address, pins, test_signer, wall_clock };
+        let machine = Machine {
+            number,
+            role,
+            record,
+            folder,
+            key,
+            address,
+            pins,
+            pinned_key: public(&KEY),
+            test_signer,
+            wall_clock,
+        };
         self.machines.insert(number, machine);
     }
 
@@ -399,8 +435,12 @@ impl Cluster {
             me: number,
             partitions: Arc::clone(&self.partitions),
         });
-        let stores =
-            Stores { roster, ..stores(&machine.folder, number, machine.test_signer.clone()) };
+        let trust = Trust { cluster: CLUSTER, genesis_key: machine.pinned_key };
+        let stores = Stores {
+            roster,
+            trust,
+            ..stores(&machine.folder, number, machine.test_signer.clone())
+        };
         let state = Arc::clone(&stores.state);
         let (role, config) = (machine.role, self.config.clone());
         let boot_id = [7; 16];
@@ -503,7 +543,7 @@ impl Cluster {
         commands: Vec<Command>,
     ) -> Result<Proposed, ProposeError> {
         let node = self.node(number).clone();
-        let batch = signed(&KEY, number, commands);
+        let batch = signed(self.machines[&number].test_signer.key(), number, commands);
         // On the node's own threads, which are gone when it is.
         let call = async move { node.propose(batch, soon()).await };
         self.running[&number].runtime.spawn(call).await.unwrap()
