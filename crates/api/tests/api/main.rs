@@ -28,6 +28,7 @@ mod cluster;
 mod credentials;
 mod crypto;
 mod default_instances;
+mod epochs;
 mod expiry;
 mod exposure;
 mod front_ends;
