@@ -27,8 +27,8 @@ impl KeyringSlot {
     }
 
     /// Installs an unsealed keyring, and drops the previous one, if any.
-    pub fn unseal(&self, keyring: Keyring) {
-        self.replace(Some(Arc::new(keyring)));
+    pub fn unseal(&self, keyring: impl Into<Arc<Keyring>>) {
+        self.replace(Some(keyring.into()));
     }
 
     /// Drops the keyring, and returns how many calls still hold it. The keys are wiped when the

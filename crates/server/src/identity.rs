@@ -2,7 +2,7 @@
 //! data folder.
 //!
 //! The identity pins what the node trusts before it has any state: the cluster id, the key that
-//! must sign the first command, and the node that initialized the cluster. A join pass adds the
+//! must sign the first command or snapshot, and the node that initialized the cluster. A join pass adds the
 //! certificates that a fresh node needs to connect to its peers. An operator copies the pass from
 //! `twinkeep cluster admit` to the node.
 
@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
-use twinkeep_core::record::NodeRecord;
+use twinkeep_core::record::{ClusterRecord, NodeRecord};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
@@ -33,7 +33,7 @@ pub(crate) struct Identity {
     node: u64,
     /// The cluster incarnation that the node belongs to.
     incarnation: u64,
-    /// The command key of the first epoch, hex.
+    /// The command key that was current when the node was admitted, hex.
     genesis_key: String,
     /// The node that initialized the cluster.
     genesis_node: u64,
@@ -54,6 +54,13 @@ impl Identity {
     /// Returns the identity of another node of the same cluster.
     pub(crate) fn for_joining_node(&self, node: NodeId) -> Self {
         Self { node: node.get(), ..self.clone() }
+    }
+
+    /// Pins the cluster's current command key. Whoever has an earlier root key then cannot give the
+    /// node a forged history.
+    pub(crate) fn trusting(self, cluster: &ClusterRecord) -> Self {
+        let current = cluster.command_key(cluster.epoch);
+        Self { genesis_key: current.map_or(self.genesis_key, hex::encode), ..self }
     }
 
     /// Returns the identity of the first node of a later incarnation of the same cluster.

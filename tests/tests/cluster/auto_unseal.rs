@@ -220,6 +220,7 @@ pub(crate) async fn refusal(
     let request = ReleaseRootKeyRequest {
         kem_public_key: Joiner::new()?.request().into(),
         ticket_proof: ticket.prove(&exporter.borrow()).to_vec().into(),
+        staged: false,
     };
     let response = UnsealServiceClient::new(channel).release_root_key(request).await;
     Ok(response.err().context("the root key was released")?.message().to_owned())

@@ -26,6 +26,8 @@ use super::assembly::Assembly;
 
 /// Lifetime of the recovered certificate. Its holder can issue longer ones.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Longest wait for the current operators.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the cluster to commit the grant.
 const GRANT_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for the cluster to record the certificate.
@@ -60,6 +62,10 @@ pub(super) async fn recover(
     let permit = audit.permit().map_err(unaudited)?;
     let id = RequestId::from_bytes(super::random().map_err(internal)?);
 
+    // Best effort, since recovery needs no quorum: a lagging node would accept former operators.
+    if let Err(error) = assembly.control.catch_up(Instant::now() + CATCH_UP_MAX).await {
+        tracing::warn!(%error, "checking the approvals against this node's own state");
+    }
     let order = file.order();
     let approved =
         order.check(&approvals, &cluster(&assembly)?, assembly.clock.unix_ms(), &CommandVerifier);

@@ -47,13 +47,12 @@ use crate::host::Host;
 use crate::identity::{DataDir, Identity};
 use crate::ports::authorities::Authorities;
 use crate::ports::issuer::NODE_LIFETIME;
+use crate::ports::unseal::PASSPHRASE_LEN_MIN;
 
 /// Lifetime of the first administrator's certificate: one year.
 const ADMIN_LIFETIME: Duration = Duration::from_millis(Credential::FIRST_ADMIN_LIFETIME_MS);
 /// Timeout for the first election and the genesis command.
 const GENESIS_MAX: Duration = Duration::from_secs(30);
-/// Minimum length of a passphrase, in characters.
-const PASSPHRASE_LEN_MIN: usize = 12;
 
 /// Waits for `init` and initializes the cluster. Returns `None` if a shutdown signal arrives first.
 pub(crate) async fn wait_and_initialize(

@@ -109,7 +109,8 @@ impl JoinService for JoinHandler {
         }
         // Checked first, because a sealed node cannot sign the command.
         let keyring =
-            self.vault.keyring().map_err(|error| Status::unavailable(error.to_string()))?;
+            || self.vault.keyring().map_err(|error| Status::unavailable(error.to_string()));
+        keyring()?;
         let peer_host = HostName::optional(&request.peer_host)
             .map_err(|error| Status::invalid_argument(format!("peer_host: {error}")))?;
         let has_names = super::addresses::is_enabled(&self.state)
@@ -132,7 +133,8 @@ impl JoinService for JoinHandler {
             .await?;
         tracing::info!(node = %record.id, zone = %record.placement.zone, "a node has joined");
         let sealed_root_key = match DataNode::of(&record) {
-            Some(to) => keyring
+            // Taken again, because the root key may have been switched meanwhile.
+            Some(to) => keyring()?
                 .transfer_root(to, &exporter, &request.kem_public_key)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?,
             None => Vec::new(),
@@ -158,9 +160,10 @@ impl JoinService for JoinHandler {
                  the requester as one; try again once it has caught up",
             ));
         }
-        // A sealed node responds with an empty proof.
-        let proof =
-            self.vault.keyring().map(|keyring| keyring.prove_possession(&exporter).to_vec());
+        let is_staged = request.get_ref().staged;
+        let keyring = if is_staged { self.vault.staged() } else { self.vault.keyring().ok() };
+        // A node without the key responds with an empty proof.
+        let proof = keyring.map(|keyring| keyring.prove_possession(&exporter).to_vec());
         Ok(Response::new(ProvePossessionResponse { proof: proof.unwrap_or_default().into() }))
     }
 

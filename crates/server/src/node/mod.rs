@@ -25,8 +25,10 @@ mod outbound;
 mod peer_connection;
 pub(crate) mod possession;
 mod renewal;
+mod root_follower;
 mod serve;
 mod trust;
+mod unsealing;
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Checks that a learner holds the root key, before it is promoted to voter.
+//! Checks that a learner holds the root key before it is promoted to voter, and that a data node
+//! holds the staged root key before the switch.
 //!
 //! The proof is bound to the TLS connection on which it is requested, so it cannot be relayed from
 //! another node.
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use twinkeep_api::ports::{ClusterError, ControlError};
 use twinkeep_core::record::NodeRecord;
+use twinkeep_keyring::Keyring;
 use twinkeep_keyring::join::Exporter;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_proto::peer::v1::{Header, ProvePossessionRequest};
@@ -47,17 +49,35 @@ impl PossessionChecker {
         }
     }
 
+    /// Asks a data node to prove that it holds the staged keyring `next`.
+    pub(crate) async fn check_staged(
+        &self,
+        record: &NodeRecord,
+        next: &Keyring,
+    ) -> anyhow::Result<()> {
+        let (exporter, proof) = self.proof(record, true).await?;
+        anyhow::ensure!(
+            next.verify_possession(&exporter, &proof),
+            "it does not hold the staged key"
+        );
+        Ok(())
+    }
+
     async fn request_proof(
         &self,
         record: &NodeRecord,
     ) -> Result<(Exporter, Vec<u8>), ClusterError> {
-        self.proof(record).await.map_err(|error| ClusterError::NotReady {
+        self.proof(record, false).await.map_err(|error| ClusterError::NotReady {
             node: record.id,
             why: format!("cannot request its proof: {error:#}"),
         })
     }
 
-    async fn proof(&self, record: &NodeRecord) -> anyhow::Result<(Exporter, Vec<u8>)> {
+    async fn proof(
+        &self,
+        record: &NodeRecord,
+        staged: bool,
+    ) -> anyhow::Result<(Exporter, Vec<u8>)> {
         let address = record.placement.peer_address;
         let mut connection =
             PeerConnection::connect(&self.tls, record.id, address, PROOF_MAX).await?;
@@ -68,7 +88,7 @@ impl PossessionChecker {
             to: record.id.get(),
             starts: bytes::Bytes::new(),
         };
-        let request = ProvePossessionRequest { header: Some(header) };
+        let request = ProvePossessionRequest { header: Some(header), staged };
         let response = connection.client.prove_possession(request).await;
         let proof =
             response.map_err(|status| anyhow::anyhow!("{}", status.message()))?.into_inner();

@@ -1,6 +1,6 @@
 //! Runs an assembled node (Raft, and the API on data nodes) until shutdown or a fatal error.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -33,7 +33,10 @@ use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
 use super::renewal::Renewal;
-use super::{auto_unseal, damage, endpoint, fence, https, instance_names, local_service, outbound};
+use super::unsealing::{self, Unsealing};
+use super::{
+    damage, endpoint, fence, https, instance_names, local_service, outbound, root_follower,
+};
 use crate::config::{Config, Role};
 use crate::host::LaneServer;
 use crate::identity::DataDir;
@@ -43,8 +46,9 @@ use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, comparable_settings, report_machine_stats};
 use crate::ports::hsm_seal::HsmSeal;
 use crate::ports::hsms::{NodeHsms, installation};
+use crate::ports::root_rotation::RootRotation;
 use crate::ports::snapshot_saver::SnapshotSaver;
-use crate::ports::unseal::{SealCause, read_unseal_secret};
+use crate::ports::unseal::SealCause;
 use crate::resource_limits::Connections;
 use crate::telemetry::{Disk, Scrape, TraceCalls, TraceStart};
 
@@ -220,10 +224,12 @@ async fn serve_callers(
         stop.run_until_cancelled(super::trust::catch_up(assembly)).await;
     }
     let node = DataNode { config, data, assembly, cluster: &cluster, shutdown };
-    let hsm_seal = node.start_unsealing(root).await?;
+    let operations = Arc::new(OnceLock::new());
+    let hsm_seal = node.start_unsealing(root, Arc::clone(&operations)).await?;
     let Some(endpoint) = node.endpoint_certificate().await? else { return Ok(()) };
     let certificates = ApiCertificates { endpoint, supplied };
     let (services, hsms) = node.start_services(&certificates, hsm_seal, scrape)?;
+    operations.get_or_init(|| Arc::clone(&services.operations));
     let health = node.spawn_background_tasks(&services, hsms, &certificates.endpoint);
     let listeners = node.listen(&services.operations, &certificates).await?;
     let lanes =
@@ -272,19 +278,25 @@ struct Listeners {
 }
 
 impl DataNode<'_> {
-    /// Unseals now if the secret is at hand, and starts the automatic methods in the background.
-    async fn start_unsealing(&self, root: Option<OpenKey>) -> anyhow::Result<HsmSeal> {
+    /// Unseals now if the secret is at hand, starts the automatic methods in the background, and
+    /// follows root key rotations. `operations` is set once the node serves callers.
+    async fn start_unsealing(
+        &self,
+        root: Option<OpenKey>,
+        operations: Arc<OnceLock<Arc<Operations>>>,
+    ) -> anyhow::Result<HsmSeal> {
         let Self { config, assembly, cluster, shutdown, .. } = *self;
-        unseal(config, assembly, root).await?;
-        auto_unseal::start(&config.unseal, assembly, &shutdown.ending);
+        let stop = &shutdown.ending;
+        stop.run_until_cancelled(Box::pin(unseal(config, assembly, root))).await.transpose()?;
         let hsm_seal = HsmSeal {
             installation: installation(&config.hsm)?,
             config: config.hsm.clone(),
             node: assembly.me.node,
             cluster: cluster.id,
         };
-        let hsm_unseal = hsm_seal.clone().unseal(Arc::clone(&assembly.unsealer));
-        tokio::spawn(shutdown.ending.clone().run_until_cancelled_owned(hsm_unseal));
+        let unsealing = Unsealing::start(&config.unseal, assembly, hsm_seal.clone(), stop);
+        let follower = root_follower::run(Arc::clone(assembly), unsealing, operations);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(follower));
         Ok(hsm_seal)
     }
 
@@ -324,7 +336,7 @@ impl DataNode<'_> {
         );
         metrics::register_api_sampler(scrape, assembly, &audit, &certificates.endpoint);
         metrics::register_delivery_sampler(scrape, &delivery);
-        let cluster = Arc::new(self.cluster_port(certificates));
+        let cluster = Arc::new(self.cluster_port(certificates, hsm_seal.clone()));
         let instances = InstanceTable::new(Arc::clone(&assembly.control) as _);
         let (backends, hsms) = self.key_backends(hsm_seal, &guard, &instances)?;
         let ports = Ports {
@@ -350,16 +362,27 @@ impl DataNode<'_> {
     }
 
     /// Builds the port for cluster administration, and starts its topology watcher.
-    fn cluster_port(&self, certificates: &ApiCertificates) -> Cluster {
+    fn cluster_port(&self, certificates: &ApiCertificates, hsm_seal: HsmSeal) -> Cluster {
         let Self { config, assembly, shutdown, .. } = *self;
         let stop = shutdown.ending.clone();
         Cluster {
             snapshot_saver: SnapshotSaver::new(
-                assembly.node().clone(),
+                Arc::clone(&assembly.control),
                 Arc::clone(&assembly.vault),
                 assembly.me.incarnation,
                 Arc::clone(&assembly.clock),
             ),
+            root_rotation: Arc::new(RootRotation {
+                me: assembly.me.node,
+                control: Arc::clone(&assembly.control),
+                state: Arc::clone(&assembly.state),
+                vault: Arc::clone(&assembly.vault),
+                unsealer: Arc::clone(&assembly.unsealer),
+                possession: assembly.possession.clone(),
+                hsm_seal,
+                passphrase_file: config.unseal.passphrase_file.clone(),
+                clock: Arc::clone(&assembly.clock),
+            }),
             me: assembly.me.node,
             identity: assembly.identity.clone(),
             control: Arc::clone(&assembly.control),
@@ -557,10 +580,7 @@ async fn unseal(
     // configuration no longer needs.
     assembly.unsealer.save_or_report();
     if let Some(root) = root {
-        assembly
-            .unsealer
-            .open_with_root(root)
-            .context("the root key that a peer sent cannot be decrypted")?;
+        unsealing::with_joined_root(assembly, &root).await?;
     }
     if !assembly.unsealer.is_sealed() {
         return Ok(());
@@ -573,15 +593,13 @@ async fn unseal(
     let Some(path) = &config.unseal.passphrase_file else {
         if status.auto_unseal.is_empty() {
             tracing::warn!(
+                needs = status.needs,
                 "the node is sealed and cannot use keys: give it shares with `twinkeep unseal`"
             );
         }
         return Ok(());
     };
-    let offered =
-        assembly.unsealer.offer_async(read_unseal_secret(path).context("unseal.passphrase-file")?);
-    offered.await.context("unseal.passphrase-file does not unseal this node")?;
-    Ok(())
+    unsealing::with_passphrase_file(assembly, path).await
 }
 
 fn open_audit(config: &Config, data: &DataDir, assembly: &Assembly) -> anyhow::Result<Arc<Log>> {

@@ -19,7 +19,7 @@ use ring::digest::{SHA256, digest};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
-use twinkeep_core::record::{ClusterRecord, NodeRecord, Record};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::recovery::{RecoveryOrder, Survivor};
 use twinkeep_core::topology::Standing;
 use twinkeep_keyring::CommandVerifier;
@@ -96,7 +96,7 @@ impl RecoverApply {
             return Ok(());
         }
         let former = former(&data, &identity)?;
-        self.check(&former, order)?;
+        self.check(&former, order, position == 0)?;
         if position == 0 {
             self.start_next_incarnation(&config, &data, &identity, former, &file)
         } else {
@@ -137,11 +137,20 @@ impl RecoverApply {
     }
 
     /// Runs all checks that are possible before anything is changed.
-    fn check(&self, former: &PreviousIncarnation, order: &RecoveryOrder) -> anyhow::Result<()> {
+    fn check(
+        &self,
+        former: &PreviousIncarnation,
+        order: &RecoveryOrder,
+        is_first: bool,
+    ) -> anyhow::Result<()> {
         let state = former.state.latest();
         let cluster =
             ClusterRecord::load(&state, &())?.context("the cluster is not initialized")?;
-        order.check_signed(&self.approvals, &cluster, &CommandVerifier)?;
+        // The rest of the first survivor's log may change the operators. The recovery applies it,
+        // and then checks the approvals.
+        if !is_first || cluster.version < ClusterVersion::ROOT_ROTATION {
+            order.check_signed(&self.approvals, &cluster, &CommandVerifier)?;
+        }
         let now_ms = SystemClock.unix_ms();
         ensure!(
             order.expires_ms > now_ms,
@@ -193,7 +202,9 @@ impl RecoverApply {
         let snapshots = SnapshotStore::open(&next.join("snapshots"), identity.cluster()?)?;
         let signer = Arc::<NodeVault>::clone(&vault);
         recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
-        let own = identity.for_incarnation(record.incarnation, record.id);
+        let cluster = ClusterRecord::load(&recovered.state.latest(), &())?;
+        let cluster = cluster.context("the cluster is not initialized")?;
+        let own = identity.for_incarnation(record.incarnation, record.id).trusting(&cluster);
         let passes = self.certify(data, &recovered, &own, vault, file)?;
         // Checked this late so that a node that cannot provide the state fails before the other
         // survivors have archived theirs.

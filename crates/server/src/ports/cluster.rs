@@ -10,16 +10,17 @@ use tokio_util::sync::CancellationToken;
 use twinkeep_api::ports::{
     Admit, Admitted, ClusterControl, ClusterError, Committed, ControlError, ControlPlane,
     Diagnosis, IssueError, LeadershipChange, LeadershipStatus, NodeStatus, PeerHealth,
-    RaisedVersion, Reached, SavedSnapshot, Topology, TopologyEndpoint, UnsealProgress,
+    RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint, UnsealProgress,
     UnsealSecret,
 };
+use twinkeep_core::admission::Approval;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::Clock;
-use twinkeep_core::command::{Command, Proposal, StandingChange};
-use twinkeep_core::id::NodeId;
+use twinkeep_core::command::{Command, StandingChange};
+use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::{Nodes, pem, trusted_roots};
@@ -30,6 +31,7 @@ use super::control::Control;
 use super::diagnosis::Diagnostics;
 use super::issuer::{Issuer, requested_key};
 use super::removal;
+use super::root_rotation::RootRotation;
 use super::snapshot_saver::SnapshotSaver;
 use super::unseal::{SealCause, Unsealer};
 use crate::identity::{Identity, JoinPass, PinnedPeer};
@@ -57,6 +59,7 @@ pub(crate) struct Cluster {
     pub(crate) topology: watch::Receiver<Topology>,
     pub(crate) diagnostics: Diagnostics,
     pub(crate) snapshot_saver: SnapshotSaver,
+    pub(crate) root_rotation: Arc<RootRotation>,
 }
 
 impl Cluster {
@@ -64,23 +67,16 @@ impl Cluster {
         self.control.node()
     }
 
-    pub(super) async fn command(
-        &self,
-        actor: &CallerName,
-        command: Command,
-        deadline: Instant,
-    ) -> Result<(Applied, Reached), ClusterError> {
-        let proposal = Proposal { actor: Some(actor.clone()), token: None, command };
-        let committed = self.control.propose(proposal, deadline).await?;
-        match committed.outcome {
-            Outcome::Applied(applied) => Ok((applied, committed.reached)),
-            Outcome::Refused(refusal) => Err(refusal.into()),
-        }
+    /// Returns the epoch for a caller's command. Read it before waiting for anything, because a
+    /// switch of the root key may revoke the caller.
+    pub(super) fn epoch(&self) -> Result<Epoch, ControlError> {
+        Ok(self.control.epoch()?)
     }
 
     /// Changes the nodes' membership state, and waits until the Raft membership matches.
     async fn set_standings(
         &self,
+        epoch: Epoch,
         actor: &CallerName,
         nodes: &[NodeId],
         to: Standing,
@@ -92,7 +88,7 @@ impl Cluster {
         });
         let changes = changes.collect::<Result<_, ClusterError>>()?;
         let (applied, reached) =
-            self.command(actor, Command::SetStandings { changes }, deadline).await?;
+            self.control.command(epoch, actor, Command::SetStandings { changes }, deadline).await?;
         if to == Standing::Removed && nodes.contains(&self.me) {
             // A removed node receives no more log entries, so it cannot see the change complete.
             return Ok(Committed { outcome: Outcome::Applied(applied), reached });
@@ -157,7 +153,7 @@ impl Cluster {
         let members = members.into_iter().filter(|node| node.standing != Standing::Removed);
         let roots = trusted_roots::<Nodes>(&view, &cluster).map_err(ControlError::Fault)?;
         let pass = JoinPass {
-            identity: self.identity.for_joining_node(node),
+            identity: self.identity.for_joining_node(node).trusting(&cluster),
             certificate: self.issuer.certify_node(&view, &key, node).map_err(request_error)?,
             node_root: pem::certificates(&roots),
             peers: members.map(|node| PinnedPeer::of(&node)).collect(),
@@ -166,7 +162,7 @@ impl Cluster {
     }
 }
 
-fn request_error(error: IssueError) -> ClusterError {
+pub(super) fn request_error(error: IssueError) -> ClusterError {
     match error {
         IssueError::Sealed => ControlError::Sealed.into(),
         IssueError::BadRequest(why) => ClusterError::BadRequest(why),
@@ -234,6 +230,7 @@ impl ClusterControl for Cluster {
         node: Admit,
         deadline: Instant,
     ) -> Result<Admitted, ClusterError> {
+        let epoch = self.epoch()?;
         let key = requested_key(&node.csr_pem).map_err(request_error)?;
         // A sealed node could record the admission and then fail to issue the certificate.
         self.issuer.nodes(&self.state.latest()).map_err(request_error)?;
@@ -242,7 +239,7 @@ impl ClusterControl for Cluster {
         let (role, zone, expires_ms) = (node.role, node.zone.clone(), node.expires_ms);
         let approvals = node.approvals.clone();
         let command = Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals };
-        let (applied, reached) = self.command(actor, command, deadline).await?;
+        let (applied, reached) = self.control.command(epoch, actor, command, deadline).await?;
         let Applied::Admission(admission) = applied else {
             return Err(ClusterError::Failed("an admission returned an unexpected result".into()));
         };
@@ -256,6 +253,7 @@ impl ClusterControl for Cluster {
         nodes: &[NodeId],
         deadline: Instant,
     ) -> Result<Committed, ClusterError> {
+        let epoch = self.epoch()?;
         for node in nodes {
             let record = self.record(*node)?;
             // The cluster would rely on a sealed voter that cannot take over as leader.
@@ -263,7 +261,7 @@ impl ClusterControl for Cluster {
                 self.possession.check(&record).await?;
             }
         }
-        self.set_standings(actor, nodes, Standing::Voter, deadline).await
+        self.set_standings(epoch, actor, nodes, Standing::Voter, deadline).await
     }
 
     async fn remove(
@@ -272,6 +270,7 @@ impl ClusterControl for Cluster {
         node: NodeId,
         deadline: Instant,
     ) -> Result<Committed, ClusterError> {
+        let epoch = self.epoch()?;
         let record = NodeRecord::load(&self.state.latest(), &node).map_err(ControlError::Fault)?;
         if record.is_some_and(|record| record.standing == Standing::Removed) {
             // A retry after a lost response: the node is already removed.
@@ -286,7 +285,7 @@ impl ClusterControl for Cluster {
         }
         removal::check(self.node(), self.me, node).await?;
         self.transfer_leadership_before_removal(node).await?;
-        self.set_standings(actor, &[node], Standing::Removed, deadline).await
+        self.set_standings(epoch, actor, &[node], Standing::Removed, deadline).await
     }
 
     async fn change_leadership(
@@ -305,6 +304,29 @@ impl ClusterControl for Cluster {
         deadline: Instant,
     ) -> Result<RaisedVersion, ClusterError> {
         self.raise(actor, to, deadline).await
+    }
+
+    async fn stage_root(
+        &self,
+        actor: &CallerName,
+        stage: Stage,
+        deadline: Instant,
+    ) -> Result<Reached, ClusterError> {
+        self.root_rotation.stage(actor, stage, deadline).await
+    }
+
+    async fn switch_root(
+        &self,
+        actor: &CallerName,
+        confirmations: Vec<Approval>,
+        without: &[NodeId],
+        deadline: Instant,
+    ) -> Result<Reached, ClusterError> {
+        self.root_rotation.switch(actor, confirmations, without, deadline).await
+    }
+
+    fn staged_root(&self) -> Option<CommandKey> {
+        self.root_rotation.vault.staged_key()
     }
 
     async fn save_snapshot(&self, deadline: Instant) -> Result<SavedSnapshot, ClusterError> {

@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use twinkeep_api::ports::{
-    Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
+    ClusterError, Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached,
+    ReplicationStatus,
 };
-use twinkeep_core::command::Proposal;
-use twinkeep_core::id::NodeId;
-use twinkeep_core::outcome::{Outcome, Refusal};
+use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::id::{Epoch, NodeId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::state::{Fault, Read, RowMark};
 use twinkeep_core::topology::NodeRole;
@@ -43,6 +45,22 @@ impl Control {
     /// Returns the Raft node.
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Proposes a caller's command, for the epoch in which the caller was checked.
+    pub(super) async fn command(
+        &self,
+        epoch: Epoch,
+        actor: &CallerName,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<(Applied, Reached), ClusterError> {
+        let proposal = Proposal { actor: Some(actor.clone()), token: None, command };
+        let committed = self.propose_in(epoch, proposal, deadline).await?;
+        match committed.outcome {
+            Outcome::Applied(applied) => Ok((applied, committed.reached)),
+            Outcome::Refused(refusal) => Err(refusal.into()),
+        }
     }
 }
 
@@ -147,12 +165,28 @@ impl ControlPlane for Control {
         proposal: Proposal,
         deadline: Instant,
     ) -> Result<Committed, ControlError> {
+        let epoch = self.epoch()?;
+        match self.propose_in(epoch, proposal.clone(), deadline).await {
+            Err(ControlError::EpochChanged) => {
+                let epoch = self.epoch()?;
+                self.propose_in(epoch, proposal, deadline).await
+            }
+            result => result,
+        }
+    }
+
+    async fn propose_in(
+        &self,
+        epoch: Epoch,
+        proposal: Proposal,
+        deadline: Instant,
+    ) -> Result<Committed, ControlError> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(ControlError::Stopping);
         }
         let needed = proposal.min_version();
-        let present =
-            ClusterRecord::load(&self.state.latest(), &())?.map(|cluster| cluster.version);
+        let cluster = ClusterRecord::load(&self.state.latest(), &())?;
+        let (present, current) = cluster.map(|cluster| (cluster.version, cluster.epoch)).unzip();
         if let Some(present) = present.filter(|present| *present < needed) {
             let outcome = Outcome::Refused(Refusal::VersionTooLow { present, needed });
             return Ok(Committed {
@@ -160,18 +194,44 @@ impl ControlPlane for Control {
                 reached: Reached { index: self.applied_index(), durability: None },
             });
         }
-        match self.queue.propose(proposal, deadline.into()).await {
-            Ok(CommandResult { outcome, index, durability }) => {
-                Ok(Committed { outcome, reached: Reached { index, durability } })
+        // `apply` would refuse an outdated record too, but only once it is in the log.
+        let is_outdated = current.is_some_and(|current| current != epoch)
+            || has_outdated_record(&proposal.command, epoch);
+        let result = match is_outdated {
+            true => Err(QueueError::EpochChanged),
+            false => self.queue.propose_in(epoch, proposal, deadline.into()).await,
+        };
+        if may_be_a_switch(&result) {
+            // The next attempt then starts from the new keys.
+            self.catch_up(deadline).await?;
+            if self.epoch()? > Epoch::FIRST {
+                return Err(ControlError::EpochChanged);
             }
-            Err(error) => Err(control_error(error)),
         }
+        let CommandResult { outcome, index, durability } = result.map_err(control_error)?;
+        Ok(Committed { outcome, reached: Reached { index, durability } })
     }
+}
+
+fn has_outdated_record(command: &Command, epoch: Epoch) -> bool {
+    epoch > Epoch::FIRST
+        && command.sealed().iter().any(|record| record.blob.epoch() != Some(epoch.get()))
+}
+
+/// Tells whether a command changed nothing, for a reason that a switch of the root key explains.
+/// The leader may have applied the switch before or after this node.
+fn may_be_a_switch(result: &Result<CommandResult, QueueError>) -> bool {
+    matches!(
+        result.as_ref().map(|done| &done.outcome),
+        Ok(Outcome::Refused(Refusal::EpochChanged | Refusal::Unsigned))
+            | Err(QueueError::EpochChanged | QueueError::Propose(ProposeError::Refused(_)))
+    )
 }
 
 fn control_error(error: QueueError) -> ControlError {
     match error {
         QueueError::Sealed => ControlError::Sealed,
+        QueueError::EpochChanged => ControlError::EpochChanged,
         QueueError::Busy => ControlError::Busy { waiting: WAITING_MAX },
         QueueError::Propose(ProposeError::NotLeader { .. } | ProposeError::NoLeader) => {
             ControlError::NoLeader

@@ -9,7 +9,7 @@ use ring::rand::SystemRandom;
 use twinkeep_core::id::{ClusterId, NodeId, Revision};
 use twinkeep_core::record::{SealKind, SealRecord, SealedRecord};
 use twinkeep_envelope::{OpenKey, SecretBytes};
-use twinkeep_keyring::seal;
+use twinkeep_keyring::{SealKey, seal};
 use twinkeep_pkcs11::seal::Guard;
 use twinkeep_pkcs11::{Credential, Installation};
 use twinkeep_pki::input;
@@ -45,10 +45,18 @@ impl HsmSeal {
         last_login: &mut LastLogin,
     ) -> anyhow::Result<(SealRecord, SealedRecord)> {
         ensure!(!vault.is_sealed(), "this node is sealed; unseal it or call another node");
+        let (record, key) = self.create_key(last_login).await?;
+        Ok((record, vault.keyring()?.seal_root(&key, Revision::FIRST)?))
+    }
+
+    /// Creates a seal with a new key in the HSM; returns its record and its seal key.
+    pub(super) async fn create_key(
+        &self,
+        last_login: &mut LastLogin,
+    ) -> anyhow::Result<(SealRecord, SealKey)> {
         let key = OpenKey::generate(&SystemRandom::new())?;
         let locked = self.reach(last_login).await?.wrap(&key).await?;
-        let (record, key) = seal::hsm::create(key, locked);
-        Ok((record, vault.keyring()?.seal_root(&key, Revision::FIRST)?))
+        Ok(seal::hsm::create(key, locked))
     }
 
     /// Retries until the node is unsealed by any method. A node that an operator has sealed stays

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use twinkeep_api::CallError;
-use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable};
+use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable, Vault as _};
 use twinkeep_core::command::Proposal;
 use twinkeep_core::hsm::{Access, Findings, HsmChange};
 use twinkeep_core::id::{InstanceId, NodeId, Revision};
@@ -209,8 +209,7 @@ impl NodeHsms {
 
     fn connect(&self, instance: &InstanceRecord) -> Result<HsmConnection, CallError> {
         let view = self.control.view();
-        let password =
-            self.vault.keyring()?.open_credential(&*view, instance.id).map_err(vault_error)?;
+        let password = self.vault.open_credential(&*view, instance.id)?;
         let is_current = InstanceRecord::load(&*view, &instance.id)?
             .is_some_and(|now| now.connection_revision() == instance.connection_revision());
         let (true, Some(password), Some(hsm)) = (is_current, password, &instance.hsm) else {

@@ -8,7 +8,7 @@ use twinkeep_api::ports::{
     Reached,
 };
 use twinkeep_core::command::{Command, Proposal};
-use twinkeep_core::id::NodeId;
+use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::outcome::{Outcome, Refusal};
@@ -30,6 +30,7 @@ impl Cluster {
         change: &LeadershipChange,
         deadline: Instant,
     ) -> Result<LeadershipStatus, ClusterError> {
+        let epoch = self.epoch()?;
         // Catch up first: stale local state could reject a valid change.
         let index = self.node().read_index(deadline.into()).await;
         let index = index.map_err(|_| ControlError::NoLeader)?;
@@ -46,7 +47,7 @@ impl Cluster {
         {
             return Err(Refusal::NoDataZone(zone.clone()).into());
         }
-        let reached = self.set_leadership(actor, change, deadline).await?;
+        let reached = self.set_leadership(epoch, actor, change, deadline).await?;
         let moved = match change {
             LeadershipChange::Drain(zone) => self.wait_for_leader_outside(zone, deadline).await,
             LeadershipChange::Undrain(_) | LeadershipChange::Prefer(_) => true,
@@ -59,6 +60,7 @@ impl Cluster {
     /// that.
     async fn set_leadership(
         &self,
+        epoch: Epoch,
         actor: &CallerName,
         change: &LeadershipChange,
         deadline: Instant,
@@ -68,7 +70,8 @@ impl Cluster {
                 Leadership::read(&self.state.latest()).map_err(ControlError::Fault)?;
             let command = Command::SetLeadership { to: changed(from, change)?, expected };
             let proposal = Proposal { actor: Some(actor.clone()), token: None, command };
-            let Committed { outcome, reached } = self.control.propose(proposal, deadline).await?;
+            let Committed { outcome, reached } =
+                self.control.propose_in(epoch, proposal, deadline).await?;
             match outcome {
                 Outcome::Applied(_) => return Ok(reached),
                 Outcome::Refused(Refusal::RevisionMismatch { .. }) if Instant::now() < deadline => {

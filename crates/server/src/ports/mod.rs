@@ -9,6 +9,7 @@ pub(crate) mod hsms;
 pub(crate) mod issuer;
 mod leadership;
 mod removal;
+pub(crate) mod root_rotation;
 pub(crate) mod seal_files;
 pub(crate) mod snapshot_saver;
 pub(crate) mod unseal;

@@ -17,10 +17,28 @@ use crate::identity::{DataDir, read_secret};
 
 /// An empty file, which exists from an operator's seal until the next manual unseal.
 const SEALED: &str = "sealed-by-operator";
-const TICKET: &str = "unseal-ticket";
-const WRAPPED_ROOT: &str = "unseal-root-key";
 /// Larger than either file.
 const FILE_BYTES_MAX: u64 = 256;
+
+/// The names of the auto-unseal files for one root key.
+#[derive(Clone, Copy)]
+pub(crate) struct Enrollment {
+    ticket: &'static str,
+    wrapped_root: &'static str,
+}
+
+impl Enrollment {
+    /// For the root key that the node last used.
+    pub(crate) const CURRENT: Self =
+        Self { ticket: "unseal-ticket", wrapped_root: "unseal-root-key" };
+    /// For a staged root key, in case the node is down at the switch.
+    pub(crate) const STAGED: Self =
+        Self { ticket: "next-unseal-ticket", wrapped_root: "next-unseal-root-key" };
+
+    fn delete(self, data: &DataDir) -> anyhow::Result<()> {
+        delete(data, self.wrapped_root).and(delete(data, self.ticket))
+    }
+}
 
 /// One node's seal marker and auto-unseal enrollment.
 pub(crate) struct SealFiles {
@@ -64,37 +82,60 @@ impl SealFiles {
 
     /// Deletes the files of methods that are no longer configured.
     pub(super) fn delete_unused(&self) -> anyhow::Result<()> {
-        if !self.config.from_peers {
-            delete(&self.data, TICKET)?;
-        }
-        if self.config.credential.is_none() {
-            delete(&self.data, WRAPPED_ROOT)?;
+        for files in [Enrollment::CURRENT, Enrollment::STAGED] {
+            if !self.config.from_peers {
+                delete(&self.data, files.ticket)?;
+            }
+            if self.config.credential.is_none() {
+                delete(&self.data, files.wrapped_root)?;
+            }
         }
         Ok(())
+    }
+
+    pub(super) fn delete_staged(&self) -> anyhow::Result<()> {
+        Enrollment::STAGED.delete(&self.data)
+    }
+
+    /// Tells whether the node is enrolled for a staged root key.
+    pub(crate) fn has_staged(&self) -> bool {
+        let Enrollment { ticket, wrapped_root } = Enrollment::STAGED;
+        [ticket, wrapped_root].into_iter().any(|name| self.data.path(name).exists())
     }
 
     /// Stores what the configured methods need at the next start.
     pub(super) fn enroll(&self, keyring: &Keyring) -> anyhow::Result<()> {
         delete(&self.data, SEALED)?;
         self.delete_unused()?;
+        self.write(Enrollment::CURRENT, keyring)
+    }
+
+    /// Stores what they need after the switch to a staged root key.
+    pub(super) fn enroll_staged(&self, next: &Keyring) -> anyhow::Result<()> {
+        self.write(Enrollment::STAGED, next)
+    }
+
+    fn write(&self, files: Enrollment, keyring: &Keyring) -> anyhow::Result<()> {
         if self.config.from_peers {
-            self.data.write(TICKET, &keyring.ticket(self.holder).danger_to_bytes())?;
+            self.data.write(files.ticket, &keyring.ticket(self.holder).danger_to_bytes())?;
         }
         if let Some(name) = &self.config.credential {
             let credential = read_credential(name).context("unseal.credential")?;
-            self.data.write(WRAPPED_ROOT, &keyring.wrap_root(self.holder, &credential)?)?;
+            self.data.write(files.wrapped_root, &keyring.wrap_root(self.holder, &credential)?)?;
         }
         Ok(())
     }
 
-    pub(crate) fn ticket(&self) -> anyhow::Result<Ticket> {
-        Ticket::from_bytes(&self.read(TICKET)?)
-            .with_context(|| format!("{TICKET} is damaged; unseal the node once to replace it"))
+    pub(crate) fn ticket(&self, files: Enrollment) -> anyhow::Result<Ticket> {
+        let name = files.ticket;
+        Ticket::from_bytes(&self.read(name)?)
+            .with_context(|| format!("{name} is damaged; unseal the node once to replace it"))
     }
 
     /// Decrypts the stored root key with the named credential.
-    pub(crate) fn root_key(&self, credential: &str) -> anyhow::Result<OpenKey> {
-        read_credential(credential)?.unwrap_root(self.holder, &self.read(WRAPPED_ROOT)?).context(
+    pub(crate) fn root_key(&self, files: Enrollment, credential: &str) -> anyhow::Result<OpenKey> {
+        let credential = read_credential(credential)?;
+        credential.unwrap_root(self.holder, &self.read(files.wrapped_root)?).context(
             "the credential does not decrypt the stored root key; restore the previous credential, \
              or unseal the node once to enroll this one",
         )
@@ -122,9 +163,9 @@ fn read_credential(name: &str) -> anyhow::Result<HostCredential> {
     Ok(HostCredential::parse(input::without_bom(&text))?)
 }
 
-/// Deletes the ticket and the wrapped root key.
+/// Deletes all tickets and wrapped root keys.
 pub(crate) fn delete_enrollment(data: &DataDir) -> anyhow::Result<()> {
-    delete(data, WRAPPED_ROOT).and(delete(data, TICKET))
+    Enrollment::CURRENT.delete(data).and(Enrollment::STAGED.delete(data))
 }
 
 /// Durably deletes a file, and the copy that an interrupted [`DataDir::write`] leaves.

@@ -14,14 +14,18 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
-use twinkeep_api::ports::{ClusterError, ControlError, SavedSnapshot, SavingFailed};
+use twinkeep_api::ports::{
+    ClusterError, ControlError, ControlPlane as _, SavedSnapshot, SavingFailed,
+};
 use twinkeep_core::clock::Clock;
-use twinkeep_core::id::Incarnation;
+use twinkeep_core::id::{Epoch, Incarnation};
+use twinkeep_core::root::RootLabel;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::saved::SnapshotInfo;
-use twinkeep_raft::{Node, ReadError, TakeSnapshotError};
+use twinkeep_raft::{CommandSigner as _, ReadError, TakeSnapshotError};
 use twinkeep_storage::snapshot::{Snapshot, SnapshotError};
 
+use super::control::Control;
 use super::vault::NodeVault;
 
 /// Size of one stream message, far below tonic's limit.
@@ -31,7 +35,7 @@ const BUFFERED_CHUNKS_MAX: usize = 4;
 
 /// Saves snapshots of one node's state, one at a time.
 pub(crate) struct SnapshotSaver {
-    node: Node,
+    control: Arc<Control>,
     vault: Arc<NodeVault>,
     incarnation: Incarnation,
     clock: Arc<dyn Clock>,
@@ -41,12 +45,12 @@ pub(crate) struct SnapshotSaver {
 impl SnapshotSaver {
     /// Creates the saver.
     pub(crate) fn new(
-        node: Node,
+        control: Arc<Control>,
         vault: Arc<NodeVault>,
         incarnation: Incarnation,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { node, vault, incarnation, clock, permits: Arc::new(Semaphore::new(1)) }
+        Self { control, vault, incarnation, clock, permits: Arc::new(Semaphore::new(1)) }
     }
 
     /// Takes a snapshot and starts streaming its file.
@@ -54,7 +58,7 @@ impl SnapshotSaver {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| ClusterError::AlreadySaving)?;
         let keyring = self.vault.keyring().map_err(|_| ControlError::Sealed)?;
-        let node = self.node.clone();
+        let node = self.control.node().clone();
         // The task keeps running if the caller disconnects, and holds the permit until it has
         // finished.
         let taking = tokio::spawn(async move {
@@ -62,12 +66,20 @@ impl SnapshotSaver {
             (taken, permit)
         });
         let (taken, permit) = taking.await.map_err(|error| ClusterError::Failed(error.into()))?;
+        // After the snapshot was taken: an old root key must not encrypt a later state.
+        let epoch = keyring.epoch();
+        if self.control.epoch().map_err(ControlError::Fault)? != epoch
+            || self.vault.epoch().is_some_and(|now| now != epoch)
+        {
+            return Err(ControlError::EpochChanged.into());
+        }
         let snapshot = taken.map_err(not_taken)?;
         let about = SnapshotInfo {
             cluster: keyring.cluster(),
             incarnation: self.incarnation,
             index: snapshot.manifest().index(),
             saved_ms: self.clock.unix_ms(),
+            root: (epoch > Epoch::FIRST).then(|| RootLabel::of(&keyring.command_key())),
         };
         let (chunks, taken) = channel(BUFFERED_CHUNKS_MAX);
         let bytes = snapshot.manifest().bytes();
@@ -78,9 +90,9 @@ impl SnapshotSaver {
         // Report a panic as an error. Otherwise the truncated file would look complete.
         let end = stream::once(streaming)
             .filter_map(|ended| async { ended.err().map(|error| Err(SavingFailed(error.into()))) });
-        let SnapshotInfo { cluster, incarnation, index, saved_ms } = about;
+        let SnapshotInfo { cluster, incarnation, index, saved_ms, root } = about;
         let data = ReceiverStream::new(taken).chain(end).boxed();
-        Ok(SavedSnapshot { cluster, incarnation, index, saved_ms, bytes, data })
+        Ok(SavedSnapshot { cluster, incarnation, index, saved_ms, root, bytes, data })
     }
 }
 

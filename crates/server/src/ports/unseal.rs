@@ -6,19 +6,27 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use twinkeep_api::ports::{ClusterError, UnsealProgress, UnsealSecret};
-use twinkeep_core::record::{Record, SealKind, SealRecord};
+use twinkeep_core::id::Epoch;
+use twinkeep_core::record::{ClusterRecord, Record, SealId, SealKind, SealRecord};
+use twinkeep_core::root::{RootLabel, Rotation};
+use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
-use twinkeep_keyring::{Keyring, SealKey, Step, UnsealError, UnsealProgress as Shares, seal};
+use twinkeep_keyring::{
+    Keyring, OfferError, SealKey, Step, UnsealError, UnsealProgress as Shares, seal,
+};
 use twinkeep_pki::input;
 use twinkeep_proto::v1::SealStatus;
+use twinkeep_raft::CommandSigner as _;
 use twinkeep_storage::StateDb;
 use twinkeep_sysmem::Arena;
 use zeroize::Zeroizing;
 
 use super::seal_files::SealFiles;
-use super::vault::NodeVault;
+use super::vault::{NodeVault, Origin};
 use crate::identity::read_secret;
 
+/// Minimum length of a new passphrase, in characters.
+pub(crate) const PASSPHRASE_LEN_MIN: usize = 12;
 /// Longest wait for the disk after an operator's seal.
 const SAVE_MAX: Duration = Duration::from_secs(5);
 
@@ -45,17 +53,27 @@ struct SealState {
     problem: String,
 }
 
+/// What this process has written to the auto-unseal files.
+#[derive(Default)]
+struct Saved {
+    /// The epoch of the last attempt to enroll, and whether it succeeded.
+    enrollment: Option<(Epoch, bool)>,
+    /// Whether the files of a staged root key are known to be absent.
+    has_no_staged_files: bool,
+}
+
 /// Unseals and seals one node.
 pub(crate) struct Unsealer {
     vault: Arc<NodeVault>,
     state: Arc<StateDb>,
-    shares: Mutex<Option<Shares>>,
+    /// The shares given so far, and the seal that they are for.
+    shares: Mutex<Option<(SealId, Shares)>>,
     /// Held while the vault is sealed or unsealed, and never during disk I/O.
     seal: Mutex<SealState>,
     /// `None` in offline commands.
     files: Option<Arc<SealFiles>>,
     /// Held while the files are written.
-    saving: Mutex<()>,
+    saving: Mutex<Saved>,
 }
 
 impl Unsealer {
@@ -81,11 +99,19 @@ impl Unsealer {
     /// Accepts a share or a passphrase. Deriving a key from a passphrase takes about 100 ms, so do
     /// not call this on an I/O thread.
     pub(crate) fn offer(&self, secret: UnsealSecret) -> Result<UnsealProgress, ClusterError> {
+        self.accept(secret, Trigger::Manual)
+    }
+
+    fn accept(
+        &self,
+        secret: UnsealSecret,
+        trigger: Trigger,
+    ) -> Result<UnsealProgress, ClusterError> {
         if !self.vault.is_sealed() {
             return Ok(self.progress());
         }
         match secret {
-            UnsealSecret::Share(text) => self.offer_share(input::without_bom(&text))?,
+            UnsealSecret::Share(text) => self.offer_share(input::without_bom(&text), trigger)?,
             UnsealSecret::Passphrase(text) => {
                 let seal = self
                     .seal_of(|kind| matches!(kind, SealKind::Passphrase { .. }), "a passphrase")?;
@@ -94,8 +120,8 @@ impl Unsealer {
                 };
                 let key = open(&text)
                     .or_else(|error| input::passphrases(&text).nth(1).map_or(Err(error), open))
-                    .map_err(|error| ClusterError::BadUnsealSecret(error.to_string()))?;
-                self.open(&key, Trigger::Manual)?;
+                    .map_err(|error| self.wrong_secret(&error))?;
+                self.open(&key, trigger)?;
             }
         }
         Ok(self.progress())
@@ -107,33 +133,57 @@ impl Unsealer {
         self: &Arc<Self>,
         secret: UnsealSecret,
     ) -> Result<UnsealProgress, ClusterError> {
+        self.accept_async(secret, Trigger::Manual).await
+    }
+
+    /// As [`Self::offer_async`], for `unseal.passphrase-file`, which does not lift an operator's
+    /// seal.
+    pub(crate) async fn offer_from_file(
+        self: &Arc<Self>,
+        secret: UnsealSecret,
+    ) -> Result<UnsealProgress, ClusterError> {
+        self.accept_async(secret, Trigger::Automatic).await
+    }
+
+    async fn accept_async(
+        self: &Arc<Self>,
+        secret: UnsealSecret,
+        trigger: Trigger,
+    ) -> Result<UnsealProgress, ClusterError> {
         if matches!(secret, UnsealSecret::Share(_)) {
-            return self.offer(secret);
+            return self.accept(secret, trigger);
         }
         let unsealer = Arc::clone(self);
-        let offered = tokio::task::spawn_blocking(move || unsealer.offer(secret)).await;
+        let offered = tokio::task::spawn_blocking(move || unsealer.accept(secret, trigger)).await;
         offered.unwrap_or_else(|_| Err(failed("unsealing panicked")))
     }
 
-    fn offer_share(&self, text: &str) -> Result<(), ClusterError> {
+    fn offer_share(&self, text: &str, trigger: Trigger) -> Result<(), ClusterError> {
+        let seal = self.seal_of(|kind| matches!(kind, SealKind::Shamir { .. }), "a share")?;
         let mut shares = self.shares.lock();
-        let progress = match &mut *shares {
+        // A rotation may have replaced the seal since the last share.
+        shares.take_if(|(id, _)| *id != seal.id);
+        let (_, progress) = match &mut *shares {
             Some(progress) => progress,
-            empty => {
-                let seal =
-                    self.seal_of(|kind| matches!(kind, SealKind::Shamir { .. }), "a share")?;
-                empty.insert(Shares::new(seal).map_err(failed)?)
-            }
+            empty => empty.insert((seal.id, Shares::new(seal).map_err(failed)?)),
         };
-        let step = progress
-            .offer(text)
-            .map_err(|error| ClusterError::BadUnsealSecret(error.to_string()))?;
+        let step = progress.offer(text).map_err(|error| match error {
+            OfferError::OtherSet => self.wrong_secret(&error),
+            error => ClusterError::BadUnsealSecret(error.to_string()),
+        })?;
         if let Step::Open(key) = step {
             *shares = None;
             drop(shares);
-            self.open(&key, Trigger::Manual)?;
+            self.open(&key, trigger)?;
         }
         Ok(())
+    }
+
+    fn wrong_secret(&self, error: &dyn std::error::Error) -> ClusterError {
+        ClusterError::BadUnsealSecret(match self.state.view(|state| needs(state)) {
+            Some(needs) => format!("{error}; this node needs {needs}"),
+            None => error.to_string(),
+        })
     }
 
     pub(super) fn seal_of(
@@ -150,8 +200,12 @@ impl Unsealer {
 
     pub(super) fn open(&self, key: &SealKey, trigger: Trigger) -> Result<(), ClusterError> {
         let arena = Arena::new(Keyring::SLOTS).map_err(failed)?;
-        let keyring = Keyring::open(&self.state.latest(), key, arena).map_err(failed)?;
-        if self.install(keyring, trigger) {
+        let keyring = self.state.view(|state| Keyring::open(state, key, arena)).map_err(failed)?;
+        let rotated = |_| {
+            let why = "the root key was just rotated; give the new shares or passphrase";
+            ClusterError::BadUnsealSecret(why.to_owned())
+        };
+        if self.install(keyring, trigger).map_err(rotated)? {
             tracing::info!("the node is unsealed");
         }
         Ok(())
@@ -159,45 +213,91 @@ impl Unsealer {
 
     /// Opens the keyring with the root key that a peer sent when this node joined.
     pub(crate) fn open_with_root(&self, root: OpenKey) -> Result<(), UnsealError> {
-        let arena = Arena::new(Keyring::SLOTS)?;
-        self.install(Keyring::open_with_root(&self.state.latest(), root, arena)?, Trigger::Manual);
+        self.install(self.keyring_of(root)?, Trigger::Manual)?;
         tracing::info!("the node is unsealed with the root key that a peer sent");
         Ok(())
     }
 
     /// Unseals the node if it still waits for auto-unseal, and tells whether it did.
     pub(crate) fn auto_open_with_root(&self, root: OpenKey) -> Result<bool, UnsealError> {
-        let arena = Arena::new(Keyring::SLOTS)?;
-        let keyring = Keyring::open_with_root(&self.state.latest(), root, arena)?;
-        Ok(self.install(keyring, Trigger::Automatic))
+        self.install(self.keyring_of(root)?, Trigger::Automatic)
     }
 
-    fn install(&self, keyring: Keyring, trigger: Trigger) -> bool {
+    fn keyring_of(&self, root: OpenKey) -> Result<Keyring, UnsealError> {
+        let arena = Arena::new(Keyring::SLOTS)?;
+        self.state.view(|state| Keyring::open_with_root(state, root, arena))
+    }
+
+    /// Tells whether the trigger was allowed to unseal. Fails if the root key was switched since
+    /// the keyring was opened.
+    fn install(&self, keyring: Keyring, trigger: Trigger) -> Result<bool, UnsealError> {
         let mut seal = self.seal.lock();
         let is_allowed = match trigger {
             Trigger::Manual => matches!(seal.cause, None | Some(SealCause::Operator)),
             Trigger::Automatic => seal.cause.is_none() && self.is_sealed(),
         };
         if is_allowed {
+            if !self.vault.unseal(keyring) {
+                return Err(UnsealError::OtherRootKey);
+            }
             *seal = SealState::default();
-            self.vault.unseal(keyring);
             drop(seal);
             *self.shares.lock() = None;
             self.save_or_report();
         }
-        is_allowed
+        Ok(is_allowed)
+    }
+
+    /// Keeps a staged keyring and enrolls for it. Returns `false` if the vault does not accept it.
+    pub(crate) fn hold_staged(&self, next: Arc<Keyring>, origin: Origin) -> bool {
+        let is_held = self.vault.stage(next, origin);
+        if is_held {
+            self.save_or_report();
+        }
+        is_held
+    }
+
+    /// Enrolls for the vault's root key, unless that was already tried.
+    pub(crate) fn enroll_after_switch(&self) {
+        // The lock may be held by a write to a disk that hangs.
+        let tried = self.saving.try_lock().map(|saved| saved.enrollment.map(|(epoch, _)| epoch));
+        if tried.is_some_and(|tried| tried < self.vault.epoch()) {
+            self.save_or_report();
+        }
+    }
+
+    /// Deletes the files of a staged root key, if the node holds none and is enrolled for `epoch`.
+    pub(crate) fn delete_staged_files(&self, epoch: Epoch) -> anyhow::Result<()> {
+        if let Some(files) = &self.files
+            && let Some(mut saved) = self.saving.try_lock()
+            && !saved.has_no_staged_files
+            && saved.enrollment == Some((epoch, true))
+            && self.vault.staged().is_none()
+        {
+            files.delete_staged()?;
+            saved.has_no_staged_files = true;
+        }
+        Ok(())
     }
 
     /// Updates the files from the current state, so that concurrent callers leave the latest one on
     /// disk.
     fn save(&self) -> anyhow::Result<()> {
         let Some(files) = &self.files else { return Ok(()) };
-        let _saving = self.saving.lock();
+        let mut saved = self.saving.lock();
         let cause = self.seal.lock().cause;
         match (cause, self.vault.keyring()) {
             (Some(SealCause::Operator), _) => files.mark_sealed(),
             (Some(SealCause::Removed), _) => files.unenroll(),
-            (_, Ok(keyring)) => files.enroll(&keyring),
+            (_, Ok(keyring)) => {
+                let enrolled = files.enroll(&keyring);
+                saved.enrollment = Some((keyring.epoch(), enrolled.is_ok()));
+                // After a failure, the staged files may be the only ones for the current root key.
+                enrolled?;
+                let Some(next) = self.vault.staged() else { return Ok(()) };
+                saved.has_no_staged_files = false;
+                files.enroll_staged(&next)
+            }
             (_, Err(_)) => files.delete_unused(),
         }
     }
@@ -240,12 +340,14 @@ impl Unsealer {
     }
 
     pub(crate) fn status(&self) -> SealStatus {
+        let needs = self.is_sealed().then(|| self.state.view(|state| needs(state))).flatten();
         let seal = self.seal.lock();
         let methods = self.files.iter().flat_map(|files| &files.methods);
         SealStatus {
             sealed_by_operator: seal.cause == Some(SealCause::Operator),
             auto_unseal: methods.map(ToString::to_string).collect(),
             problem: seal.problem.clone(),
+            needs: needs.unwrap_or_default(),
         }
     }
 
@@ -288,10 +390,29 @@ impl Unsealer {
         };
         UnsealProgress {
             sealed,
-            shares_given: shares.as_ref().map_or(0, |shares| shares.collected().into()),
+            shares_given: shares.as_ref().map_or(0, |(_, shares)| shares.collected().into()),
             shares_needed: threshold().filter(|_| sealed).unwrap_or(0),
         }
     }
+}
+
+/// Describes what people must give to unseal a state; `None` if it cannot be read.
+fn needs(state: &impl Read) -> Option<String> {
+    let cluster = ClusterRecord::load(state, &()).ok()??;
+    let label = RootLabel::of(cluster.command_keys.last()?);
+    let holders = Rotation::load(state, &cluster.epoch).ok()?.and_then(|last| last.order.holders);
+    let names = holders.iter().flat_map(|group| &group.members).map(|one| one.name.as_str());
+    let names: Vec<_> = names.collect();
+    SealRecord::all(state).ok()?.into_iter().find_map(|seal| match seal.kind {
+        SealKind::Shamir { threshold, shares } => {
+            let set = format!("{threshold} of the {shares} shares of root key {label}");
+            // The holders of the first shares, and of those from a restore, are not recorded.
+            let are_known = names.len() == usize::from(shares);
+            Some(if are_known { format!("{set}, issued to {}", names.join(", ")) } else { set })
+        }
+        SealKind::Passphrase { .. } => Some(format!("the passphrase of root key {label}")),
+        SealKind::Hsm(_) => None,
+    })
 }
 
 /// Reads a share or a passphrase from a private file.
@@ -303,6 +424,6 @@ pub(crate) fn read_unseal_secret(path: &Path) -> anyhow::Result<UnsealSecret> {
     })
 }
 
-fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {
+pub(super) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {
     ClusterError::Failed(error.into())
 }

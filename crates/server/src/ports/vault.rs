@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use twinkeep_api::ports::{Vault, VaultError};
 use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::access_key::AccessKeyId;
@@ -10,7 +11,7 @@ use twinkeep_core::command::Purpose;
 use twinkeep_core::id::{
     DestinationId, Epoch, Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId, Revision,
 };
-use twinkeep_core::record::{Digest, InstanceRecord, SealedRecord};
+use twinkeep_core::record::{CommandKey, Digest, InstanceRecord, Record as _, SealedRecord};
 use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};
@@ -20,26 +21,104 @@ use twinkeep_raft::CommandSigner;
 #[derive(Debug)]
 pub(crate) struct NodeVault {
     slot: KeyringSlot,
+    /// Held while `slot` changes, so that no keyring outlasts its epoch.
+    succession: Mutex<Succession>,
     generation: AtomicU64,
     incarnation: Incarnation,
     node: NodeId,
 }
 
+/// What the vault knows of root key rotations.
+#[derive(Debug, Default)]
+struct Succession {
+    /// The keyring of the next epoch, and its command key. Only while unsealed.
+    staged: Option<(CommandKey, Arc<Keyring>)>,
+    /// The newest epoch that the state machine has reported.
+    followed: Option<Epoch>,
+    /// Set when the vault seals itself, because it lacks that epoch's key.
+    is_outdated: bool,
+}
+
+/// Where a staged keyring comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// This node has staged it, and may be its only holder.
+    Generated,
+    /// A peer has sent it. It never replaces another, which may have been generated since.
+    Fetched,
+}
+
 impl NodeVault {
     /// Creates a sealed vault.
     pub(crate) fn new(incarnation: Incarnation, node: NodeId) -> Self {
-        Self { slot: KeyringSlot::default(), generation: AtomicU64::new(0), incarnation, node }
+        Self {
+            slot: KeyringSlot::default(),
+            succession: Mutex::default(),
+            generation: AtomicU64::new(0),
+            incarnation,
+            node,
+        }
     }
 
-    /// Installs an unsealed keyring.
-    pub(crate) fn unseal(&self, keyring: Keyring) {
+    /// Installs an unsealed keyring. Returns `false` if the root key was switched since it was
+    /// opened.
+    pub(crate) fn unseal(&self, keyring: Keyring) -> bool {
+        let succession = self.succession.lock();
+        if Some(keyring.epoch()) < succession.followed {
+            return false;
+        }
         self.slot.unseal(keyring);
         self.generation.fetch_add(1, Ordering::SeqCst);
+        true
     }
 
-    /// Drops the keyring; returns how many calls still use it.
+    /// Drops the keyring and the staged one; returns how many calls still use the former.
     pub(crate) fn seal(&self) -> usize {
+        let mut succession = self.succession.lock();
+        succession.staged = None;
         self.slot.seal()
+    }
+
+    /// Keeps the keyring of the next epoch until the switch. Returns `false` if the vault is sealed
+    /// or in another epoch, or keeps the one that it has.
+    pub(super) fn stage(&self, next: Arc<Keyring>, origin: Origin) -> bool {
+        let key = next.command_key();
+        let mut succession = self.succession.lock();
+        let is_accepted = self.epoch().and_then(Epoch::next) == Some(key.epoch)
+            && (origin == Origin::Generated || succession.staged.is_none());
+        if is_accepted {
+            succession.staged = Some((key, next));
+        }
+        is_accepted
+    }
+
+    /// Returns the staged keyring. Hold it only for the duration of one call.
+    pub(crate) fn staged(&self) -> Option<Arc<Keyring>> {
+        self.succession.lock().staged.as_ref().map(|(_, next)| Arc::clone(next))
+    }
+
+    /// Returns the staged keyring's command key.
+    pub(crate) fn staged_key(&self) -> Option<CommandKey> {
+        self.succession.lock().staged.as_ref().map(|(key, _)| key.clone())
+    }
+
+    /// Drops the staged keyring, if it has this command key.
+    pub(crate) fn drop_staged(&self, key: &CommandKey) {
+        self.succession.lock().staged.take_if(|(held, _)| held == key);
+    }
+
+    /// Exchanges the keyring for another of the same root key, unless it is no longer in use. Open
+    /// keys stay valid.
+    pub(crate) fn replace(&self, old: &Arc<Keyring>, new: Keyring) {
+        let _succession = self.succession.lock();
+        if self.slot.keyring().is_ok_and(|keyring| Arc::ptr_eq(&keyring, old)) {
+            self.slot.unseal(new);
+        }
+    }
+
+    /// Tells, once, that the vault has sealed itself because it missed a rotation.
+    pub(crate) fn take_outdated(&self) -> bool {
+        std::mem::take(&mut self.succession.lock().is_outdated)
     }
 
     /// Tells whether the node is sealed.
@@ -50,6 +129,23 @@ impl NodeVault {
     /// Returns the keyring. Hold it only for the duration of one call.
     pub(crate) fn keyring(&self) -> Result<Arc<Keyring>, VaultError> {
         self.slot.keyring().map_err(|_| VaultError::Sealed)
+    }
+
+    /// Returns the keyring for a second attempt to decrypt. A snapshot can bring records of the
+    /// next epoch just before the vault follows it.
+    fn newest(&self) -> Result<Arc<Keyring>, VaultError> {
+        self.staged().map_or_else(|| self.keyring(), Ok)
+    }
+
+    /// Reads and decrypts a record, twice if necessary: a rotation may have changed the keyring or
+    /// the record between the two.
+    fn open<T>(&self, open: impl Fn(&Keyring) -> Result<T, RecordError>) -> Result<T, VaultError> {
+        let keyring = self.keyring()?;
+        if let Ok(opened) = open(&keyring) {
+            return Ok(opened);
+        }
+        let keyring = self.newest()?;
+        open(&keyring).map_err(vault_error)
     }
 }
 
@@ -81,7 +177,16 @@ impl Vault for NodeVault {
         state: &dyn Read,
         record: &SealedRecord,
     ) -> Result<SecretBytes, VaultError> {
-        self.keyring()?.open_material(state, record).map_err(vault_error)
+        if let Ok(material) = self.keyring()?.open_material(state, record) {
+            return Ok(material);
+        }
+        // The record may have been re-wrapped, and its old key retired, since the caller read it.
+        let id = (record.kind, record.instance, record.record_key.clone());
+        let rewrapped = SealedRecord::load(state, &id)?.filter(|stored| {
+            stored.revision == record.revision && stored.blob.epoch() > record.blob.epoch()
+        });
+        let record = rewrapped.as_ref().unwrap_or(record);
+        self.newest()?.open_material(state, record).map_err(vault_error)
     }
 
     fn seal_instance_key(
@@ -105,7 +210,7 @@ impl Vault for NodeVault {
         state: &dyn Read,
         id: DestinationId,
     ) -> Result<Option<SecretBytes>, VaultError> {
-        self.keyring()?.open_bucket_secret(state, id).map_err(vault_error)
+        self.open(|keyring| keyring.open_bucket_secret(state, id))
     }
 
     fn seal_credential(
@@ -122,7 +227,7 @@ impl Vault for NodeVault {
         state: &dyn Read,
         instance: InstanceId,
     ) -> Result<Option<SecretBytes>, VaultError> {
-        self.keyring()?.open_credential(state, instance).map_err(vault_error)
+        self.open(|keyring| keyring.open_credential(state, instance))
     }
 
     fn seal_access_key(
@@ -138,7 +243,11 @@ impl Vault for NodeVault {
         state: &dyn Read,
         id: &AccessKeyId,
     ) -> Result<Option<SecretBytes>, VaultError> {
-        self.keyring()?.open_access_key(state, id).map_err(vault_error)
+        self.open(|keyring| keyring.open_access_key(state, id))
+    }
+
+    fn rewrap(&self, state: &dyn Read, record: &SealedRecord) -> Result<SealedRecord, VaultError> {
+        self.keyring()?.rewrap(state, record).map_err(vault_error)
     }
 
     fn request_digest(&self, _: &dyn Read, request: &[u8]) -> Result<Digest, VaultError> {
@@ -170,5 +279,94 @@ impl CommandSigner for NodeVault {
 
     fn is_sealed(&self) -> bool {
         self.slot.keyring().is_err()
+    }
+
+    fn epoch(&self) -> Option<Epoch> {
+        self.slot.keyring().ok().map(|keyring| keyring.epoch())
+    }
+
+    fn follow(&self, current: &CommandKey) {
+        let mut succession = self.succession.lock();
+        succession.followed = succession.followed.max(Some(current.epoch));
+        if self.epoch().is_none_or(|own| own >= current.epoch) {
+            return;
+        }
+        match succession.staged.take() {
+            // The generation stays, so that no open key is dropped and no call fails.
+            Some((key, next)) if key == *current => self.slot.unseal(next),
+            _ => {
+                self.slot.seal();
+                succession.is_outdated = true;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_core::id::ClusterId;
+    use twinkeep_sysmem::Arena;
+
+    use super::*;
+
+    fn arena() -> Arena {
+        Arena::new(Keyring::SLOTS).unwrap()
+    }
+
+    fn first() -> Keyring {
+        Keyring::generate(ClusterId::from_bytes([7; 16]), arena()).unwrap()
+    }
+
+    fn unsealed() -> NodeVault {
+        let vault = NodeVault::new(Incarnation::FIRST, NodeId::FIRST);
+        assert!(vault.unseal(first()));
+        vault
+    }
+
+    fn successor(vault: &NodeVault) -> Arc<Keyring> {
+        Arc::new(vault.keyring().unwrap().successor(arena()).unwrap())
+    }
+
+    #[test]
+    fn switch_promotes_the_staged_keyring_and_keeps_open_keys() {
+        let vault = unsealed();
+        let (old, next, generation) =
+            (vault.keyring().unwrap(), successor(&vault), vault.generation());
+        assert!(vault.stage(Arc::clone(&next), Origin::Fetched));
+        vault.follow(&old.command_key());
+        assert_eq!(vault.staged_key(), Some(next.command_key()));
+
+        vault.follow(&next.command_key());
+        assert_eq!((vault.epoch(), vault.generation()), (Some(next.epoch()), generation));
+        assert!(vault.staged().is_none() && !vault.take_outdated());
+        vault.replace(&old, first());
+        assert!(!vault.unseal(first()));
+        assert_eq!(vault.epoch(), Some(next.epoch()), "an old keyring came back");
+    }
+
+    #[test]
+    fn switch_to_another_key_seals_the_vault() {
+        let vault = unsealed();
+        let (held, other) = (successor(&vault), successor(&vault));
+        assert!(vault.stage(held, Origin::Generated));
+        vault.follow(&other.command_key());
+        assert!(vault.is_sealed() && vault.staged().is_none());
+        assert!(vault.take_outdated() && !vault.take_outdated());
+        assert!(!vault.unseal(first()));
+        assert!(vault.unseal(Arc::into_inner(other).unwrap()));
+    }
+
+    #[test]
+    fn generated_key_outlasts_a_fetched_one_but_not_a_seal() {
+        let vault = unsealed();
+        let (fetched, generated) = (successor(&vault), successor(&vault));
+        assert!(vault.stage(Arc::clone(&fetched), Origin::Fetched));
+        assert!(vault.stage(Arc::clone(&generated), Origin::Generated));
+        assert!(!vault.stage(Arc::clone(&fetched), Origin::Fetched));
+        vault.drop_staged(&fetched.command_key());
+        assert_eq!(vault.staged_key(), Some(generated.command_key()));
+
+        vault.seal();
+        assert!(vault.staged().is_none() && !vault.stage(generated, Origin::Generated));
     }
 }

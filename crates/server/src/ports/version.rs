@@ -23,6 +23,7 @@ impl Cluster {
         to: Option<ClusterVersion>,
         deadline: Instant,
     ) -> Result<RaisedVersion, ClusterError> {
+        let epoch = self.epoch()?;
         // Catch up first: a node may have been admitted since the last entry applied here.
         self.control.catch_up(deadline).await?;
         let cluster =
@@ -39,7 +40,7 @@ impl Cluster {
         }
         self.check_supported(to)?;
         let command = Command::RaiseVersion { to, expected };
-        let (_, reached) = self.command(actor, command, deadline).await?;
+        let (_, reached) = self.control.command(epoch, actor, command, deadline).await?;
         tracing::warn!(from = from.0, to = to.0, "the cluster's version was raised");
         Ok(RaisedVersion { from, to, reached })
     }

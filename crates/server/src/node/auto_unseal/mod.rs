@@ -1,5 +1,5 @@
 //! Unseals a restarted node automatically: with the host's credential, or with the root key from a
-//! peer.
+//! peer. A staged root key travels between unsealed nodes in the same way.
 
 pub(super) mod audit;
 mod request;
@@ -16,10 +16,12 @@ use twinkeep_core::id::NodeId;
 use twinkeep_envelope::OpenKey;
 
 pub(super) use self::request::PendingRequest;
+use self::request::Wanted;
 pub(super) use self::service::RootKeyService;
 use super::assembly::Assembly;
 use crate::config::UnsealConfig;
 use crate::metrics::AUTO_UNSEAL_ATTEMPTS_TOTAL;
+use crate::ports::seal_files::Enrollment;
 
 /// The pause between attempts doubles from the first value to the second.
 const RETRY_MIN: Duration = Duration::from_millis(250);
@@ -42,6 +44,11 @@ pub(super) fn start(config: &UnsealConfig, assembly: &Arc<Assembly>, stop: &Canc
     tokio::spawn(stop.clone().run_until_cancelled_owned(retries));
 }
 
+/// Asks each data node once for the staged root key. Returns it and the node that sent it.
+pub(super) async fn request_staged(assembly: &Assembly) -> anyhow::Result<(OpenKey, NodeId)> {
+    request::from_any_peer(assembly, Wanted::Staged).await
+}
+
 async fn retry(config: UnsealConfig, assembly: Arc<Assembly>) {
     let mut pause = RETRY_MIN;
     while assembly.unsealer.awaits_auto_unseal() {
@@ -51,9 +58,12 @@ async fn retry(config: UnsealConfig, assembly: Arc<Assembly>) {
             problems.push(format!("unseal.credential: {error:#}"));
         }
         if config.from_peers {
-            let received = request::from_any_peer(&assembly).await;
-            let received = received.map(|(root, peer)| (root, Some(peer)));
-            let Err(error) = finish(&assembly, "peers", received) else { return };
+            let Err(error) = with_ticket(&assembly, Enrollment::CURRENT).await else { return };
+            if assembly.seal_files.has_staged()
+                && with_ticket(&assembly, Enrollment::STAGED).await.is_ok()
+            {
+                return;
+            }
             problems.push(format!("unseal.from-peers: {error:#}"));
         }
         assembly.unsealer.report_failed_attempt(problems.join("; "));
@@ -62,8 +72,24 @@ async fn retry(config: UnsealConfig, assembly: Arc<Assembly>) {
     }
 }
 
+/// Tries the current file, then that of a staged root key, whose switch the node may have missed.
 fn with_credential(assembly: &Arc<Assembly>, name: &str) -> anyhow::Result<()> {
-    finish(assembly, "credential", assembly.seal_files.root_key(name).map(|root| (root, None)))
+    let attempt = |files| {
+        let root = assembly.seal_files.root_key(files, name);
+        finish(assembly, "credential", root.map(|root| (root, None)))
+    };
+    match attempt(Enrollment::CURRENT) {
+        Err(_) if assembly.seal_files.has_staged() && attempt(Enrollment::STAGED).is_ok() => Ok(()),
+        result => result,
+    }
+}
+
+async fn with_ticket(assembly: &Arc<Assembly>, files: Enrollment) -> anyhow::Result<()> {
+    let received = match assembly.seal_files.ticket(files) {
+        Ok(ticket) => request::from_any_peer(assembly, Wanted::Current(&ticket)).await,
+        Err(error) => Err(error),
+    };
+    finish(assembly, "peers", received.map(|(root, peer)| (root, Some(peer))))
 }
 
 /// Unseals with the root key that an attempt has obtained, and counts the attempt.

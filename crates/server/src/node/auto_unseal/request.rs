@@ -1,4 +1,4 @@
-//! Requests the root key from the other data nodes.
+//! Requests the current or the staged root key from the other data nodes.
 
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use tonic::Code;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_envelope::OpenKey;
-use twinkeep_keyring::auto_unseal::Ticket;
-use twinkeep_keyring::join::{DataNode, Joiner};
+use twinkeep_keyring::auto_unseal::{Holder, Ticket};
+use twinkeep_keyring::join::{DataNode, Exporter, Joiner};
 use twinkeep_proto::peer::v1::ReleaseRootKeyRequest;
 use twinkeep_proto::peer::v1::unseal_service_client::UnsealServiceClient;
+use twinkeep_raft::NodeIdentity;
 
 use crate::node::assembly::Assembly;
 use crate::node::peer_connection::PeerConnection;
@@ -24,17 +25,46 @@ const RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// The public key of this process's latest request, which the peer calls back to confirm.
 pub(crate) type PendingRequest = Mutex<Option<Vec<u8>>>;
 
+/// The root key that a node asks for.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted<'a> {
+    /// The current one, for a sealed node with this ticket.
+    Current(&'a Ticket),
+    /// The staged one, for an unsealed node.
+    Staged,
+}
+
+impl Wanted<'_> {
+    fn is_still_needed(self, assembly: &Assembly) -> bool {
+        match self {
+            Self::Current(_) => assembly.unsealer.awaits_auto_unseal(),
+            Self::Staged => !assembly.vault.is_sealed() && assembly.vault.staged().is_none(),
+        }
+    }
+
+    fn proof(self, assembly: &Assembly, exporter: &Exporter) -> anyhow::Result<[u8; 32]> {
+        let NodeIdentity { cluster, incarnation, node } = assembly.me;
+        let holder = Holder { cluster, incarnation, node };
+        Ok(match self {
+            Self::Current(ticket) => ticket.prove(exporter),
+            Self::Staged => assembly.vault.keyring()?.prove_unsealed(holder, exporter),
+        })
+    }
+}
+
 /// Asks each data node once. Returns the root key and the node that sent it.
-pub(super) async fn from_any_peer(assembly: &Assembly) -> anyhow::Result<(OpenKey, NodeId)> {
-    let ticket = assembly.seal_files.ticket()?;
+pub(super) async fn from_any_peer(
+    assembly: &Assembly,
+    wanted: Wanted<'_>,
+) -> anyhow::Result<(OpenKey, NodeId)> {
     let records = assembly.node().roster().records();
     let mut problems = Vec::new();
     for peer in records.values() {
         if peer.id == assembly.me.node || DataNode::of(peer).is_none() {
             continue;
         }
-        ensure!(assembly.unsealer.awaits_auto_unseal(), "the node no longer waits for auto-unseal");
-        match from_peer(assembly, peer, &ticket).await {
+        ensure!(wanted.is_still_needed(assembly), "the node no longer waits for the root key");
+        match from_peer(assembly, peer, wanted).await {
             Ok(root) => return Ok((root, peer.id)),
             Err(error) => problems.push(format!("node {}: {error:#}", peer.id)),
         }
@@ -46,7 +76,7 @@ pub(super) async fn from_any_peer(assembly: &Assembly) -> anyhow::Result<(OpenKe
 async fn from_peer(
     assembly: &Assembly,
     peer: &NodeRecord,
-    ticket: &Ticket,
+    wanted: Wanted<'_>,
 ) -> anyhow::Result<OpenKey> {
     let address = assembly.node().roster().peer_address(peer);
     let connecting = PeerConnection::connect(&assembly.tls, peer.id, address, RESPONSE_MAX);
@@ -55,7 +85,8 @@ async fn from_peer(
     *assembly.pending_unseal.lock() = Some(receiver.request());
     let request = ReleaseRootKeyRequest {
         kem_public_key: receiver.request().into(),
-        ticket_proof: ticket.prove(&exporter).to_vec().into(),
+        ticket_proof: wanted.proof(assembly, &exporter)?.to_vec().into(),
+        staged: matches!(wanted, Wanted::Staged),
     };
     let response = UnsealServiceClient::new(connection.channel).release_root_key(request).await;
     *assembly.pending_unseal.lock() = None;

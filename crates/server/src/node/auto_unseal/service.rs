@@ -1,4 +1,4 @@
-//! Releases the root key to restarted data nodes.
+//! Releases the root key to restarted data nodes, and the staged root key to unsealed ones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -14,6 +14,8 @@ use twinkeep_audit::{Log, Text};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::{NodeRecord, Record as _};
+use twinkeep_core::root::{Member, Staged};
+use twinkeep_core::topology::NodeRole;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::auto_unseal::Holder;
 use twinkeep_keyring::join::{DataNode, Exporter};
@@ -50,6 +52,12 @@ enum Refusal {
     NotDataNode,
     #[error("the requester's ticket is not valid")]
     InvalidTicket,
+    #[error("the requester did not prove that it is unsealed")]
+    NotUnsealed,
+    #[error("the requester is not a data node of the staged order")]
+    NotInOrder,
+    #[error("it does not hold the staged root key")]
+    NotHeld,
     #[error("the request was not confirmed at the requester's peer address")]
     Unconfirmed,
     #[error("it cannot reach the requester's peer address")]
@@ -67,7 +75,7 @@ enum Refusal {
 impl Refusal {
     /// Tells whether the request was denied, as opposed to this node being unable to serve it now.
     fn is_denial(self) -> bool {
-        !matches!(self, Self::Sealed | Self::NoQuorum | Self::NoAudit)
+        !matches!(self, Self::Sealed | Self::NotHeld | Self::NoQuorum | Self::NoAudit)
     }
 }
 
@@ -131,13 +139,11 @@ impl RootKeyService {
         exporter: &Exporter,
         request: &ReleaseRootKeyRequest,
     ) -> Result<Vec<u8>, Refusal> {
-        if !self.is_enabled {
+        if !self.is_enabled && !request.staged {
             return Err(Refusal::Disabled);
         }
         let (_, record) = self.data_node(requester)?;
-        if !self.keyring()?.ticket(requester.holder).verify(exporter, &request.ticket_proof) {
-            return Err(Refusal::InvalidTicket);
-        }
+        self.requested_keyring(requester, exporter, request)?;
         let confirmed = self.call_back(&record, request.kem_public_key.clone()).await;
         if !confirmed.map_err(|_| Refusal::Unreachable)? {
             return Err(Refusal::Unconfirmed);
@@ -148,8 +154,36 @@ impl RootKeyService {
             return Err(Refusal::NoQuorum);
         }
         let (recipient, _) = self.data_node(requester)?;
-        let sealed = self.keyring()?.transfer_root(recipient, exporter, &request.kem_public_key);
+        // Checked again: after a switch, a proof of the old root key must not obtain the new one.
+        let keyring = self.requested_keyring(requester, exporter, request)?;
+        let sealed = keyring.transfer_root(recipient, exporter, &request.kem_public_key);
         sealed.map_err(|_| Refusal::MalformedKey)
+    }
+
+    /// Returns the keyring whose root key is requested, if the request's proof entitles to it.
+    fn requested_keyring(
+        &self,
+        requester: Requester,
+        exporter: &Exporter,
+        request: &ReleaseRootKeyRequest,
+    ) -> Result<Arc<Keyring>, Refusal> {
+        let (current, holder, proof) = (self.keyring()?, requester.holder, &request.ticket_proof);
+        if !request.staged {
+            let is_valid = current.ticket(holder).verify(exporter, proof);
+            return if is_valid { Ok(current) } else { Err(Refusal::InvalidTicket) };
+        }
+        let staged = Staged::current(&*self.control.view()).map_err(|_| Refusal::NoQuorum)?;
+        let handout = staged.ok_or(Refusal::NotHeld)?.handout;
+        let next =
+            self.vault.staged().filter(|next| next.command_key() == handout.keys.command_key);
+        let next = next.ok_or(Refusal::NotHeld)?;
+        let spki_sha256 = requester.spki_sha256;
+        let member = Member { node: holder.node, role: NodeRole::Data, spki_sha256 };
+        if !handout.order.members.contains(&member) {
+            return Err(Refusal::NotInOrder);
+        }
+        let is_valid = current.verify_unsealed(holder, exporter, proof);
+        if is_valid { Ok(next) } else { Err(Refusal::NotUnsealed) }
     }
 
     fn keyring(&self) -> Result<Arc<Keyring>, Refusal> {
@@ -182,11 +216,17 @@ impl RootKeyService {
     async fn record(
         &self,
         requester: Requester,
-        connection: Option<&ConnectInfo>,
+        request: &Request<ReleaseRootKeyRequest>,
         denial: Option<Refusal>,
     ) -> Result<(), Refusal> {
         let node = requester.holder.node;
-        let details = [("node", Some(node.to_string())), ("reason", denial.map(|d| d.to_string()))];
+        let connection = request.extensions().get::<ConnectInfo>();
+        let staged = request.get_ref().staged.then(|| "staged".to_owned());
+        let details = [
+            ("node", Some(node.to_string())),
+            ("root-key", staged),
+            ("reason", denial.map(|d| d.to_string())),
+        ];
         let call = audit::call(&*self.clock, "ReleaseRootKey", details);
         let call = Call {
             principal: Principal {
@@ -217,21 +257,24 @@ impl UnsealService for RootKeyService {
         };
         let holder = Holder { cluster, incarnation, node };
         let requester = Requester { holder, spki_sha256: facts.spki_sha256 };
-        let connection = request.extensions().get::<ConnectInfo>();
         let release = async {
             let sealed = self.encrypt_for(requester, &exporter, request.get_ref()).await?;
-            self.record(requester, connection, None).await?;
+            self.record(requester, &request, None).await?;
             // An operator may have sealed this node while the record was synced.
             self.keyring().map(|_| sealed)
         };
         let (outcome, response) = match release.await {
             Ok(sealed) => {
-                tracing::info!(%node, "released the root key to a restarted node");
+                if request.get_ref().staged {
+                    tracing::info!(%node, "released the staged root key");
+                } else {
+                    tracing::info!(%node, "released the root key to a restarted node");
+                }
                 ("released", Ok(ReleaseRootKeyResponse { sealed_root_key: sealed.into() }))
             }
             Err(refusal) if refusal.is_denial() => {
                 if self.is_new_denial(node, refusal) {
-                    let audited = self.record(requester, connection, Some(refusal)).await.is_ok();
+                    let audited = self.record(requester, &request, Some(refusal)).await.is_ok();
                     tracing::warn!(%node, %refusal, audited, "denied a request for the root key");
                 }
                 ("denied", Err(Status::permission_denied(refusal.to_string())))

@@ -211,7 +211,11 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
     if own.is_sealed {
         let cause = if own.seal.sealed_by_operator { " by an operator" } else { "" };
         let text = format!("node {id} is sealed{cause}: it cannot use keys or become leader");
-        found.push(warning("node-sealed", text, "`twinkeep unseal`"));
+        let hint = match own.seal.needs.as_str() {
+            "" => "`twinkeep unseal`".to_owned(),
+            needs => format!("`twinkeep unseal`, with {}", crate::ui::output::plain(needs)),
+        };
+        found.push(warning("node-sealed", text, hint));
     }
     if !own.seal.problem.is_empty() {
         let text =

@@ -1,0 +1,143 @@
+//! Keeps a data node's keys and auto-unseal files in step with root key rotations. See ADR 63.
+//!
+//! The switch itself happens while its log entry is applied (`NodeVault::follow`). This task does
+//! what may wait for a disk or a peer.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tokio::time::sleep;
+use twinkeep_api::Operations;
+use twinkeep_core::record::{ClusterRecord, Record as _};
+use twinkeep_core::root::{RootLabel, RootState, Staged};
+use twinkeep_core::state::{Fault, Read};
+use twinkeep_keyring::Keyring;
+use twinkeep_raft::Freshness;
+use twinkeep_sysmem::Arena;
+
+use super::assembly::Assembly;
+use super::auto_unseal;
+use super::unsealing::Unsealing;
+use crate::ports::vault::Origin;
+
+/// How often the state is compared with the vault.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after a failed request for the staged key doubles up to this.
+const RETRY_MAX: Duration = Duration::from_secs(3);
+
+/// Runs until it is dropped. `operations` is set once the node serves callers.
+pub(super) async fn run(
+    assembly: Arc<Assembly>,
+    unsealing: Unsealing,
+    operations: Arc<OnceLock<Arc<Operations>>>,
+) {
+    // Separately, so that an unreachable peer delays nothing else.
+    tokio::join!(fetch_staged_keys(&assembly), follow(&assembly, unsealing, &operations));
+}
+
+async fn fetch_staged_keys(assembly: &Assembly) {
+    let (mut pause, mut reported) = (INTERVAL, String::new());
+    loop {
+        sleep(pause).await;
+        let Err(error) = Box::pin(fetch_staged_key(assembly)).await else {
+            (pause, reported) = (INTERVAL, String::new());
+            continue;
+        };
+        let error = format!("{error:#}");
+        // The first attempt can come just before the node that staged the key holds it.
+        if pause > INTERVAL && error != reported {
+            tracing::warn!(error, "cannot get the staged root key; retrying");
+            reported = error;
+        }
+        pause = RETRY_MAX.min(pause * 2);
+    }
+}
+
+/// Gets the staged root key from a peer, if this node is to hold it and does not.
+async fn fetch_staged_key(assembly: &Assembly) -> anyhow::Result<()> {
+    if assembly.vault.is_sealed() || assembly.vault.staged().is_some() {
+        return Ok(());
+    }
+    let Some(staged) = Staged::current(&assembly.state.latest())? else { return Ok(()) };
+    if !staged.handout.order.members.iter().any(|member| member.node == assembly.me.node) {
+        return Ok(());
+    }
+    let (root, peer) = auto_unseal::request_staged(assembly).await?;
+    let next = Keyring::open_staged(&staged, root, Arena::new(Keyring::SLOTS)?)
+        .with_context(|| format!("the key from node {peer} is not the staged one"))?;
+    if assembly.unsealer.hold_staged(Arc::new(next), Origin::Fetched) {
+        let label = RootLabel::of(&staged.handout.keys.command_key);
+        tracing::info!(%label, %peer, "the node holds the staged root key");
+    }
+    Ok(())
+}
+
+async fn follow(
+    assembly: &Assembly,
+    mut unsealing: Unsealing,
+    operations: &OnceLock<Arc<Operations>>,
+) {
+    let mut reported = String::new();
+    loop {
+        sleep(INTERVAL).await;
+        if assembly.vault.take_outdated() {
+            if let Some(operations) = operations.get() {
+                operations.forget_open_keys();
+            }
+            let needs = assembly.unsealer.status().needs;
+            tracing::warn!(needs, "the node is sealed, because it missed a root key rotation");
+            unsealing.restart();
+            // Only the leader re-wraps the records, and it needs the new keys for that.
+            assembly.node().step_down("it missed a root key rotation").await;
+        }
+        if let Err(error) = tidy(assembly).map_err(|error| format!("{error:#}"))
+            && error != reported
+        {
+            tracing::error!(error, "cannot follow the rotation of the root key; retrying");
+            reported = error;
+        }
+    }
+}
+
+/// Enrolls for a new root key, and drops the keys and files that the state no longer needs.
+fn tidy(assembly: &Assembly) -> anyhow::Result<()> {
+    let Assembly { vault, unsealer, state, .. } = assembly;
+    let Ok(keyring) = vault.keyring() else { return Ok(()) };
+    unsealer.enroll_after_switch();
+    // Both before the state: it is then at least as new as the held key, and as the lease.
+    let (held, is_fresh) = (vault.staged_key(), assembly.node().freshness() == Freshness::Fresh);
+    let (cluster, staged) = state.view(|state| {
+        Ok::<_, Fault>((ClusterRecord::load(state, &())?, Staged::current(state)?))
+    })?;
+    let cluster = cluster.context("the cluster is not initialized")?;
+    let staged = staged.map(|staged| staged.handout.keys.command_key);
+    // The current key is about to be promoted, if a snapshot has just brought its switch.
+    if let Some(held) = held
+        && staged.as_ref() != Some(&held)
+        && !cluster.command_keys.contains(&held)
+    {
+        vault.drop_staged(&held);
+        tracing::info!(label = %RootLabel::of(&held), "dropped a root key that is no longer staged");
+    }
+    // On stale state, the files may be for a switch that this node has yet to apply.
+    if staged.is_none() && is_fresh {
+        unsealer.delete_staged_files(cluster.epoch)?;
+    }
+    if keyring.has_older_epochs()
+        && let Some(trimmed) = state.view(|state| without_retired(&keyring, state))?
+    {
+        vault.replace(&keyring, trimmed);
+        tracing::info!("dropped the retired keys from memory");
+    }
+    Ok(())
+}
+
+/// Returns the keyring without its older epochs, once the state has retired them.
+fn without_retired(keyring: &Keyring, state: &impl Read) -> anyhow::Result<Option<Keyring>> {
+    let epoch = ClusterRecord::load(state, &())?.map(|cluster| cluster.epoch);
+    if epoch != Some(keyring.epoch()) || RootState::current(state)?.rewrap.is_some() {
+        return Ok(None);
+    }
+    Ok(Some(keyring.reopen(state, Arena::new(Keyring::SLOTS)?)?))
+}
