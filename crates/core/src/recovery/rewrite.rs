@@ -6,11 +6,11 @@ use crate::apply::{self, NODE_ID_ROW, given_node_id, next_revision};
 use crate::clock::UnixMs;
 use crate::id::{Incarnation, NodeId, Revision};
 use crate::leadership::Leadership;
-use crate::lifecycle::{Hold, HoldCause};
+use crate::lifecycle::{FullErasure, Hold, HoldCause};
 use crate::name::ZoneName;
 use crate::record::{
-    Admission, ClusterRecord, LeadershipRecord, NodeRecord, Record, RecordKind, RecoveryRecord,
-    ReplicationRecord, SealRecord, SealedRecord,
+    Admission, ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Record, RecordKind,
+    RecoveryRecord, ReplicationRecord, SealRecord, SealedRecord,
 };
 use crate::replication::{Mode, set_usable_up_to};
 use crate::root::Staged;
@@ -198,6 +198,10 @@ pub fn restore(
     first.store(state);
     if let Some((seal, root)) = seal {
         replace_seals(state, &seal, &root)?;
+        // The former shares must not open a copy of the restored node's files.
+        if cluster.version >= ClusterVersion::SCALING {
+            FullErasure::request(state, index);
+        }
     }
     state.put(Table::Cluster, NODE_ID_ROW, id.get().to_be_bytes().to_vec());
     let majority = Majority::of(state, &cluster, Some(&first.placement.zone))?;

@@ -2,6 +2,7 @@
 
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::leadership::Leadership;
+use twinkeep_core::lifecycle::FullErasure;
 use twinkeep_core::record::{
     Admission, LeadershipRecord, RecordKind, RecoveryRecord, ReplicationRecord, SealId, SealKind,
     SealRecord, SealedBlob, SealedRecord,
@@ -440,7 +441,14 @@ fn fresh_seal_takes_the_place_of_all_others() {
     };
     let first_node = FirstNode { seal: Some((seal.clone(), root.clone())), ..first_node() };
     let index = cluster.index + 1;
+    let mut older = cluster.state.clone();
+    let record = ClusterRecord::load(&older, &()).unwrap().unwrap();
+    ClusterRecord { version: ClusterVersion::TENANTS, ..record }.store(&mut older);
+    restore(&mut older, first_node.clone(), life(2), index, NOW_MS).unwrap().unwrap();
+    assert_eq!(FullErasure::load(&older, &()).unwrap(), None);
+
     restore(&mut cluster.state, first_node, life(2), index, NOW_MS).unwrap().unwrap();
+    assert_eq!(FullErasure::load(&cluster.state, &()).unwrap(), Some(FullErasure { index }));
     assert_eq!(SealRecord::all(&cluster.state).unwrap(), [seal]);
     let prefix = SealedRecord::kind_prefix(RecordKind::RootKey);
     assert_eq!(SealedRecord::list(&cluster.state, &prefix, &[], 9).unwrap(), [root]);
