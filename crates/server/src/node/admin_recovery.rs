@@ -14,7 +14,7 @@ use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::credential::{CredentialChange, CredentialId};
-use twinkeep_core::id::{InstanceId, RequestId};
+use twinkeep_core::id::{Epoch, InstanceId, RequestId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
@@ -67,10 +67,10 @@ pub(super) async fn recover(
         tracing::warn!(%error, "checking the approvals against this node's own state");
     }
     let order = file.order();
-    let approved =
-        order.check(&approvals, &cluster(&assembly)?, assembly.clock.unix_ms(), &CommandVerifier);
+    let checked = cluster(&assembly)?;
+    let approved = order.check(&approvals, &checked, assembly.clock.unix_ms(), &CommandVerifier);
     let (decision, result) = match approved {
-        Ok(()) => (Decision::Allow, make_admin(&assembly, &file).await),
+        Ok(()) => (Decision::Allow, make_admin(&assembly, &file, checked.epoch).await),
         Err(error) => (Decision::Deny, Err(Status::permission_denied(error.to_string()))),
     };
 
@@ -117,17 +117,23 @@ pub(super) async fn recover(
     result
 }
 
+/// Acts only in `epoch`, whose operators gave the approvals.
 async fn make_admin(
     assembly: &Assembly,
     file: &AdminOrderFile,
+    epoch: Epoch,
 ) -> Result<RecoverAdminResponse, Status> {
     let caller = &file.order().caller;
     let issued = assembly.issuer.issue(&assembly.state.latest(), caller, file.csr_pem(), LIFETIME);
     let issued = issued
         .map_err(|error| Status::failed_precondition(format!("{:#}", anyhow::Error::new(error))))?;
-    grant_admin(assembly, caller).await?;
+    // After issuing: a switch since the check may have brought other operators and another CA.
+    if cluster(assembly)?.epoch != epoch {
+        return Err(Status::aborted("the root key was switched during this call; retry"));
+    }
+    grant_admin(assembly, caller, epoch).await?;
     if cluster(assembly)?.version >= ClusterVersion::SECRETS {
-        record_certificate(assembly, caller, &issued.facts).await;
+        record_certificate(assembly, caller, &issued.facts, epoch).await;
     }
     Ok(RecoverAdminResponse {
         certificate_chain_pem: issued.certificate_chain_pem,
@@ -138,7 +144,7 @@ async fn make_admin(
 
 /// Adds the cluster-wide admin role. A caller that has it needs no write, so access can be
 /// recovered without a quorum.
-async fn grant_admin(assembly: &Assembly, caller: &CallerName) -> Result<(), Status> {
+async fn grant_admin(assembly: &Assembly, caller: &CallerName, epoch: Epoch) -> Result<(), Status> {
     let admin = Grant { role: Role::Admin, scope: Scope::Cluster };
     let held = Binding::load(&assembly.state.latest(), caller).map_err(internal)?;
     let expected = held.as_ref().map(|held| held.revision);
@@ -151,7 +157,7 @@ async fn grant_admin(assembly: &Assembly, caller: &CallerName) -> Result<(), Sta
     let proposal = Proposal { actor: Some(caller.clone()), token: None, command };
     let deadline = Instant::now() + GRANT_MAX;
     let not_granted = |why: &dyn Display| format!("the admin role was not confirmed: {why}");
-    let committed = assembly.control.propose(proposal, deadline).await;
+    let committed = assembly.control.propose_in(epoch, proposal, deadline).await;
     let committed = committed.map_err(|error| Status::unavailable(not_granted(&error)))?;
     match committed.outcome {
         Outcome::Applied(_) => Ok(()),
@@ -161,11 +167,11 @@ async fn grant_admin(assembly: &Assembly, caller: &CallerName) -> Result<(), Sta
 
 /// Records the certificate, so that it is listed and its expiry is reported. It is also valid
 /// without a record, so recovery still needs no quorum.
-async fn record_certificate(assembly: &Assembly, caller: &CallerName, facts: &Facts) {
+async fn record_certificate(assembly: &Assembly, caller: &CallerName, facts: &Facts, epoch: Epoch) {
     let id = CredentialId::Certificate(facts.serial);
     let command = CredentialChange::Add(id, facts.details(caller, None)).into();
     let proposal = Proposal { actor: Some(caller.clone()), token: None, command };
-    let committed = assembly.control.propose(proposal, Instant::now() + RECORD_MAX).await;
+    let committed = assembly.control.propose_in(epoch, proposal, Instant::now() + RECORD_MAX).await;
     let error = match committed.map(|committed| committed.outcome) {
         Ok(Outcome::Applied(_)) => return,
         Ok(Outcome::Refused(refusal)) => refusal.to_string(),
