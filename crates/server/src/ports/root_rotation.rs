@@ -11,7 +11,7 @@ use futures::future::join_all;
 use twinkeep_api::ports::{ClusterError, ControlError, ControlPlane as _, Reached, Stage};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::apply::now_ms;
-use twinkeep_core::clock::Clock;
+use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
@@ -68,9 +68,7 @@ impl RootRotation {
     /// Rejects early what every node would refuse, before an HSM creates a key for it.
     fn check(&self, state: &impl Read, stage: &Stage) -> Result<(), ClusterError> {
         let Stage { order, approvals, replaces, .. } = stage;
-        // The replicated clock does not advance while there are no writes.
-        let now_ms = now_ms(state).map_err(ControlError::Fault)?.max(self.clock.unix_ms());
-        order.check(approvals, state, now_ms, &CommandVerifier).map_err(ControlError::Fault)??;
+        let now_ms = self.check_order(state, order, approvals)?;
         if replaces.is_some() {
             return Ok(());
         }
@@ -82,6 +80,19 @@ impl RootRotation {
             return Err(refused(RootRefusal::Outdated));
         }
         Ok(())
+    }
+
+    /// Checks an order and its approvals, and returns the time at which they are valid.
+    fn check_order(
+        &self,
+        state: &impl Read,
+        order: &RootOrder,
+        approvals: &[Approval],
+    ) -> Result<UnixMs, ClusterError> {
+        // The replicated clock does not advance while there are no writes.
+        let now_ms = now_ms(state).map_err(ControlError::Fault)?.max(self.clock.unix_ms());
+        order.check(approvals, state, now_ms, &CommandVerifier).map_err(ControlError::Fault)??;
+        Ok(now_ms)
     }
 
     async fn generate(&self, actor: &CallerName, stage: Stage) -> Result<Reached, ClusterError> {
@@ -169,7 +180,8 @@ impl RootRotation {
     ) -> Result<Reached, ClusterError> {
         let epoch = self.control.epoch().map_err(ControlError::Fault)?;
         let staged = Staged::current(&self.state.latest()).map_err(ControlError::Fault)?;
-        let Handout { order, keys, .. } = staged.ok_or(refused(RootRefusal::NotStaged))?.handout;
+        let Staged { handout: Handout { order, keys, .. }, approvals, .. } =
+            staged.ok_or(refused(RootRefusal::NotStaged))?;
         let next = self.vault.staged().filter(|next| next.command_key() == keys.command_key);
         let next = next.ok_or(ClusterError::RootNotHeld)?;
         // The handover is valid even in a refused entry, so check before signing it.
@@ -178,6 +190,8 @@ impl RootRotation {
         let without: &[NodeId] = if order.compromised.is_some() { &[] } else { without };
         self.check_holders(&next, without).await?;
         drop(next);
+        // Last, because a node that holds the staged key may have been removed meanwhile.
+        self.state.view(|state| self.check_order(state, &order, &approvals))?;
         let handover = self.keyring()?.hand_over(&keys.command_key);
         let change = RootChange::Switch { handover, confirmations };
         let (_, reached) = self.control.command(epoch, actor, change.into(), deadline).await?;
