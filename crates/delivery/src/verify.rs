@@ -79,6 +79,18 @@ struct Link {
 
 type Chains = BTreeMap<u64, Vec<Link>>;
 
+/// Returns the keys that other nodes had replaced before their manifests first named `node`. It
+/// never held those.
+fn replaced_before_joining(chains: &Chains, node: u64) -> Vec<PublicKey> {
+    let mut replaced = Vec::new();
+    for chain in chains.values() {
+        let joined = chain.iter().position(|link| link.manifest.nodes.contains(&node));
+        let changes = chain[..joined.unwrap_or(0)].windows(2);
+        replaced.extend(changes.filter(|pair| pair[0].key != pair[1].key).map(|pair| pair[0].key));
+    }
+    replaced
+}
+
 fn time(unix_ms: u64) -> String {
     rfc3339(unix_ms.saturating_mul(1_000_000))
 }
@@ -292,7 +304,8 @@ impl Check<'_> {
         for node in &nodes {
             let whose = format!("{scope}, {}, node {node}", trail.destination);
             let chain = chains.get(node).map_or(&[][..], Vec::as_slice);
-            let complete_ms = self.chain(&whose, chain, &mut trail);
+            let complete_ms =
+                self.chain(&whose, chain, &replaced_before_joining(&chains, *node), &mut trail);
             let problem = match chain.last().map(|link| &link.manifest) {
                 None => Some("it has no manifests".to_owned()),
                 Some(last) if last.last.is_some() => None,
@@ -316,8 +329,15 @@ impl Check<'_> {
         Trail { nodes: nodes.into_iter().collect(), ..trail }
     }
 
-    /// Checks one node's chain, and returns until when it is complete.
-    fn chain(&mut self, whose: &str, chain: &[Link], trail: &mut Trail) -> u64 {
+    /// Checks one node's chain, and returns until when it is complete. The node never held the
+    /// keys in `earlier`.
+    fn chain(
+        &mut self,
+        whose: &str,
+        chain: &[Link],
+        earlier: &[PublicKey],
+        trail: &mut Trail,
+    ) -> u64 {
         let (mut complete_ms, mut is_unbroken, mut before) =
             (trail.from_unix_ms, true, None::<&Link>);
         // Whoever had an earlier root key can still sign with its audit key.
@@ -327,6 +347,10 @@ impl Check<'_> {
             let Manifest { number, start_unix_ms, end_unix_ms, .. } = link.manifest;
             let expected = before.map_or(1, |before| before.manifest.number + 1);
             let problem = match before {
+                _ if earlier.contains(&link.key) => Some(format!(
+                    "manifest {number} is signed by a key that was replaced before the node joined, {}",
+                    link.key
+                )),
                 None if self.range.since_ms.is_some_and(|since_ms| start_unix_ms <= since_ms) => {
                     None
                 }

@@ -40,6 +40,35 @@ async fn trail_may_change_its_key_but_not_return_to_an_earlier_one() {
 }
 
 #[tokio::test]
+async fn only_a_node_from_before_a_rotation_may_sign_with_the_old_key() {
+    for (members, has_joined_later) in [(vec![1, 2], false), (vec![1], true)] {
+        let world = World::new(&members);
+        let id = world.enable(A, "a", Policy::DEFAULT);
+        let deliver_with = async |node: &Node, seed: u8| {
+            *world.key_seed.lock() = seed;
+            world.ahead_ms.fetch_add(60_000, Ordering::SeqCst);
+            node.record(A, 1, 0).await;
+            node.flush(id).await;
+            world.sign(b"").unwrap().0
+        };
+        let first = Node::start(&world, 1);
+        let keys = [deliver_with(&first, 1).await, deliver_with(&first, 2).await];
+        world.settings.lock().nodes = vec![1, 2];
+        // Twice, because the first round may have read the settings already.
+        deliver_with(&first, 2).await;
+        deliver_with(&first, 2).await;
+        first.stop().await;
+        *world.key_seed.lock() = 1;
+        let second = Node::start(&world, 2);
+        deliver_with(&second, 1).await;
+
+        let report = verify(&world.bucket("a"), &keys, Range::default()).await.unwrap();
+        let is_found = report.findings.iter().any(|one| one.contains("before the node joined"));
+        assert_eq!(is_found, has_joined_later, "{report:?}");
+    }
+}
+
+#[tokio::test]
 async fn verification_waits_for_first_manifests() {
     let world = World::new(&[1]);
     let id = world.enable(A, "a", Policy::DEFAULT);
