@@ -1,53 +1,100 @@
 //! Reads secrets from a file, from standard input, or from the terminal without echo.
 
 use std::fs::File;
-use std::io::{self, BufRead, IsTerminal as _};
-use std::path::PathBuf;
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use twinkeep_pki::input::{exact_line, secret_from, secret_line, without_bom};
+use twinkeep_pki::input::{
+    LINE_BYTES_MAX, SECRET_BYTES_MAX, exact_line, secret_from, secret_line, without_bom,
+};
 use zeroize::Zeroizing;
 
 use super::exit::Usage;
 
 /// Most lines that are searched for a secret.
 const LINES_MAX: usize = 64;
+/// Longest wait for more input after a secret's first line. A script may keep its pipe open.
+const INPUT_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// Reads a secret from the first non-blank line of a file or of the input, or asks for `what` on
 /// the terminal.
 pub(crate) fn read_line(path: Option<PathBuf>, what: &str) -> anyhow::Result<Zeroizing<String>> {
-    read_lines(path, what, |_| false)
+    let secret = match path {
+        Some(path) => first_line(BufReader::new(open(&path)?)),
+        None if io::stdin().is_terminal() => {
+            ask(what).map(|line| Zeroizing::new(line.trim_end().to_owned()))
+        }
+        None => first_line(io::stdin().lock()),
+    };
+    secret.with_context(|| format!("cannot read the {what}"))
 }
 
 /// As [`read_line`], but also returns the rest of a file or pipe if `has_more` says so of the first
-/// line.
+/// line. Nothing can read standard input afterwards.
 pub(crate) fn read_lines(
     path: Option<PathBuf>,
     what: &str,
     has_more: fn(&str) -> bool,
 ) -> anyhow::Result<Zeroizing<String>> {
-    let read = |source: &mut dyn BufRead| -> io::Result<Zeroizing<String>> {
-        let first = first_line(&mut *source)?;
-        if !has_more(&first) {
-            return Ok(first);
-        }
-        let rest = secret_from(source)?;
-        Ok(Zeroizing::new([first.as_str(), "\n", rest.as_str()].concat()))
-    };
     let secret = match path {
-        Some(path) => {
-            let file = File::open(&path);
-            read(&mut io::BufReader::new(
-                file.with_context(|| format!("cannot read {}", path.display()))?,
-            ))
-        }
-        None if io::stdin().is_terminal() => {
-            ask(what).map(|line| Zeroizing::new(line.trim_end().to_owned()))
-        }
-        None => read(&mut io::stdin().lock()),
+        Some(path) => all_lines(open(&path)?, has_more),
+        None if io::stdin().is_terminal() => return read_line(None, what),
+        None => all_lines(io::stdin(), has_more),
     };
     secret.with_context(|| format!("cannot read the {what}"))
+}
+
+fn open(path: &Path) -> anyhow::Result<File> {
+    File::open(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn all_lines(
+    source: impl Read + Send + 'static,
+    has_more: fn(&str) -> bool,
+) -> io::Result<Zeroizing<String>> {
+    let mut source = BufReader::new(source);
+    let first = first_line(&mut source)?;
+    if !has_more(&first) {
+        return Ok(first);
+    }
+    let rest = secret_from(read_until_idle(source)?.as_slice())?;
+    Ok(Zeroizing::new([first.as_str(), "\n", rest.as_str()].concat()))
+}
+
+/// Reads until the input ends, is silent for [`INPUT_IDLE_MAX`], or exceeds [`SECRET_BYTES_MAX`].
+fn read_until_idle(
+    source: BufReader<impl Read + Send + 'static>,
+) -> io::Result<Zeroizing<Vec<u8>>> {
+    // Allocated once: a growing buffer would leave copies behind.
+    let mut bytes = Zeroizing::new(Vec::<u8>::with_capacity(SECRET_BYTES_MAX + LINE_BYTES_MAX));
+    // What arrived together with the first line does not depend on timing.
+    bytes.extend_from_slice(source.buffer());
+    let mut source = source.into_inner();
+    let (sender, chunks) = mpsc::sync_channel::<io::Result<Zeroizing<Vec<u8>>>>(0);
+    // A read cannot be cancelled, so this thread may stay blocked until the process exits.
+    thread::Builder::new().spawn(move || {
+        loop {
+            let mut chunk = Zeroizing::new(vec![0_u8; LINE_BYTES_MAX]);
+            let read = match source.read(chunk.as_mut_slice()) {
+                Ok(0) => return,
+                Ok(len) => Ok(Zeroizing::new(chunk[..len].to_vec())),
+                Err(error) => Err(error),
+            };
+            if sender.send(read).is_err() {
+                return;
+            }
+        }
+    })?;
+    while bytes.len() <= SECRET_BYTES_MAX {
+        let Ok(chunk) = chunks.recv_timeout(INPUT_IDLE_MAX) else { break };
+        bytes.extend_from_slice(chunk?.as_slice());
+    }
+    Ok(bytes)
 }
 
 /// Reads the secret of the access key `id`, as [`read_line`] does. Refuses the files in which cloud
@@ -150,7 +197,7 @@ impl Drop for NoEcho {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_pki::input;
+    use std::io::Write as _;
 
     use super::*;
 
@@ -158,7 +205,7 @@ mod tests {
     fn secret_is_the_first_line_without_its_line_ending() {
         assert_eq!(*secret_line(&b"tkshare1abc\r\nmore"[..]).unwrap(), "tkshare1abc");
         assert_eq!(*secret_line(&b"pass phrase"[..]).unwrap(), "pass phrase");
-        assert!(secret_line(&[b'x'; input::LINE_BYTES_MAX + 1][..]).is_err());
+        assert!(secret_line(&[b'x'; LINE_BYTES_MAX + 1][..]).is_err());
     }
 
     #[test]
@@ -166,6 +213,23 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "\u{feff}\r\n \n pass word\r\nmore").unwrap();
         assert_eq!(*read_line(Some(file.path().to_owned()), "password").unwrap(), " pass word");
+    }
+
+    #[test]
+    fn pipe_that_stays_open_gives_a_share_with_its_pins() {
+        let text = "tkshare1qq\n# node-key 1 07\n";
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(text.as_bytes()).unwrap();
+        assert_eq!(*all_lines(reader, |_| true).unwrap(), text);
+        drop(writer);
+    }
+
+    #[test]
+    fn input_after_the_first_line_is_read_up_to_the_limit() {
+        let in_two_writes = Read::chain(&b"share\n"[..], &b"pin"[..]);
+        assert_eq!(*all_lines(in_two_writes, |_| true).unwrap(), "share\npin");
+        let endless = Read::chain(&b"share\n"[..], io::repeat(b'#'));
+        assert_eq!(all_lines(endless, |_| true).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     }
 
     proptest::proptest! {
