@@ -316,6 +316,10 @@ impl PeerTrust for MemberOrAdmitted {
         if self.roster.trusts(node, incarnation, spki_sha256) {
             return true;
         }
+        // An admission names no incarnation, and its holder must not claim a later one.
+        if incarnation > self.incarnation {
+            return false;
+        }
         let admission = Admission::load(&self.state.latest(), spki_sha256);
         let is_open = |admission: &Admission| {
             admission.node == node && admission.expires_ms > self.clock.unix_ms()
