@@ -161,9 +161,13 @@ async fn check_end(context: &Context, client: &Client, step: v1::CaStep) -> anyh
     if survey.cas.phase() != from {
         return Ok(());
     }
-    // Nodes replace their certificates a few seconds after a switch.
-    let is_settled =
-        |survey: &Survey| !survey.old_callers().is_empty() || survey.with_old_endpoint().is_empty();
+    // A node that lags still lists a caller that has just renewed, and nodes replace their own
+    // certificates a few seconds after a switch.
+    let index = survey.cas.state_index;
+    let is_settled = |survey: &Survey| {
+        survey.has_applied(index)
+            && (!survey.old_callers().is_empty() || survey.with_old_endpoint().is_empty())
+    };
     let survey = survey.wait_until(context, client, is_settled).await?;
     refuse_for(&survey.obstacles())
 }

@@ -58,6 +58,11 @@ impl Survey {
         Ok(self)
     }
 
+    /// Tells whether every reachable node has applied the log up to an index.
+    pub(super) fn has_applied(&self, index: u64) -> bool {
+        self.responses().all(|node| node.state_index >= index)
+    }
+
     /// Describes each reachable node that has not applied the last step.
     pub(super) fn behind(&self) -> Vec<String> {
         let behind = self
