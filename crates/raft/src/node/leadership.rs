@@ -79,6 +79,13 @@ impl Shared {
         ready(&self.candidates(), |zone| zone == preferred)
     }
 
+    /// Transfers leadership, if this node has it and an unsealed node can take over immediately.
+    pub(super) async fn transfer_if_ready(&self, why: &'static str) {
+        if let Some(successor) = ready(&self.candidates(), |_| true).filter(|_| leads(&self.raft)) {
+            self.transfer(successor, why).await;
+        }
+    }
+
     /// Transfers leadership, and returns whether this node has stopped leading.
     pub(super) async fn transfer(&self, successor: u64, why: &'static str) -> bool {
         // The transfer is not urgent, so do not trade a working leader for one that is not ready.

@@ -506,6 +506,12 @@ impl Node {
         self.shared.step_down(why).await;
     }
 
+    /// As [`Self::step_down`], but only for an unsealed node that can take over immediately. Sealed
+    /// nodes can therefore repeat this call without passing leadership in a circle.
+    pub async fn step_down_for_unsealed(&self, why: &'static str) {
+        self.shared.transfer_if_ready(why).await;
+    }
+
     /// Returns the node that [`Self::prepare_successor`] chose.
     #[must_use]
     pub fn successor(&self) -> Option<u64> {

@@ -236,6 +236,27 @@ async fn a_sealed_leader_hands_over_to_one_that_can_sign() {
     assert_ne!(cluster.leader_among(&[1, 2, 3, 4]).await, near[0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn sealed_nodes_step_down_for_the_only_unsealed_one() {
+    let cluster = in_sync().await;
+    let (near, _) = zones(&cluster).await;
+    let (data_nodes, unsealed) = ([1, 2, 3, 4], near[1]);
+    for node in data_nodes.into_iter().filter(|node| *node != unsealed) {
+        let signer = &cluster.machines[&node].test_signer;
+        signer.is_sealed.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+    let deadline = soon();
+    loop {
+        let leader = cluster.leader_among(&data_nodes).await;
+        if leader == unsealed {
+            break;
+        }
+        assert!(Instant::now() < deadline, "node {leader} leads, not node {unsealed}");
+        cluster.node(leader).step_down_for_unsealed("it is sealed").await;
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
 /// Returns until when a node knows that its zone holds every acknowledged write.
 fn complete_until_ms(cluster: &Cluster, node: u64) -> u64 {
     cluster.node(node).sync_lease().map_or(0, |lease| lease.until_unix_ms)

@@ -88,8 +88,11 @@ async fn follow(
             let needs = assembly.unsealer.status().needs;
             tracing::warn!(needs, "the node is sealed, because it missed a root key rotation");
             unsealing.restart();
-            // Only the leader re-wraps the records, and it needs the new keys for that.
-            assembly.node().step_down("it missed a root key rotation").await;
+        }
+        // Only the leader re-wraps the records, and it needs the keys for that.
+        if assembly.vault.is_sealed() && is_rewrapping(assembly) {
+            let why = "this node is sealed and cannot re-wrap the records";
+            Box::pin(assembly.node().step_down_for_unsealed(why)).await;
         }
         if let Err(error) = tidy(assembly).map_err(|error| format!("{error:#}"))
             && error != reported
@@ -98,6 +101,10 @@ async fn follow(
             reported = error;
         }
     }
+}
+
+fn is_rewrapping(assembly: &Assembly) -> bool {
+    RootState::current(&assembly.state.latest()).is_ok_and(|root| root.rewrap.is_some())
 }
 
 /// Enrolls for a new root key, and drops the keys and files that the state no longer needs.
