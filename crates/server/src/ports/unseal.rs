@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use twinkeep_api::ports::{ClusterError, UnsealProgress, UnsealSecret};
 use twinkeep_core::id::Epoch;
-use twinkeep_core::record::{ClusterRecord, Record, SealId, SealKind, SealRecord};
-use twinkeep_core::root::{RootLabel, Rotation};
-use twinkeep_core::state::Read;
+use twinkeep_core::record::{ClusterRecord, Record, RecoveryRecord, SealId, SealKind, SealRecord};
+use twinkeep_core::root::{Group, RootLabel, Rotation};
+use twinkeep_core::state::{Fault, Read};
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{
     Keyring, OfferError, SealKey, Step, UnsealError, UnsealProgress as Shares, seal,
@@ -400,19 +400,31 @@ impl Unsealer {
 fn needs(state: &impl Read) -> Option<String> {
     let cluster = ClusterRecord::load(state, &()).ok()??;
     let label = RootLabel::of(cluster.command_keys.last()?);
-    let holders = Rotation::load(state, &cluster.epoch).ok()?.and_then(|last| last.order.holders);
+    let holders = known_holders(state, cluster.epoch).ok()?;
     let names = holders.iter().flat_map(|group| &group.members).map(|one| one.name.as_str());
     let names: Vec<_> = names.collect();
     SealRecord::all(state).ok()?.into_iter().find_map(|seal| match seal.kind {
         SealKind::Shamir { threshold, shares } => {
             let set = format!("{threshold} of the {shares} shares of root key {label}");
-            // The holders of the first shares, and of those from a restore, are not recorded.
-            let are_known = names.len() == usize::from(shares);
-            Some(if are_known { format!("{set}, issued to {}", names.join(", ")) } else { set })
+            Some(if names.is_empty() {
+                set
+            } else {
+                format!("{set}, issued to {}", names.join(", "))
+            })
         }
         SealKind::Passphrase { .. } => Some(format!("the passphrase of root key {label}")),
         SealKind::Hsm(_) => None,
     })
+}
+
+/// Returns the holders of an epoch's shares. Only a rotation records them, and a later restore may
+/// have replaced their shares (`--new-shares`).
+fn known_holders(state: &impl Read, epoch: Epoch) -> Result<Option<Group>, Fault> {
+    let Some(Rotation { order, .. }) = Rotation::load(state, &epoch)? else { return Ok(None) };
+    let is_later_restore =
+        |recovery: &RecoveryRecord| recovery.order.is_none() && recovery.begins > order.incarnation;
+    let was_restored = RecoveryRecord::history(state)?.iter().any(is_later_restore);
+    Ok(if was_restored { None } else { order.holders })
 }
 
 /// Reads a share or a passphrase from a private file.

@@ -50,7 +50,23 @@ async fn old_shares_and_bundle_open_nothing_after_a_rotation() -> anyhow::Result
     cluster.restart_after(a1, "")?;
     needs_new_shares(&cluster, a1, &ceremony).context("a1, which was restarted")?;
     needs_new_shares(&cluster, b1, &ceremony).context("b1, which missed the rotation")?;
-    cluster.data_nodes().try_for_each(|node| until_decrypts(&cluster, node))
+    cluster.data_nodes().try_for_each(|node| until_decrypts(&cluster, node))?;
+
+    // A restore issues as many shares as the rotation did, but not to its holders.
+    cluster.kill(cluster.nodes())?;
+    cluster.succeeds(&format!(
+        "rm -rf a1/data; {} --config a1/twinkeepd.toml --new-shares 2/2 --out fresh",
+        snapshot("restore", "later", &ceremony.bundle())
+    ))?;
+    cluster.restart_after(a1, "")?;
+    let refusal = eventually(|| {
+        let refusal = cluster.unseal(a1, &FIRST_SHARES).err().context("the old shares unseal")?;
+        ensure!(refusal.to_string().contains("needs 2 of the 2 shares"), "{refusal}");
+        Ok(refusal.to_string())
+    })?;
+    ensure!(!refusal.contains("issued to"), "{refusal}");
+    cluster.unseal(a1, &["fresh/share-1.txt", "fresh/share-2.txt"])?;
+    until_decrypts(&cluster, a1)
 }
 
 #[tokio::test(flavor = "multi_thread")]
