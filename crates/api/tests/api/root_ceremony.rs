@@ -1,15 +1,21 @@
 //! The RPCs of a root key ceremony, and the re-wrap after its switch.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
+use twinkeep_api::ports::{ControlPlane as _, Vault as _};
 use twinkeep_audit::call::{PrincipalKind, Resource};
-use twinkeep_core::id::{InstanceId, NodeId};
+use twinkeep_core::audit::Destination;
+use twinkeep_core::command::Command;
+use twinkeep_core::id::{DestinationId, Epoch, InstanceId, KeyId, NodeId};
+use twinkeep_core::lifecycle::Fingerprint;
+use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::record::{
-    ClusterRecord, ClusterVersion, Operator, Record as _, RecordKind, SealedRecord,
+    ClusterRecord, ClusterVersion, InstanceRecord, KeyVersionRecord, Operator, Record as _,
+    RecordKind, SealedRecord,
 };
 use twinkeep_core::root::{Cursor, Group, Progress, RootOrder, RootState, Wrapped};
 use twinkeep_core::state::Write as _;
@@ -17,7 +23,7 @@ use twinkeep_envelope::SecretBytes;
 use twinkeep_pki::{RootOrderFile, handout, root_order};
 use twinkeep_proto::v1::KeySpec;
 
-use crate::node::{FORGED, Json, MAIN, OPERATORS, base64, caller};
+use crate::node::{FORGED, Json, MAIN, OPERATORS, TestVault, base64, caller};
 
 const STATE: &str = "CEREMONY_STATE";
 const NOT_YOURS: &str = "CEREMONY_NOT_YOURS";
@@ -96,6 +102,40 @@ fn store_records(node: &Json, count: u32, bytes: usize) {
             node.vault.seal_in(1, id, &secret).unwrap().store(state);
         }
     });
+}
+
+/// Stores a fingerprint, an instance's backend credential and a bucket's, under the first epoch.
+fn store_fingerprint_and_credentials(node: &Json) {
+    let seal = |id, byte| node.vault.seal_in(1, id, &SecretBytes::copy_of(&[byte; 32])).unwrap();
+    let key = KeyId::from_bytes([9; 16]);
+    let place = KeyVersionRecord::material_key(&key, Fingerprint::version());
+    let sealed = seal((RecordKind::KeyMaterial, MAIN, place), 1);
+    let credential = InstanceRecord::CREDENTIAL_KEY.to_vec();
+    node.control.write(|state| {
+        Fingerprint { key, sealed }.store(state);
+        seal((RecordKind::BackendCredential, MAIN, credential), 2).store(state);
+        seal(Destination::secret_id(DestinationId::from_bytes([3; 16])), 3).store(state);
+    });
+}
+
+/// Decrypts every record that a rotation re-wraps.
+fn plaintexts(node: &Json) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let (view, unused) = (node.control.view(), Epoch::new(99).unwrap());
+    let (rows, _) = Wrapped::outdated(&*view, unused, &Cursor::default(), 10_000).unwrap();
+    let open = |row: &Wrapped| {
+        let plaintext = node.vault.open_material(&*view, row.sealed()).unwrap();
+        (row.sealed().own_row(), plaintext.danger_expose().to_vec())
+    };
+    rows.iter().map(open).collect()
+}
+
+fn create_key_under(vault: &TestVault, epoch: u32, id: u8) -> Command {
+    let Command::CreateKey(mut new) = twinkeep_testkit::records::create_key(id) else {
+        unreachable!()
+    };
+    let place = (RecordKind::KeyMaterial, MAIN, new.sealed.record_key.clone());
+    new.sealed = vault.seal_in(epoch, place, &SecretBytes::copy_of(&[id; 32])).unwrap();
+    Command::CreateKey(new)
 }
 
 #[tokio::test]
@@ -218,24 +258,45 @@ async fn rewrap_leaves_no_outdated_record() {
     // Several pages, one of which exceeds the size of a command.
     store_records(&node, 300, 32);
     store_records(&node, 80, 8192);
+    store_fingerprint_and_credentials(&node);
     node.cluster.rotate_root();
+    node.ok("key-admin", "RotateKey", json!({"keyId": key})).await;
     let before = outdated(&node);
-    assert!(before.len() > 380 && before.iter().any(|row| matches!(row, Wrapped::Import(_))));
-
-    // Deleted after the leader has read it: the first proposal only carries the count.
+    assert!(before.iter().any(|row| matches!(row, Wrapped::Import(_))));
+    assert!(before.iter().any(|row| matches!(row, Wrapped::Fingerprint(_))));
+    let is_credential = |row: &&Wrapped| row.sealed().kind == RecordKind::BackendCredential;
+    assert_eq!(before.iter().filter(is_credential).count(), 2);
     let deleted = before.iter().find(|row| row.sealed().record_key.len() == 12).unwrap();
-    let deleted = deleted.sealed().clone();
-    let id = (deleted.kind, deleted.instance, deleted.record_key.clone());
-    node.control.before_next(move |control| {
-        control.before_next(move |control| {
-            control.write(|state| state.delete(SealedRecord::TABLE, &deleted.own_row()));
-        });
-    });
+    let deleted = deleted.sealed().own_row();
+    let mut expected = plaintexts(&node);
+    expected.remove(&deleted).unwrap();
+
+    // A key is created before each of the leader's first proposals, also by a node that lags.
+    let (vault, proposals, created) = (Arc::clone(&node.vault), AtomicU8::new(1), 4);
+    node.control.before_each(
+        created,
+        Box::new(move |control| {
+            let number = proposals.fetch_add(1, Ordering::Relaxed);
+            let create = |epoch| {
+                control.apply(Some("key-admin"), create_key_under(&vault, epoch, number)).outcome
+            };
+            assert_eq!(create(1), Outcome::Refused(Refusal::EpochChanged));
+            assert!(matches!(create(2), Outcome::Applied(_)));
+            // Deleted after the leader has read it: the first proposal only carries the count.
+            if number == 2 {
+                control.write(|state| state.delete(SealedRecord::TABLE, &deleted));
+            }
+        }),
+    );
     run_scheduler(&node);
     until_progress(&node, None).await;
 
     assert_eq!(outdated(&node).len(), 0);
-    assert_eq!(SealedRecord::load(&*node.control.view(), &id).unwrap(), None);
+    let after = plaintexts(&node);
+    assert_eq!(after.len(), expected.len() + created);
+    for (row, plaintext) in &expected {
+        assert!(after.get(row) == Some(plaintext), "row {row:02x?} is lost or changed");
+    }
     let decrypted =
         node.ok("key-user", "Decrypt", json!({"ciphertext": encrypted["ciphertext"]})).await;
     assert_eq!(decrypted["plaintext"], "eA==");
