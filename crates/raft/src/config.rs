@@ -36,6 +36,9 @@ pub struct Config {
     /// Time within which deleted key material leaves a node's files. It also sets the pace of
     /// erasures. Default 5 minutes, which the manual promises.
     pub erasure_deadline: Duration,
+    /// Whether the node builds and fetches snapshots, erases files and purges its log by itself.
+    /// That work runs on other threads, so a deterministic simulation turns it off.
+    pub keeps_snapshots: bool,
 }
 
 impl Default for Config {
@@ -47,6 +50,7 @@ impl Default for Config {
             snapshot_every: 20_000,
             log_kept: 10_000,
             erasure_deadline: Duration::from_secs(300),
+            keeps_snapshots: true,
         }
     }
 }

@@ -139,7 +139,9 @@ impl Node {
     pub(super) fn spawn_tasks(&self) {
         let shared = &self.shared;
         let mut tasks = self.tasks.lock();
-        tasks.spawn(snapshot_keeper::run(Arc::clone(shared)));
+        if shared.config.keeps_snapshots {
+            tasks.spawn(snapshot_keeper::run(Arc::clone(shared)));
+        }
         let meeting = Arc::clone(shared);
         tasks.spawn(async move { meeting.maintain_peer_links().await });
         tasks.spawn(Arc::clone(shared).run_boot_handshake());

@@ -141,7 +141,7 @@ pub(crate) async fn assemble(
     let recorded = ClusterRecord::load(&state.latest(), &())?;
     let profile = recorded.map_or(initial_profile, |cluster| cluster.timing_profile());
     tracing::info!(%profile, "timing profile");
-    let raft_config = raft_config(config, profile);
+    let raft_config = raft_config(config, profile, host.has_threads());
     let wire =
         TlsTransport::new(tls.clone(), cluster, incarnation, Arc::clone(&clock), &raft_config);
     let vault = Arc::new(NodeVault::new(incarnation, id));
@@ -251,12 +251,17 @@ fn pins(data: &DataDir) -> anyhow::Result<Vec<twinkeep_raft::Pin>> {
     pins.iter().map(|peer| peer.pin().with_context(|| format!("{}", path.display()))).collect()
 }
 
-fn raft_config(config: &Config, profile: TimingProfile) -> twinkeep_raft::Config {
+fn raft_config(
+    config: &Config,
+    profile: TimingProfile,
+    has_threads: bool,
+) -> twinkeep_raft::Config {
     twinkeep_raft::Config {
         timing: Timing::of(profile),
         snapshot_every: config.snapshot.every_entries,
         log_kept: config.snapshot.kept_entries,
         fail_back_after: config.leadership.fail_back_after,
+        keeps_snapshots: has_threads,
         ..twinkeep_raft::Config::default()
     }
 }
