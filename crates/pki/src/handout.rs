@@ -56,7 +56,7 @@ mod tests {
             command_key: order.from.clone(),
             audit_key: [1; 32],
             former_audit_key: [2; 32],
-            files_sha256: [3; 32],
+            files_sha256: twinkeep_core::record::Digest([3; 32]),
         };
         let shares = vec![HeldShare { holder: "ann".parse().unwrap(), age }];
         Handout { order, keys, files: Files { bundle: "bundle".to_owned(), shares } }

@@ -166,6 +166,7 @@ fn add_bearer_tokens(node: &mut Node) {
             expires_ms: START_MS + if number < 70 { 30 * DAY_MS } else { DAY_MS },
             description: Default::default(),
             renewal_of: None,
+            generation: None,
         };
         let id = CredentialId::Token(TokenId::from_bytes([number; 16]));
         succeeds(node, CredentialChange::Add(id, details).into());
