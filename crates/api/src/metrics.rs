@@ -57,7 +57,7 @@ pub const ADMIN_CERTIFICATE_LEFT_SECONDS: &str = "twinkeep_api_admin_certificate
 pub const ROOT_KEY_AGE_SECONDS: &str = "twinkeep_api_root_key_age_seconds";
 
 /// Records that are still wrapped by the keys of an earlier root key.
-pub const REWRAP_RECORDS_LEFT: &str = "twinkeep_api_rewrap_records_left";
+pub const REWRAP_PENDING_RECORDS: &str = "twinkeep_api_rewrap_pending_records";
 /// Whether a new root key waits for confirmations.
 pub const ROOT_CEREMONY_STAGED: &str = "twinkeep_api_root_ceremony_staged";
 
@@ -146,7 +146,7 @@ pub fn describe() {
     );
     describe_gauge!(ROOT_KEY_AGE_SECONDS, "Time since the root key was created or last rotated");
     describe_gauge!(
-        REWRAP_RECORDS_LEFT,
+        REWRAP_PENDING_RECORDS,
         "Records left to re-wrap after a root key rotation, by the leader's count"
     );
     describe_gauge!(

@@ -119,6 +119,7 @@ fn outcome(name: &str) -> i32 {
         "OK" => 0,
         "INVALID_ARGUMENT" => 3,
         "PERMISSION_DENIED" => 7,
+        "FAILED_PRECONDITION" => 9,
         "UNAUTHENTICATED" => 16,
         other => panic!("{other}"),
     }

@@ -190,7 +190,9 @@ impl Permission {
             Self::DescribeRoot => {
                 (Administer, &[Admin, Operator, Auditor], ClusterVersion::ROOT_ROTATION)
             }
-            Self::RotateRoot => (Administer, &[Admin, Operator], ClusterVersion::ROOT_ROTATION),
+            Self::StageRoot | Self::SwitchRoot | Self::CancelRoot => {
+                (Administer, &[Admin, Operator], ClusterVersion::ROOT_ROTATION)
+            }
             Self::SetTimingProfile => (Administer, &[Operator], UNGATED),
             Self::SetRateLimits => (Administer, &[Admin], ClusterVersion::SCALING),
             Self::DescribeCas => {

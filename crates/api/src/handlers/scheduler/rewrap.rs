@@ -18,7 +18,7 @@ use crate::error::{CallError, ControlError, VaultError};
 use crate::handlers::keys::rotate_exposed_secret_keys;
 use crate::handlers::material::random_id;
 use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{REWRAP_RECORDS_LEFT, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL};
+use crate::metrics::{REWRAP_PENDING_RECORDS, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL};
 use crate::pipeline::Actor;
 
 /// Most records of one command.
@@ -38,7 +38,7 @@ struct Pass {
 impl Scheduler {
     /// On every node: shows the ceremony and the re-wrap as metrics.
     pub(super) async fn report_root(&self) {
-        let (left, staged) = (gauge!(REWRAP_RECORDS_LEFT), gauge!(ROOT_CEREMONY_STAGED));
+        let (left, staged) = (gauge!(REWRAP_PENDING_RECORDS), gauge!(ROOT_CEREMONY_STAGED));
         loop {
             let rewrap = self.load::<RootState>().and_then(|root| root.rewrap);
             left.set(rewrap.and_then(|rewrap| rewrap.left).unwrap_or(0) as f64);
