@@ -30,7 +30,7 @@ use self::cluster_file::ClusterFile;
 use self::membership::wait_until_serving;
 use self::output_dir::OutputDir;
 use self::prepare::Prepared;
-use self::report::{Report, Waiting};
+use self::report::{Configured, Report, Waiting};
 use crate::commands::cluster::admission::{LIFETIME_S, LIFETIME_S_MAX};
 use crate::context::Endpoint;
 use crate::service::status::from_leader;
@@ -56,6 +56,10 @@ pub(crate) struct Bootstrap {
     /// Only validate the cluster file. No host is contacted.
     #[arg(long)]
     check: bool,
+    /// Only configure the hosts, and start no node. Use it before a restore; see
+    /// docs/operations/region-loss.md.
+    #[arg(long, conflicts_with = "check")]
+    configure_only: bool,
     /// Time allowed for operator approval of a new order.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=LIFETIME_S_MAX), default_value_t = LIFETIME_S)]
     lifetime: u64,
@@ -75,10 +79,16 @@ impl Bootstrap {
         }
         let out =
             OutputDir::open(self.out.clone().unwrap_or_else(|| self.file.with_extension("")))?;
-        let report = Box::pin(self.advance(&cluster, &out)).await.context(Advice {
+        let stopped = || Advice {
             what: "bootstrap stopped",
             hint: "fix the cause, then run the command again to continue",
-        })?;
+        };
+        if self.configure_only {
+            let nodes = Box::pin(prepare::prepare(&cluster, &out)).await.with_context(stopped)?;
+            show(format, &Configured::new(&nodes[0]))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let report = Box::pin(self.advance(&cluster, &out)).await.with_context(stopped)?;
         show(format, &report)?;
         Ok(if report.complete { ExitCode::SUCCESS } else { EXIT_WAITING.into() })
     }

@@ -1,4 +1,4 @@
-//! The report that bootstrap prints when it has finished or needs approvals.
+//! The reports that bootstrap prints when it has finished, needs approvals, or only configured the hosts.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use super::host::Host;
 use super::output_dir::OutputDir;
 use super::prepare::Prepared;
 use super::{ADMIN, OPS};
@@ -133,6 +134,39 @@ impl Show for Report {
             waiting.expires,
             word(&waiting.order),
             word(&waiting.approvals_dir),
+        )
+    }
+}
+
+/// The result of `--configure-only`: where to restore, so that a later run continues from there.
+#[derive(Serialize)]
+pub(super) struct Configured {
+    first_node: String,
+    host: String,
+    config: String,
+}
+
+impl Configured {
+    pub(super) fn new(first: &Prepared<'_>) -> Self {
+        let Host { cluster, node } = first.host;
+        Self {
+            first_node: node.name.clone(),
+            host: node.host().to_owned(),
+            config: cluster.host_file(node, "twinkeepd.toml"),
+        }
+    }
+}
+
+impl Show for Configured {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(
+            out,
+            "The hosts are configured, and no node was started. Restore on node {} ({}), with\n  \
+             twinkeep cluster snapshot restore --config {} --admin-out DIR ...\n\
+             Then start and unseal that node, copy DIR here, and run bootstrap with --out DIR.",
+            self.first_node,
+            self.host,
+            shell_word(&self.config),
         )
     }
 }
