@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes};
 
 use super::log_id::take_log_id;
 use super::membership::{decode_membership, encode_membership};
-use super::{LOG_ID_LEN, Malformed, at_end, encode_log_id, take, take_format};
+use super::{LOG_ID_LEN, Malformed, at_end, encode_log_id, frames, take, take_format};
 use crate::types::{Entry, Payload, SignedBytes};
 
 const BLANK: u8 = 0;
@@ -53,4 +53,26 @@ pub fn decode_entry(mut bytes: Bytes) -> Result<Entry, Malformed> {
         _ => return Err(Malformed::new("log entry", "its kind is unknown")),
     };
     Ok(Entry { log_id, payload })
+}
+
+/// Encodes entries for the continuous backup: each one after its length.
+#[must_use]
+pub fn frame(entries: &[Entry]) -> Vec<u8> {
+    let mut framed = Vec::new();
+    entries.iter().for_each(|entry| frames::push(&mut framed, &encode_entry(entry)));
+    framed
+}
+
+/// Decodes the output of [`frame`]. The caller checks that the indexes are consecutive.
+///
+/// # Errors
+/// [`Malformed`] when a frame is truncated or holds no entry.
+pub fn unframe(framed: Bytes) -> Result<Vec<Entry>, Malformed> {
+    let (mut rest, mut entries) = (&framed[..], Vec::new());
+    while !rest.is_empty() {
+        let truncated = Malformed::new("log frame", "it ends too early");
+        let record = frames::take(&mut rest).ok_or(truncated)?;
+        entries.push(decode_entry(framed.slice_ref(record))?);
+    }
+    Ok(entries)
 }

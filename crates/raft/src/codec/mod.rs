@@ -5,6 +5,7 @@
 //! | log id      | term (8), leader's node id (8), index (8)                               |
 //! | vote        | format `1`, term (8), node id (8), committed `0` or `1`                 |
 //! | entry       | format `1`, kind, log id (24), body                                     |
+//! | frames      | for each entry: its length (4), the entry                               |
 //! | applied     | format `1`, last log id, membership's log id, membership ([`Applied::encode`]) |
 //! | membership  | CBOR `[[[voter…]…], {node: address}]`                                   |
 //!
@@ -16,11 +17,12 @@
 
 mod applied;
 mod entry;
+pub(crate) mod frames;
 mod log_id;
 mod membership;
 
 pub use applied::Applied;
-pub use entry::{decode_entry, encode_entry};
+pub use entry::{decode_entry, encode_entry, frame, unframe};
 pub use log_id::{LOG_ID_LEN, decode_log_id, decode_vote, encode_log_id, encode_vote};
 pub(crate) use log_id::{checked_log_id, checked_vote};
 pub(crate) use membership::{decode_membership, encode_membership};

@@ -56,6 +56,34 @@ fn entry_encoding_is_stable() {
     );
 }
 
+/// Golden bytes: backups that an older binary wrote must stay readable.
+#[test]
+fn frame_encoding_is_stable() {
+    let [blank, batch, _] = entries().map(|entry| hex(&encode_entry(&entry)));
+    assert_eq!(hex(&frame(&entries()[..2])), format!("0000001a{blank}00000020{batch}"));
+}
+
+#[test]
+fn frames_decode_only_up_to_an_entry_boundary() {
+    let (entries, framed) = (entries(), Bytes::from(frame(&entries())));
+    for len in 0..=framed.len() {
+        let whole = (0..=3).find(|count| frame(&entries[..*count]).len() == len);
+        assert_eq!(unframe(framed.slice(..len)).ok(), whole.map(|count| entries[..count].to_vec()));
+    }
+}
+
+#[test]
+fn changed_frames_are_refused_or_decode_to_other_entries() {
+    let framed = frame(&entries()[..2]);
+    for bit in 0..8 * framed.len() {
+        let mut changed = framed.clone();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(decoded) = unframe(changed.clone().into()) {
+            assert_eq!(frame(&decoded), changed, "bit {bit}");
+        }
+    }
+}
+
 #[test]
 fn vote_encoding_is_stable() {
     let vote = Vote { leader_id: LeaderId { term: 7, node_id: 3 }, committed: true };

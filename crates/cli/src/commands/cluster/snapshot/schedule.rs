@@ -40,6 +40,12 @@ pub(crate) struct Set {
     /// Number of snapshots to keep, from 1 to 10000, or `unlimited`. Initial default: 30.
     #[arg(long, value_name = "COUNT", value_parser = keep)]
     keep: Option<u32>,
+    /// Also ship every change to the bucket within seconds, so that a restore loses almost nothing and can stop at any point.
+    #[arg(long, conflicts_with = "no_continuous")]
+    continuous: bool,
+    /// Save only snapshots, which is the initial default. The shipped log stays in the bucket until retention deletes it.
+    #[arg(long)]
+    no_continuous: bool,
     /// Confirm settings that keep a shorter history, so that older snapshots are deleted.
     #[arg(long)]
     yes: bool,
@@ -84,6 +90,7 @@ impl Set {
         let mut request = v1::SetSnapshotScheduleRequest {
             interval_s: self.interval.unwrap_or(0),
             keep: self.keep,
+            continuous: (self.continuous || self.no_continuous).then_some(self.continuous),
             ..Default::default()
         };
         if let Some(url) = &self.bucket {
