@@ -1,4 +1,5 @@
 //! The schedule on which the leader saves snapshots to a bucket. Needs cluster version 14.
+//! Continuous backup also ships the log there, and needs cluster version 18.
 //!
 //! Numbers are stored and signed; they are not reused.
 
@@ -6,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use crate::audit::Bucket;
 use crate::clock::UnixMs;
-use crate::id::{DestinationId, Revision};
+use crate::id::{DestinationId, Epoch, Incarnation, Revision};
 use crate::record::{Record, SealedRecord};
 use crate::state::{Fault, Read, Table, Write};
 
@@ -29,6 +30,10 @@ pub struct Plan {
     /// Number of snapshots to keep; 0 keeps all.
     #[n(3)]
     pub keep: u32,
+    /// `Some(true)` if the log is shipped too, which needs cluster version 18. Off is always `None`,
+    /// which keeps the earlier encoding.
+    #[n(4)]
+    pub continuous: Option<bool>,
 }
 
 impl Plan {
@@ -40,6 +45,12 @@ impl Plan {
     pub const KEEP_MAX: u32 = 10_000;
     /// The default `keep`.
     pub const KEEP_DEFAULT: u32 = 30;
+
+    /// Tells whether the log is shipped too.
+    #[must_use]
+    pub fn is_continuous(&self) -> bool {
+        self.continuous == Some(true)
+    }
 
     /// Returns when the snapshot after the one saved at `saved_ms` is due.
     #[must_use]
@@ -74,7 +85,7 @@ pub struct Success {
     pub bytes: u64,
 }
 
-/// A failure to save a snapshot or to delete old ones.
+/// A failure to save a snapshot, to delete old ones or to ship the log.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Failure {
     /// When it happened.
@@ -149,6 +160,9 @@ impl Backups {
         let mut backups = Self::current(state)?;
         if let Some(schedule) = &mut backups.schedule {
             schedule.is_paused = true;
+            if schedule.plan.is_continuous() {
+                LogBackup::delete(state);
+            }
             backups.store(state);
         }
         Ok(())
@@ -205,4 +219,99 @@ impl BackupChange {
             BackupEdit::Failed(_) => ("record a failed snapshot", None),
         }
     }
+}
+
+/// The end of the chain of log objects in the bucket.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LogHead {
+    /// The incarnation whose log the chain holds.
+    #[n(0)]
+    pub incarnation: Incarnation,
+    /// The epoch whose root key encrypts the chain.
+    #[n(1)]
+    pub epoch: Epoch,
+    /// The chain holds the entries after this log index.
+    #[n(2)]
+    pub start: u64,
+    /// The log index of its last entry.
+    #[n(3)]
+    pub last: u64,
+    /// SHA-256 of its last object.
+    #[cbor(n(4), with = "minicbor::bytes")]
+    pub sha256: [u8; 32],
+}
+
+/// Log entries that never reached the bucket.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LogGap {
+    /// The log index of the last entry that was shipped before the gap.
+    #[n(0)]
+    pub after: u64,
+    /// The log index of the last missing entry.
+    #[n(1)]
+    pub until: u64,
+    /// The time up to which the backup was complete before the gap.
+    #[n(2)]
+    pub from_ms: UnixMs,
+    /// When the next chain began.
+    #[n(3)]
+    pub until_ms: UnixMs,
+}
+
+/// The progress of continuous backup. The row exists exactly while the schedule is continuous and
+/// not paused. Row of the cluster table: `log-backup`.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LogBackup {
+    /// The end of the chain; `None` before the first object.
+    #[n(0)]
+    pub head: Option<LogHead>,
+    /// Every write that was acknowledged before this time can be restored. Until the first chain has
+    /// its snapshot, it is the time when continuous backup was enabled.
+    #[n(1)]
+    pub complete_ms: UnixMs,
+    /// The latest gap.
+    #[n(2)]
+    pub gap: Option<LogGap>,
+    /// Why shipping fails, while it does.
+    #[n(3)]
+    pub failure: Option<Failure>,
+}
+
+impl LogBackup {
+    /// The lag above which the backup counts as lagging.
+    pub const LAG_MAX_S: u64 = 60;
+
+    /// Returns how far the backup is behind. A date in the future counts as old.
+    #[must_use]
+    pub fn lag_s(&self, now_ms: UnixMs) -> u64 {
+        self.complete_ms.abs_diff(now_ms) / 1000
+    }
+
+    pub(crate) fn delete(state: &mut impl Write) {
+        state.delete(Self::TABLE, &Self::row(&()));
+    }
+}
+
+impl Record for LogBackup {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"log-backup".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// The leader's report of how far it has shipped the log.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LogReport {
+    /// The [`Plan::credential`] that the leader used. Every change of the plan replaces it.
+    #[n(0)]
+    pub credential: DestinationId,
+    /// The new progress.
+    #[n(1)]
+    pub backup: LogBackup,
 }

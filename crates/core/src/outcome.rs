@@ -476,6 +476,10 @@ pub enum Refusal {
     #[error("the root key was rotated while the change was in progress; try again")]
     #[n(64)]
     EpochChanged,
+    /// A report of continuous backup is for another schedule, or is behind the stored progress.
+    #[error("the snapshot schedule or the backup's progress changed concurrently; try again")]
+    #[n(71)]
+    StaleLogReport,
 }
 
 impl Refusal {

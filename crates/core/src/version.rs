@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::ROOT_ROTATION;
+    pub const NEWEST: Self = Self::CONTINUOUS_BACKUP;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -64,6 +64,9 @@ impl ClusterVersion {
     pub const SCALING: Self = Self(16);
     /// Adds the rotation of the CAs ([`crate::ca`]), the root key and the operators.
     pub const ROOT_ROTATION: Self = Self(17);
+    /// Adds continuous backup ([`crate::backup::LogBackup`]) and the record of a restore, and gives
+    /// each incarnation its own range of version numbers.
+    pub const CONTINUOUS_BACKUP: Self = Self(18);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

@@ -217,7 +217,7 @@ impl Coded for Refusal {
             | Self::MarkerAhead { .. }
             | Self::NoActor => R::Internal,
             Self::Expired { .. } => R::NodeUnavailable,
-            Self::RevisionMismatch { .. } => R::RevisionMismatch,
+            Self::RevisionMismatch { .. } | Self::StaleLogReport => R::RevisionMismatch,
             Self::NodeIdTaken(_) | Self::ClockMoved => R::ConcurrentChange,
             Self::NoKey(_) | Self::NoInstance(_) | Self::NoNode(_) | Self::NoDataZone(_) => {
                 R::NotFound

@@ -1,10 +1,12 @@
-//! Commands about scheduled snapshots.
+//! Commands about scheduled snapshots, continuous backup and restores.
 
 use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision};
 use crate::audit::Destination;
-use crate::backup::{BackupChange, BackupEdit, Backups, Plan, Schedule};
+use crate::backup::{BackupChange, BackupEdit, Backups, LogBackup, LogReport, Plan, Schedule};
+use crate::command::MinVersion as _;
+use crate::id::Incarnation;
 use crate::outcome::{Applied, Refusal};
-use crate::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
+use crate::record::{ClusterRecord, ClusterVersion, Record, RestoreRecord, SealedRecord};
 use crate::rules::{BucketOwner, check_overlap};
 use crate::state::Write;
 
@@ -14,7 +16,7 @@ impl<S: Write> Apply<'_, S> {
         BackupChange { edit, expected }: BackupChange,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::BACKUPS)?;
+        needs_version(cluster, edit.min_version())?;
         let Backups { schedule: old, revision } = Backups::current(self.state)?;
         check_revision(revision, expected)?;
         let schedule = match edit {
@@ -27,6 +29,9 @@ impl<S: Write> Apply<'_, S> {
             }
             BackupEdit::Disable => {
                 old.iter().for_each(|old| self.delete_schedule_secret(old));
+                if old.is_some_and(|old| old.plan.is_continuous()) {
+                    LogBackup::delete(self.state);
+                }
                 None
             }
             BackupEdit::Saved(new) => {
@@ -35,6 +40,38 @@ impl<S: Write> Apply<'_, S> {
             BackupEdit::Failed(new) => old.map(|old| Schedule { failure: Some(new), ..old }),
         };
         Backups { schedule, revision: next_revision(revision)? }.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    /// Stores the leader's progress. The revision of [`Backups`] stays, so that reports never conflict
+    /// with an operator's change.
+    pub(super) fn log_shipped(
+        &mut self,
+        LogReport { credential, backup }: LogReport,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::CONTINUOUS_BACKUP)?;
+        let stored = LogBackup::load(self.state, &())?.ok_or(Refusal::StaleLogReport)?;
+        let schedule = Backups::current(self.state)?.schedule;
+        let last = |backup: &LogBackup| backup.head.as_ref().map(|head| head.last);
+        if schedule.is_none_or(|schedule| schedule.plan.credential != credential)
+            || !(last(&stored)..Some(self.index)).contains(&last(&backup))
+        {
+            return Err(Refusal::StaleLogReport.into());
+        }
+        backup.store(self.state);
+        Ok(Applied::Cluster)
+    }
+
+    pub(super) fn restore_recorded(
+        &mut self,
+        begins: Incarnation,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::CONTINUOUS_BACKUP)?;
+        if let Some(record) = RestoreRecord::load(self.state, &())?.filter(|r| r.begins == begins) {
+            RestoreRecord { is_recorded: true, ..record }.store(self.state);
+        }
         Ok(Applied::Cluster)
     }
 
@@ -48,12 +85,23 @@ impl<S: Write> Apply<'_, S> {
         if secret.is_some_and(|secret| !is_fresh(secret, kind, &owner, &key)) {
             return Err(Refusal::SealedElsewhere);
         }
-        if !Plan::INTERVAL_S.contains(&plan.interval_s) || plan.keep > Plan::KEEP_MAX {
+        if !Plan::INTERVAL_S.contains(&plan.interval_s)
+            || plan.keep > Plan::KEEP_MAX
+            || plan.continuous == Some(false)
+        {
             return Err(Refusal::Malformed);
         }
         old.iter().for_each(|old| self.delete_schedule_secret(old));
         secret.iter().for_each(|secret| secret.store(self.state));
-        Ok(match old.filter(|old| !old.is_paused && old.plan.bucket.url == plan.bucket.url) {
+        let was_continuous = old.as_ref().is_some_and(|old| old.plan.is_continuous());
+        let continued = old.filter(|old| !old.is_paused && old.plan.bucket.url == plan.bucket.url);
+        if plan.is_continuous() && !(was_continuous && continued.is_some()) {
+            LogBackup { head: None, complete_ms: self.signed_ms, gap: None, failure: None }
+                .store(self.state);
+        } else if was_continuous && !plan.is_continuous() {
+            LogBackup::delete(self.state);
+        }
+        Ok(match continued {
             Some(old) => Schedule { plan, ..old },
             None => Schedule {
                 plan,

@@ -18,12 +18,9 @@ use crate::name::CallerName;
 use crate::outcome::Refusal;
 use crate::policy::{PolicyLocation, Target};
 use crate::record::index::Indexed as _;
-use crate::record::{Binding, Record, RecordKind, SealedRecord};
+use crate::record::{Binding, Pages, Record, RecordKind, SealedRecord};
 use crate::root::{Reset, RootRefusal, Staged};
 use crate::state::{Fault, Write};
-
-/// Credentials that the switch reads at a time.
-const PAGE_ROWS: usize = 1024;
 
 impl<S: Write> Apply<'_, S> {
     /// Checks a ceremony's CAs and certificate against its order, and reserves the CAs' generation.
@@ -93,31 +90,37 @@ impl<S: Write> Apply<'_, S> {
     }
 
     fn revoke_all_credentials(&mut self, now: UnixMs) -> Result<(), Fault> {
-        let mut from = Vec::new();
-        loop {
-            let page = Credential::list(self.state, Credential::PREFIX, &from, PAGE_ROWS)?;
-            let Some(last) = page.last() else { return Ok(()) };
-            from = [last.own_row(), vec![0]].concat();
+        let mut pages = Pages::new(Credential::PREFIX);
+        while let Some(page) = pages.read::<Credential>(self.state)? {
             for credential in page.into_iter().filter(|one| one.revoked_ms.is_none()) {
                 Credential { revoked_ms: Some(now), ..credential }.store(self.state);
-            }
-        }
-    }
-
-    fn revoke_all_access_keys(&mut self, now: UnixMs) -> Result<(), Fault> {
-        for key in AccessKey::stored(self.state)? {
-            if key.revoked_ms.is_none() {
-                let secret = SealedRecord::row(&AccessKey::secret_id(&key.id));
-                self.state.delete(SealedRecord::TABLE, &secret);
-                AccessKey { revoked_ms: Some(now), ..key }.save(self.state)?;
             }
         }
         Ok(())
     }
 
+    fn revoke_all_access_keys(&mut self, now: UnixMs) -> Result<(), Fault> {
+        for key in AccessKey::stored(self.state)? {
+            if key.revoked_ms.is_none() {
+                self.revoke_access_key(key, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn revoke_access_key(&mut self, key: AccessKey, now: UnixMs) -> Result<(), Fault> {
+        let secret = SealedRecord::row(&AccessKey::secret_id(&key.id));
+        self.state.delete(SealedRecord::TABLE, &secret);
+        AccessKey { revoked_ms: Some(now), ..key }.save(self.state)
+    }
+
     /// Overwrites any record of the id: the serial number is known from staging, so an attacker may
     /// have revoked it in advance.
-    fn replace_credential(&mut self, id: CredentialId, details: Details) -> Result<(), Fault> {
+    pub(super) fn replace_credential(
+        &mut self,
+        id: CredentialId,
+        details: Details,
+    ) -> Result<(), Fault> {
         if let Some(row) = Credential::load(self.state, &id)?.and_then(|old| old.index_row()) {
             self.state.delete(Credential::TABLE, &row);
         }
@@ -126,7 +129,7 @@ impl<S: Write> Apply<'_, S> {
     }
 
     /// Grants the cluster-wide admin role, and deletes the cluster-wide policies that could deny it.
-    fn restore_admin(&mut self, caller: &CallerName) -> Result<(), Fault> {
+    pub(super) fn restore_admin(&mut self, caller: &CallerName) -> Result<(), Fault> {
         let scope = InstanceId::CLUSTER;
         let old = Binding::load(self.state, caller)?;
         let found = old.as_ref().map(|binding| binding.revision);

@@ -14,6 +14,7 @@ use crate::record::{
     InstanceStatus, KeyRecord, KeyVersionRecord, NodeRecord, Origin, Record, RecordKind,
     Reservation, SealKind, SealRecord, SealedRecord, UsageCounter,
 };
+use crate::rules::numbering::next_key_version;
 use crate::state::Write;
 
 impl From<HsmRefusal> for Stop {
@@ -48,7 +49,7 @@ impl<S: Write> Apply<'_, S> {
                 self.add_key(&reserved, new, origin, actor, &cluster)
             }
             HsmChange::AddVersion { reserved, expected, sealed } => {
-                self.add_version(&reserved, expected, &sealed)
+                self.add_version(&reserved, expected, &sealed, &cluster)
             }
             HsmChange::Abandon { key, version } => self.abandon(key, version),
             HsmChange::AddUsage { more, expected } => self.add_usage(more, expected),
@@ -209,13 +210,15 @@ impl<S: Write> Apply<'_, S> {
         reserved: &Reservation,
         expected: Revision,
         sealed: &SealedRecord,
+        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         self.check_reserved(reserved)?;
         let key = KeyRecord::load(self.state, &reserved.key)?
             .filter(|key| key.instance == reserved.instance);
         let mut key = key.ok_or(Refusal::NoKey(reserved.key))?;
         check_revision(key.revision, expected)?;
-        key.primary = key.primary.next().ok_or(Refusal::SealedElsewhere)?;
+        key.primary =
+            next_key_version(cluster, &self.primary(&key)?).ok_or(Refusal::SealedElsewhere)?;
         let material = KeyVersionRecord::material_key(&key.id, key.primary);
         if !is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material) {
             return Err(Refusal::SealedElsewhere.into());

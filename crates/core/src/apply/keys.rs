@@ -16,6 +16,7 @@ use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, KeyRecord,
     KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
 };
+use crate::rules::numbering::next_key_version;
 use crate::state::{Fault, Write};
 
 impl<S: Write> Apply<'_, S> {
@@ -134,9 +135,12 @@ impl<S: Write> Apply<'_, S> {
             return refuse(Refusal::NoInstance(sealed.instance));
         }
         let now = now_ms(self.state)?;
+        let key = KeyRecord::load(self.state, id)?;
+        let primary = key.map(|key| self.primary(&key)).transpose()?;
+        let next = primary.and_then(|primary| next_key_version(cluster, &primary));
         let rotated = self.change_key(id, expected, |key| {
             restart_rotation_period(key, now);
-            key.primary = key.primary.next().ok_or(Refusal::SealedElsewhere)?;
+            key.primary = next.ok_or(Refusal::SealedElsewhere)?;
             let material = KeyVersionRecord::material_key(id, key.primary);
             let fits = is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material);
             if fits { Ok(()) } else { Err(Refusal::SealedElsewhere) }

@@ -13,6 +13,7 @@ mod aliases;
 mod audit;
 mod backup;
 mod ca;
+pub(crate) mod carry_over;
 mod cluster;
 mod compromise;
 mod credentials;
@@ -89,7 +90,7 @@ pub fn apply_entry(
     if batch.not_after_ms < now_ms {
         return refused(Refusal::Expired { not_after_ms: batch.not_after_ms, now_ms });
     }
-    let signed_ms = batch.not_after_ms.saturating_sub(Batch::TTL_MS);
+    let signed_ms = batch.signed_ms();
     let mut outcomes = Vec::with_capacity(batch.commands.len());
     let epoch = signed.epoch;
     let mut apply = Apply { state, index, epoch, signed_ms, verifier, cached_cluster: cluster };
@@ -97,6 +98,25 @@ pub fn apply_entry(
         outcomes.push(apply.proposal(proposal)?);
     }
     Ok(outcomes)
+}
+
+/// Returns when the batch in a log entry was signed, by its signer's clock. Returns `None` for a
+/// payload that [`apply_entry`] would refuse as malformed or unsigned, because anyone can date that.
+///
+/// # Errors
+/// [`Fault`] when the store fails.
+pub fn signed_ms(
+    state: &impl Read,
+    payload: &[u8],
+    trust: &Trust,
+    verifier: &dyn SignatureVerifier,
+) -> Result<Option<UnixMs>, Fault> {
+    let Ok(signed) = SignedBatch::from_bytes(payload) else { return Ok(None) };
+    let cluster = ClusterRecord::load(state, &())?;
+    if !is_trusted(state, cluster.as_ref(), &signed, trust, verifier)? {
+        return Ok(None);
+    }
+    Ok(Batch::from_bytes(&signed.batch).ok().map(|batch| batch.signed_ms()))
 }
 
 /// Tells whether a data node that the cluster knows has signed the batch. Before there is a
@@ -284,6 +304,12 @@ impl<S: Write> Apply<'_, S> {
                 Stop::done(self.access_point(*change, &cluster))
             }
             (Command::Backup(change), Some(cluster)) => Stop::done(self.backup(*change, &cluster)),
+            (Command::LogShipped(report), Some(cluster)) => {
+                Stop::done(self.log_shipped(*report, &cluster))
+            }
+            (Command::RestoreRecorded { begins }, Some(cluster)) => {
+                Stop::done(self.restore_recorded(begins, &cluster))
+            }
             (Command::Ca(change), Some(cluster)) => Stop::done(self.change_cas(*change, cluster)),
             (Command::Root(change), Some(cluster)) => {
                 Stop::done(self.change_root(*change, cluster))

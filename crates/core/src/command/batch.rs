@@ -99,6 +99,11 @@ impl Batch {
         wall_ms.max(replicated_ms).saturating_add(Self::TTL_MS)
     }
 
+    /// Returns when the batch was signed, by its signer's clock.
+    pub(crate) const fn signed_ms(&self) -> UnixMs {
+        self.not_after_ms.saturating_sub(Self::TTL_MS)
+    }
+
     /// Returns the bytes to sign.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {

@@ -465,7 +465,9 @@ impl MinVersion for NamedPolicy {
 impl MinVersion for BackupEdit {
     fn min_version(&self) -> V {
         match self {
-            Self::Set(_, secret) => highest!(V::BACKUPS, secret),
+            Self::Set(plan, secret) => {
+                highest!(V::BACKUPS, secret, plan.continuous.map(|_| V::CONTINUOUS_BACKUP))
+            }
             Self::Disable | Self::Saved(_) | Self::Failed(_) => V::BACKUPS,
         }
     }

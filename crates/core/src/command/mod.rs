@@ -16,14 +16,14 @@ use crate::access_key::AccessKeyChange;
 use crate::access_point::AccessPointChange;
 use crate::admission::Approval;
 use crate::audit::AuditChange;
-use crate::backup::BackupChange;
+use crate::backup::{BackupChange, BackupEdit, LogReport};
 use crate::ca::CaChange;
 use crate::clock::{UnixMs, Utc};
 pub use crate::create::{CreateInstance, CreateKey};
 use crate::credential::CredentialChange;
 use crate::external::ExternalChange;
 use crate::hsm::HsmChange;
-use crate::id::{KeyId, KeyVersionId, NodeId, Revision};
+use crate::id::{Incarnation, KeyId, KeyVersionId, NodeId, Revision};
 use crate::instance::InstanceChange;
 use crate::key::KeyEvent;
 use crate::leadership::Leadership;
@@ -277,6 +277,16 @@ pub enum Command {
     /// A step of a root key rotation.
     #[n(42)]
     Root(#[n(0)] Box<RootChange>),
+    /// How far the leader has shipped the log to the backup bucket.
+    #[n(47)]
+    LogShipped(#[n(0)] Box<LogReport>),
+    /// Notes that the audit record of a restore was written.
+    #[n(48)]
+    RestoreRecorded {
+        /// The incarnation that began with the restore.
+        #[n(0)]
+        begins: Incarnation,
+    },
 }
 
 impl Command {
@@ -324,6 +334,21 @@ impl Command {
             Self::SetRateLimits { .. } => V::SCALING,
             Self::Ca(change) => change.edit.min_version(),
             Self::Root(change) => change.min_version(),
+            Self::LogShipped(_) | Self::RestoreRecorded { .. } => V::CONTINUOUS_BACKUP,
+        }
+    }
+
+    /// Tells whether an idle cluster proposes the command by itself, and a restore can do without it.
+    /// Continuous backup uploads no object only for such commands.
+    #[must_use]
+    pub fn is_routine(&self) -> bool {
+        match self {
+            Self::Clock { .. } | Self::ZoneDurable { .. } | Self::LogShipped(_) => true,
+            Self::Backup(change) => {
+                matches!(change.edit, BackupEdit::Saved(_) | BackupEdit::Failed(_))
+            }
+            Self::Lifecycle(change) => matches!(**change, LifecycleChange::Used(_)),
+            _ => false,
         }
     }
 
@@ -365,6 +390,11 @@ impl Command {
             Self::Network { .. } => ("change the network", None),
             Self::Audit(change) => change.summary(),
             Self::Backup(change) => change.summary(),
+            Self::LogShipped(report) => {
+                let last = report.backup.head.as_ref().map(|head| head.last.to_string());
+                ("record the backup's progress", last)
+            }
+            Self::RestoreRecorded { begins } => ("record a restore", Some(begins.to_string())),
             Self::Ca(change) => change.summary(),
             Self::Root(change) => change.summary(),
             Self::External(change) => change.summary(),
@@ -400,6 +430,7 @@ from_change! {
     Hsm(HsmChange),
     Instance(InstanceChange),
     Lifecycle(LifecycleChange),
+    LogShipped(LogReport),
     Policy(PolicyChange),
     Root(RootChange),
     Secret(SecretChange),

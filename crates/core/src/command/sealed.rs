@@ -68,6 +68,8 @@ impl Command {
             | Self::MoveNodes { .. }
             | Self::SetTimingProfile { .. }
             | Self::Binding(_)
+            | Self::LogShipped(_)
+            | Self::RestoreRecorded { .. }
             | Self::SetRateLimits { .. } => Vec::new(),
         }
     }

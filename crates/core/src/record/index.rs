@@ -144,7 +144,11 @@ fn reindex<R: Indexed>(state: &mut impl Write, row: &[u8], new: Option<&R>) -> R
     Ok(())
 }
 
-fn load_row<R: Record>(state: &(impl Read + ?Sized), row: &[u8]) -> Result<Option<R>, Fault> {
+/// Reads a record by its row key.
+pub(crate) fn load_row<R: Record>(
+    state: &(impl Read + ?Sized),
+    row: &[u8],
+) -> Result<Option<R>, Fault> {
     state.get(R::TABLE, row)?.map(|bytes| decode(R::TABLE, &bytes)).transpose()
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod proxy;
 mod recovery;
 mod replication;
 mod reservation;
+mod restore;
 mod seal;
 mod sealed;
 pub(crate) mod settings;
@@ -37,6 +38,7 @@ pub use node::{Admission, NodeRecord};
 pub use recovery::{LastEntry, RecoveryOrder, RecoveryRecord, Survivor};
 pub use replication::{Mode, ReplicationRecord};
 pub use reservation::Reservation;
+pub use restore::RestoreRecord;
 pub use seal::{SealId, SealKind, SealRecord};
 pub use sealed::{RecordKind, SealedBlob, SealedRecord};
 pub use shared_name::SHARED_NAME_LISTED_MAX;
@@ -93,6 +95,32 @@ pub trait Record: Sized + minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()
     /// [`Fault`] when the store fails or a row is no record of this kind.
     fn all(state: &(impl Read + ?Sized)) -> Result<Vec<Self>, Fault> {
         Self::list(state, &[], &[], usize::MAX)
+    }
+}
+
+/// Records that a [`Pages`] reads at a time.
+const PAGE_ROWS: usize = 1024;
+
+/// Reads all records with a prefix in pages, so that the state can be written between pages.
+pub(crate) struct Pages {
+    prefix: &'static [u8],
+    from: Vec<u8>,
+}
+
+impl Pages {
+    pub(crate) const fn new(prefix: &'static [u8]) -> Self {
+        Self { prefix, from: Vec::new() }
+    }
+
+    /// Returns the next page, or `None` at the end.
+    pub(crate) fn read<R: Record>(
+        &mut self,
+        state: &(impl Read + ?Sized),
+    ) -> Result<Option<Vec<R>>, Fault> {
+        let page = R::list(state, self.prefix, &self.from, PAGE_ROWS)?;
+        let Some(last) = page.last() else { return Ok(None) };
+        self.from = [last.own_row(), vec![0]].concat();
+        Ok(Some(page))
     }
 }
 

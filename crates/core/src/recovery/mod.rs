@@ -39,7 +39,11 @@ use crate::rules::check_approvals;
 use crate::signing::{Purpose, SignatureVerifier};
 use crate::topology::{NodeRole, Standing};
 
-pub use rewrite::{FirstNode, RestoreError, first_index, fresh_node_id, recover, restore};
+pub use crate::apply::carry_over::{CarriedOver, Item, add_admin, carry_over, trust_changes};
+pub use crate::rules::numbering::{
+    first_index, may_be_lost, next_key_version, reserved_key_versions,
+};
+pub use rewrite::{FirstNode, RestoreError, RestorePoint, fresh_node_id, recover, restore};
 
 /// The kind of an order that recovers a cluster.
 const KIND_RECOVERY: u8 = 2;

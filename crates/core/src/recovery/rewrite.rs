@@ -9,34 +9,22 @@ use crate::leadership::Leadership;
 use crate::lifecycle::{FullErasure, Hold, HoldCause};
 use crate::name::ZoneName;
 use crate::record::{
-    Admission, ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Record, RecordKind,
-    RecoveryRecord, ReplicationRecord, SealRecord, SealedRecord,
+    Admission, ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Pages, Record,
+    RecordKind, RecoveryRecord, ReplicationRecord, RestoreRecord, SealRecord, SealedRecord,
 };
 use crate::replication::{Mode, set_usable_up_to};
 use crate::root::Staged;
+use crate::rules::numbering::{INCARNATION_MAX, reserved_secret_versions};
+use crate::secret::Secret;
 use crate::signing::SignatureVerifier;
 use crate::state::{Fault, Read, Table, Write};
 use crate::topology::{Misplaced, NodeRole, Placement, Standing};
-
-/// The number of log indexes reserved for each incarnation. Each incarnation starts at its own
-/// range. Clients ask every node for the newest index that they have seen, and must never wait for
-/// an index of an ended incarnation, whose last index is unknown. Decimal, so that indexes are easy
-/// to read.
-const ENTRIES_PER_INCARNATION: u64 = 1_000_000_000_000;
-/// The highest incarnation whose log indexes still fit.
-const INCARNATION_MAX: u64 = 1_000_000;
-
-/// Returns the first log index of an incarnation, given the `last` entry that is kept.
-#[must_use]
-pub fn first_index(last: u64, begins: Incarnation) -> u64 {
-    (last + 1).max(begins.get().min(INCARNATION_MAX) * ENTRIES_PER_INCARNATION)
-}
 
 /// Rewrites a state into the first state of the next incarnation: the first survivor is its only
 /// node and its only voter, the other survivors are admitted, all former nodes are removed, and
 /// every key version may be used.
 ///
-/// `index` is the entry that the state will say it holds, from [`first_index`]. `now_ms` is the
+/// `index` is the entry that the state will say it holds, from [`super::first_index`]. `now_ms` is the
 /// clock of the machine where this is done. Offline only: never call it on the state of a node that
 /// runs.
 ///
@@ -78,7 +66,9 @@ pub fn recover(
     let first = admit(state, order, &survivors, begins)?;
     let revision = next_revision(cluster.revision)?;
     let Majority { preferred_zone, lends_majority, preferred_before } = majority;
-    ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
+    let cluster = ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster };
+    cluster.store(state);
+    skip_secret_versions(state, &cluster)?;
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Recovery }.place(state)?;
     crate::network::Network::refresh(state)?;
@@ -127,6 +117,59 @@ pub struct FirstNode {
     /// A seal that takes the place of all there are, with the root key under it; `None` keeps
     /// those.
     pub seal: Option<(SealRecord, SealedRecord)>,
+    /// What the cluster records about the restore.
+    pub point: RestorePoint,
+}
+
+/// The point in the backup that a restore returns to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestorePoint {
+    /// The restore's random id.
+    pub id: [u8; 16],
+    /// The log index of the last entry that is restored.
+    pub index: u64,
+    /// The time of the restored state.
+    pub unix_ms: UnixMs,
+    /// The id of the restore before this one, if there was one.
+    pub previous: Option<[u8; 16]>,
+    /// The data nodes of the newest state in the backup.
+    pub former_nodes: Vec<NodeId>,
+}
+
+impl RestorePoint {
+    /// Describes a point. The previous restore and the former nodes come from `newest`, because the
+    /// audit trail goes on until then.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn new(
+        id: [u8; 16],
+        index: u64,
+        unix_ms: UnixMs,
+        newest: &(impl Read + ?Sized),
+    ) -> Result<Self, Fault> {
+        let previous = RestoreRecord::load(newest, &())?.map(|record| record.id);
+        let former_nodes = NodeRecord::all(newest)?
+            .into_iter()
+            .filter(|node| node.role == NodeRole::Data && node.standing != Standing::Removed)
+            .map(|node| node.id)
+            .collect();
+        Ok(Self { id, index, unix_ms, previous, former_nodes })
+    }
+
+    fn into_record(self, begins: Incarnation, at_ms: UnixMs) -> RestoreRecord {
+        let Self { id, index: point_index, unix_ms: point_ms, previous, former_nodes } = self;
+        RestoreRecord {
+            begins,
+            id,
+            previous,
+            at_ms,
+            point_index,
+            point_ms,
+            former_nodes,
+            is_recorded: false,
+        }
+    }
 }
 
 /// Why nothing is restored. Nothing was changed.
@@ -155,7 +198,7 @@ pub enum RestoreError {
 /// voter, and all former nodes are removed. The node's id is unused in the saved state. It may have
 /// been assigned after the snapshot, but certificates also name the incarnation.
 ///
-/// `index` is the entry that the state will say it holds, from [`first_index`]. `now_ms` is the
+/// `index` is the entry that the state will say it holds, from [`super::first_index`]. `now_ms` is the
 /// clock of the machine where this is done. Offline only.
 ///
 /// # Errors
@@ -171,7 +214,7 @@ pub fn restore(
         return Err(Fault::new("the cluster is not initialized"));
     };
     cluster.version.check_understood()?;
-    let FirstNode { spki_sha256, placement, seal } = first_node;
+    let FirstNode { spki_sha256, placement, seal, point } = first_node;
     if begins <= cluster.incarnation {
         return Ok(Err(RestoreError::NotLater { begins, saved: cluster.incarnation }));
     }
@@ -207,10 +250,15 @@ pub fn restore(
     let majority = Majority::of(state, &cluster, Some(&first.placement.zone))?;
     let Majority { preferred_zone, lends_majority, preferred_before } = majority;
     let revision = next_revision(cluster.revision)?;
-    ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster }.store(state);
+    let cluster = ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster };
+    cluster.store(state);
+    skip_secret_versions(state, &cluster)?;
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Restore }.place(state)?;
     crate::backup::Backups::pause(state)?;
+    if cluster.version >= ClusterVersion::CONTINUOUS_BACKUP {
+        point.into_record(begins, now_ms).store(state);
+    }
     crate::network::Network::refresh(state)?;
     let (order, approvals) = (None, Vec::new());
     RecoveryRecord { begins, order, approvals, lends_majority, preferred_before }.store(state);
@@ -226,6 +274,21 @@ pub fn fresh_node_id(state: &(impl Read + ?Sized)) -> Result<NodeId, Fault> {
     let highest = recorded.max(given_node_id(state)?).map_or(0, NodeId::get);
     let fresh = highest.checked_add(1).and_then(|id| NodeId::new(id).ok());
     fresh.ok_or_else(|| Fault::new("all node ids are used up"))
+}
+
+/// Makes every secret number its next version in the new incarnation's range.
+fn skip_secret_versions(state: &mut impl Write, cluster: &ClusterRecord) -> Result<(), Fault> {
+    let versions_added = reserved_secret_versions(cluster);
+    if versions_added == 0 {
+        return Ok(());
+    }
+    let mut pages = Pages::new(Secret::PREFIX);
+    while let Some(page) = pages.read::<Secret>(state)? {
+        for secret in page.into_iter().filter(|secret| secret.versions_added < versions_added) {
+            Secret { versions_added, ..secret }.store(state);
+        }
+    }
+    Ok(())
 }
 
 /// Takes every node out. Whoever waits for all nodes waits for the leases of those that may still

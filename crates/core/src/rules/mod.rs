@@ -10,6 +10,7 @@ mod approvals;
 mod buckets;
 mod instances;
 mod network;
+pub(crate) mod numbering;
 mod root;
 mod secrets;
 

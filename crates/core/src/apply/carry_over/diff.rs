@@ -1,0 +1,41 @@
+//! Finds the records that differ between two states.
+
+use crate::record::index::load_row;
+use crate::record::{Pages, Record};
+use crate::state::{Fault, Read};
+
+/// What happened to a record after the point.
+pub(super) enum Change<R> {
+    Added(R),
+    Removed(R),
+    /// The record at the point, and the newest one.
+    Changed(R, R),
+}
+
+/// Returns the changes to the records whose rows start with `prefix`. Only those stay in memory.
+pub(super) fn changes<R: Record + PartialEq>(
+    point: &dyn Read,
+    newest: &dyn Read,
+    prefix: &'static [u8],
+) -> Result<Vec<Change<R>>, Fault> {
+    let mut found = Vec::new();
+    let mut pages = Pages::new(prefix);
+    while let Some(page) = pages.read::<R>(newest)? {
+        for new in page {
+            match load_row::<R>(point, &new.own_row())? {
+                None => found.push(Change::Added(new)),
+                Some(old) if old != new => found.push(Change::Changed(old, new)),
+                Some(_) => {}
+            }
+        }
+    }
+    let mut pages = Pages::new(prefix);
+    while let Some(page) = pages.read::<R>(point)? {
+        for old in page {
+            if newest.get(R::TABLE, &old.own_row())?.is_none() {
+                found.push(Change::Removed(old));
+            }
+        }
+    }
+    Ok(found)
+}
