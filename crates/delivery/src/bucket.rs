@@ -110,6 +110,11 @@ impl Bucket {
         }
     }
 
+    /// Tells whether a node's bucket is a directory, whose listings are not sorted.
+    pub(crate) const fn is_guarded_directory(&self) -> bool {
+        self.guarded.is_some()
+    }
+
     /// Returns the path of a name. In a node's directory, no link may lead it out of the allowed roots.
     pub(crate) async fn checked(&self, name: &str) -> Result<Path, BucketError> {
         if let Some((directory, guard)) = &self.guarded {

@@ -8,10 +8,12 @@
 //! retention of the log goes on. A period is uploaded only after its files and its signed manifest are on disk, so every retry
 //! writes the same bytes under the same name.
 //!
-//! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] stores cluster snapshots in the same kinds of bucket.
+//! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store backups in the same kinds of bucket.
 
+mod acknowledgement;
 mod alibaba;
 mod bucket;
+pub mod log;
 mod manifest;
 pub mod metrics;
 mod name;
@@ -29,6 +31,7 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
+pub use self::acknowledgement::{Acknowledgement, LostNode, store_acknowledgement};
 pub use self::bucket::{Access, Bucket, BucketError};
 pub use self::search::{Found, Search};
 pub use self::service::{Cluster, Delivery, Settings};

@@ -91,7 +91,7 @@ fn replaced_before_joining(chains: &Chains, node: u64) -> Vec<PublicKey> {
     replaced
 }
 
-fn time(unix_ms: u64) -> String {
+pub(crate) fn time(unix_ms: u64) -> String {
     rfc3339(unix_ms.saturating_mul(1_000_000))
 }
 

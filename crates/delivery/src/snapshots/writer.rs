@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt as _;
 use futures::stream::{self, BoxStream, Fuse};
+use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{MultipartUpload, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
@@ -15,12 +15,16 @@ use twinkeep_outbound::Guard;
 
 use super::{Name, PART_BYTES, Stored, name};
 use crate::bucket::{Access, Bucket, BucketError, REQUEST_MAX, explain, text};
+use crate::log::{self, Folder, Object};
 use crate::url::BucketUrl;
 
 /// Longest time of one step. A request's own timeout comes first.
 const STEP_MAX: Duration = REQUEST_MAX.saturating_add(Duration::from_secs(5));
 /// Largest response: a page of a listing.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// Most log objects that one step deletes, and how many at a time.
+const DELETED_MAX: usize = 500;
+const DELETIONS_MAX: usize = 8;
 
 /// Limits the threads that a hung mount can hold. Separate limits let an operator switch to a remote bucket.
 static DIRECTORY_THREADS: Semaphore = Semaphore::const_new(8);
@@ -62,7 +66,7 @@ fn timed_out(_: tokio::time::error::Elapsed) -> BucketError {
     text("the bucket did not respond in time")
 }
 
-/// Uploads, lists and deletes snapshots under the node's allow-list. Every step has a deadline.
+/// Uploads, lists and deletes snapshots and log objects under the node's allow-list. Every step has a deadline.
 pub struct Writer {
     worker: Worker,
     bucket: Arc<Bucket>,
@@ -121,6 +125,51 @@ impl Writer {
         tokio::time::timeout_at(deadline.into(), test).await.map_err(timed_out)?
     }
 
+    /// Writes a test object named after `id` beside the cluster's log folders. Creates a missing directory.
+    ///
+    /// # Errors
+    /// What is wrong with the bucket, the credential or the allow-list.
+    pub async fn test_log(
+        access: Access,
+        guard: Arc<Guard>,
+        (cluster, id): (ClusterId, DestinationId),
+        deadline: std::time::Instant,
+    ) -> Result<(), BucketError> {
+        let test = async {
+            let writer = Self::start(access, guard, true).await?;
+            let folder = log::cluster_folder(cluster);
+            let path = format!("{folder}/write-test-{id}.txt");
+            let content = "Twinkeep wrote this object to test continuous backup.\n";
+            let written = writer.put_once(path.clone(), content.into()).await;
+            written.map_err(|error| text(format!("cannot write under {folder}/: {error}")))?;
+            // A write-once bucket keeps it.
+            drop(writer.delete_path(path).await);
+            Ok(())
+        };
+        tokio::time::timeout_at(deadline.into(), test).await.map_err(timed_out)?
+    }
+
+    /// Uploads a log object. Repeating this is safe, also on a write-once bucket.
+    ///
+    /// # Errors
+    /// When the bucket refuses.
+    pub async fn put_log(&self, object: &Object) -> Result<(), BucketError> {
+        self.put_once(object.path.clone(), object.bytes.clone()).await
+    }
+
+    /// Deletes some of the log objects that end before an index, and returns how many. Call it
+    /// until it returns 0.
+    ///
+    /// # Errors
+    /// When the bucket refuses.
+    pub async fn delete_log(&self, folder: Folder, before: u64) -> Result<usize, BucketError> {
+        let expired =
+            self.worker.run(expired_log(Arc::clone(&self.bucket), folder, before)).await?;
+        let count = expired.len();
+        self.worker.run(delete_all(Arc::clone(&self.bucket), expired)).await?;
+        Ok(count)
+    }
+
     /// Returns a cluster's snapshots, oldest first.
     ///
     /// # Errors
@@ -154,6 +203,11 @@ impl Writer {
     async fn put(&self, path: String, bytes: Bytes) -> Result<(), BucketError> {
         let bucket = Arc::clone(&self.bucket);
         self.worker.run(async move { bucket.put(&path, bytes).await }).await
+    }
+
+    async fn put_once(&self, path: String, bytes: Bytes) -> Result<(), BucketError> {
+        let bucket = Arc::clone(&self.bucket);
+        self.worker.run(async move { bucket.put_once(&path, bytes).await }).await
     }
 
     /// Uploads a snapshot, one part at a time. The object appears only if `data` ends without an error.
@@ -206,6 +260,42 @@ impl Writer {
             part = parts.next().await?;
         }
         Ok(())
+    }
+}
+
+/// Returns the paths of at most [`DELETED_MAX`] log objects that end before an index.
+async fn expired_log(
+    bucket: Arc<Bucket>,
+    folder: Folder,
+    before: u64,
+) -> Result<Vec<String>, BucketError> {
+    let prefix = bucket.checked(&folder.to_string()).await?;
+    let (mut listed, mut expired) = (bucket.store.list(Some(&prefix)), Vec::new());
+    while expired.len() < DELETED_MAX {
+        let Some(object) = listed.try_next().await.map_err(explain)? else { break };
+        match log::Name::parse(object.location.as_ref()) {
+            Some(name) if name.last < before => expired.push(name.path()),
+            Some(_) if !bucket.is_guarded_directory() => break,
+            _ => {}
+        }
+    }
+    Ok(expired)
+}
+
+async fn delete_all(bucket: Arc<Bucket>, paths: Vec<String>) -> Result<(), BucketError> {
+    let deletions: Vec<_> =
+        paths.into_iter().map(|path| delete_if_present(Arc::clone(&bucket), path)).collect();
+    let mut deletions = stream::iter(deletions).buffer_unordered(DELETIONS_MAX);
+    while deletions.try_next().await?.is_some() {}
+    Ok(())
+}
+
+/// A former leader may be deleting the same objects.
+async fn delete_if_present(bucket: Arc<Bucket>, path: String) -> Result<(), BucketError> {
+    let path = bucket.checked(&path).await?;
+    match bucket.store.delete(&path).await {
+        Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+        Err(error) => Err(explain(error)),
     }
 }
 
