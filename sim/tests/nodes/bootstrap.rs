@@ -79,15 +79,20 @@ pub(crate) fn begin(world: &mut World) -> anyhow::Result<[Identity; 2]> {
 
 /// Gives a sealed node its shares: the first set, until a refusal names another.
 pub(crate) async fn unseal(data: PathBuf, sets: ShareSets) {
-    let mut wanted = 0;
+    let (mut wanted, mut accepted) = (0, 0);
     for turn in 0_usize.. {
         let share = sets.lock().get(wanted).map(|set| set.shares[turn % set.shares.len()].clone());
         let is_sealed = match share {
             Some(share) => offer(data.clone(), share).await,
             None => Ok(false),
         };
+        accepted = if matches!(is_sealed, Ok(true)) { accepted + 1 } else { 0 };
         match is_sealed {
-            Ok(true) => {}
+            // No time passes on a node's own socket, so an endless exchange would stop the clock.
+            Ok(true) => assert!(
+                accepted < sets.lock()[wanted].shares.len(),
+                "the node accepted a whole set of shares, and is still sealed"
+            ),
             Ok(false) => {
                 sleep(NOTICE).await;
                 // Only a rotation seals a running node.

@@ -110,6 +110,9 @@ impl Unsealer {
         if !self.vault.is_sealed() {
             return Ok(self.progress());
         }
+        if trigger == Trigger::Manual {
+            self.check_not_exiting()?;
+        }
         match secret {
             UnsealSecret::Share(text) => self.offer_share(input::without_bom(&text), trigger)?,
             UnsealSecret::Passphrase(text) => {
@@ -125,6 +128,18 @@ impl Unsealer {
             }
         }
         Ok(self.progress())
+    }
+
+    /// Refuses a secret that could no longer unseal the node. The local socket stays open until the
+    /// process exits.
+    fn check_not_exiting(&self) -> Result<(), ClusterError> {
+        let cause = self.seal.lock().cause;
+        let why = match cause {
+            None | Some(SealCause::Operator) => return Ok(()),
+            Some(SealCause::Shutdown) => "the node is shutting down; unseal it after it restarts",
+            Some(SealCause::Removed) => "the node was removed from the cluster; unseal another one",
+        };
+        Err(ClusterError::BadUnsealSecret(why.to_owned()))
     }
 
     /// As [`Self::offer`], but safe on an I/O thread: a passphrase is processed on a blocking
@@ -438,4 +453,36 @@ pub(crate) fn read_unseal_secret(path: &Path) -> anyhow::Result<UnsealSecret> {
 
 pub(super) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {
     ClusterError::Failed(error.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+    use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+    use twinkeep_storage::Identity;
+
+    use super::*;
+
+    #[test]
+    fn exiting_node_refuses_shares_and_says_why() {
+        let folder = TempDir::new().unwrap();
+        let owner = Identity { cluster: ClusterId::from_bytes([7; 16]), node: NodeId::FIRST };
+        let state = Arc::new(StateDb::open(&folder.path().join("state"), owner).unwrap());
+        let vault = Arc::new(NodeVault::new(Incarnation::FIRST, NodeId::FIRST));
+        let unsealer = Unsealer::new(vault, state);
+        let share = || UnsealSecret::Share(Zeroizing::new("a share".to_owned()));
+        for (cause, expected) in [
+            (SealCause::Shutdown, "shutting down"),
+            // The share is examined, and this state has no seal.
+            (SealCause::Operator, "no seal"),
+            (SealCause::Removed, "was removed"),
+        ] {
+            unsealer.seal(cause);
+            let refusal = unsealer.offer(share()).unwrap_err().to_string();
+            assert!(refusal.contains(expected), "{cause:?}: {refusal}");
+            // The passphrase file is not refused, because that would fail the node's shutdown.
+            let automatic = unsealer.accept(share(), Trigger::Automatic);
+            assert!(matches!(automatic, Err(ClusterError::NoSuchSeal { .. })), "{automatic:?}");
+        }
+    }
 }
