@@ -116,6 +116,7 @@ fn classify(error: &Error) -> Response {
         Some(
             ErrorReason::NotFound
             | ErrorReason::InvalidCiphertext
+            | ErrorReason::KeyVersionLost
             | ErrorReason::KeyDisabled
             | ErrorReason::KeyDestroyed,
         ) => Response::Wrong(error.to_string()),

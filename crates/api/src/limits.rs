@@ -161,5 +161,8 @@ pub(crate) fn check(
     if len <= max { Ok(()) } else { Err(OverLimit { field, len, max, hint }) }
 }
 
+/// Most characters of the reason in an acknowledgement of a lost node.
+pub const REASON_CHARS_MAX: usize = 256;
+
 /// Most versions up to which a key is rotated on demand. DescribeKey lists them all.
 pub const KEY_VERSIONS_MAX: u32 = 4096;

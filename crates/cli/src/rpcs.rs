@@ -172,6 +172,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("DisableAuditDelivery", Command("instance audit disable")),
     ("FlushAudit", Command("audit flush")),
     ("SetAuditRetention", Command("audit retention")),
+    ("AcknowledgeLostNode", Command("audit acknowledge")),
 ];
 
 #[test]

@@ -45,7 +45,7 @@ impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         use ErrorReason as R;
         let name = match (failure.reason, Failure::code_of(failure.reason)) {
-            (R::InvalidCiphertext, _) => ErrorName::InvalidCiphertext,
+            (R::InvalidCiphertext | R::KeyVersionLost, _) => ErrorName::InvalidCiphertext,
             // All fields were checked here, so the key must be of another spec.
             (R::WrongKeyUsage | R::InvalidField, _) => {
                 return error(

@@ -252,6 +252,23 @@ pub enum CallError {
         /// The version in the ciphertext.
         version: KeyVersionNumber,
     },
+    /// A ciphertext names a version number that only an earlier incarnation can have used.
+    #[error(
+        "key {key} has no version {version}: it was lost when the cluster was restored or \
+         recovered, or the ciphertext is damaged; only a backup with that version can decrypt it"
+    )]
+    KeyVersionLost {
+        /// The key.
+        key: KeyId,
+        /// The version in the ciphertext.
+        version: KeyVersionNumber,
+    },
+    /// A member of the cluster was to be acknowledged as lost.
+    #[error(
+        "node {0} is still a member of the cluster and may deliver more records; if it is lost, \
+         run `twinkeep cluster remove {0}` first"
+    )]
+    NodeNotLost(NodeId),
     /// The key is not of a kind that can be rotated.
     #[error("key {key} cannot be rotated: {why}; create a new key instead")]
     NotRotatable {

@@ -40,6 +40,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         R::Unspecified => Code::Unknown,
         R::InvalidField
         | R::InvalidCiphertext
+        | R::KeyVersionLost
         | R::InvalidPageToken
         | R::WrongKeyUsage
         | R::TokenReused
@@ -94,6 +95,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::OldCertificatesInUse
         | R::HsmRejected
         | R::NodesNotReady
+        | R::NodeNotLost
         | R::ImportFailed => Code::FailedPrecondition,
         R::RevisionMismatch | R::ConcurrentChange => Code::Aborted,
         R::RequestTooLarge | R::QuotaExceeded | R::Throttled | R::RateLimited => {
@@ -132,6 +134,8 @@ impl Coded for CallError {
             Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
             Self::InvalidCiphertext => R::InvalidCiphertext,
+            Self::KeyVersionLost { .. } => R::KeyVersionLost,
+            Self::NodeNotLost(_) => R::NodeNotLost,
             Self::OverLimit(_) => R::RequestTooLarge,
             Self::Busy
             | Self::Overloaded

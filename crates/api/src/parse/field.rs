@@ -9,7 +9,7 @@ use twinkeep_envelope::{Context, InvalidContext};
 use twinkeep_proto::v1::{self, ContextPair};
 
 use crate::error::{CallError, Invalid};
-use crate::limits::{OverLimit, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, check};
+use crate::limits::{OverLimit, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, REASON_CHARS_MAX, check};
 use crate::parse::reference::KeyRef;
 
 /// Reads an id or a name that has to be given.
@@ -149,6 +149,18 @@ pub(crate) fn page_size(number: u32) -> Result<usize, CallError> {
     let size = usize::try_from(number).unwrap_or(usize::MAX);
     check("page_size", size, PAGE_SIZE_MAX, "request several pages")?;
     Ok(if size == 0 { PAGE_SIZE_DEFAULT } else { size })
+}
+
+/// Checks a caller's explanation, which is signed and later shown in terminals.
+pub(crate) fn reason(text: &str) -> Result<&str, Invalid> {
+    if text.trim().is_empty()
+        || text.chars().count() > REASON_CHARS_MAX
+        || text.contains(char::is_control)
+    {
+        let problem = format!("give 1 to {REASON_CHARS_MAX} characters on one line");
+        return Err(Invalid::Text { field: "reason", problem });
+    }
+    Ok(text)
 }
 
 /// Reads a field that may be empty.

@@ -162,6 +162,29 @@ impl Actor {
             .await
     }
 
+    /// Records that the cluster was restored, and waits until the record is synced.
+    pub(crate) async fn record_restore(
+        &self,
+        ports: &Ports,
+        restore: &twinkeep_core::record::RestoreRecord,
+    ) -> Result<(), CallError> {
+        let named = [
+            ("restore", restore.id_hex()),
+            ("incarnation", restore.begins.to_string()),
+            ("restored-unix-ms", restore.at_ms.to_string()),
+            ("point-index", restore.point_index.to_string()),
+            ("point-unix-ms", restore.point_ms.to_string()),
+        ];
+        let former = restore.former_nodes.iter().map(|node| ("former-node", node.to_string()));
+        let resources = named
+            .into_iter()
+            .chain(former)
+            .map(|(kind, name)| Resource::Named { kind: Text::new(kind), name: Text::new(name) })
+            .collect();
+        write(ports, self.record(ports, InstanceId::CLUSTER, "ClusterRestored", resources, "OK"))
+            .await
+    }
+
     /// Records the retirement of the keys before an epoch, and waits until the record is synced.
     pub(crate) async fn record_retirement(
         &self,

@@ -188,6 +188,12 @@ impl Records {
         Ok(version.map_or(ClusterVersion::FIRST, |version| *version))
     }
 
+    /// Reads the cluster's record. It is not cached.
+    pub(crate) fn cluster(&self) -> Result<ClusterRecord, CallError> {
+        let cluster = ClusterRecord::load(&*self.control.view(), &())?;
+        cluster.ok_or_else(|| CallError::Missing("the cluster's record".to_owned()))
+    }
+
     pub(crate) fn rate_limits(&self) -> Result<RateLimits, Fault> {
         let or_none = |record: Option<RateLimitsRecord>| {
             Some(record.map(|record| record.limits).unwrap_or_default())

@@ -197,6 +197,8 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "FlushAudit" FlushAuditRequest { instance_id: main.clone() } => main;
         "DisableAuditDelivery" DisableAuditDeliveryRequest { instance_id: main.clone(), discard_backlog: true } => format!("{main} action/discard-backlog");
         "SetAuditRetention" SetAuditRetentionRequest { max_age_s: 86_400_u64 } => "max-age-s/86400";
+        "AcknowledgeLostNode" AcknowledgeLostNodeRequest { instance_id: main.clone(), node_id: 2_u64, destination_id: format!("dst-{serial}"), last_number: 7_u64, last_sha256: "5".repeat(64), last_end_unix_ms: 1_u64, reason: "fire" }
+            => format!("{main} node-2 destination/dst-{serial} manifest/7 manifest-sha256/5555* reason/fire");
         "ConnectExternal" ConnectExternalRequest { instance_id: main.clone(), secret_access_key: "canary", client_key_pem: "canary", proxy: v1::ExternalProxy { endpoint: "xks.example".into(), access_key_id: "canary".into(), ..Default::default() } }
             => format!("{main} endpoint/xks.example");
         "DisconnectExternal" DisconnectExternalRequest { instance_id: main.clone() } => main;

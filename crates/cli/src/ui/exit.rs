@@ -109,6 +109,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         // The message names the remedy, and another role would not help.
         (Some(error), _) if error.reason() == Some(ErrorReason::NotAssigned) => return None,
         (Some(error), _) if error.reason() == Some(ErrorReason::CeremonyNotYours) => return None,
+        (Some(error), _) if error.reason() == Some(ErrorReason::NodeNotLost) => return None,
         (Some(Error::Denied(_)), _) => {
             "an admin can check access with `twinkeep access list` or `access explain`, and give it with `twinkeep \
              access grant` or `access put-policy`; in a development cluster add `--as admin`"
@@ -156,6 +157,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \
              context that were used to encrypt it"
+        }
+        (Some(error), _) if error.reason() == Some(ErrorReason::KeyVersionLost) => {
+            "list the remaining versions with `twinkeep key versions`"
         }
         (Some(Error::Invalid(_)), _) => "see `--help` for the command's arguments",
         (Some(Error::Aborted(_)), _) => {

@@ -136,6 +136,9 @@ impl Permission {
             Self::DisableAuditDelivery => (Administer, &[Admin], UNGATED),
             Self::FlushAudit => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::SetAuditRetention => (Administer, &[Admin], UNGATED),
+            Self::AcknowledgeLostNode => {
+                (Administer, &[Admin, Operator], ClusterVersion::CONTINUOUS_BACKUP)
+            }
             Self::PutJwtIssuer => (Administer, &[Admin], UNGATED),
             Self::DeleteJwtIssuer => (Administer, &[Admin], UNGATED),
             Self::ListJwtIssuers => (Administer, &[Admin, Auditor], UNGATED),

@@ -1,7 +1,7 @@
 //! The last restore from a backup. Needs cluster version 18.
 
 use crate::clock::UnixMs;
-use crate::id::{Incarnation, NodeId};
+use crate::id::{Incarnation, NodeId, hex_into};
 use crate::record::Record;
 use crate::state::Table;
 
@@ -32,6 +32,16 @@ pub struct RestoreRecord {
     /// Whether the audit record of the restore was written.
     #[n(7)]
     pub is_recorded: bool,
+}
+
+impl RestoreRecord {
+    /// Returns the id as 32 lower-case hex digits, as manifests and audit records have it.
+    #[must_use]
+    pub fn id_hex(&self) -> String {
+        let mut text = String::new();
+        hex_into(&mut text, &self.id);
+        text
+    }
 }
 
 impl Record for RestoreRecord {

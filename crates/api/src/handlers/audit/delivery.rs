@@ -52,7 +52,7 @@ fn scope(
     }
 }
 
-fn required_scope(
+pub(super) fn required_scope(
     call: &AdmittedCall,
     instance: &str,
     whole_cluster: bool,

@@ -1,5 +1,6 @@
 //! Audit logs: `twinkeep.v1.AuditService`.
 
+mod acknowledge;
 mod delivery;
 mod isolation;
 mod search;

@@ -19,7 +19,10 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
-use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin};
+use twinkeep_core::record::{
+    BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin,
+};
+use twinkeep_core::recovery::{may_be_lost, reserved_key_versions};
 use twinkeep_crypto::{Call, KeyHandle};
 
 use super::objects::{EncryptionCounter, may_exist_elsewhere};
@@ -126,7 +129,7 @@ impl Crypto {
         key: &KeyRecord,
         version: KeyVersionNumber,
     ) -> Result<(), CallError> {
-        if version.get() > KEY_VERSIONS_MAX
+        if !is_reachable_by_rotation(call, version)?
             || call.records().primary(key)?.backend != BackendKind::Software
         {
             return Ok(());
@@ -197,6 +200,17 @@ impl Crypto {
     }
 }
 
+/// Tells whether a software key can have a version with this number.
+fn is_reachable_by_rotation(
+    call: &AdmittedCall,
+    number: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    let Some(excess @ 1..) = number.get().checked_sub(KEY_VERSIONS_MAX) else { return Ok(true) };
+    // Other nodes may have raised the cluster version already.
+    let cluster = ClusterRecord { version: ClusterVersion::NEWEST, ..call.records().cluster()? };
+    Ok(u64::from(excess) <= reserved_key_versions(&cluster))
+}
+
 fn version(
     call: &AdmittedCall,
     key: &KeyRecord,
@@ -219,12 +233,19 @@ fn newest_usable(
     key: &KeyRecord,
 ) -> Result<Cached<KeyVersionRecord>, CallError> {
     let primary = call.records().primary(key)?;
-    match KeyVersionNumber::new(key.primary.get() - 1) {
-        Ok(before) if primary.created_index > call.records().control().usable_up_to() => {
-            Ok(call.records().version(key, before)?.unwrap_or(primary))
-        }
-        _ => Ok(primary),
+    let before = match KeyVersionNumber::new(key.primary.get() - 1) {
+        Ok(before) if primary.created_index > call.records().control().usable_up_to() => before,
+        _ => return Ok(primary),
+    };
+    if let Some(version) = call.records().version(key, before)? {
+        return Ok(version);
     }
+    // The first rotation after a restore skips numbers.
+    let numbers = call.records().versions(key.id)?.into_iter().map(|version| version.number);
+    let Some(before) = numbers.filter(|number| *number < key.primary).max() else {
+        return Ok(primary);
+    };
+    Ok(call.records().version(key, before)?.unwrap_or(primary))
 }
 
 /// A rotating key may have a version that only other nodes know so far, and a valid ciphertext must
@@ -234,10 +255,25 @@ fn unknown_version(call: &AdmittedCall, key: &KeyRecord, version: KeyVersionNumb
     let rotates =
         call.records().primary(key).is_ok_and(|primary| primary.origin == Some(Origin::Hsm));
     match rotates.then(|| may_exist_elsewhere(call.records().control().as_ref(), key.id, version)) {
-        None | Some(Ok(false)) => CallError::InvalidCiphertext,
+        None | Some(Ok(false)) => match is_lost(call, key, version) {
+            Ok(true) => CallError::KeyVersionLost { key: key.id, version },
+            Ok(false) => CallError::InvalidCiphertext,
+            Err(error) => error,
+        },
         Some(Ok(true)) => CallError::NotDurableYet { key: key.id, version },
         Some(Err(error)) => error,
     }
+}
+
+/// Tells whether a version that exists nowhere may have been lost in a restore or a recovery.
+fn is_lost(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    let cluster = call.records().cluster()?;
+    let first = call.records().version(key, KeyVersionNumber::FIRST)?;
+    Ok(first.is_some_and(|first| may_be_lost(&cluster, &first, version)))
 }
 
 fn version_by_id(

@@ -9,6 +9,7 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
     ClusterVersion, InstanceKind, KeyRecord, KeyVersionRecord, Origin, Token,
 };
+use twinkeep_core::recovery::next_key_version;
 use twinkeep_crypto::{Call, KeyTemplate};
 use twinkeep_proto::v1;
 
@@ -113,8 +114,7 @@ pub(crate) async fn prepare_rotation(
     actor: Actor,
     deadline: Instant,
 ) -> Result<(Command, Option<Pending>), CallError> {
-    let (next, instance) =
-        (next_template(key, &*records.primary(key)?)?, records.instance_of(key)?);
+    let (next, instance) = (next_template(records, key)?, records.instance_of(key)?);
     match instance.kind {
         InstanceKind::Software => {
             let generated = ports.backends.software.generate(Call::until(deadline), &next).await?;
@@ -158,12 +158,16 @@ pub(super) fn check_rotatable(
 }
 
 /// Describes the version that follows the primary one, if the key can be rotated now.
-fn next_template(key: &KeyRecord, primary: &KeyVersionRecord) -> Result<KeyTemplate, CallError> {
-    check_rotatable(key, primary)?;
+fn next_template(records: &Records, key: &KeyRecord) -> Result<KeyTemplate, CallError> {
+    let primary = records.primary(key)?;
+    check_rotatable(key, &primary)?;
     if key.state != KeyState::Enabled {
         return Err(CallError::KeyUnusable { key: key.id, state: key.state });
     }
-    let version = key.primary.next().filter(|next| next.get() <= KEY_VERSIONS_MAX);
+    // A restore skips numbers, so a key may have far fewer versions than its primary's number.
+    let is_full = key.primary.get() >= KEY_VERSIONS_MAX
+        && records.versions(key.id)?.len() >= KEY_VERSIONS_MAX as usize;
+    let version = next_key_version(&records.cluster()?, &primary).filter(|_| !is_full);
     let version = version.ok_or_else(|| Refusal::LimitReached {
         what: "versions of a key".to_owned(),
         max: KEY_VERSIONS_MAX.into(),
@@ -171,6 +175,6 @@ fn next_template(key: &KeyRecord, primary: &KeyVersionRecord) -> Result<KeyTempl
     Ok(KeyTemplate {
         version,
         version_id: KeyVersionId::from_random(random_id()?),
-        ..template(key, primary)
+        ..template(key, &primary)
     })
 }

@@ -13,8 +13,10 @@ use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber, RequestId};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
-    InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Reservation, UsageCounter,
+    ClusterRecord, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Record, Reservation,
+    UsageCounter,
 };
+use twinkeep_core::recovery::next_key_version;
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
 
 use super::counts::{Count, Counts};
@@ -113,7 +115,9 @@ impl EncryptionCounter {
             && key.state == KeyState::Enabled
             && self.recorded(primary.id)? >= rotate_after(&instance)
         {
-            rotate(ports, &instance, &key, &primary).await?;
+            let next = next_key_version(&self.load::<ClusterRecord>(&())?, &primary);
+            let next = next.ok_or(BackendError::from(Blocked::UsageExhausted))?;
+            rotate(ports, &instance, &key, &primary, next).await?;
         }
         Ok(())
     }
@@ -142,8 +146,12 @@ pub(crate) fn may_exist_elsewhere(
     let Some(KeyRecord { instance, primary, .. }) = KeyRecord::load(&*view, &key)? else {
         return Ok(false);
     };
-    if primary.next() != Some(version) {
-        return Ok(version <= primary);
+    let (cluster, primary) =
+        (ClusterRecord::load(&*view, &())?, KeyVersionRecord::load(&*view, &(key, primary))?);
+    let next =
+        cluster.zip(primary).and_then(|(cluster, primary)| next_key_version(&cluster, &primary));
+    if next != Some(version) {
+        return Ok(KeyVersionRecord::load(&*view, &(key, version))?.is_some());
     }
     let reserved = Reservation::of_instance(&*view, instance)?;
     Ok(reserved.iter().any(|reserved| reserved.key == key))
@@ -159,8 +167,8 @@ async fn rotate(
     instance: &InstanceRecord,
     key: &KeyRecord,
     primary: &KeyVersionRecord,
+    version: KeyVersionNumber,
 ) -> Result<(), CallError> {
-    let version = key.primary.next().ok_or(BackendError::from(Blocked::UsageExhausted))?;
     let next = KeyTemplate {
         version,
         version_id: KeyVersionId::from_random(random_id()?),

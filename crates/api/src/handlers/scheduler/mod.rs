@@ -6,6 +6,7 @@
 
 mod expiry;
 mod instances;
+mod restore;
 mod rewrap;
 mod secrets;
 mod snapshots;
@@ -64,7 +65,7 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
             .map(|task| scheduler.work_on(*task)),
     );
     let all = join5(
-        scheduler.advance_clock(),
+        join(scheduler.advance_clock(), Box::pin(scheduler.record_restores())),
         join3(
             scheduler.follow_state(),
             scheduler.report_root(),

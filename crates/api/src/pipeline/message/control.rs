@@ -2,9 +2,11 @@
 
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::external::{Endpoint, ExternalKeyId};
+use twinkeep_core::id::DestinationId;
 
 use super::{request, response};
 use crate::limits::PROMOTE_NODES_MAX;
+use crate::parse::field;
 
 request!(CreateKeyRequest, |m, a| {
     a.instance(&m.instance_id);
@@ -331,6 +333,16 @@ request!(SetAuditRetentionRequest, |m, a| {
     m.max_age_s.iter().for_each(|age_s| a.detail("max-age-s", age_s));
 });
 response!(SetAuditRetentionResponse);
+request!(AcknowledgeLostNodeRequest, |m, a| {
+    a.instance(&m.instance_id);
+    a.node(m.node_id);
+    a.parsed::<DestinationId>("destination", &m.destination_id);
+    a.word("restore", &m.restore_id);
+    a.detail("manifest", m.last_number);
+    a.word("manifest-sha256", &m.last_sha256);
+    field::reason(&m.reason).iter().for_each(|reason| a.detail("reason", reason));
+});
+response!(AcknowledgeLostNodeResponse);
 
 request!(AssignHsmRequest, |m, a| {
     a.instance(&m.instance_id);

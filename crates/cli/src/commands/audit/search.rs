@@ -57,7 +57,8 @@ pub(crate) struct Search {
 fn operation(text: &str) -> Result<String, &'static str> {
     const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation ScheduledDeletion \
         ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation RetireRoot \
-        ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey";
+        ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
+        ClusterRestored BackupChainStarted BackupLogDeletion";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =
         twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));

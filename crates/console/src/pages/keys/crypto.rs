@@ -60,6 +60,6 @@ pub(crate) async fn decrypt(r: &Request<'_>) -> Result<Reply> {
     let ciphertext = Field::new(Kind::Area, "ciphertext", "Ciphertext")
         .hint("In Base64.")
         .required()
-        .reasons(&[ErrorReason::InvalidCiphertext]);
+        .reasons(&[ErrorReason::InvalidCiphertext, ErrorReason::KeyVersionLost]);
     Form::new("Decrypt", "", &back).with([ciphertext, context()]).run(r, action).await
 }
