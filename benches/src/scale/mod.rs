@@ -1,7 +1,8 @@
-//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, their effect on another tenant, and the re-wrap of a root rotation.
+//! `make bench-scale`: the rates of everyday writes, their cost in a large cluster, their effect on another tenant, the re-wrap of a root rotation, and continuous backup.
 //!
 //! Each part gets a fresh cluster, and reports ratios of two measurements on that cluster.
 
+mod backup;
 mod costs;
 mod erasure;
 mod neighbor;
@@ -25,9 +26,13 @@ use crate::system::cores;
 #[derive(Debug, clap::Args)]
 pub struct ScaleOptions {
     /// The parts to run, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "rates,records,instances,neighbor,rewrap")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "rates,records,instances,neighbor,rewrap,backup,idle"
+    )]
     only: Vec<Part>,
-    /// Rounds of two seconds for each kind of write in `rates`.
+    /// Rounds of two seconds for each kind of write in `rates`, and for CreateKey in `backup`.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// The number of keys, and also of secrets, that `records` compares with a tenth as many.
@@ -36,7 +41,7 @@ pub struct ScaleOptions {
     /// The number of instances that `instances` compares with 10.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(11..=4096))]
     instances: u32,
-    /// Seconds without the neighbor, and then with it, in `neighbor`; also the baseline of `rewrap`.
+    /// Seconds without the neighbor, and then with it, in `neighbor`; also the baseline of `rewrap`, and the time for which `backup` measures its lag.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// The neighbor's writes per second; by default an instance's limit in a new cluster.
@@ -45,6 +50,9 @@ pub struct ScaleOptions {
     /// The number of keys that `rewrap` re-wraps.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     rewrap_keys: u32,
+    /// The number of changes that the restore of `backup` replays.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    changes: u32,
     /// The nodes of each cluster, as for `twinkeep dev up`. 1+1+1 fills up sooner.
     #[arg(long, default_value = "2+2+1")]
     topology: String,
@@ -65,6 +73,10 @@ enum Part {
     Neighbor,
     /// A root rotation's re-wrap, and Encrypt meanwhile
     Rewrap,
+    /// Continuous backup's lag and cost, and a restore
+    Backup,
+    /// Continuous backup's uploads on an idle cluster; takes over two minutes
+    Idle,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -111,6 +123,8 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Instances => costs::by_instances(&nodes, options.instances, report).await,
         Part::Neighbor => neighbor::run(&nodes, options, report).await,
         Part::Rewrap => rewrap::run(&nodes, options, report).await,
+        Part::Backup => backup::run(&nodes, options, report).await,
+        Part::Idle => backup::idle(&nodes, report).await,
     }
 }
 

@@ -15,7 +15,7 @@ use crate::system::cores;
 /// The baseline comes first.
 const KINDS: [WriteKind; 4] = [CreateKey, PutSecretValue, TagKey, CreateAlias];
 /// Each call in flight has its own key or secret, so that none conflict.
-const IN_FLIGHT: usize = 64;
+pub(super) const IN_FLIGHT: usize = 64;
 const TIMING: Timing =
     Timing { warm_up: Duration::from_millis(300), measure: Duration::from_secs(2) };
 
@@ -46,7 +46,7 @@ pub(super) async fn run(nodes: &Nodes, rounds: u16, report: &mut Report) -> anyh
     Ok(())
 }
 
-async fn rate(writers: &mut [Writer]) -> anyhow::Result<f64> {
+pub(super) async fn rate(writers: &mut [Writer]) -> anyhow::Result<f64> {
     let window = Window::new();
     let writing = try_join_all(writers.iter_mut().map(|writer| keep_writing(writer, &window)));
     let (totals, writes) = tokio::try_join!(window.run(TIMING, &[], &[]), writing)?;

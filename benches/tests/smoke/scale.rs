@@ -1,4 +1,4 @@
-//! Each part of `twinkeep-bench scale` runs at a small size.
+//! Each part of `twinkeep-bench scale` runs at a small size, except `idle`, which only waits.
 
 use std::process::Command;
 
@@ -9,6 +9,7 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
     let reports = tempfile::tempdir()?;
     let output = Command::new(env!("CARGO_BIN_EXE_twinkeep-bench"))
         .args(["scale", "--topology=1+1+1", "--rounds=1", "--records=1000", "--instances=20"])
+        .args(["--only=rates,records,instances,neighbor,rewrap,backup", "--changes=200"])
         .args(["--seconds=1", "--write-rate=20", "--rewrap-keys=500", "--reports"])
         .arg(reports.path())
         .output()?;
@@ -23,6 +24,8 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
         "refusal without a credential, 20 instances, to 10",
         "p99 of Encrypt with the neighbor, to without",
         "p99 of Encrypt during the re-wrap, to before",
+        "CreateKey with continuous backup, to without",
+        "restore of 200 changes",
     ] {
         let figure = figures.iter().find(|figure| figure["name"] == name);
         ensure!(figure.is_some_and(|figure| figure["value"].is_number()), "{name}: {printed}");
