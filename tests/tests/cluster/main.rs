@@ -13,6 +13,7 @@ mod ceremony;
 mod certificates;
 mod clocks;
 mod compromise;
+mod continuous_backup;
 mod external;
 mod health;
 mod hosts;

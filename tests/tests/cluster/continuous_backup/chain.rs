@@ -1,0 +1,86 @@
+//! When a chain continues, and when a new one starts.
+
+use anyhow::{Context as _, ensure};
+use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, LOCAL_FOLDER};
+use twinkeep_tests::ceremony::Ceremony;
+use twinkeep_tests::{Cluster, Node, eventually};
+
+use super::{check_secret, now, start_restored};
+
+const ERASED: &str = "deleted key material was removed from this node's files";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let backup = Backup::local(&cluster);
+    let first = backup.enable()?;
+    let erasures = |node: &Node| cluster.messages(node).matches(ERASED).count();
+    let before: Vec<_> = cluster.data_nodes().map(erasures).collect();
+
+    cluster.succeeds(&format!(
+        "mv {LOCAL_FOLDER} away
+         printf kept | twinkeep secret create during
+         printf gone | twinkeep secret create erased
+         twinkeep secret delete erased --force"
+    ))?;
+    for (node, before) in cluster.data_nodes().zip(before) {
+        eventually(|| {
+            ensure!(erasures(node) > before, "no erasure:\n{}", cluster.messages(node));
+            Ok(())
+        })?;
+        let backlog = cluster.data(node).join("backlog");
+        ensure!(backlog.read_dir()?.next().is_some(), "{} kept no entries", node.name);
+    }
+    for node in cluster.data_nodes() {
+        cluster.restart_after(node, "")?;
+        eventually(|| cluster.encrypt_at(node, "$KEY")).with_context(|| cluster.messages(node))?;
+    }
+    cluster.succeeds(&format!("mv -T away {LOCAL_FOLDER}"))?;
+    backup.until_complete()?;
+    let all = backup.verify("--all")?;
+    ensure!(all.snapshot == first.snapshot && all.gaps.is_empty(), "{all:?}");
+
+    // The erased secret must leave the nodes' disks now.
+    eventually(|| {
+        let left = cluster.succeeds("find a1/data/backlog b1/data/backlog -type f")?;
+        ensure!(left.is_empty(), "the backlog keeps uploaded entries: {left}");
+        Ok(())
+    })?;
+    cluster.kill(cluster.nodes())?;
+    cluster.succeeds(&backup.restore_on_a1(FIRST_BUNDLE))?;
+    let twinkeep = start_restored(&cluster)?;
+    check_secret(&cluster, &twinkeep, "during", "kept")?;
+    cluster.fails(&format!("{twinkeep} secret get erased"), 4, "").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_root_rotation_starts_a_chain_and_going_back_needs_the_flag() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let backup = Backup::local(&cluster);
+    backup.enable()?;
+    cluster.succeeds("printf before | twinkeep secret create db; sleep 1")?;
+    let point = now(&cluster)?;
+    backup.until_complete()?;
+
+    let ceremony = Ceremony::rotate_root(&cluster, "root");
+    ceremony.complete()?;
+    backup.pin_keys()?;
+    let (rotated, label) = (backup.until_complete()?, ceremony.label()?);
+    ensure!(rotated.snapshot.contains(&label), "no snapshot under root key {label}: {rotated:?}");
+    cluster.succeeds("printf after | twinkeep secret put db")?;
+    backup.until_complete()?;
+    backup.verify("--all")?;
+    cluster.kill(cluster.nodes())?;
+
+    let new_bundle = format!("--bundle {}", ceremony.bundle());
+    cluster.fails(&backup.restore_on_a1(FIRST_BUNDLE), 1, &label)?;
+    cluster.succeeds(&backup.restore_on_a1(&new_bundle))?;
+    check_secret(&cluster, &start_restored(&cluster)?, "db", "after")?;
+    cluster.kill(cluster.nodes())?;
+
+    let back = backup.restore_on_a1(&format!("{FIRST_BUNDLE} {new_bundle} --until {point}"));
+    cluster.fails(&back, 1, "--undo-trust-changes")?;
+    let ran = cluster.shell(&format!("{back} --undo-trust-changes"))?;
+    ensure!(ran.code == 0 && ran.err.contains("rotate"), "{ran:?}");
+    check_secret(&cluster, &start_restored(&cluster)?, "db", "before")
+}
