@@ -1,6 +1,7 @@
 //! When a chain continues, and when a new one starts.
 
 use anyhow::{Context as _, ensure};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, LOCAL_FOLDER};
 use twinkeep_tests::ceremony::Ceremony;
 use twinkeep_tests::{Cluster, Node, eventually};
@@ -8,6 +9,12 @@ use twinkeep_tests::{Cluster, Node, eventually};
 use super::{check_secret, now, start_restored};
 
 const ERASED: &str = "deleted key material was removed from this node's files";
+
+/// Swaps the bucket's directory with the file `away`. No upload succeeds while it is a file.
+fn swap_bucket(cluster: &Cluster) -> anyhow::Result<()> {
+    let (bucket, away) = (cluster.path(LOCAL_FOLDER), cluster.path("away"));
+    Ok(renameat_with(CWD, &bucket, CWD, &away, RenameFlags::EXCHANGE)?)
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow::Result<()> {
@@ -17,12 +24,13 @@ async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow:
     let erasures = |node: &Node| cluster.messages(node).matches(ERASED).count();
     let before: Vec<_> = cluster.data_nodes().map(erasures).collect();
 
-    cluster.succeeds(&format!(
-        "mv {LOCAL_FOLDER} away
-         printf kept | twinkeep secret create during
+    std::fs::write(cluster.path("away"), "")?;
+    swap_bucket(&cluster)?;
+    cluster.succeeds(
+        "printf kept | twinkeep secret create during
          printf gone | twinkeep secret create erased
-         twinkeep secret delete erased --force"
-    ))?;
+         twinkeep secret delete erased --force",
+    )?;
     for (node, before) in cluster.data_nodes().zip(before) {
         eventually(|| {
             ensure!(erasures(node) > before, "no erasure:\n{}", cluster.messages(node));
@@ -35,7 +43,7 @@ async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow:
         cluster.restart_after(node, "")?;
         eventually(|| cluster.encrypt_at(node, "$KEY")).with_context(|| cluster.messages(node))?;
     }
-    cluster.succeeds(&format!("mv -T away {LOCAL_FOLDER}"))?;
+    swap_bucket(&cluster)?;
     backup.until_complete()?;
     let all = backup.verify("--all")?;
     ensure!(all.snapshot == first.snapshot && all.gaps.is_empty(), "{all:?}");
