@@ -7,9 +7,9 @@ use anyhow::{Context as _, ensure};
 use tokio::time::sleep;
 use twinkeep_client::Client;
 use twinkeep_report::{Report, Target};
-use twinkeep_tests::Cluster;
 use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, LOCAL_FOLDER, LogObject, log_objects};
 use twinkeep_tests::writes::{WriteKind, Writer};
+use twinkeep_tests::{Cluster, eventually};
 
 use super::ScaleOptions;
 use super::rates::{IN_FLIGHT, rate};
@@ -41,7 +41,8 @@ pub(super) async fn run(
     nodes.pin(&[cores::SERVER, cores::LOAD])?;
     backup.until_complete()?;
     // The rounds below take new snapshots, which would leave nothing to replay.
-    cluster.succeeds(&format!("cp -r {LOCAL_FOLDER} replayed"))?;
+    // The copy fails if an upload's temporary file disappears meanwhile.
+    eventually(|| cluster.succeeds(&format!("rm -rf replayed; cp -r {LOCAL_FOLDER} replayed")))?;
 
     let (without, with) = create_key_rates(nodes, &backup, options.rounds).await?;
     report.add("CreateKey without continuous backup", without, "/s", Target::None);
