@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use twinkeep_audit::signed::Document;
+use twinkeep_core::record::RestoreRecord;
 
 use crate::name::{Kind, Period};
 
@@ -12,7 +13,7 @@ pub(crate) struct Manifest {
     pub(crate) scope: String,
     pub(crate) destination: String,
     pub(crate) node: u64,
-    /// Counts this node's manifests for the destination, from 1.
+    /// Counts this node's manifests for the destination and restore, from 1.
     pub(crate) number: u64,
     /// SHA-256 of the previous manifest's file.
     pub(crate) previous: Option<String>,
@@ -28,6 +29,9 @@ pub(crate) struct Manifest {
     pub(crate) gaps: Vec<Gap>,
     /// Set in a node's last manifest.
     pub(crate) last: Option<Last>,
+    /// The cluster's last restore. Left out without one, so that such manifests stay as they were.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restore: Option<Restored>,
 }
 
 impl Document for Manifest {
@@ -47,6 +51,30 @@ impl Manifest {
     /// Returns the name of the manifest whose file has this hash.
     pub(crate) fn name(&self, sha256: &str) -> String {
         self.period().name(Kind::Manifests, None, self.end_unix_ms, sha256)
+    }
+}
+
+/// A restore. It begins a new trail for each destination.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restored {
+    pub(crate) id: String,
+    pub(crate) at_unix_ms: u64,
+    /// The id of the restore before it.
+    pub(crate) previous: Option<String>,
+    /// The nodes that delivered the previous trail. Empty if the destination was enabled after the restore.
+    pub(crate) former_nodes: Vec<u64>,
+}
+
+impl Restored {
+    /// Describes a restore for a destination that was enabled at `enabled_ms`.
+    pub(crate) fn new(record: &RestoreRecord, enabled_ms: u64) -> Self {
+        let former_nodes = record.former_nodes.iter().filter(|_| enabled_ms < record.at_ms);
+        Self {
+            id: hex::encode(record.id),
+            at_unix_ms: record.at_ms,
+            previous: record.previous.map(hex::encode),
+            former_nodes: former_nodes.map(|node| node.get()).collect(),
+        }
     }
 }
 

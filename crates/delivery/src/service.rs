@@ -19,6 +19,7 @@ use twinkeep_audit::signed::Signer;
 use twinkeep_core::audit::{Destination, Retention};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{DestinationId, InstanceId};
+use twinkeep_core::record::RestoreRecord;
 use twinkeep_outbound::Guard;
 
 use crate::bucket::{Access, Bucket, BucketError, create_directory, text};
@@ -45,6 +46,8 @@ pub struct Settings {
     pub destinations: Arc<[Destination]>,
     /// The data nodes.
     pub nodes: Vec<u64>,
+    /// The cluster's last restore.
+    pub restore: Option<RestoreRecord>,
     /// The replicated clock.
     pub cluster_time_ms: u64,
     /// Whether the state is known to be recent.

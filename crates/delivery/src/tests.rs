@@ -1,6 +1,7 @@
 //! Whole deliveries from real logs to a directory.
 
 mod remote;
+mod restores;
 mod trails;
 
 use std::collections::BTreeSet;
@@ -95,6 +96,7 @@ impl World {
             retention: Retention::default(),
             destinations: [].into(),
             nodes: nodes.to_vec(),
+            restore: None,
             cluster_time_ms: u64::MAX,
             is_fresh: true,
             is_sealed: false,

@@ -161,10 +161,15 @@ pub(crate) fn ask(what: &str) -> io::Result<Zeroizing<String>> {
     line
 }
 
+/// Tells whether no standard stream is redirected.
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks a question on the terminal, and tells whether the reply is yes. Returns `true` without
 /// asking if any standard stream is redirected, as in a script.
 pub(crate) fn confirm_on_terminal(question: &str) -> io::Result<bool> {
-    if !(io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()) {
+    if !is_interactive() {
         return Ok(true);
     }
     eprint!("{question} [y/N] ");

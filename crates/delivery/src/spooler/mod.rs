@@ -104,7 +104,8 @@ impl Spooler {
         }
 
         let signer = (!settings.is_sealed).then_some(&*cluster as &dyn Signer);
-        let context = Context { identity: log.identity(), nodes: &settings.nodes, signer };
+        let restore = settings.restore.as_ref();
+        let context = Context { identity: log.identity(), nodes: &settings.nodes, restore, signer };
         let (mark_ms, mark_sequence) =
             *self.mark.get_or_insert_with(|| (clock.unix_ms(), log.queued_sequence()));
         let has_more = self.copy(context);
@@ -176,7 +177,7 @@ impl Spooler {
         is_removed: bool,
     ) -> io::Result<()> {
         let id = destination.id;
-        if !self.trails.contains_key(&id) && !self.open(destination, settings.is_fresh)? {
+        if !self.trails.contains_key(&id) && !self.open(destination, settings)? {
             return Ok(());
         }
         let (delivery, trail) =
@@ -220,10 +221,10 @@ impl Spooler {
     }
 
     /// Opens a destination's spool. A node with old state creates none: the destination may be finished and its spool deleted.
-    fn open(&mut self, destination: &Destination, is_fresh: bool) -> io::Result<bool> {
+    fn open(&mut self, destination: &Destination, settings: &Settings) -> io::Result<bool> {
         let slot = self.delivery.slot(destination, &self.cluster);
         let is_new = !Spool::exists(&slot.directory);
-        if is_new && !is_fresh {
+        if is_new && !settings.is_fresh {
             return Ok(false);
         }
         if is_new {
@@ -233,7 +234,9 @@ impl Spooler {
                 .filter_map(|trail| Some(trail.spool.state.end.as_ref()?.0))
                 .fold(self.looked, u64::max);
             self.create_directory()?;
-            Spool::create(&slot.directory, start, destination.enabled_ms)?;
+            // The time before a restore belongs to the previous trail.
+            let restored_ms = settings.restore.as_ref().map_or(0, |restore| restore.at_ms);
+            Spool::create(&slot.directory, start, destination.enabled_ms.max(restored_ms))?;
         }
         let mut trail = Trail::open(Arc::clone(&slot), destination.clone())?;
         let is_first_look = !is_new && !self.failed.contains_key(&destination.id);

@@ -8,9 +8,10 @@ use twinkeep_audit::record::{Entry, MarkEvent};
 use twinkeep_audit::signed::Signer;
 use twinkeep_audit::{Identity, Record};
 use twinkeep_core::audit::Destination;
+use twinkeep_core::record::RestoreRecord;
 
 use crate::alibaba;
-use crate::manifest::{Gap, GapReason, Last, Manifest};
+use crate::manifest::{Gap, GapReason, Last, Manifest, Restored};
 use crate::metrics::DROPPED_RECORDS_TOTAL;
 use crate::name::{self, Kind};
 use crate::slot::Slot;
@@ -26,6 +27,7 @@ const CLOCK_BACK_MS: u64 = 60_000;
 pub(super) struct Context<'a> {
     pub(super) identity: &'a Identity,
     pub(super) nodes: &'a [u64],
+    pub(super) restore: Option<&'a RestoreRecord>,
     /// `None` while the node is sealed. Periods then stay open.
     pub(super) signer: Option<&'a dyn Signer>,
 }
@@ -204,7 +206,9 @@ impl Trail {
         last: Option<Last>,
         context: Context<'_>,
     ) -> io::Result<()> {
-        let Context { identity, nodes, signer: Some(signer) } = context else { return Ok(()) };
+        let Context { identity, nodes, restore, signer: Some(signer) } = context else {
+            return Ok(());
+        };
         let manifest = Manifest {
             cluster: identity.cluster.to_string(),
             scope: name::scope(identity.cluster, self.destination.scope),
@@ -221,6 +225,7 @@ impl Trail {
             objects: Vec::new(),
             gaps: Vec::new(),
             last,
+            restore: restore.map(|record| Restored::new(record, self.destination.enabled_ms)),
         };
         if let Some(closed) = self.spool.close(manifest, signer)? {
             self.slot.queue(closed);

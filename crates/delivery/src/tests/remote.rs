@@ -3,7 +3,10 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
 
+use twinkeep_core::id::Incarnation;
+
 use super::*;
+use crate::log::{Cause, Folder, Header, Link, Object};
 use crate::snapshots::Writer;
 
 const OK: (u16, &str) = (200, "");
@@ -140,4 +143,60 @@ async fn endpoint_that_names_the_bucket_is_used_as_it_is() {
         assert_eq!(oss(&format!("logs.{host}")), oss(host));
     }
     assert_ne!(oss("logs.example.com"), oss("example.com"));
+}
+
+fn log_object(world: &World, last: u64) -> (Folder, Object) {
+    let cluster = ClusterId::from_bytes([1; 16]);
+    let folder = Folder { cluster, incarnation: Incarnation::FIRST, restore: None };
+    let link = Link::Begins(Cause::Enabled);
+    let header = Header { folder, root: None, node: 1, after: 0, last, link, complete_ms: 0 };
+    (folder, crate::log::sign(&header, b"", world, world.sign(b"").unwrap().0).unwrap())
+}
+
+#[tokio::test]
+async fn write_once_bucket_takes_repeated_log_objects() {
+    let world = World::new(&[1]);
+    let stored = Arc::new(Mutex::new(BTreeSet::new()));
+    let objects = Arc::clone(&stored);
+    let address =
+        serve(&world, move |head| if objects.lock().insert(target(head)) { OK } else { IMMUTABLE });
+    let (folder, object) = log_object(&world, 1);
+    let ids = (folder.cluster, DestinationId::from_bytes([2; 16]));
+    let writer = Writer::open(bucket_at(address), Arc::clone(&world.guard)).await.unwrap();
+    for _ in 0..2 {
+        let test = Writer::test_log(bucket_at(address), Arc::clone(&world.guard), ids, deadline());
+        Box::pin(test).await.unwrap();
+        writer.put_log(&object).await.unwrap();
+    }
+    assert!(stored.lock().contains(&format!("/logs/kms/{}", object.path)));
+}
+
+#[tokio::test]
+async fn log_retention_stops_listing_at_the_first_object_that_it_keeps() {
+    let world = World::new(&[1]);
+    let ((folder, old), (_, kept)) = (log_object(&world, 1), log_object(&world, 2));
+    let contents = [&old, &kept].map(|object| {
+        format!(
+            "<Contents><Key>kms/{}</Key><Size>1</Size><LastModified>2027-01-15T00:00:00Z</LastModified></Contents>",
+            object.path
+        )
+    });
+    let page: &'static str = format!(
+        "<ListBucketResult>{}<NextContinuationToken>more</NextContinuationToken></ListBucketResult>",
+        contents.concat()
+    )
+    .leak();
+    let deleted = Arc::new(Mutex::new(Vec::new()));
+    let names = Arc::clone(&deleted);
+    let address = serve(&world, move |head| match target(head) {
+        name if head.starts_with("delete ") => {
+            names.lock().push(name);
+            OK
+        }
+        name if name.contains("continuation-token") => (500, ""),
+        _ => (200, page),
+    });
+    let writer = Writer::open(bucket_at(address), Arc::clone(&world.guard)).await.unwrap();
+    assert_eq!(writer.delete_log(folder, 2).await, Ok(1));
+    assert_eq!(*deleted.lock(), [format!("/logs/kms/{}", old.path)]);
 }

@@ -9,7 +9,9 @@ use twinkeep_core::apply;
 use twinkeep_core::audit::{self, AuditChange, Destination};
 use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{DestinationId, NodeId};
-use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record as _};
+use twinkeep_core::record::{
+    ClusterRecord, ClusterVersion, NodeRecord, Record as _, RestoreRecord,
+};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
@@ -75,6 +77,7 @@ fn read_settings(state: &dyn Read, destinations: Destinations) -> Result<Option<
         retention: audit::Settings::current(state)?.retention,
         destinations,
         nodes: data_nodes(state)?.into_iter().map(NodeId::get).collect(),
+        restore: RestoreRecord::load(state, &())?,
         cluster_time_ms: apply::now_ms(state)?,
         is_fresh: false,
         is_sealed: true,

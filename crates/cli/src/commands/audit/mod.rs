@@ -1,5 +1,6 @@
 //! `twinkeep audit …` and `twinkeep instance audit …`.
 
+mod acknowledge;
 pub(crate) mod bucket;
 mod delivery;
 mod public_key;
@@ -14,6 +15,7 @@ use std::process::ExitCode;
 
 pub(crate) use self::delivery::flush_before_removal;
 use self::delivery::{Disable, Enable, Scope};
+pub(crate) use self::verify::read_keys;
 use crate::context::Context;
 
 /// Search, deliver and verify audit records.
@@ -23,6 +25,7 @@ pub(crate) enum Audit {
     /// Print the audit records of one node, oldest first. Each node has its own log.
     Tail(tail::Tail),
     Verify(verify::Verify),
+    Acknowledge(acknowledge::Acknowledge),
     /// Deliver all records of the cluster to a bucket, or update that delivery.
     Enable(Enable),
     /// Stop delivering the whole cluster's records. Instances keep their own delivery.
@@ -49,6 +52,7 @@ impl Audit {
         match self {
             Self::Search(search) => return search.run(context).await,
             Self::Verify(verify) => return verify.run(context.format()).await,
+            Self::Acknowledge(acknowledge) => acknowledge.run(context).await,
             Self::Tail(tail) => tail.run(context).await,
             Self::Enable(enable) => enable.run(context, Scope::Cluster).await,
             Self::Disable(disable) => disable.run(context, Scope::Cluster).await,

@@ -47,11 +47,7 @@ impl Verify {
             let arguments = ["audit-verify".into()].into_iter().chain(self.folder).chain(key);
             return programs::twinkeepd(format, "report", arguments.map(PathBuf::into_os_string));
         };
-        let mut keys = Vec::new();
-        for path in &self.public_key {
-            let read = || anyhow::Ok(PublicKey::all(&input::text(path)?)?);
-            keys.extend(read().with_context(|| format!("cannot read {}", shown(path)))?);
-        }
+        let keys = read_keys(&self.public_key)?;
         values::warn_if_future(self.since);
         let range = Range { instance: self.instance, since_ms: self.since, until_ms: self.until };
         let report = twinkeep_delivery::verify(&self.credential.open(url)?, &keys, range)
@@ -62,11 +58,22 @@ impl Verify {
     }
 }
 
+/// Reads the audit keys in the files of `--public-key`.
+pub(crate) fn read_keys(paths: &[PathBuf]) -> anyhow::Result<Vec<PublicKey>> {
+    let mut keys = Vec::new();
+    for path in paths {
+        let read = || anyhow::Ok(PublicKey::all(&input::text(path)?)?);
+        keys.extend(read().with_context(|| format!("cannot read {}", shown(path)))?);
+    }
+    Ok(keys)
+}
+
 impl Show for Report {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         for trail in &self.trails {
             let nodes: Vec<_> = trail.nodes.iter().map(u64::to_string).collect();
-            writeln!(out, "{}, {}", trail.scope, trail.destination)?;
+            let restore = trail.restore.as_ref().map(|id| format!(", restore {id}"));
+            writeln!(out, "{}, {}{}", trail.scope, trail.destination, restore.unwrap_or_default())?;
             writeln!(
                 out,
                 "  {} records in {} manifests of nodes {}",
@@ -84,7 +91,7 @@ impl Show for Report {
                 .disabled
                 .iter()
                 .try_for_each(|disabled| writeln!(out, "  disabled {disabled}"))?;
-            trail.gaps.iter().try_for_each(|gap| writeln!(out, "  signed gap: {gap}"))?;
+            trail.gaps.iter().try_for_each(|gap| writeln!(out, "  signed gap: {}", plain(gap)))?;
         }
         self.findings
             .iter()

@@ -2,16 +2,20 @@
 //!
 //! Every manifest's signature and name, every object's hash, each node's chain of manifests, and that every node named in a manifest
 //! has a chain that is as recent as the others. Removing the newest manifests of *all* nodes looks like a trail that is not
-//! delivered yet; [`Range::until_ms`] detects that.
+//! delivered yet; [`Range::until_ms`] detects that. A restore begins a new trail, which requires the one before it.
+
+mod ends;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use twinkeep_audit::rfc3339;
-use twinkeep_audit::signed::{self, DOCUMENT_BYTES_MAX, PublicKey};
+use twinkeep_audit::signed::{self, DOCUMENT_BYTES_MAX, Document, PublicKey};
 use twinkeep_core::id::InstanceId;
 
+use self::ends::{Evidence, Problem, TrailId, Verdict};
+use crate::acknowledgement::{Acknowledgement, LostNode};
 use crate::bucket::{Bucket, BucketError};
 use crate::manifest::{Gap, GapReason, Last, Manifest};
 use crate::name::{self, Kind, sha256};
@@ -39,10 +43,12 @@ pub struct Range {
 pub struct Report {
     /// Whether there are no findings.
     pub intact: bool,
-    /// One for each time that delivery was enabled.
+    /// One for each time that delivery was enabled, and for each restore.
     pub trails: Vec<Trail>,
     /// What is changed, missing or unexpected.
     pub findings: Vec<String>,
+    /// The nodes whose findings an [`Acknowledgement`] would turn into gaps.
+    pub lost_nodes: Vec<LostNode>,
 }
 
 /// What all nodes delivered to one destination.
@@ -52,6 +58,8 @@ pub struct Trail {
     pub scope: String,
     /// The destination's id.
     pub destination: String,
+    /// The id of the cluster's last restore, in hex.
+    pub restore: Option<String>,
     /// The nodes that had to deliver.
     pub nodes: Vec<u64>,
     /// Valid manifests.
@@ -64,7 +72,7 @@ pub struct Trail {
     pub complete_until_unix_ms: u64,
     /// Who disabled delivery, and when.
     pub disabled: Option<String>,
-    /// Gaps that nodes declared and signed. They are not tampering.
+    /// Gaps that nodes declared and signed, and acknowledged losses of nodes. They are not tampering.
     pub gaps: Vec<String>,
 }
 
@@ -166,7 +174,7 @@ impl Check<'_> {
         for kind in [Kind::Records, Kind::Alibaba] {
             objects.extend(self.bucket.list(&kind.folder(scope)).await?);
         }
-        let mut trails: BTreeMap<String, Chains> = BTreeMap::new();
+        let mut trails: BTreeMap<TrailId, Chains> = BTreeMap::new();
         for (name, size) in &manifests {
             let Some((manifest, sha256, key)) = self.manifest(name, *size).await? else { continue };
             if self.range.since_ms.is_some_and(|since_ms| manifest.end_unix_ms < since_ms) {
@@ -176,11 +184,8 @@ impl Check<'_> {
                 continue;
             }
             let records = self.objects(&manifest, &mut objects).await?;
-            let chain = trails
-                .entry(manifest.destination.clone())
-                .or_default()
-                .entry(manifest.node)
-                .or_default();
+            let chain =
+                trails.entry(TrailId::of(&manifest)).or_default().entry(manifest.node).or_default();
             chain.push(Link {
                 manifest: Manifest { objects: Vec::new(), ..manifest },
                 sha256,
@@ -204,13 +209,15 @@ impl Check<'_> {
         for name in objects.keys() {
             self.find(format!("{name} is in no manifest: it was added or moved, its manifest is missing, or its upload is unfinished"));
         }
-        let mut trails: Vec<_> = trails
-            .into_iter()
-            .map(|(destination, chains)| self.trail(scope, destination, chains))
-            .collect();
-        trails.sort_by_key(|trail| trail.from_unix_ms);
-        self.coverage(scope, &trails);
-        self.report.trails.extend(trails);
+        for chain in trails.values_mut().flat_map(BTreeMap::values_mut) {
+            chain.sort_by_key(|link| link.manifest.number);
+        }
+        let mut acknowledgements = Vec::new();
+        for (name, size) in self.bucket.list(&Acknowledgement::folder(scope)).await? {
+            let valid = self.document(&name, size, Acknowledgement::name).await?;
+            acknowledgements.extend(valid.map(|(acknowledgement, _, key)| (acknowledgement, key)));
+        }
+        self.trails(&Evidence { scope, since_ms: self.range.since_ms, trails, acknowledgements });
         Ok(())
     }
 
@@ -223,21 +230,32 @@ impl Check<'_> {
         if !self.is_in_range(name, SLACK_MS) {
             return Ok(None);
         }
+        self.document(name, size, Manifest::name).await
+    }
+
+    /// Returns a document with its hash and its key, if it is valid. `name_of` gives the name that
+    /// belongs to its content and hash.
+    async fn document<T: Document>(
+        &mut self,
+        name: &str,
+        size: u64,
+        name_of: fn(&T, &str) -> String,
+    ) -> Result<Option<(T, String, PublicKey)>, BucketError> {
         let bytes = if size <= DOCUMENT_BYTES_MAX as u64 {
             self.bucket.get(name, size).await?.unwrap_or_default()
         } else {
             bytes::Bytes::new()
         };
         let sha256 = sha256(&bytes);
-        let problem = match signed::open::<Manifest>(&bytes) {
+        let problem = match signed::open::<T>(&bytes) {
             Err(error) => error.to_string(),
             Ok((_, key)) if !self.keys.contains(&key) => format!(
                 "it is signed by another key, {key}; after a root key rotation, give the keys from `twinkeep audit public-key --all`"
             ),
-            Ok((manifest, _)) if manifest.name(&sha256) != name => {
-                format!("it was moved from {}", manifest.name(&sha256))
+            Ok((document, _)) if name_of(&document, &sha256) != name => {
+                format!("it was moved from {}", name_of(&document, &sha256))
             }
-            Ok((manifest, key)) => return Ok(Some((manifest, sha256, key))),
+            Ok((document, key)) => return Ok(Some((document, sha256, key))),
         };
         self.find(format!("{name} is invalid: {problem}"));
         Ok(None)
@@ -275,14 +293,60 @@ impl Check<'_> {
         Ok(records)
     }
 
-    fn trail(&mut self, scope: &str, destination: String, mut chains: Chains) -> Trail {
-        chains.values_mut().for_each(|chain| chain.sort_by_key(|link| link.manifest.number));
+    fn trails(&mut self, evidence: &Evidence<'_>) {
+        let (mut trails, mut missing) = (Vec::new(), BTreeSet::new());
+        for (id, chains) in &evidence.trails {
+            let mut trail = self.trail(evidence, id, chains);
+            // A previous trail that is present checks the former nodes itself.
+            if let Some((restore, previous)) = evidence.required_by(id)
+                && !evidence.trails.contains_key(&previous)
+            {
+                let at = time(restore.at_unix_ms);
+                for &node in &restore.former_nodes {
+                    if missing.insert((previous.clone(), node)) {
+                        let problem = format!(
+                            "it has no manifests: the whole trail before the restore at {at} is missing"
+                        );
+                        self.note(
+                            evidence.judge(&previous, node, Problem::Lost(problem)),
+                            &mut trail,
+                        );
+                    }
+                }
+            }
+            trails.push(trail);
+        }
+        evidence.broken_acknowledgements().into_iter().for_each(|finding| self.find(finding));
+        trails.sort_by_key(|trail| trail.from_unix_ms);
+        // A copy's trail would hide that the end of the original's was deleted.
+        let copies = evidence.copies();
+        let originals: Vec<_> = trails
+            .iter()
+            .filter(|trail| trail.restore.as_deref().is_none_or(|id| !copies.contains(id)))
+            .collect();
+        self.coverage(evidence.scope, &originals);
+        self.report.trails.extend(trails);
+    }
+
+    fn note(&mut self, verdict: Verdict, trail: &mut Trail) {
+        match verdict {
+            Verdict::Gap(gap) => trail.gaps.push(gap),
+            Verdict::Finding(finding, lost) => {
+                self.find(finding);
+                self.report.lost_nodes.extend(lost);
+            }
+        }
+    }
+
+    fn trail(&mut self, evidence: &Evidence<'_>, id: &TrailId, chains: &Chains) -> Trail {
+        let successors = evidence.successors(id);
         let all = || chains.values().flatten().map(|link| &link.manifest);
         let latest = chains.values().filter_map(|chain| chain.last()).map(|link| &link.manifest);
         let newest =
             latest.max_by_key(|manifest| manifest.end_unix_ms).expect("a trail has a manifest");
-        let nodes: BTreeSet<_> =
+        let mut nodes: BTreeSet<u64> =
             all().flat_map(|manifest| &manifest.nodes).chain(chains.keys()).copied().collect();
+        nodes.extend(successors.iter().flat_map(|restore| &restore.former_nodes));
         let disabled = all().find_map(|manifest| match &manifest.last {
             Some(Last::Disabled { by, at_unix_ms }) => Some(format!(
                 "by {} at {}",
@@ -292,8 +356,9 @@ impl Check<'_> {
             _ => None,
         });
         let mut trail = Trail {
-            scope: scope.to_owned(),
-            destination,
+            scope: evidence.scope.to_owned(),
+            destination: id.destination.clone(),
+            restore: id.restore.clone(),
             manifests: all().count() as u64,
             records: chains.values().flatten().filter_map(|link| link.records).sum(),
             from_unix_ms: all().map(|manifest| manifest.start_unix_ms).min().unwrap_or(0),
@@ -301,29 +366,16 @@ impl Check<'_> {
             disabled,
             ..Trail::default()
         };
-        for node in &nodes {
-            let whose = format!("{scope}, {}, node {node}", trail.destination);
-            let chain = chains.get(node).map_or(&[][..], Vec::as_slice);
+        for &node in &nodes {
+            let (whose, chain) = (id.whose(evidence.scope, node), evidence.chain(id, node));
             let complete_ms =
-                self.chain(&whose, chain, &replaced_before_joining(&chains, *node), &mut trail);
-            let problem = match chain.last().map(|link| &link.manifest) {
-                None => Some("it has no manifests".to_owned()),
-                Some(last) if last.last.is_some() => None,
-                Some(last) => {
-                    let interval_ms = u64::from(last.interval_s.max(newest.interval_s)) * 1000;
-                    let until = time(last.end_unix_ms);
-                    if trail.disabled.is_some() || !newest.nodes.contains(node) {
-                        Some(format!(
-                            "its last manifest is missing, and its records after {until} may be too"
-                        ))
-                    } else {
-                        let is_behind = newest.end_unix_ms - last.end_unix_ms
-                            > interval_ms + SLACK_MS.min(interval_ms + 5000);
-                        is_behind.then(|| format!("its manifests stop at {until}, while other nodes' go on; it is down, or they were deleted"))
-                    }
-                }
-            };
-            problem.into_iter().for_each(|problem| self.find(format!("{whose}: {problem}")));
+                self.chain(&whose, chain, &replaced_before_joining(chains, node), &mut trail);
+            let last = chain.last().map(|link| &link.manifest);
+            if let Some(problem) =
+                ends::problem(last, newest, trail.disabled.is_some(), &successors)
+            {
+                self.note(evidence.judge(id, node, problem), &mut trail);
+            }
             trail.complete_until_unix_ms = trail.complete_until_unix_ms.min(complete_ms);
         }
         Trail { nodes: nodes.into_iter().collect(), ..trail }
@@ -395,7 +447,7 @@ impl Check<'_> {
         complete_ms
     }
 
-    fn coverage(&mut self, scope: &str, trails: &[Trail]) {
+    fn coverage(&mut self, scope: &str, trails: &[&Trail]) {
         let Some(until_ms) = self.range.until_ms else { return };
         let Some(mut covered_ms) =
             self.range.since_ms.or(trails.first().map(|first| first.from_unix_ms))

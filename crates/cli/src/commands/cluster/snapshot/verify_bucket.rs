@@ -1,0 +1,74 @@
+//! `twinkeep cluster snapshot verify --bucket`. It needs no cluster, context or recovery bundle.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use twinkeep_core::id::ClusterId;
+use twinkeep_delivery::log::{self, Checks, Report};
+use twinkeep_delivery::{Bucket, snapshots};
+
+use crate::commands::audit::read_keys;
+use crate::ui::exit::Usage;
+use crate::ui::output::{Format, Show, plain, show, time};
+use crate::ui::parse::now_ms;
+
+pub(super) async fn run(
+    bucket: Bucket,
+    cluster: Option<ClusterId>,
+    keys: &[PathBuf],
+    max_age: Duration,
+    all: bool,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
+    let keys = read_keys(keys)?;
+    let cluster = if cluster.is_some() { cluster } else { only_cluster(&bucket).await? };
+    let report = match cluster {
+        Some(cluster) => {
+            let checks = Checks { cluster, keys: &keys, max_age, all, now_ms };
+            Box::pin(log::verify(&bucket, checks)).await.context("cannot read the bucket")?
+        }
+        None => {
+            Report { findings: vec![super::stored::NONE_FOUND.to_owned()], ..Report::default() }
+        }
+    };
+    show(format, &report)?;
+    Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the cluster that the bucket's snapshots belong to; `None` without snapshots.
+async fn only_cluster(bucket: &Bucket) -> anyhow::Result<Option<ClusterId>> {
+    let listed = snapshots::list(bucket, None).await.context("cannot list the bucket")?;
+    let cluster = listed.first().map(|stored| stored.name.cluster);
+    ensure!(
+        listed.iter().all(|stored| Some(stored.name.cluster) == cluster),
+        Usage("the bucket has snapshots of several clusters; give --cluster-id, see `twinkeep cluster snapshot list`".to_owned())
+    );
+    Ok(cluster)
+}
+
+impl Show for Report {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        if let Some(snapshot) = &self.snapshot {
+            writeln!(out, "snapshot {snapshot}")?;
+            writeln!(out, "  {} log objects, up to entry {}", self.objects, self.last_index)?;
+            if self.complete_until_unix_ms > 0 {
+                writeln!(out, "  complete until {}", time(self.complete_until_unix_ms))?;
+            }
+            writeln!(
+                out,
+                "  the snapshot itself was not read; `twinkeep cluster snapshot restore --rehearsal` checks its contents"
+            )?;
+        }
+        self.gaps.iter().try_for_each(|gap| writeln!(out, "declared gap: {}", plain(gap)))?;
+        self.findings
+            .iter()
+            .try_for_each(|finding| writeln!(out, "finding: {}", plain(finding)))?;
+        match self.findings.len() {
+            0 => writeln!(out, "intact"),
+            findings => writeln!(out, "not intact: {findings} findings"),
+        }
+    }
+}
