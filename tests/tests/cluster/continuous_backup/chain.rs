@@ -66,7 +66,7 @@ async fn slow_root_rotation_starts_a_chain_and_going_back_needs_the_flag() -> an
     let cluster = Cluster::small().await?;
     let backup = Backup::local(&cluster);
     backup.enable()?;
-    cluster.succeeds("printf before | twinkeep secret create db; sleep 1")?;
+    cluster.succeeds("printf before | twinkeep secret create db")?;
     let point = now(&cluster)?;
     backup.until_complete()?;
 

@@ -34,11 +34,9 @@ async fn slow_until_brings_back_an_overwritten_secret() -> anyhow::Result<()> {
     let backup = Backup::local(&cluster);
     backup.enable()?;
     let (token, disabled) = (create_token(&cluster, "token").await?, cluster.create_key()?);
-    // A snapshot's name has whole seconds, so a point must be a second after it.
     cluster.succeeds(
         "printf right | twinkeep secret create db
-         printf kept | twinkeep secret create deleted
-         sleep 1",
+         printf kept | twinkeep secret create deleted",
     )?;
     let (time, index) = (now(&cluster)?, cluster.status().await?.applied_index);
     let shipped = backup.until_complete()?.last_index;
