@@ -27,6 +27,7 @@ mod node;
 mod observe;
 mod proposal_queue;
 pub mod recovery;
+mod replay;
 mod replication;
 mod returned_leases;
 mod roster;

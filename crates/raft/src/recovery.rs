@@ -36,6 +36,7 @@ use crate::boot::DiskState;
 use crate::codec::{Applied, Malformed, encode_vote};
 use crate::config::ENTRY_BYTES_PER_MESSAGE;
 use crate::log_store::{LogStore, marker};
+pub use crate::replay::{Until, replay};
 use crate::signing::{CommandSigner, SnapshotSignature};
 use crate::snapshot::{Snapshots, UnusableSnapshot};
 use crate::state_machine::apply_one;
@@ -106,6 +107,9 @@ pub enum RecoveryError {
     /// The saved snapshot covers no entry.
     #[error("the saved snapshot is empty")]
     Empty,
+    /// The entries to replay lack this one.
+    #[error("log entry {0} is missing")]
+    Missing(u64),
 }
 
 /// A node's data from the incarnation that the recovery ends.
@@ -225,7 +229,7 @@ impl PreviousIncarnation {
     }
 }
 
-fn commit(state: &StateDb, transaction: Transaction, applied: &Applied) -> Result<(), Fault> {
+pub(crate) fn commit(state: &StateDb, transaction: Transaction, applied: &Applied) -> Result<(), Fault> {
     let last = applied.last_log_id.expect("an entry was applied");
     state.commit(transaction, &Marker { index: last.index, meta: applied.encode() })
 }

@@ -1,0 +1,189 @@
+//! `twinkeepd snapshot-restore` and `snapshot-verify`: restore a cluster from a saved snapshot or a
+//! bucket when no node is left, or check that this is possible.
+//!
+//! The operators' keys decrypt the recovery bundle, the bundle yields the root key, and the root
+//! key decrypts the snapshot and its log.
+//!
+//! | module       | job                                                          |
+//! |--------------|--------------------------------------------------------------|
+//! | `file`       | decrypts and unpacks one snapshot                            |
+//! | `source`     | downloads a snapshot from a bucket, and replays its log      |
+//! | `selection`  | chooses the snapshots, and refuses loss without a flag       |
+//! | `point`      | the state to restore, and the revocations that it takes over |
+//! | `first_node` | turns that state into a node                                 |
+//! | `admin`      | issues the certificate for `--admin-out`                     |
+//! | `rehearsal`  | opens every key and secret of that state instead             |
+//! | `report`     | prints what was restored                                     |
+
+mod admin;
+mod file;
+mod first_node;
+mod point;
+mod rehearsal;
+mod report;
+mod selection;
+mod source;
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::runtime::{Builder, Runtime};
+use twinkeep_core::id::ClusterId;
+
+use self::file::{BundleArgs, Bundles, describe};
+use self::first_node::NodeArgs;
+use self::point::Point;
+use self::report::{Report, warn};
+use self::selection::BucketArgs;
+use self::source::Source;
+use crate::config::Config;
+use crate::identity::DataDir;
+use crate::incarnations::{clear_staging_dir, resume_promote_staged};
+
+/// Decrypts and verifies a whole saved snapshot in a separate process, and writes nothing.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SnapshotVerify {
+    /// The saved snapshot.
+    file: PathBuf,
+    #[command(flatten)]
+    bundles: BundleArgs,
+}
+
+impl SnapshotVerify {
+    /// Prints the snapshot's details, or fails with the reason why it is invalid.
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        let bundles = self.bundles.read()?;
+        let snapshot = bundles.open(&self.file, self.file.display().to_string())?;
+        let about = snapshot.about;
+        snapshot.verify()?;
+        println!(
+            "the snapshot is complete, signed by its cluster, and can be decrypted with the \
+             recovery bundle: {}",
+            describe(&about)
+        );
+        Ok(())
+    }
+}
+
+/// Starts the next incarnation of a cluster on a fresh node, from a saved snapshot or a bucket.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SnapshotRestore {
+    /// The saved snapshot.
+    #[arg(required_unless_present = "bucket_from_stdin")]
+    file: Option<PathBuf>,
+    /// Restore from a bucket, whose URL and credential are on standard input, as JSON.
+    #[arg(long, conflicts_with = "file")]
+    bucket_from_stdin: bool,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    #[command(flatten)]
+    bundles: BundleArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Create no node: open every software key and secret in a scratch directory, and delete it.
+    #[arg(long, conflicts_with_all = ["new_shares", "out", "admin_out"])]
+    rehearsal: bool,
+    /// Where a rehearsal creates its directory. Default: the temporary directory.
+    #[arg(long, value_name = "FOLDER", requires = "rehearsal")]
+    scratch: Option<PathBuf>,
+}
+
+impl SnapshotRestore {
+    /// Restores the cluster, or rehearses that.
+    pub(crate) fn run(self) -> anyhow::Result<()> {
+        if self.rehearsal { self.rehearse() } else { self.restore() }
+    }
+
+    fn restore(&self) -> anyhow::Result<()> {
+        let config = Config::load(&self.node.config)?;
+        config.resolve()?;
+        config.placement()?;
+        let data = DataDir::open(&config.node.data_dir)?;
+        if resume_promote_staged(&data)? {
+            println!(
+                "an interrupted restore is now finished: start the node and unseal it, with the \
+                 shares in that restore's --out if it created any; permanently power off the \
+                 nodes of the previous incarnation"
+            );
+            return Ok(());
+        }
+        self.node.check(&config, &data)?;
+        let bundles = self.bundles.read()?;
+        let scratch = Scratch(clear_staging_dir(&data)?.join("saved"));
+        let point = self.load(&bundles, &scratch.0, config.cluster_id()?)?;
+        self.node.install(&config, &data, point, scratch)
+    }
+
+    fn rehearse(&self) -> anyhow::Result<()> {
+        let bundles = self.bundles.read()?;
+        let parent = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
+        let folder = parent.join(format!("twinkeep-rehearsal-{}", hex::encode(random()?)));
+        fs::DirBuilder::new().mode(0o700).create(&folder).with_context(|| {
+            format!("cannot create a directory in {}; choose another --scratch", parent.display())
+        })?;
+        let scratch = Scratch(folder);
+        let point = self.load(&bundles, &scratch.0, None)?;
+        // A node would refuse to start from a state that fails these checks.
+        file::cluster(&point.state)?.version.check_understood()?;
+        point.root.trust(&point.state)?;
+        let carried = point.amend(None)?;
+        let needs_admin = carried.as_ref().is_some_and(|carried| carried.needs_admin);
+        Report::new(&point, carried)?.print(None);
+        let (state, keyring) = (point.state.latest(), point.root.keyring(&point.state)?);
+        runtime()?.block_on(rehearsal::open_all(&state, &keyring))?.conclude(needs_admin)
+    }
+
+    /// Builds the state to restore in the folder `scratch`.
+    fn load<'a>(
+        &self,
+        bundles: &'a Bundles,
+        scratch: &Path,
+        expected: Option<ClusterId>,
+    ) -> anyhow::Result<Point<'a>> {
+        let check_cluster = |cluster: ClusterId| {
+            if let Some(expected) = expected.filter(|expected| *expected != cluster) {
+                bail!("the snapshot belongs to cluster {cluster}, but node.cluster-id is {expected}");
+            }
+            anyhow::Ok(())
+        };
+        let Some(file) = &self.file else {
+            let source = Source::open(io::stdin().lock(), bundles, scratch)?;
+            let catalog = self.bucket.list(&source)?;
+            check_cluster(catalog.cluster())?;
+            return self.bucket.build(&source, &catalog);
+        };
+        let snapshot = bundles.open(file, file.display().to_string())?;
+        let (root, about) = (snapshot.root, snapshot.about);
+        check_cluster(about.cluster)?;
+        eprintln!("restore: {}", describe(&about));
+        Point::of_snapshot(snapshot.unpack(scratch)?, root, &about)
+    }
+}
+
+/// A folder that is deleted on drop, if it exists. Drop the databases in it first.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            warn(&format!("cannot remove {}: {error}", self.0.display()));
+        }
+    }
+}
+
+fn runtime() -> anyhow::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build().context("cannot start the runtime")
+}
+
+fn random() -> anyhow::Result<[u8; 16]> {
+    let mut bytes = [0; 16];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.ok().context("the operating system's random generator failed")?;
+    Ok(bytes)
+}
