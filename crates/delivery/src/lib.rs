@@ -11,6 +11,7 @@
 //! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store backups in the same kinds of bucket.
 
 mod acknowledgement;
+mod access_json;
 mod alibaba;
 mod bucket;
 pub mod log;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
+use std::io;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ChildStdin, Command, ExitCode, Output, Stdio};
 
 use anyhow::{Context as _, bail};
 
@@ -17,21 +18,42 @@ pub(crate) fn twinkeepd(
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
 ) -> anyhow::Result<ExitCode> {
+    let input = if matches!(format, Format::Table) { Stdio::inherit() } else { Stdio::null() };
+    run(format, what, arguments, input, |_| Ok(()))
+}
+
+/// As [`twinkeepd`], with a standard input that `write` fills.
+pub(crate) fn twinkeepd_with_input(
+    format: Format,
+    what: &'static str,
+    arguments: impl IntoIterator<Item = OsString>,
+    write: impl FnOnce(ChildStdin) -> io::Result<()>,
+) -> anyhow::Result<ExitCode> {
+    run(format, what, arguments, Stdio::piped(), write)
+}
+
+fn run(
+    format: Format,
+    what: &'static str,
+    arguments: impl IntoIterator<Item = OsString>,
+    input: Stdio,
+    write: impl FnOnce(ChildStdin) -> io::Result<()>,
+) -> anyhow::Result<ExitCode> {
     let program = beside("twinkeepd")?;
     let mut command = Command::new(&program);
-    command.args(arguments);
+    command.args(arguments).stdin(input);
+    if !matches!(format, Format::Table) {
+        command.stdout(Stdio::piped());
+    }
     let cannot = || format!("cannot run {}", program.display());
-    let status = match format {
-        Format::Table => command.status().with_context(cannot)?,
-        _ => {
-            let output = command.stderr(Stdio::inherit()).output().with_context(cannot)?;
-            let text = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
-            if !text.is_empty() {
-                document(format, &BTreeMap::from([(what, text)]))?;
-            }
-            output.status
-        }
-    };
+    let mut child = command.spawn().with_context(cannot)?;
+    // The write fails only if the program has exited, which then reports the reason itself.
+    let _ = child.stdin.take().map(write);
+    let Output { status, stdout, .. } = child.wait_with_output().with_context(cannot)?;
+    let text = String::from_utf8_lossy(&stdout).trim_end().to_owned();
+    if !text.is_empty() {
+        document(format, &BTreeMap::from([(what, text)]))?;
+    }
     // Ended by a signal, it has no code.
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
     Ok(ExitCode::from(code))

@@ -48,8 +48,13 @@ impl Credential {
         })
     }
 
-    /// Opens the bucket from this machine. Without flags, the credential comes from the `AWS_*` variables.
+    /// Opens the bucket from this machine.
     pub(crate) fn open(self, url: &str) -> anyhow::Result<Bucket> {
+        Ok(Bucket::open(&self.access(url)?)?)
+    }
+
+    /// As [`Self::read`], but without flags, the credential comes from the `AWS_*` variables.
+    pub(crate) fn access(self, url: &str) -> anyhow::Result<Access> {
         let mut access = self.read(url)?;
         if matches!(access.url, BucketUrl::Remote(_)) && access.access_key_id.is_empty() {
             let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
@@ -61,6 +66,6 @@ impl Credential {
             (access.access_key_id, access.secret) = (id, Zeroizing::new(secret));
             access.session_token = variable("AWS_SESSION_TOKEN").map(Zeroizing::new);
         }
-        Ok(Bucket::open(&access)?)
+        Ok(access)
     }
 }

@@ -1,10 +1,11 @@
 //! `twinkeep cluster snapshot …`: saves a snapshot of the whole cluster, and restores a new cluster
 //! from a snapshot.
 
+mod restore;
 mod schedule;
 mod stored;
+mod verify_bucket;
 
-use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,7 +21,6 @@ pub(super) use self::schedule::ScheduleView;
 use crate::context::Context;
 use crate::system::draft::Draft;
 use crate::system::interrupt;
-use crate::system::programs::twinkeepd;
 use crate::ui::output::{Show, plain, show, time};
 
 /// How long a node may take to create the snapshot and start sending it, unless `--timeout` is set.
@@ -48,23 +48,11 @@ pub(crate) enum Snapshot {
     List(stored::Source),
     /// Download a scheduled snapshot from a bucket. Needs no running cluster.
     Download(stored::Download),
-    /// Decrypt and verify a whole snapshot with the recovery bundle, without writing anything.
-    Verify(EncryptedSnapshot),
-    /// Restore a cluster from a snapshot, offline, on a fresh node that is not running.
-    Restore(Restore),
-}
-
-/// A saved snapshot and the credentials that decrypt it.
-#[derive(Debug, clap::Args)]
-pub(crate) struct EncryptedSnapshot {
-    /// The saved snapshot.
-    file: PathBuf,
-    /// The recovery bundle that was current when the snapshot was saved.
-    #[arg(long, value_name = "FILE")]
-    bundle: PathBuf,
-    /// An operator's key file. Repeat until the bundle's threshold is met.
-    #[arg(long = "identity", required = true, value_name = "FILE")]
-    identities: Vec<PathBuf>,
+    /// Decrypt and verify a whole snapshot with the recovery bundle, or check a continuous backup
+    /// with a public key. Writes nothing.
+    Verify(Box<restore::Verify>),
+    /// Restore a cluster from a snapshot or a bucket, offline, on a fresh node that is not running.
+    Restore(Box<restore::Restore>),
 }
 
 fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
@@ -73,28 +61,6 @@ fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
     } else {
         Ok(file)
     }
-}
-
-/// What is restored, where, and as what.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Restore {
-    #[command(flatten)]
-    opening: EncryptedSnapshot,
-    /// The node's configuration file. Its data directory must be empty or missing.
-    #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
-    config: PathBuf,
-    /// The new incarnation. Default: the snapshot's incarnation plus one. Specify a higher number
-    /// if the cluster was recovered or restored after the snapshot was saved: clients reject an
-    /// earlier incarnation.
-    #[arg(long)]
-    incarnation: Option<u64>,
-    /// Replace all seals with new shares, if the cluster's shares are lost: the unseal threshold
-    /// and the number of shares.
-    #[arg(long, value_name = "K/N", requires = "out")]
-    new_shares: Option<String>,
-    /// Directory for the new shares.
-    #[arg(long, value_name = "FOLDER", requires = "new_shares")]
-    out: Option<PathBuf>,
 }
 
 impl Snapshot {
@@ -111,37 +77,9 @@ impl Snapshot {
             Self::Download(download) => {
                 interrupt::until(download.run(context.format())).await.map(|()| ExitCode::SUCCESS)
             }
-            Self::Verify(opening) => {
-                let arguments = opening.arguments("snapshot-verify");
-                twinkeepd(context.format(), "report", arguments)
-            }
-            Self::Restore(restore) => restore.run(context),
+            Self::Verify(verify) => Box::pin(verify.run(context.format())).await,
+            Self::Restore(restore) => restore.run(context.format()),
         }
-    }
-}
-
-impl EncryptedSnapshot {
-    fn arguments(self, command: &'static str) -> Vec<OsString> {
-        let mut arguments = vec![command.into(), "--bundle".into(), self.bundle.into_os_string()];
-        for identity in self.identities {
-            arguments.extend(["--identity".into(), identity.into_os_string()]);
-        }
-        arguments.push(self.file.into_os_string());
-        arguments
-    }
-}
-
-impl Restore {
-    fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
-        let mut arguments = self.opening.arguments("snapshot-restore");
-        arguments.extend(["--config".into(), self.config.into_os_string()]);
-        if let Some(incarnation) = self.incarnation {
-            arguments.extend(["--incarnation".into(), incarnation.to_string().into()]);
-        }
-        if let (Some(quorum), Some(out)) = (self.new_shares, self.out) {
-            arguments.extend(["--new-shares".into(), quorum.into(), "--out".into(), out.into()]);
-        }
-        twinkeepd(context.format(), "report", arguments)
     }
 }
 

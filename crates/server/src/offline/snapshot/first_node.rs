@@ -119,8 +119,8 @@ impl NodeArgs {
         &self,
         config: &Config,
         data: &DataDir,
-        point: Point<'_>,
         scratch: Scratch,
+        point: Point<'_>,
     ) -> anyhow::Result<()> {
         let (begins, id) = (self.incarnation(&point)?, random()?);
         let admin = self.admin_out.as_deref().map(|out| Admin::issue(&point, id, out));

@@ -115,7 +115,7 @@ impl SnapshotRestore {
         let bundles = self.bundles.read()?;
         let scratch = Scratch(clear_staging_dir(&data)?.join("saved"));
         let point = self.load(&bundles, &scratch.0, config.cluster_id()?)?;
-        self.node.install(&config, &data, point, scratch)
+        self.node.install(&config, &data, scratch, point)
     }
 
     fn rehearse(&self) -> anyhow::Result<()> {

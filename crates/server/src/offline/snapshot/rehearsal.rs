@@ -174,7 +174,7 @@ impl Opener<'_> {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::id::{ClusterId, KeyId, KeyVersionId, Revision, ValueId};
+    use twinkeep_core::id::{ClusterId, InstanceKeyVersion, KeyId, KeyVersionId, Revision, ValueId};
     use twinkeep_core::key::{KeySpec, KeyUsage};
     use twinkeep_core::record::{InstanceKind, InstanceStatus, SealedBlob};
     use twinkeep_crypto::generate_data_key;
@@ -202,8 +202,8 @@ mod tests {
                 id: INSTANCE,
                 name: "shop".parse().unwrap(),
                 kind: InstanceKind::Software,
-                status: InstanceStatus::Enabled,
-                key_version: twinkeep_core::id::InstanceKeyVersion::FIRST,
+                status: InstanceStatus::Connected,
+                key_version: InstanceKeyVersion::FIRST,
                 created_by: "admin".parse().unwrap(),
                 created_ms: 0,
                 revision: Revision::FIRST,

@@ -143,7 +143,7 @@ impl<'a> Source<'a> {
         horizon: Option<u64>,
     ) -> anyhow::Result<Replayed> {
         let spool = Scratch(self.new_folder()?);
-        let Chain { objects, mut findings, claimed_epoch, .. } =
+        let Chain { objects, mut findings, claimed_epoch } =
             self.scan(base, horizon, &spool.0)?;
         let (trust, root) = (base.root.trust(&base.state)?, base.root.key()?);
         let identity = Identity { cluster: trust.cluster, node: NodeId::FIRST };
