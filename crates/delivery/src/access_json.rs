@@ -44,8 +44,10 @@ impl Access {
     /// # Errors
     /// [`BucketError`], which never repeats the input.
     pub fn read_json(input: impl Read) -> Result<Self, BucketError> {
-        let fields: Fields<String> = serde_json::from_reader(input.take(BYTES_MAX))
-            .map_err(|_| text("the bucket's URL and credential are not valid JSON of at most 2 MiB"))?;
+        let fields: Fields<String> =
+            serde_json::from_reader(input.take(BYTES_MAX)).map_err(|_| {
+                text("the bucket's URL and credential are not valid JSON of at most 2 MiB")
+            })?;
         let (secret, session_token) =
             (Zeroizing::new(fields.secret), fields.session_token.map(Zeroizing::new));
         Ok(Self {

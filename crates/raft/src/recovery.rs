@@ -229,7 +229,11 @@ impl PreviousIncarnation {
     }
 }
 
-pub(crate) fn commit(state: &StateDb, transaction: Transaction, applied: &Applied) -> Result<(), Fault> {
+pub(crate) fn commit(
+    state: &StateDb,
+    transaction: Transaction,
+    applied: &Applied,
+) -> Result<(), Fault> {
     let last = applied.last_log_id.expect("an entry was applied");
     state.commit(transaction, &Marker { index: last.index, meta: applied.encode() })
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use twinkeep_audit::signed::PublicKey;
+use twinkeep_core::id::Epoch;
 use twinkeep_core::root::RootLabel;
 
 use super::name::{Folder, Name};
@@ -66,6 +67,9 @@ pub struct Chain {
     pub objects: Vec<Stored>,
     /// Those that lose entries come first.
     pub findings: Vec<Finding>,
+    /// The highest epoch that an object of the cluster claims, whoever signed it. `None` stands for
+    /// the first.
+    pub claimed_epoch: Option<Epoch>,
 }
 
 /// A valid object with the key that signed it, or why the object is invalid.
@@ -183,5 +187,6 @@ pub(super) fn decide(checked: Vec<(Name, Checked)>, scan: &Scan<'_>) -> (Chain, 
         problem,
         loses_entries: is_short && name.last > end,
     }));
-    (Chain { objects, findings }, next.is_some_and(|vertex| vertex.cause.is_some()))
+    let chain = Chain { objects, findings, claimed_epoch: None };
+    (chain, next.is_some_and(|vertex| vertex.cause.is_some()))
 }

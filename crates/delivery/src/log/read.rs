@@ -2,10 +2,11 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use twinkeep_core::id::ClusterId;
+use twinkeep_core::id::{ClusterId, Epoch};
 
 use super::chain::{self, Chain, Checked, FINDINGS_MAX, Finding, Scan};
 use super::name::{Folder, Name, cluster_folder};
+use super::object;
 use crate::bucket::{Bucket, BucketError, explain, text};
 
 /// Most objects that are listed: 46 days of uninterrupted changes.
@@ -86,11 +87,14 @@ impl Listing {
         let mut downloads = stream::iter(wanted)
             .map(|(name, size)| download(bucket, name, size, scan))
             .buffer_unordered(DOWNLOADS_MAX);
-        while let Some(object) = downloads.try_next().await? {
-            checked.push(object);
+        let mut claimed_epoch = None;
+        while let Some((name, outcome, epoch)) = downloads.try_next().await? {
+            checked.push((name, outcome));
+            claimed_epoch = claimed_epoch.max(epoch);
             (scan.progress)(checked.len() as u64, total);
         }
-        Ok(chain::decide(checked, scan))
+        let (chain, is_declared) = chain::decide(checked, scan);
+        Ok((Chain { claimed_epoch, ..chain }, is_declared))
     }
 
     /// Returns the objects in a scan's range, and the next one. If the chain ends early, that one
@@ -105,21 +109,28 @@ impl Listing {
     }
 }
 
+/// Returns an object's name, whether it is valid, and the epoch that it claims.
 async fn download(
     bucket: &Bucket,
     name: Name,
     size: u64,
     scan: &Scan<'_>,
-) -> Result<(Name, Checked), BucketError> {
+) -> Result<(Name, Checked, Option<Epoch>), BucketError> {
     let path = name.path();
     let read = bucket.get(&path, size).await;
     let Some(bytes) = read.map_err(|error| text(format!("cannot read {path}: {error}")))? else {
-        return Ok((name, Err("it was changed: no log object is so large".to_owned())));
+        return Ok((name, Err("it was changed: no log object is so large".to_owned()), None));
     };
     let checked = chain::check(name, &bytes, scan.keys);
+    let header = match &checked {
+        Ok((stored, _)) => Some(stored.header),
+        Err(_) => object::open(&bytes).ok().map(|(header, ..)| header),
+    };
+    let own = header.filter(|header| header.folder.cluster == name.folder.cluster);
+    let epoch = own.and_then(|header| header.root).map(|root| root.epoch);
     if let (Ok((stored, _)), Some(spool)) = (&checked, scan.spool) {
         let written = tokio::fs::write(spool.join(hex::encode(stored.sha256)), bytes).await;
         written.map_err(|error| text(format!("cannot write to {}: {error}", spool.display())))?;
     }
-    Ok((name, checked))
+    Ok((name, checked, epoch))
 }

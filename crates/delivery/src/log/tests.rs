@@ -243,6 +243,17 @@ async fn chain_is_not_extended_by_another_key_root_or_range() {
 }
 
 #[tokio::test]
+async fn object_of_an_unknown_root_key_reveals_its_epoch() {
+    let directory = Directory::with(&linked(Cause::Enabled, 10, &[20]));
+    assert_eq!(directory.scan(10, None).await.claimed_epoch, None);
+    let first = header(30, 30, Link::Begins(Cause::RootRotation));
+    directory.add(&[Key(3).object(Header { root: "2-9fb2a169".parse().ok(), ..first })]);
+    let chain = directory.scan(10, None).await;
+    assert_eq!(ends(&chain).last(), Some(&20));
+    assert_eq!(chain.claimed_epoch.map(|epoch| epoch.get()), Some(2));
+}
+
+#[tokio::test]
 async fn damaged_duplicate_and_stray_object_lose_no_entries() {
     let objects = linked(Cause::Enabled, 5, &[10, 20]);
     let directory = Directory::with(&objects);

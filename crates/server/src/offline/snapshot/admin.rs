@@ -37,7 +37,11 @@ pub(super) struct Admin<'a> {
 impl<'a> Admin<'a> {
     /// Issues the certificate. The caller is named after the restore: a fixed name would also
     /// promote every existing certificate of that name.
-    pub(super) fn issue(point: &Point<'_>, restore: [u8; 16], out: &'a Path) -> anyhow::Result<Self> {
+    pub(super) fn issue(
+        point: &Point<'_>,
+        restore: [u8; 16],
+        out: &'a Path,
+    ) -> anyhow::Result<Self> {
         let caller = CallerName::parse(&format!("restore-admin-{}", hex::encode(&restore[..4])))?;
         let key = PrivateKey::generate()?;
         let request = pem::certificate_request(&key.certificate_request()?);

@@ -198,31 +198,30 @@ impl NodeArgs {
         let resealed = reseal(keyring, &NewSeal::Shamir(quorum));
         resealed.map(Some).context("cannot create new shares")
     }
-
 }
 
-    /// Creates the log, first snapshot, certificate and identity of the new incarnation in `next/`.
-    fn finish(
-        data: &DataDir,
-        recovered: RecoveredNode,
-        keyring: Keyring,
-        trust: Trust,
-    ) -> anyhow::Result<NodeRecord> {
-        let (record, next) = (recovered.record.clone(), data.path(STAGING_DIR));
-        let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
-        vault.unseal(keyring);
-        eprintln!("restore: creating the first snapshot of incarnation {}", record.incarnation);
-        let snapshots = SnapshotStore::open(&next.join("snapshots"), trust.cluster)?;
-        let signer = Arc::<NodeVault>::clone(&vault);
-        recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
-        certify_first(data, &recovered, &Issuer::new(vault, Arc::new(SystemClock)))?;
-        drop(recovered);
-        let own = Identity::new(&trust, record.id, record.id);
-        let own = own.for_incarnation(record.incarnation, record.id);
-        // The identity is written last: a folder without one is not complete.
-        data.write(&format!("{STAGING_DIR}/identity.toml"), toml::to_string(&own)?.as_bytes())?;
-        Ok(record)
-    }
+/// Creates the log, first snapshot, certificate and identity of the new incarnation in `next/`.
+fn finish(
+    data: &DataDir,
+    recovered: RecoveredNode,
+    keyring: Keyring,
+    trust: Trust,
+) -> anyhow::Result<NodeRecord> {
+    let (record, next) = (recovered.record.clone(), data.path(STAGING_DIR));
+    let vault = Arc::new(NodeVault::new(record.incarnation, record.id));
+    vault.unseal(keyring);
+    eprintln!("restore: creating the first snapshot of incarnation {}", record.incarnation);
+    let snapshots = SnapshotStore::open(&next.join("snapshots"), trust.cluster)?;
+    let signer = Arc::<NodeVault>::clone(&vault);
+    recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
+    certify_first(data, &recovered, &Issuer::new(vault, Arc::new(SystemClock)))?;
+    drop(recovered);
+    let own = Identity::new(&trust, record.id, record.id);
+    let own = own.for_incarnation(record.incarnation, record.id);
+    // The identity is written last: a folder without one is not complete.
+    data.write(&format!("{STAGING_DIR}/identity.toml"), toml::to_string(&own)?.as_bytes())?;
+    Ok(record)
+}
 
 /// Checks that the directory of a flag is empty or missing. `files` names what goes into it.
 fn check_empty(flag: &str, out: &Path, files: &str) -> anyhow::Result<()> {

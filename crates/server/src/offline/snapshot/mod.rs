@@ -146,7 +146,9 @@ impl SnapshotRestore {
     ) -> anyhow::Result<Point<'a>> {
         let check_cluster = |cluster: ClusterId| {
             if let Some(expected) = expected.filter(|expected| *expected != cluster) {
-                bail!("the snapshot belongs to cluster {cluster}, but node.cluster-id is {expected}");
+                bail!(
+                    "the snapshot belongs to cluster {cluster}, but node.cluster-id is {expected}"
+                );
             }
             anyhow::Ok(())
         };

@@ -76,7 +76,10 @@ impl Findings {
             println!("a restore to this point needs --admin-out");
         }
         let failed = keys.failed + secrets.failed;
-        ensure!(failed == 0, "the rehearsal failed: {failed} key or secret versions cannot be opened");
+        ensure!(
+            failed == 0,
+            "the rehearsal failed: {failed} key or secret versions cannot be opened"
+        );
         println!("the rehearsal succeeded; nothing was changed");
         Ok(())
     }
@@ -128,7 +131,11 @@ struct Opener<'a> {
 
 impl Opener<'_> {
     /// Loads a key version into the backend; `None` if it is skipped.
-    async fn key(&self, key: &KeyRecord, number: KeyVersionNumber) -> anyhow::Result<Option<KeyHandle>> {
+    async fn key(
+        &self,
+        key: &KeyRecord,
+        number: KeyVersionNumber,
+    ) -> anyhow::Result<Option<KeyHandle>> {
         let instance = InstanceRecord::load(self.state, &key.instance)?;
         if key.lifecycle.material_deleted
             || matches!(key.state, KeyState::Destroyed | KeyState::PendingImport)
@@ -174,7 +181,9 @@ impl Opener<'_> {
 
 #[cfg(test)]
 mod tests {
-    use twinkeep_core::id::{ClusterId, InstanceKeyVersion, KeyId, KeyVersionId, Revision, ValueId};
+    use twinkeep_core::id::{
+        ClusterId, InstanceKeyVersion, KeyId, KeyVersionId, Revision, ValueId,
+    };
     use twinkeep_core::key::{KeySpec, KeyUsage};
     use twinkeep_core::record::{InstanceKind, InstanceStatus, SealedBlob};
     use twinkeep_crypto::generate_data_key;
@@ -256,7 +265,8 @@ mod tests {
         }
 
         async fn add_secret(&mut self, id: u8, key: &KeyRecord) -> Value {
-            let (name, id) = (format!("secret-{id}").parse().unwrap(), ValueId::from_bytes([id; 16]));
+            let (name, id) =
+                (format!("secret-{id}").parse().unwrap(), ValueId::from_bytes([id; 16]));
             let binding = Value::binding(INSTANCE, &name, id);
             let backend = SoftwareBackend::new().unwrap();
             let opener = Opener { state: &self.state, keyring: &self.keyring, backend };

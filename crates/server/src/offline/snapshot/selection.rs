@@ -63,7 +63,11 @@ impl BucketArgs {
     }
 
     /// Builds the newest state and, if it differs, the state to restore.
-    pub(super) fn build<'a>(&self, source: &Source<'a>, catalog: &Catalog) -> anyhow::Result<Point<'a>> {
+    pub(super) fn build<'a>(
+        &self,
+        source: &Source<'a>,
+        catalog: &Catalog,
+    ) -> anyhow::Result<Point<'a>> {
         let until = self.until();
         let candidates = catalog.bases(until)?;
         let named = catalog.named.map(|stored| {
@@ -150,7 +154,9 @@ impl BucketArgs {
                 self.accept(&[no_bundle(name)])?;
             } else {
                 match source.fetch(*stored)? {
-                    Ok(base) if named.is_some_and(|named| named.folder != base.folder) => skip(name),
+                    Ok(base) if named.is_some_and(|named| named.folder != base.folder) => {
+                        skip(name)
+                    }
                     Ok(base) => return Ok(Some(base)),
                     Err(damage) => self.accept(&[damage])?,
                 }
@@ -252,8 +258,9 @@ impl Catalog {
         );
         let is_match = |one: &&Stored| name.is_none_or(|name| one.name.to_string() == name.trim());
         let matches: Vec<_> = snapshots.iter().filter(is_match).copied().collect();
-        let last =
-            *matches.last().with_context(|| format!("--name: no snapshot has this name; {SEE_LIST}"))?;
+        let last = *matches
+            .last()
+            .with_context(|| format!("--name: no snapshot has this name; {SEE_LIST}"))?;
         ensure!(
             matches.iter().all(|one| one.name.cluster == last.name.cluster),
             "the bucket has snapshots of several clusters; give --cluster-id, {SEE_LIST}"
@@ -377,15 +384,23 @@ mod tests {
 
     fn stored(index: u64, saved_s: u64) -> Stored {
         let incarnation = Incarnation::FIRST;
-        Stored { name: Name { cluster: CLUSTER, incarnation, index, saved_s, root: None }, bytes: 1 }
+        Stored {
+            name: Name { cluster: CLUSTER, incarnation, index, saved_s, root: None },
+            bytes: 1,
+        }
     }
 
     fn folder(incarnation: u64, restore: Option<[u8; 16]>) -> Folder {
         Folder { cluster: CLUSTER, incarnation: Incarnation::new(incarnation).unwrap(), restore }
     }
 
-    fn catalog(snapshots: &[Stored], folders: &[Folder], name: Option<&str>) -> anyhow::Result<Catalog> {
-        let catalog = Catalog { folders: folders.to_vec(), ..Catalog::new(snapshots.to_vec(), name)? };
+    fn catalog(
+        snapshots: &[Stored],
+        folders: &[Folder],
+        name: Option<&str>,
+    ) -> anyhow::Result<Catalog> {
+        let catalog =
+            Catalog { folders: folders.to_vec(), ..Catalog::new(snapshots.to_vec(), name)? };
         catalog.check_unambiguous()?;
         Ok(catalog)
     }

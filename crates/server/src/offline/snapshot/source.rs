@@ -69,7 +69,11 @@ pub(super) struct Replayed {
 
 impl<'a> Source<'a> {
     /// Opens the bucket that `input` describes.
-    pub(super) fn open(input: impl Read, bundles: &'a Bundles, scratch: &Path) -> anyhow::Result<Self> {
+    pub(super) fn open(
+        input: impl Read,
+        bundles: &'a Bundles,
+        scratch: &Path,
+    ) -> anyhow::Result<Self> {
         let (access, runtime) = (Access::read_json(input)?, super::runtime()?);
         let bucket = runtime.block_on(async { Bucket::open(&access) })?;
         let scratch = scratch.to_owned();
@@ -143,8 +147,7 @@ impl<'a> Source<'a> {
         horizon: Option<u64>,
     ) -> anyhow::Result<Replayed> {
         let spool = Scratch(self.new_folder()?);
-        let Chain { objects, mut findings, claimed_epoch } =
-            self.scan(base, horizon, &spool.0)?;
+        let Chain { objects, mut findings, claimed_epoch } = self.scan(base, horizon, &spool.0)?;
         let (trust, root) = (base.root.trust(&base.state)?, base.root.key()?);
         let identity = Identity { cluster: trust.cluster, node: NodeId::FIRST };
         let state = base.state.copy_to(&self.new_folder()?.join("state"), identity)?;

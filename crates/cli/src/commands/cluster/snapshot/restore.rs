@@ -89,7 +89,7 @@ pub(crate) struct Restore {
     name: Option<String>,
     /// Stop at this time, such as 2030-01-31T09:00:00Z, or after this log index. Later revocations
     /// and key disables still apply.
-    #[arg(long, value_name = "TIME|INDEX", value_parser = until, conflicts_with = "file")]
+    #[arg(long, value_name = "TIME|INDEX", value_parser = parse_until, conflicts_with = "file")]
     until: Option<Until>,
     /// If objects are damaged or missing, restore the last intact state before them.
     #[arg(long, conflicts_with = "file")]
@@ -132,7 +132,7 @@ enum Until {
     Time(UnixMs),
 }
 
-fn until(text: &str) -> Result<Until, &'static str> {
+fn parse_until(text: &str) -> Result<Until, &'static str> {
     let index = text.parse().ok().map(Until::Index);
     index
         .or_else(|| parse_time(text).map(Until::Time))
@@ -202,10 +202,10 @@ mod tests {
 
     #[test]
     fn until_is_an_index_or_a_time_with_a_zone() {
-        assert_eq!(until("2030"), Ok(Until::Index(2030)));
-        assert_eq!(until("1970-01-01T08:00:01.5+08:00"), Ok(Until::Time(1500)));
+        assert_eq!(parse_until("2030"), Ok(Until::Index(2030)));
+        assert_eq!(parse_until("1970-01-01T08:00:01.5+08:00"), Ok(Until::Time(1500)));
         for text in ["", "-1", "2h", "2030-01-31", "2030-01-31T09:00:00", "18446744073709551616"] {
-            assert!(until(text).is_err(), "{text}");
+            assert!(parse_until(text).is_err(), "{text}");
         }
     }
 }
