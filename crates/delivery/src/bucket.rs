@@ -92,16 +92,10 @@ impl Bucket {
                 if let Some(guard) = &guard {
                     guard.list().check_path(path).map_err(text)?;
                 }
-                let missing = || {
-                    BucketError(format!(
-                        "the directory {} does not exist; check that it is mounted",
-                        path.display()
-                    ))
-                };
                 let store = LocalFileSystem::new_with_prefix(path)
                     .ok()
                     .filter(|_| path.is_dir())
-                    .ok_or_else(missing)?;
+                    .ok_or_else(|| missing(path))?;
                 Ok(Self {
                     store: Box::new(store.with_fsync(true)),
                     guarded: guard.map(|guard| (path.clone(), guard)),
@@ -118,11 +112,15 @@ impl Bucket {
     /// Returns the path of a name. In a node's directory, no link may lead it out of the allowed roots.
     pub(crate) async fn checked(&self, name: &str) -> Result<Path, BucketError> {
         if let Some((directory, guard)) = &self.guarded {
-            let (path, list) = (directory.join(name), guard.list());
-            tokio::task::spawn_blocking(move || list.check_path(&path))
-                .await
-                .map_err(text)?
-                .map_err(text)?;
+            let (directory, path, list) = (directory.clone(), directory.join(name), guard.list());
+            let check = move || {
+                // A write would create it again, on the wrong disk if a mount has gone.
+                if !directory.is_dir() {
+                    return Err(missing(&directory));
+                }
+                list.check_path(&path).map_err(text)
+            };
+            tokio::task::spawn_blocking(check).await.map_err(text)??;
         }
         Path::parse(name).map_err(text)
     }
@@ -172,6 +170,10 @@ impl Bucket {
     pub(crate) async fn scopes(&self) -> Result<Vec<String>, BucketError> {
         Ok(self.folders().await?.into_iter().filter(|name| crate::name::is_scope(name)).collect())
     }
+}
+
+fn missing(directory: &std::path::Path) -> BucketError {
+    text(format!("the directory {} does not exist; check that it is mounted", directory.display()))
 }
 
 /// Creates the directory of a `file://` bucket if the allow-list permits it. Blocks.

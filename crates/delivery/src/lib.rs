@@ -10,8 +10,8 @@
 //!
 //! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store backups in the same kinds of bucket.
 
-mod acknowledgement;
 mod access_json;
+mod acknowledgement;
 mod alibaba;
 mod bucket;
 pub mod log;

@@ -284,6 +284,15 @@ async fn writer_deletes_only_earlier_objects_of_its_own_folder() {
     assert!(directory.path(&other.path).exists());
 }
 
+#[tokio::test]
+async fn open_writer_does_not_recreate_a_directory_that_has_gone() {
+    let directory = Directory::with(&[]);
+    let writer = Writer::open(directory.access(), directory.guard()).await.unwrap();
+    std::fs::remove_dir(directory.0.path()).unwrap();
+    let error = writer.put_log(&linked(Cause::Enabled, 5, &[])[0]).await.unwrap_err();
+    assert!(error.to_string().contains("mounted") && !directory.0.path().exists(), "{error}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn verification_needs_a_snapshot_one_log_and_a_recent_time() {
     let directory = Directory::with(&[]);

@@ -19,7 +19,7 @@ use crate::system::draft::Draft;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, show, shown, time};
 
-const NONE_FOUND: &str =
+pub(super) const NONE_FOUND: &str =
     "no snapshot was found; give the URL that the schedule used, with the same prefix";
 
 #[derive(Debug, clap::Args)]

@@ -10,6 +10,7 @@ use twinkeep_core::id::ClusterId;
 use twinkeep_delivery::log::{self, Checks, Report};
 use twinkeep_delivery::{Bucket, snapshots};
 
+use super::stored::NONE_FOUND;
 use crate::commands::audit::read_keys;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, plain, show, time};
@@ -30,9 +31,7 @@ pub(super) async fn run(
             let checks = Checks { cluster, keys: &keys, max_age, all, now_ms };
             Box::pin(log::verify(&bucket, checks)).await.context("cannot read the bucket")?
         }
-        None => {
-            Report { findings: vec![super::stored::NONE_FOUND.to_owned()], ..Report::default() }
-        }
+        None => Report { findings: vec![NONE_FOUND.to_owned()], ..Report::default() },
     };
     show(format, &report)?;
     Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
