@@ -915,7 +915,7 @@ fn backup_commands_and_records_keep_their_encoding() {
     };
     let bucket = Bucket { url: "url".into(), access_key_id: "id".into(), ca_pem: "ca".into() };
     let credential = twinkeep_core::id::DestinationId::from_bytes([0xd0; 16]);
-    let plan = Plan { bucket, credential, interval_s: 3, keep: 4 };
+    let plan = Plan { bucket, credential, interval_s: 3, keep: 4, continuous: None };
     let success = Success { name: "name".into(), saved_ms: 5, bytes: 6 };
     let failure = Failure { at_ms: 7, message: "down".into() };
     let edits = [
@@ -933,6 +933,51 @@ fn backup_commands_and_records_keep_their_encoding() {
     let schedule =
         Schedule { plan, enabled_ms: 8, enabled_index: 9, is_paused: true, success, failure };
     check("backup-record", &Backups { schedule: Some(schedule), revision });
+}
+
+#[test]
+fn continuous_backup_and_restore_records_keep_their_encoding() {
+    use twinkeep_core::audit::Bucket;
+    use twinkeep_core::backup::{
+        BackupChange, BackupEdit, Failure, LogBackup, LogGap, LogHead, LogReport, Plan,
+    };
+    use twinkeep_core::record::RestoreRecord;
+    let bucket = Bucket { url: "url".into(), access_key_id: "id".into(), ca_pem: "ca".into() };
+    let credential = twinkeep_core::id::DestinationId::from_bytes([0xd0; 16]);
+    let plan = Plan { bucket, credential, interval_s: 3, keep: 4, continuous: Some(true) };
+    let begins = Incarnation::new(2).unwrap();
+    let backup = LogBackup {
+        head: Some(LogHead {
+            incarnation: begins,
+            epoch: Epoch::FIRST,
+            start: 5,
+            last: 6,
+            sha256: [0xd1; 32],
+        }),
+        complete_ms: 7,
+        gap: Some(LogGap { after: 8, until: 9, from_ms: 10, until_ms: 11 }),
+        failure: Some(Failure { at_ms: 12, message: "down".into() }),
+    };
+    let commands = [
+        Command::from(BackupChange {
+            edit: BackupEdit::Set(plan, None),
+            expected: Revision::FIRST,
+        }),
+        Command::from(LogReport { credential, backup }),
+        Command::RestoreRecorded { begins },
+    ];
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion(18)));
+    let restore = RestoreRecord {
+        begins,
+        id: [0xd2; 16],
+        previous: Some([0xd3; 16]),
+        at_ms: 13,
+        point_index: 14,
+        point_ms: 15,
+        former_nodes: vec![NodeId::FIRST],
+        is_recorded: true,
+    };
+    check("continuous-backup", &(commands, restore, Refusal::StaleLogReport));
 }
 
 #[test]

@@ -50,6 +50,7 @@ mod policy_model;
 mod rate_limits;
 mod reasons;
 mod recheck;
+mod restore;
 mod root_ceremony;
 mod rotation;
 mod scopes;

@@ -1,7 +1,11 @@
 //! The snapshot schedule: due times, stale reports and secrets.
 
+use twinkeep_core::apply::signed_ms;
 use twinkeep_core::audit::{Bucket, Destination};
-use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, Failure, Plan, Schedule, Success};
+use twinkeep_core::backup::{
+    BackupChange, BackupEdit, Backups, Failure, LogBackup, LogHead, LogReport, Plan, Schedule,
+    Success,
+};
 use twinkeep_core::id::DestinationId;
 use twinkeep_testkit::records::sealed;
 
@@ -14,7 +18,7 @@ fn set(url: &str, credential: u8) -> BackupEdit {
     let (kind, owner, row) = Destination::secret_id(credential);
     let bucket = Bucket { url: url.into(), access_key_id: "id".into(), ca_pem: String::new() };
     BackupEdit::Set(
-        Plan { bucket, credential, interval_s: 3600, keep: 2 },
+        Plan { bucket, credential, interval_s: 3600, keep: 2, continuous: None },
         Some(Box::new(sealed(kind, owner, row))),
     )
 }
@@ -99,4 +103,107 @@ fn replaced_and_disabled_secrets_are_deleted_and_cannot_be_replayed() {
     assert_eq!(edit(&mut node, BackupEdit::Disable), None);
     refusal(&mut node, first);
     assert_eq!(stored(&node), [false, false]);
+}
+
+fn continuous(url: &str, credential: u8) -> BackupEdit {
+    let BackupEdit::Set(plan, secret) = set(url, credential) else { unreachable!() };
+    BackupEdit::Set(Plan { continuous: Some(true), ..plan }, secret)
+}
+
+fn shipped(credential: u8, last: Option<u64>) -> Command {
+    let head = last.map(|last| LogHead {
+        incarnation: Incarnation::FIRST,
+        epoch: Epoch::FIRST,
+        start: 0,
+        last,
+        sha256: [1; 32],
+    });
+    let backup = LogBackup { head, complete_ms: 1, gap: None, failure: None };
+    LogReport { credential: DestinationId::from_bytes([credential; 16]), backup }.into()
+}
+
+/// Returns the last shipped index, if the row exists.
+fn progress(node: &Node) -> Option<Option<u64>> {
+    LogBackup::load(&node.state, &()).unwrap().map(|backup| backup.head.map(|head| head.last))
+}
+
+#[test]
+fn continuous_backup_needs_cluster_version_18() {
+    let node = &mut secrets::raised(ClusterVersion::ROOT_ROTATION);
+    let recorded = Command::RestoreRecorded { begins: Incarnation::FIRST };
+    for command in [command(node, continuous("a", 1)), shipped(1, None), recorded] {
+        assert_eq!(command.min_version(), ClusterVersion(18));
+        assert!(matches!(refusal(node, command), Refusal::VersionTooLow { .. }));
+    }
+}
+
+#[test]
+fn progress_exists_exactly_while_the_schedule_is_continuous_and_not_paused() {
+    let node = &mut secrets::raised(ClusterVersion::CONTINUOUS_BACKUP);
+    edit(node, set("a", 1));
+    assert_eq!(progress(node), None);
+    edit(node, continuous("a", 1));
+    let created = LogBackup::load(&node.state, &()).unwrap().unwrap();
+    assert_eq!((created.lag_s(START_MS + 3000), created.head), (3, None));
+    for (change, expected) in [
+        (continuous("a", 1), Some(Some(1))),
+        (saved(1), Some(Some(1))),
+        (continuous("b", 1), Some(None)),
+        (set("a", 1), None),
+        (BackupEdit::Disable, None),
+    ] {
+        edit(node, continuous("a", 1));
+        applied(node, shipped(1, Some(1)));
+        edit(node, change.clone());
+        assert_eq!(progress(node), expected, "{change:?}");
+    }
+
+    edit(node, continuous("a", 1));
+    applied(node, shipped(1, Some(1)));
+    numbering::restored(node);
+    assert_eq!(progress(node), None);
+    let resume = command(node, continuous("a", 1));
+    numbering::apply_in_second_incarnation(node, resume);
+    assert_eq!(progress(node), Some(None));
+}
+
+#[test]
+fn report_that_is_late_or_for_another_plan_changes_nothing() {
+    let node = &mut secrets::raised(ClusterVersion::CONTINUOUS_BACKUP);
+    assert_eq!(refusal(node, shipped(1, Some(1))), Refusal::StaleLogReport);
+    edit(node, continuous("a", 1));
+    let before = Backups::current(&node.state).unwrap();
+    for last in [None, Some(5), Some(5)] {
+        applied(node, shipped(1, last));
+    }
+    let own_index = node.index + 1;
+    for stale in
+        [shipped(1, Some(own_index)), shipped(1, Some(4)), shipped(1, None), shipped(2, Some(6))]
+    {
+        assert_eq!(refusal(node, stale), Refusal::StaleLogReport);
+    }
+    assert_eq!(Backups::current(&node.state).unwrap(), before);
+}
+
+#[test]
+fn only_the_reports_of_an_idle_cluster_are_routine() {
+    let node = raised();
+    for routine in [Command::Clock { unix_ms: 0 }, shipped(1, None), command(&node, saved(1))] {
+        assert!(routine.is_routine(), "{routine:?}");
+    }
+    for change in [create_key(1), command(&node, BackupEdit::Disable)] {
+        assert!(!change.is_routine(), "{change:?}");
+    }
+}
+
+#[test]
+fn only_a_trusted_batch_has_a_signing_time() {
+    let node = two_zones();
+    let time =
+        |payload: &[u8]| signed_ms(&node.state, payload, &node.trust(), &RingVerifier).unwrap();
+    let batch = |signer, key: &Ed25519KeyPair| node.signed_by(signer, key, vec![]).to_bytes();
+    assert_eq!(time(&batch(1, &node.key)), Some(START_MS));
+    for untrusted in [batch(1, &pair(9)), batch(3, &node.key), vec![1, 2, 3]] {
+        assert_eq!(time(&untrusted), None);
+    }
 }

@@ -22,7 +22,7 @@ use super::*;
 
 const NEW_CERTIFICATE: Serial = Serial([9; 16]);
 
-fn details(name: &str) -> Details {
+pub(super) fn details(name: &str) -> Details {
     Details {
         caller: caller(name),
         sha256: Digest([8; 32]),
@@ -60,19 +60,19 @@ fn compromised(node: &Node, generation: u32) -> Staged {
     Staged { reset: Some(reset), ..ceremony(order, 2) }
 }
 
-fn start_ca_rotation(node: &Node, generation: u32) -> Command {
+pub(super) fn start_ca_rotation(node: &Node, generation: u32) -> Command {
     let expected = CaRecord::load(&node.state, &()).unwrap().map(|record| record.revision);
     let (set, keys) = (cas(generation), ca_keys(generation, 1));
     CaChange { edit: CaEdit::Start { set, keys, first_created_ms: 5 }, expected }.into()
 }
 
-fn valid_credentials(node: &Node) -> Vec<CredentialId> {
+pub(super) fn valid_credentials(node: &Node) -> Vec<CredentialId> {
     let all = Credential::list(&node.state, Credential::PREFIX, &[], usize::MAX).unwrap();
     all.into_iter().filter(|one| one.revoked_ms.is_none()).map(|one| one.id).collect()
 }
 
 /// Creates one credential of each kind.
-fn add_credentials(node: &mut Node) {
+pub(super) fn add_credentials(node: &mut Node) {
     let token = CredentialId::Token(TokenId::from_bytes([1; 16]));
     for id in [CredentialId::Certificate(Serial([1; 16])), token] {
         succeeds(node, CredentialChange::Add(id, details("app")).into());

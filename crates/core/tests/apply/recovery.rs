@@ -4,12 +4,12 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::leadership::Leadership;
 use twinkeep_core::lifecycle::FullErasure;
 use twinkeep_core::record::{
-    Admission, LeadershipRecord, RecordKind, RecoveryRecord, ReplicationRecord, SealId, SealKind,
-    SealRecord, SealedBlob, SealedRecord,
+    Admission, LeadershipRecord, RecordKind, RecoveryRecord, ReplicationRecord, RestoreRecord,
+    SealId, SealKind, SealRecord, SealedBlob, SealedRecord,
 };
 use twinkeep_core::recovery::{
-    FirstNode, InvalidOrder, LastEntry, RecoveryOrder, RestoreError, Survivor, first_index,
-    recover, restore,
+    FirstNode, InvalidOrder, LastEntry, RecoveryOrder, RestoreError, RestorePoint, Survivor,
+    first_index, recover, restore,
 };
 use twinkeep_core::replication::{Mode, usable_up_to};
 use twinkeep_core::timing::TimingProfile;
@@ -23,7 +23,7 @@ fn id(node: u64) -> NodeId {
 }
 
 /// Two data nodes in each of two zones and a witness: 1 and 2 in a, 3 and 4 in b, 5 outside.
-fn five() -> Node {
+pub(super) fn five() -> Node {
     let mut cluster = Node::initialized();
     cluster
         .apply_one(Command::RaiseVersion { to: ClusterVersion::NEWEST, expected: Revision::FIRST });
@@ -68,7 +68,7 @@ fn signed(order: &RecoveryOrder, who: &[usize]) -> Vec<Approval> {
     who.iter().map(sign).collect()
 }
 
-fn recovered(cluster: &mut Node, order: &RecoveryOrder) -> NodeRecord {
+pub(super) fn recovered(cluster: &mut Node, order: &RecoveryOrder) -> NodeRecord {
     let (approvals, index) = (signed(order, &[0, 1]), cluster.index + 1);
     recover(&mut cluster.state, order, &approvals, index, NOW_MS, &RingVerifier).unwrap().unwrap()
 }
@@ -374,9 +374,16 @@ fn expired_or_overlong_recovery_order_is_refused() {
 }
 
 /// A fresh node in zone b.
-fn first_node() -> FirstNode {
+pub(super) fn first_node() -> FirstNode {
     let placement = record(9, NodeRole::Data, "b", 9, Standing::Learner).placement;
-    FirstNode { spki_sha256: [99; 32], placement, seal: None }
+    let point = RestorePoint {
+        id: [7; 16],
+        index: 5,
+        unix_ms: START_MS,
+        previous: None,
+        former_nodes: vec![id(1)],
+    };
+    FirstNode { spki_sha256: [99; 32], placement, seal: None, point }
 }
 
 fn life(number: u64) -> Incarnation {
@@ -476,4 +483,45 @@ fn state_of_newer_software_is_neither_restored_nor_recovered() {
     let fault = recover(&mut cluster.state, &order, &[], index, 1, &RingVerifier).unwrap_err();
     assert!(fault.to_string().contains("upgrade this node"), "{fault}");
     assert_eq!(cluster.state, before, "a refusal changed the state");
+}
+
+#[test]
+fn each_restore_records_its_point_its_predecessor_and_the_former_data_nodes() {
+    let mut cluster = five();
+    for (number, previous, former_nodes) in
+        [(2_u8, None, [1, 2, 3, 4].map(id).to_vec()), (3, Some([2; 16]), vec![id(6)])]
+    {
+        let (begins, restore_id) = (life(number.into()), [number; 16]);
+        let point = RestorePoint::new(restore_id, 40, START_MS, &cluster.state).unwrap();
+        let first = FirstNode { point, ..first_node() };
+        restore(&mut cluster.state, first, begins, first_index(40, begins), NOW_MS)
+            .unwrap()
+            .unwrap();
+        let expected = RestoreRecord {
+            begins,
+            id: restore_id,
+            previous,
+            at_ms: NOW_MS,
+            point_index: 40,
+            point_ms: START_MS,
+            former_nodes,
+            is_recorded: false,
+        };
+        assert_eq!(RestoreRecord::load(&cluster.state, &()).unwrap(), Some(expected));
+    }
+}
+
+#[test]
+fn restore_is_marked_as_recorded_only_for_its_own_incarnation() {
+    let mut cluster = five();
+    let recorded = |number| Command::RestoreRecorded { begins: life(number) };
+    let stored = |cluster: &Node| RestoreRecord::load(&cluster.state, &()).unwrap();
+    applied(&mut cluster, recorded(2));
+    assert_eq!(stored(&cluster), None);
+    super::numbering::restored(&mut cluster);
+    for (number, is_recorded) in [(3, false), (2, true), (2, true)] {
+        let outcome = super::numbering::apply_in_second_incarnation(&mut cluster, recorded(number));
+        assert_eq!(outcome, Outcome::Applied(Applied::Cluster));
+        assert_eq!(stored(&cluster).unwrap().is_recorded, is_recorded);
+    }
 }

@@ -6,7 +6,7 @@ use twinkeep_core::hsm::HsmChange;
 use twinkeep_core::id::{InstanceId, KeyVersionId};
 use twinkeep_core::lifecycle::{Erasure, Fingerprint, FullErasure, OpenImport};
 use twinkeep_core::record::{Admission, SealId, SealKind, SealRecord, SealedBlob};
-use twinkeep_core::recovery::{FirstNode, restore};
+use twinkeep_core::recovery::restore;
 use twinkeep_core::root::{
     Canceller, Cursor, Files, Group, Handout, Handover, Member, NewKeys, Progress, RootChange,
     RootOrder, RootRefusal, RootState, Rotation, Staged, Starter, Wrapped,
@@ -567,7 +567,7 @@ fn restore_drops_a_staged_ceremony_and_keeps_a_rewrap() {
     let node = &mut ready();
     rotate(node, 2);
     staged(node, 3);
-    let first = FirstNode { spki_sha256: [99; 32], placement: placement("b", 2, 9), seal: None };
+    let first = super::recovery::first_node();
     let (begins, index) = (Incarnation::new(2).unwrap(), node.index + 1);
     restore(&mut node.state, first, begins, index, START_MS).unwrap().unwrap();
     assert_eq!(Staged::load(&node.state, &()).unwrap(), None);

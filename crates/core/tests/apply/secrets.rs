@@ -31,7 +31,7 @@ pub(super) fn refusal(node: &mut Node, command: Command) -> Refusal {
     node.refused(&signed)
 }
 
-fn version(number: u8) -> NewVersion {
+pub(super) fn version(number: u8) -> NewVersion {
     let blob = || SealedBlob::from_envelope(vec![number]);
     NewVersion {
         id: None,
@@ -45,7 +45,7 @@ fn version(number: u8) -> NewVersion {
     }
 }
 
-fn create() -> Command {
+pub(super) fn create() -> Command {
     SecretChange::Create(Create {
         instance: INSTANCE,
         name: "db".parse().unwrap(),
@@ -57,7 +57,7 @@ fn create() -> Command {
     .into()
 }
 
-fn edit(node: &Node, edit: SecretEdit) -> Command {
+pub(super) fn edit(node: &Node, edit: SecretEdit) -> Command {
     let Secret { name, origin, revision, .. } =
         Secret::load(&node.state, &(INSTANCE, "db".parse().unwrap())).unwrap().unwrap();
     SecretChange::Edit {
@@ -70,7 +70,7 @@ fn edit(node: &Node, edit: SecretEdit) -> Command {
     .into()
 }
 
-fn attach(target: Target, expected: Option<Revision>) -> Command {
+pub(super) fn attach(target: Target, expected: Option<Revision>) -> Command {
     let statement = policy::Statement {
         sid: String::new(),
         effect: policy::Effect::Allow,
@@ -88,7 +88,7 @@ fn attach(target: Target, expected: Option<Revision>) -> Command {
     .into()
 }
 
-fn advance(node: &mut Node, by_ms: u64) {
+pub(super) fn advance(node: &mut Node, by_ms: u64) {
     node.wall_ms += by_ms;
     succeeds(node, Command::Clock { unix_ms: node.wall_ms });
 }
@@ -174,7 +174,7 @@ fn release_of_an_instance_deletes_its_secrets_and_policies() {
     assert_eq!(guest(&node), Default::default());
 }
 
-fn edit_key(node: &Node, edit: LifecycleEdit) -> Command {
+pub(super) fn edit_key(node: &Node, edit: LifecycleEdit) -> Command {
     let KeyRecord { id, revision, .. } = node.key(1);
     LifecycleChange::Edit { key: id, edit, expected: revision }.into()
 }

@@ -171,6 +171,15 @@ impl MemoryControl {
         change(Arc::make_mut(&mut self.state.lock()));
     }
 
+    /// Starts the next incarnation with its range of log indexes. This node stays a member.
+    pub(crate) fn begin_incarnation(&self) {
+        let cluster = ClusterRecord::load(&*self.view(), &()).unwrap().unwrap();
+        let incarnation = cluster.incarnation.next().unwrap();
+        self.write(|state| ClusterRecord { incarnation, ..cluster }.store(state));
+        let index = twinkeep_core::recovery::first_index(self.applied(), incarnation);
+        self.applied.store(index, Ordering::Release);
+    }
+
     pub(crate) fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -238,14 +247,11 @@ impl MemoryControl {
         let not_after_ms = twinkeep_core::apply::now_ms(&**state).unwrap() + Batch::TTL_MS;
         let batch = Batch { not_after_ms, commands: vec![proposal] }.to_bytes();
         let cluster = ClusterRecord::load(&**state, &()).unwrap();
-        let epoch = cluster.map_or(Epoch::FIRST, |cluster| cluster.epoch);
-        let signed = SignedBatch {
-            incarnation: Incarnation::FIRST,
-            epoch,
-            signer: NodeId::FIRST,
-            batch,
-            signature: [0; 64],
-        };
+        let (incarnation, epoch) = cluster.map_or((Incarnation::FIRST, Epoch::FIRST), |cluster| {
+            (cluster.incarnation, cluster.epoch)
+        });
+        let signed =
+            SignedBatch { incarnation, epoch, signer: NodeId::FIRST, batch, signature: [0; 64] };
         let trust = Trust { cluster: CLUSTER, genesis_key: [1; 32] };
         let mut next = Memory::clone(&state);
         let mut outcomes =
