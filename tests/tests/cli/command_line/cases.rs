@@ -230,7 +230,7 @@ pub(crate) const CASES: &[Case] = &[
     one("audit public-key", "").refuses(AWAY, 5, LOOK),
     one("audit verify", "{audit}").refuses("{folder}/none", 1, "cannot be checked"),
     // It needs a lost node: cluster/restore_audit.rs.
-    other("audit acknowledge").refuses("--bucket file://{buckets}", 2, "--reason"),
+    other("audit acknowledge").refuses("--bucket file://{buckets} --public-key {message} --all", 2, "--reason"),
     one("recovery verify", "{bundle} --identity {operator-key} --identity {other-operator-key}")
         .refuses("{message} --identity {operator-key}", 1, "not a recovery bundle"),
     one("cluster raise-version", "--yes").refuses("", 2, "--yes"),
