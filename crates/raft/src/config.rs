@@ -1,5 +1,6 @@
 //! The settings and the limits of the Raft group. Its timers are in [`crate::timing`].
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
@@ -39,6 +40,9 @@ pub struct Config {
     /// Whether the node builds and fetches snapshots, erases files and purges its log by itself.
     /// That work runs on other threads, so a deterministic simulation turns it off.
     pub keeps_snapshots: bool,
+    /// The folder in which a data node keeps purged entries until the continuous backup has shipped
+    /// them. It is created when needed. Default: none, and no entries are kept.
+    pub backlog: Option<PathBuf>,
 }
 
 impl Default for Config {
@@ -51,6 +55,7 @@ impl Default for Config {
             log_kept: 10_000,
             erasure_deadline: Duration::from_secs(300),
             keeps_snapshots: true,
+            backlog: None,
         }
     }
 }

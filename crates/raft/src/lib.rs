@@ -10,6 +10,7 @@
 //! node. Log indexes count from 0, and times are [`std::time::Duration`]s.
 
 mod address_book;
+mod backlog;
 mod blocking;
 mod boot;
 mod changes;
@@ -44,6 +45,7 @@ mod witness;
 mod zones;
 
 pub use address_book::AddressBook;
+pub use backlog::Committed;
 pub use boot::RolledBack;
 pub use changes::Changes;
 pub use config::Config;

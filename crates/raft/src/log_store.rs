@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use twinkeep_storage::log::{Done, WriteError};
 use twinkeep_storage::{LogDb, Note, StateDb};
 
+use crate::backlog::Backlog;
 use crate::blocking::blocking;
 use crate::boot::{Boot, DiskState};
 use crate::codec::{decode_entry, decode_log_id, decode_vote};
@@ -36,6 +37,8 @@ pub struct LogStore {
     state: Arc<StateDb>,
     /// The source of peers' acknowledgements, which are persisted with the next entries.
     boot: Option<Weak<Boot>>,
+    /// Gets the entries that the continuous backup still needs, before they are purged.
+    backlog: Option<Arc<Backlog>>,
     /// The leader that is known to have won the election of the stored vote.
     elected: Arc<Mutex<Option<LeaderId>>>,
 }
@@ -44,13 +47,18 @@ impl LogStore {
     /// Takes an open log and the state that its entries are applied to.
     #[must_use]
     pub fn new(db: Arc<LogDb>, state: Arc<StateDb>) -> Self {
-        Self { db, state, boot: None, elected: Arc::default() }
+        Self { db, state, boot: None, backlog: None, elected: Arc::default() }
     }
 
     /// Makes appends also persist the acknowledgements in the boot handshake's ledger.
     pub(crate) fn remembering(mut self, boot: &Arc<Boot>) -> Self {
         self.boot = Some(Arc::downgrade(boot));
         self
+    }
+
+    /// Makes purges copy unshipped entries to the backlog first.
+    pub(crate) fn with_backlog(self, backlog: Option<Arc<Backlog>>) -> Self {
+        Self { backlog, ..self }
     }
 
     /// Returns the last durable vote and the last readable entry. The entry may not be synced yet,
@@ -230,6 +238,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // the node would not start.
         blocking(|| {
             self.state.flush().map_err(io::Error::other)?;
+            if let Some(backlog) = &self.backlog {
+                backlog.before_purge(log_id);
+            }
             self.db.purge(log_id.index, marker(&log_id)).map_err(io::Error::other)
         })
     }

@@ -60,9 +60,16 @@ pub const MODE_CHANGES_TOTAL: &str = "twinkeep_raft_mode_changes_total";
 pub const ZONE_WAIT_SECONDS: &str = "twinkeep_raft_zone_wait_seconds";
 /// Snapshots that this node built or fetched.
 pub const SNAPSHOTS_TOTAL: &str = "twinkeep_raft_snapshots_total";
+/// Size of the entries that the node keeps for the continuous backup.
+pub const BACKUP_BACKLOG_BYTES: &str = "twinkeep_raft_backup_backlog_bytes";
 
 /// Registers the help text of this crate's metrics.
 pub fn describe() {
+    describe_gauge!(
+        BACKUP_BACKLOG_BYTES,
+        "Size of the files in which a data node keeps log entries until the continuous backup has \
+         shipped them; at most 256 MiB"
+    );
     describe_gauge!(IS_LEADER, "1 on the leader");
     describe_gauge!(HAS_LEADER, "1 if the node is the leader or has recently heard from it");
     describe_gauge!(TERM, "The node's current Raft term");
@@ -213,6 +220,11 @@ pub(crate) fn snapshot(origin: Origin) {
         Origin::Fetched => "fetched",
     };
     counter!(SNAPSHOTS_TOTAL, "origin" => origin).increment(1);
+}
+
+/// Reports the size of the backup backlog.
+pub(crate) fn backlog(bytes: u64) {
+    set_gauge(BACKUP_BACKLOG_BYTES, bytes);
 }
 
 /// Reports that deletions up to an index are in no file any more.

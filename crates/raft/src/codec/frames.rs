@@ -3,7 +3,7 @@
 //! The fuzz target `backup_frames` includes this file, so it uses only `std`.
 
 /// Bytes in front of each record.
-pub(crate) const PREFIX_LEN: usize = 4;
+const PREFIX_LEN: usize = 4;
 
 /// Appends a record that is shorter than 4 GiB.
 pub(crate) fn push(framed: &mut Vec<u8>, record: &[u8]) {

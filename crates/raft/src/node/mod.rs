@@ -55,6 +55,7 @@ pub use reconcile::{InitializeError, MembershipPending};
 pub use status::{Member, PeerStatus, RaftRole, Status};
 pub(crate) use zone_gate::{GateError, Reached};
 
+use crate::backlog::{self, Backlog, Committed};
 use crate::boot::Boot;
 use crate::changes::Changes;
 use crate::config::Config;
@@ -132,6 +133,7 @@ pub(crate) struct Shared {
     synced: SyncedIndex,
     /// The log database, which also stores the node's notes: leases and peers' acknowledgements.
     pub(crate) disk: Arc<LogDb>,
+    backlog: Option<Arc<Backlog>>,
     pub(crate) opened: Instant,
     /// The disk and certificate status that is reported to peers.
     pub(crate) machine: Mutex<Option<Machine>>,
@@ -309,6 +311,22 @@ impl Node {
             .ok_or(TakeSnapshotError::Sealed)?;
         let stored = taken.stored().cloned().ok_or(SnapshotError::Empty);
         Ok(stored.map_err(UnusableSnapshot::from)?)
+    }
+
+    /// Reads the entries after `after`, up to `upto`, from the log and the backlog. This node must
+    /// have applied `upto`. Stops after about `bytes_max` bytes, or before an entry that is gone;
+    /// returns `None` if that is the first one. Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn read_committed(
+        &self,
+        after: u64,
+        upto: u64,
+        bytes_max: usize,
+    ) -> std::io::Result<Option<Committed>> {
+        let Shared { disk, state, backlog, .. } = &*self.shared;
+        backlog::read_committed(disk, state, backlog.as_deref(), after, upto, bytes_max)
     }
 
     /// Watches the index of the last applied entry; closed when this node has stopped applying.

@@ -11,6 +11,7 @@ use twinkeep_storage::Note;
 
 use super::visibility::Stored;
 use super::{Node, Shared};
+use crate::backlog::Backlog;
 use crate::boot::{Boot, Ledger, Start};
 use crate::config::{Config, InvalidConfig};
 use crate::confirmations::{Confirmations, SyncedIndex};
@@ -79,7 +80,11 @@ impl Node {
         let remembered = disk.note(Note::Acknowledged);
         let ledger = Ledger::new(node, start, remembered.as_deref());
         let boot = Boot::new(ledger, log.clone());
-        let log = log.remembering(&boot);
+        let backlog = config.backlog.clone().map(|folder| {
+            let (disk, state) = (Arc::clone(&disk), Arc::clone(&state));
+            Arc::new(Backlog::open(folder, disk, state, Arc::clone(&clock)))
+        });
+        let log = log.remembering(&boot).with_backlog(backlog.clone());
         let links = PeerLinks::new(
             me,
             Arc::clone(&wire),
@@ -118,6 +123,7 @@ impl Node {
             synced_by: Confirmations::new(),
             synced: SyncedIndex::default(),
             disk,
+            backlog,
             opened: Instant::now(),
             machine: Mutex::default(),
             report: Mutex::default(),
@@ -141,6 +147,9 @@ impl Node {
         let mut tasks = self.tasks.lock();
         if shared.config.keeps_snapshots {
             tasks.spawn(snapshot_keeper::run(Arc::clone(shared)));
+        }
+        if let Some(backlog) = &shared.backlog {
+            tasks.spawn(Arc::clone(backlog).run());
         }
         let meeting = Arc::clone(shared);
         tasks.spawn(async move { meeting.maintain_peer_links().await });
