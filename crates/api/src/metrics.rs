@@ -48,6 +48,12 @@ pub const SECRET_KEY_DELETIONS_HELD: &str = "twinkeep_api_secret_key_deletions_h
 pub const BACKUP_AGE_SECONDS: &str = "twinkeep_api_backup_age_seconds";
 /// The age above which that snapshot is overdue.
 pub const BACKUP_AGE_LIMIT_SECONDS: &str = "twinkeep_api_backup_age_limit_seconds";
+/// How far the continuous backup is behind.
+pub const BACKUP_LAG_SECONDS: &str = "twinkeep_api_backup_lag_seconds";
+/// Uploads of log objects.
+pub const BACKUP_LOG_OBJECTS_TOTAL: &str = "twinkeep_api_backup_log_objects_total";
+/// Chains that were started because log entries were gone.
+pub const BACKUP_GAPS_TOTAL: &str = "twinkeep_api_backup_gaps_total";
 
 /// Time until an issuing CA expires.
 pub const CA_LEFT_SECONDS: &str = "twinkeep_api_ca_left_seconds";
@@ -120,6 +126,19 @@ pub fn describe() {
         BACKUP_AGE_SECONDS,
         "Age of the newest scheduled snapshot, or of the schedule if there is no snapshot yet; 0 \
          without a schedule"
+    );
+    describe_gauge!(
+        BACKUP_LAG_SECONDS,
+        "Time since the continuous backup last held every acknowledged write, overstated by up to \
+         12 s; 0 while it is off or paused"
+    );
+    describe_counter!(
+        BACKUP_LOG_OBJECTS_TOTAL,
+        "Log objects that this node uploaded as leader, by `outcome`: `done` or `failed`"
+    );
+    describe_counter!(
+        BACKUP_GAPS_TOTAL,
+        "Gaps in the continuous backup that this node found as leader"
     );
     describe_gauge!(
         QUOTA_USAGE_MAX_RATIO,

@@ -146,20 +146,20 @@ impl Actor {
             .await
     }
 
-    /// Records the upload or deletion of a scheduled snapshot, and waits until the record is
-    /// synced.
-    pub(crate) async fn record_snapshot(
+    /// Records work on the backup's bucket, and waits until the record is synced.
+    pub(crate) async fn record_backup(
         &self,
         ports: &Ports,
         operation: &'static str,
         bucket: &str,
-        name: twinkeep_delivery::snapshots::Name,
+        details: Vec<(&'static str, String)>,
         outcome: &'static str,
     ) -> Result<(), CallError> {
-        let resources = [("bucket", bucket.to_owned()), ("snapshot", name.to_string())]
-            .map(|(kind, name)| Resource::Named { kind: Text::new(kind), name: Text::new(name) });
-        write(ports, self.record(ports, InstanceId::CLUSTER, operation, resources.into(), outcome))
-            .await
+        let resources: Vec<_> = std::iter::once(("bucket", bucket.to_owned()))
+            .chain(details)
+            .map(|(kind, name)| Resource::Named { kind: Text::new(kind), name: Text::new(name) })
+            .collect();
+        write(ports, self.record(ports, InstanceId::CLUSTER, operation, resources, outcome)).await
     }
 
     /// Records that the cluster was restored, and waits until the record is synced.

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use tokio::sync::watch;
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
+use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::machine::Machine;
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::record::{ClusterVersion, CommandKey};
@@ -153,6 +153,18 @@ pub trait ClusterControl: Send + Sync {
     /// `Lagging`.
     async fn save_snapshot(&self, deadline: Instant) -> Result<SavedSnapshot, ClusterError>;
 
+    /// Reads and encrypts a few megabytes of the committed log entries that follow `after`. For
+    /// `None`, or if the next entry is gone, returns an empty part at the applied index.
+    ///
+    /// # Errors
+    /// [`ClusterError::Control`] with `Sealed`, `NoLeader`, `Lagging` or `EpochChanged`, and
+    /// [`ClusterError::Failed`] when the disk fails.
+    async fn read_log(
+        &self,
+        after: Option<u64>,
+        deadline: Instant,
+    ) -> Result<LogPart, ClusterError>;
+
     /// Forgets every key. When it returns, no open key is left in the node's own memory but those
     /// that running calls hold.
     async fn seal(&self) -> Result<(), ClusterError>;
@@ -237,6 +249,28 @@ pub struct SavedSnapshot {
     pub bytes: u64,
     /// The file, in chunks of at most 1 MiB. Dropping the stream cancels the download.
     pub data: BoxStream<'static, Result<Bytes, SavingFailed>>,
+}
+
+/// Consecutive committed log entries, for the continuous backup.
+#[derive(Debug, Clone)]
+pub struct LogPart {
+    /// The epoch whose root key encrypts the payload. No entry is from a later epoch.
+    pub epoch: Epoch,
+    /// The label of that root key; `None` for the first one.
+    pub root: Option<RootLabel>,
+    /// The public audit key of that epoch.
+    pub key: [u8; 32],
+    /// The index before the first entry.
+    pub after: u64,
+    /// The index of the last entry; equal to `after` in an empty part.
+    pub last: u64,
+    /// Whether any entry has a command that is not routine.
+    pub has_changes: bool,
+    /// No write that was acknowledged before this time is beyond `last`. `None` if more entries
+    /// are waiting.
+    pub complete_ms: Option<UnixMs>,
+    /// The entries, encrypted like a saved snapshot.
+    pub payload: Vec<u8>,
 }
 
 /// The copy cannot be finished.

@@ -32,8 +32,8 @@ pub use backends::Backends;
 pub(crate) use backends::{Backend, check_connected, check_hardware};
 pub use cluster::{
     Admit, Admitted, Certificate, ClusterControl, Diagnosis, LeadershipChange, LeadershipStatus,
-    NodeStatus, PeerDiagnosis, PeerHealth, RaisedVersion, SavedSnapshot, SavingFailed, Stage,
-    Topology, TopologyEndpoint, UnsealProgress, UnsealSecret,
+    LogPart, NodeStatus, PeerDiagnosis, PeerHealth, RaisedVersion, SavedSnapshot, SavingFailed,
+    Stage, Topology, TopologyEndpoint, UnsealProgress, UnsealSecret,
 };
 pub use control::{
     Committed, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,

@@ -40,6 +40,7 @@ mod keys;
 mod layers;
 mod lifecycle;
 mod limits;
+mod log_backup;
 mod many_tenants;
 mod node;
 mod non_interference;

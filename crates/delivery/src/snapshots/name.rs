@@ -51,6 +51,12 @@ impl Name {
         (name.path() == path).then_some(name)
     }
 
+    /// Parses a name as `Display` writes it, without its folder.
+    #[must_use]
+    pub fn in_cluster(cluster: ClusterId, name: &str) -> Option<Self> {
+        Self::parse(&format!("{}/{name}", folder(cluster)))
+    }
+
     /// Returns the object's path below the URL's prefix.
     #[must_use]
     pub fn path(&self) -> String {

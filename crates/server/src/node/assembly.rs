@@ -141,7 +141,7 @@ pub(crate) async fn assemble(
     let recorded = ClusterRecord::load(&state.latest(), &())?;
     let profile = recorded.map_or(initial_profile, |cluster| cluster.timing_profile());
     tracing::info!(%profile, "timing profile");
-    let raft_config = raft_config(config, profile, host.has_threads());
+    let raft_config = raft_config(config, data, profile, host.has_threads());
     let wire =
         TlsTransport::new(tls.clone(), cluster, incarnation, Arc::clone(&clock), &raft_config);
     let vault = Arc::new(NodeVault::new(incarnation, id));
@@ -253,6 +253,7 @@ fn pins(data: &DataDir) -> anyhow::Result<Vec<twinkeep_raft::Pin>> {
 
 fn raft_config(
     config: &Config,
+    data: &DataDir,
     profile: TimingProfile,
     has_threads: bool,
 ) -> twinkeep_raft::Config {
@@ -262,6 +263,7 @@ fn raft_config(
         log_kept: config.snapshot.kept_entries,
         fail_back_after: config.leadership.fail_back_after,
         keeps_snapshots: has_threads,
+        backlog: (has_threads && config.node.role != Role::Witness).then(|| data.path("backlog")),
         ..twinkeep_raft::Config::default()
     }
 }

@@ -46,6 +46,7 @@ use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, comparable_settings, report_machine_stats};
 use crate::ports::hsm_seal::HsmSeal;
 use crate::ports::hsms::{NodeHsms, installation};
+use crate::ports::log_reader::LogReader;
 use crate::ports::root_rotation::RootRotation;
 use crate::ports::snapshot_saver::SnapshotSaver;
 use crate::ports::unseal::SealCause;
@@ -372,6 +373,12 @@ impl DataNode<'_> {
                 assembly.me.incarnation,
                 Arc::clone(&assembly.clock),
             ),
+            log_reader: LogReader {
+                control: Arc::clone(&assembly.control),
+                vault: Arc::clone(&assembly.vault),
+                incarnation: assembly.me.incarnation,
+                clock: Arc::clone(&assembly.clock),
+            },
             root_rotation: Arc::new(RootRotation {
                 me: assembly.me.node,
                 control: Arc::clone(&assembly.control),

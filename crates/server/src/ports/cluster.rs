@@ -9,7 +9,7 @@ use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use twinkeep_api::ports::{
     Admit, Admitted, ClusterControl, ClusterError, Committed, ControlError, ControlPlane,
-    Diagnosis, IssueError, LeadershipChange, LeadershipStatus, NodeStatus, PeerHealth,
+    Diagnosis, IssueError, LeadershipChange, LeadershipStatus, LogPart, NodeStatus, PeerHealth,
     RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint, UnsealProgress,
     UnsealSecret,
 };
@@ -30,6 +30,7 @@ use twinkeep_storage::StateDb;
 use super::control::Control;
 use super::diagnosis::Diagnostics;
 use super::issuer::{Issuer, requested_key};
+use super::log_reader::LogReader;
 use super::removal;
 use super::root_rotation::RootRotation;
 use super::snapshot_saver::SnapshotSaver;
@@ -59,6 +60,7 @@ pub(crate) struct Cluster {
     pub(crate) topology: watch::Receiver<Topology>,
     pub(crate) diagnostics: Diagnostics,
     pub(crate) snapshot_saver: SnapshotSaver,
+    pub(crate) log_reader: LogReader,
     pub(crate) root_rotation: Arc<RootRotation>,
 }
 
@@ -331,6 +333,14 @@ impl ClusterControl for Cluster {
 
     async fn save_snapshot(&self, deadline: Instant) -> Result<SavedSnapshot, ClusterError> {
         self.snapshot_saver.start(deadline).await
+    }
+
+    async fn read_log(
+        &self,
+        after: Option<u64>,
+        deadline: Instant,
+    ) -> Result<LogPart, ClusterError> {
+        self.log_reader.read(after, deadline).await
     }
 
     async fn unseal(&self, secret: UnsealSecret) -> Result<UnsealProgress, ClusterError> {

@@ -8,6 +8,7 @@ pub(crate) mod hsm_seal;
 pub(crate) mod hsms;
 pub(crate) mod issuer;
 mod leadership;
+pub(crate) mod log_reader;
 mod removal;
 pub(crate) mod root_rotation;
 pub(crate) mod seal_files;

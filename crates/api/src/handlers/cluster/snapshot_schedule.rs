@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use twinkeep_core::audit::Bucket;
-use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, Plan};
+use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, LogBackup, Plan, Schedule};
 use twinkeep_core::id::DestinationId;
-use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
 use twinkeep_delivery::Access;
 use twinkeep_delivery::snapshots::Writer;
@@ -14,6 +14,7 @@ use twinkeep_proto::v1;
 
 use super::Cluster;
 use crate::error::{CallError, Invalid};
+use crate::handlers::backup_chain::has_snapshot;
 use crate::handlers::bucket::{self, Requested, TEST_MAX};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
@@ -26,7 +27,11 @@ impl Cluster {
 
     pub(super) fn snapshot_schedule(&self) -> Result<Option<v1::SnapshotSchedule>, CallError> {
         let now_ms = self.clock.unix_ms();
-        Ok(self.backups()?.schedule.map(|schedule| v1::SnapshotSchedule {
+        let view = self.changes.control().view();
+        let log = ClusterRecord::load(&*view, &())?.zip(LogBackup::load(&*view, &())?);
+        Ok(Backups::current(&*view)?.schedule.map(|schedule| v1::SnapshotSchedule {
+            continuous: schedule.plan.is_continuous(),
+            log: log.map(|(cluster, log)| log_status(&cluster, &schedule, log, now_ms)),
             next_due_unix_ms: schedule.due_ms(now_ms).unwrap_or(0),
             overdue: schedule.age_s(now_ms) > schedule.plan.age_max_s(),
             paused: schedule.is_paused,
@@ -96,7 +101,30 @@ impl Cluster {
             check_overlap(&*view, BucketOwner::Snapshots, &bucket.url, true, |_| true)??;
         }
         let credential = DestinationId::from_bytes(random_id()?);
-        Ok((current, Plan { bucket, credential, interval_s, keep }, access))
+        let continuous = request.continuous.or(before.map(Plan::is_continuous)).filter(|on| *on);
+        if continuous.is_some() {
+            self.changes.cluster_from(ClusterVersion::CONTINUOUS_BACKUP)?;
+        }
+        Ok((current, Plan { bucket, credential, interval_s, keep, continuous }, access))
+    }
+}
+
+fn log_status(
+    cluster: &ClusterRecord,
+    schedule: &Schedule,
+    log: LogBackup,
+    now_ms: u64,
+) -> v1::LogBackupStatus {
+    v1::LogBackupStatus {
+        shipped_index: log.head.as_ref().map_or(0, |head| head.last),
+        complete_until_unix_ms: log.complete_ms,
+        lag_s: log.lag_s(now_ms),
+        lagging: log.lag_s(now_ms) > LogBackup::LAG_MAX_S,
+        awaits_snapshot: !has_snapshot(cluster, schedule, &log),
+        gap_from_unix_ms: log.gap.as_ref().map_or(0, |gap| gap.from_ms),
+        gap_until_unix_ms: log.gap.as_ref().map_or(0, |gap| gap.until_ms),
+        last_error_unix_ms: log.failure.as_ref().map_or(0, |last| last.at_ms),
+        last_error: log.failure.map(|last| last.message).unwrap_or_default(),
     }
 }
 
@@ -117,9 +145,12 @@ impl Handle<op::SetSnapshotSchedule> for Cluster {
             secret.map(|secret| self.changes.vault().seal_bucket_secret(plan.credential, &secret));
         let sealed = sealed.transpose()?.map(Box::new);
         self.changes.still_allowed(call).await?;
-        let (guard, deadline) = (Arc::clone(&self.outbound), call.wait_deadline(TEST_MAX));
-        Box::pin(Writer::test(access, guard, (cluster, plan.credential), plan.keep != 0, deadline))
-            .await?;
+        let (ids, deadline) = ((cluster, plan.credential), call.wait_deadline(TEST_MAX));
+        let guard = || Arc::clone(&self.outbound);
+        Box::pin(Writer::test(access.clone(), guard(), ids, plan.keep != 0, deadline)).await?;
+        if plan.is_continuous() {
+            Box::pin(Writer::test_log(access, guard(), ids, deadline)).await?;
+        }
         if request.validate_only {
             return Ok(v1::SetSnapshotScheduleResponse::default());
         }

@@ -6,6 +6,7 @@
 
 mod expiry;
 mod instances;
+mod log_backup;
 mod restore;
 mod rewrap;
 mod secrets;
@@ -75,7 +76,7 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
         join4(
             scheduler.run_instance_tasks(),
             scheduler.delete_secrets(),
-            Box::pin(scheduler.save_snapshots()),
+            join(Box::pin(scheduler.save_snapshots()), Box::pin(scheduler.ship_log())),
             scheduler.report_backup_age(),
         ),
         tasks,

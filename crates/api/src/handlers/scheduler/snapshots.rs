@@ -3,8 +3,11 @@
 //! The leader uploads, commits the result, and only then deletes. A node that loses leadership
 //! abandons its upload. If a leader fails between upload and commit, its successor finds the object
 //! in the bucket and commits that.
+//!
+//! A snapshot is also due after a root key rotation, and when the continuous backup starts a chain.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,19 +16,24 @@ use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::sleep;
 use twinkeep_audit::call::ATTEMPTED;
-use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, Failure, Plan, Schedule, Success};
+use twinkeep_core::backup::{
+    BackupChange, BackupEdit, Backups, Failure, LogBackup, Plan, Schedule, Success,
+};
 use twinkeep_core::id::RequestId;
-use twinkeep_core::record::ClusterRecord;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_delivery::snapshots::{Name, Stored, Writer, expired};
 
 use super::{INTERVAL, Scheduler};
 use crate::error::reason::Coded as _;
 use crate::error::{CallError, ClusterError, failure};
+use crate::handlers::backup_chain::{current_head, folder, is_usable, newest_snapshot};
 use crate::handlers::bucket;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
 use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, SCHEDULED_TASKS_TOTAL};
+use crate::metrics::{
+    BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS, SCHEDULED_TASKS_TOTAL,
+};
 use crate::pipeline::Actor;
 use crate::ports::SavedSnapshot;
 
@@ -37,14 +45,17 @@ const DELETIONS_MAX: usize = 1000;
 const MESSAGE_CHARS_MAX: usize = 600;
 
 impl Scheduler {
-    fn schedule(&self) -> Option<Schedule> {
+    pub(super) fn schedule(&self) -> Option<Schedule> {
         self.load::<Backups>()?.schedule
     }
 
     /// Runs on every node, so that the alert does not depend on the leader.
     pub(super) async fn report_backup_age(&self) {
         let (age, limit) = (gauge!(BACKUP_AGE_SECONDS), gauge!(BACKUP_AGE_LIMIT_SECONDS));
+        let lag = gauge!(BACKUP_LAG_SECONDS);
         loop {
+            let lag_s = |log: LogBackup| log.lag_s(self.ports.clock.unix_ms()).max(1);
+            lag.set(self.load().map_or(0, lag_s) as f64);
             let (age_s, limit_s) = self.schedule().map_or((0, 0), |schedule| {
                 (schedule.age_s(self.ports.clock.unix_ms()).max(1), schedule.plan.age_max_s())
             });
@@ -60,10 +71,7 @@ impl Scheduler {
         let (done, failed) = (count("done"), count("failed"));
         loop {
             sleep(INTERVAL).await;
-            let now_ms = self.ports.clock.unix_ms();
-            let is_due = |schedule: &Schedule| {
-                self.is_leader() && schedule.due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms)
-            };
+            let is_due = |schedule: &Schedule| self.is_leader() && self.is_snapshot_due(schedule);
             let Some(schedule) = self.schedule().filter(is_due) else { continue };
             let plan = &schedule.plan;
             let (step, result) = match self.save_snapshot(&schedule).await {
@@ -84,9 +92,25 @@ impl Scheduler {
         }
     }
 
+    fn is_snapshot_due(&self, schedule: &Schedule) -> bool {
+        let now_ms = self.ports.clock.unix_ms();
+        let Some((due_ms, cluster)) = schedule.due_ms(now_ms).zip(self.load::<ClusterRecord>())
+        else {
+            return false;
+        };
+        let log = self.load::<LogBackup>();
+        let head = log.as_ref().and_then(|log| current_head(&cluster, log));
+        // A chain is about to begin, and could not use a snapshot that is taken before it does.
+        if head.is_none() && log.as_ref().is_some_and(|log| log.failure.is_none()) {
+            return false;
+        }
+        let newest = newest_snapshot(&cluster, schedule);
+        due_ms <= now_ms || newest.is_none_or(|newest| !is_usable(newest, &cluster, head))
+    }
+
     /// Fails once this node has lost leadership or the plan has been replaced. Returns the current
     /// record.
-    fn still_responsible(&self, plan: &Plan) -> Result<Backups, CallError> {
+    pub(super) fn still_responsible(&self, plan: &Plan) -> Result<Backups, CallError> {
         let is_same = |backups: &Backups| {
             backups.schedule.as_ref().is_some_and(|schedule| schedule.plan == *plan)
         };
@@ -103,20 +127,37 @@ impl Scheduler {
     /// Records the failure, and waits until it is time to retry.
     async fn report_snapshot_failure(&self, plan: &Plan, step: &'static str, error: CallError) {
         tracing::warn!(step, error = &error as &dyn Error, "a scheduled snapshot failed");
-        let message = format!("node {} cannot {step}: {error}", self.me);
-        let failure = Failure {
-            at_ms: self.ports.clock.unix_ms(),
-            message: message.chars().take(MESSAGE_CHARS_MAX).collect(),
-        };
+        let failure = self.backup_failure(step, &error);
         if let Err(error) = self.commit_snapshot_result(plan, BackupEdit::Failed(failure)).await {
             tracing::debug!(%error, "cannot record the failure of a scheduled snapshot");
         }
-        for _ in 1..RETRY_AFTER_S.min(plan.interval_s) {
+        let pause_s = RETRY_AFTER_S.min(plan.interval_s).saturating_sub(1);
+        self.wait_while_responsible(plan, Duration::from_secs(pause_s.into())).await;
+    }
+
+    pub(super) fn backup_failure(&self, step: &str, error: &dyn Display) -> Failure {
+        let message = format!("node {} cannot {step}: {error}", self.me);
+        Failure {
+            at_ms: self.ports.clock.unix_ms(),
+            message: message.chars().take(MESSAGE_CHARS_MAX).collect(),
+        }
+    }
+
+    /// Waits for whole seconds, or until this node has lost leadership or the plan is replaced.
+    pub(super) async fn wait_while_responsible(&self, plan: &Plan, pause: Duration) {
+        for _ in 0..pause.as_secs() {
             if self.still_responsible(plan).is_err() {
                 break;
             }
             sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    pub(super) async fn open_bucket(&self, plan: &Plan) -> Result<Writer, CallError> {
+        let ports = &self.ports;
+        let access =
+            bucket::stored(&*ports.control.view(), &*ports.vault, plan.credential, &plan.bucket)?;
+        Ok(Writer::open(access, Arc::clone(&ports.outbound)).await?)
     }
 
     async fn save_snapshot(&self, schedule: &Schedule) -> Result<(Writer, Name), CallError> {
@@ -126,9 +167,7 @@ impl Scheduler {
         if self.schedule().as_ref() != Some(schedule) {
             return Err(CallError::ConcurrentChange);
         }
-        let access =
-            bucket::stored(&*ports.control.view(), &*ports.vault, plan.credential, &plan.bucket)?;
-        let writer = Writer::open(access, Arc::clone(&ports.outbound)).await?;
+        let writer = self.open_bucket(plan).await?;
         let Stored { name, bytes } = match self.already_uploaded(schedule, &writer).await {
             Some(stored) => stored,
             None => self.upload_snapshot(plan, &writer).await?,
@@ -142,15 +181,19 @@ impl Scheduler {
     /// Returns this interval's snapshot if it is in the bucket. A failed listing must not prevent
     /// the backup.
     async fn already_uploaded(&self, schedule: &Schedule, writer: &Writer) -> Option<Stored> {
-        let ClusterRecord { id, incarnation, .. } = self.load()?;
-        let listed = writer.list(id).await.ok()?;
+        let cluster: ClusterRecord = self.load()?;
+        let listed = writer.list(cluster.id).await.ok()?;
+        let log = self.load::<LogBackup>();
+        let head = log.as_ref().and_then(|log| current_head(&cluster, log));
         let (now_ms, indexes) = (
             self.ports.clock.unix_ms(),
             schedule.enabled_index..=self.ports.control.applied_index(),
         );
         // Only the newest in log order: an older one may carry the date of a clock that was ahead.
         let newest = listed.into_iter().rfind(|Stored { name, .. }| {
-            name.incarnation == incarnation && indexes.contains(&name.index)
+            name.incarnation == cluster.incarnation
+                && indexes.contains(&name.index)
+                && is_usable(*name, &cluster, head)
         })?;
         (schedule.plan.due_after(newest.name.saved_ms(), now_ms) > now_ms).then_some(newest)
     }
@@ -180,12 +223,66 @@ impl Scheduler {
             return Ok(());
         }
         let listed = writer.list(newest.cluster).await?;
-        for name in expired(&listed, newest, plan.keep).into_iter().take(DELETIONS_MAX) {
+        let mut deleted = expired(&listed, newest, plan.keep);
+        deleted.truncate(DELETIONS_MAX);
+        for &name in &deleted {
             self.still_responsible(plan)?;
             let delete = async { Ok(writer.delete(name).await?) };
             self.audited("ScheduledSnapshotDeletion", plan, name, delete).await?;
         }
-        Ok(())
+        let is_kept = |name: &Name| {
+            name.incarnation == newest.incarnation && deleted.binary_search(name).is_err()
+        };
+        let kept = listed.iter().map(|stored| stored.name).filter(is_kept);
+        let oldest = kept.map(|name| name.index).fold(newest.index, u64::min);
+        match self.delete_log(plan, writer, oldest).await {
+            // A log may be left from earlier, but this credential need not reach its folder.
+            Err(CallError::Bucket(error)) if !plan.is_continuous() => {
+                tracing::debug!(%error, "cannot look for an earlier continuous backup");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Deletes the log objects that end before an index.
+    async fn delete_log(&self, plan: &Plan, writer: &Writer, before: u64) -> Result<(), CallError> {
+        let has_log =
+            |cluster: &ClusterRecord| cluster.version >= ClusterVersion::CONTINUOUS_BACKUP;
+        let Some(cluster) = self.load().filter(has_log) else { return Ok(()) };
+        let folder = folder(&*self.ports.control.view(), &cluster)?;
+        let mut count = 0;
+        let result = loop {
+            if let Err(error) = self.still_responsible(plan) {
+                break Err(error);
+            }
+            match writer.delete_log(folder, before).await {
+                Ok(0) => break Ok(()),
+                Ok(deleted) => count += deleted,
+                Err(error) => break Err(CallError::from(error)),
+            }
+            // A month of objects takes long. The rest is deleted after the next snapshot.
+            if self.schedule().is_some_and(|schedule| self.is_snapshot_due(&schedule)) {
+                break Ok(());
+            }
+        };
+        if count > 0 {
+            let details = vec![("before", before.to_string()), ("objects", count.to_string())];
+            self.record_backup("BackupLogDeletion", plan, details, outcome(&result)).await?;
+        }
+        result
+    }
+
+    /// Writes an audit record about work that is finished.
+    pub(super) async fn record_backup(
+        &self,
+        operation: &'static str,
+        plan: &Plan,
+        details: Vec<(&'static str, String)>,
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        let actor = Actor::cluster(RequestId::from_bytes(random_id()?));
+        actor.record_backup(&self.ports, operation, &plan.bucket.url, details, outcome).await
     }
 
     /// Writes an audit record before the work, because this node may fail before it learns the
@@ -198,10 +295,16 @@ impl Scheduler {
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
         let actor = Actor::cluster(RequestId::from_bytes(random_id()?));
-        actor.record_snapshot(&self.ports, operation, &plan.bucket.url, name, ATTEMPTED).await?;
+        let (ports, url) = (&self.ports, &plan.bucket.url);
+        let details = vec![("snapshot", name.to_string())];
+        actor.record_backup(ports, operation, url, details.clone(), ATTEMPTED).await?;
         let result = work.await;
-        let outcome = result.as_ref().map_or_else(|error| failure::name(error.code()), |_| "OK");
-        actor.record_snapshot(&self.ports, operation, &plan.bucket.url, name, outcome).await?;
+        let outcome = outcome(&result);
+        actor.record_backup(ports, operation, url, details, outcome).await?;
         result
     }
+}
+
+fn outcome<T>(result: &Result<T, CallError>) -> &'static str {
+    result.as_ref().map_or_else(|error| failure::name(error.code()), |_| "OK")
 }

@@ -290,6 +290,9 @@ request!(SetSnapshotScheduleRequest, |m, a| {
 response!(SetSnapshotScheduleResponse, |m, a| m.schedule.iter().for_each(|schedule| {
     a.detail("interval-s", schedule.interval_s);
     a.detail("keep", schedule.keep);
+    if schedule.continuous {
+        a.detail("continuous", true);
+    }
 }));
 request!(GetSnapshotScheduleRequest, |_m, _a| ());
 response!(GetSnapshotScheduleResponse);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,11 +11,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use twinkeep_api::ports::{
     Admit, Admitted, Certificate, ClusterControl, ClusterError, Committed, ControlError,
-    ControlPlane as _, Diagnosis, LeadershipChange, LeadershipStatus, NodeStatus, PeerDiagnosis,
-    PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint,
-    UnsealProgress, UnsealSecret,
+    ControlPlane as _, Diagnosis, LeadershipChange, LeadershipStatus, LogPart, NodeStatus,
+    PeerDiagnosis, PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology,
+    TopologyEndpoint, UnsealProgress, UnsealSecret,
 };
 use twinkeep_core::admission::Approval;
+use twinkeep_core::clock::Clock as _;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::leadership::Leadership;
@@ -24,7 +26,7 @@ use twinkeep_core::record::{ClusterVersion, CommandKey};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::timing::TimingProfile;
 
-use super::{CLUSTER, MemoryControl, START_MS, TestVault};
+use super::{CLUSTER, MemoryControl, START_MS, TestClock, TestVault};
 
 pub(crate) struct FakeCluster {
     pub(super) vault: Arc<TestVault>,
@@ -32,10 +34,17 @@ pub(crate) struct FakeCluster {
     /// The staged root key that this node holds. A restart would clear it.
     pub(crate) staged: Mutex<Option<CommandKey>>,
     pub(crate) topology: watch::Sender<Topology>,
+    /// The last entry that is in neither the log nor the backlog.
+    pub(crate) purged: AtomicU64,
+    clock: Arc<TestClock>,
 }
 
 impl FakeCluster {
-    pub(crate) fn new(vault: Arc<TestVault>, control: Arc<MemoryControl>) -> Self {
+    pub(crate) fn new(
+        vault: Arc<TestVault>,
+        control: Arc<MemoryControl>,
+        clock: Arc<TestClock>,
+    ) -> Self {
         let endpoint = TopologyEndpoint {
             node: NodeId::FIRST,
             zone: "zone-a".parse().unwrap(),
@@ -44,7 +53,14 @@ impl FakeCluster {
             draining: false,
         };
         let topology = Topology { endpoints: vec![endpoint], leader: Some(NodeId::FIRST) };
-        Self { vault, control, staged: Mutex::default(), topology: watch::Sender::new(topology) }
+        Self {
+            vault,
+            control,
+            staged: Mutex::default(),
+            topology: watch::Sender::new(topology),
+            purged: AtomicU64::new(0),
+            clock,
+        }
     }
 
     fn progress(&self) -> UnsealProgress {
@@ -120,10 +136,29 @@ impl ClusterControl for FakeCluster {
             cluster: CLUSTER,
             incarnation: Incarnation::FIRST,
             index: self.control.applied_index(),
-            saved_ms: START_MS,
+            saved_ms: self.clock.unix_ms(),
             root: self.label(),
             bytes: 8,
             data: stream::iter(pieces).boxed(),
+        })
+    }
+
+    async fn read_log(&self, after: Option<u64>, _: Instant) -> Result<LogPart, ClusterError> {
+        if self.vault.is_sealed() {
+            return Err(ControlError::Sealed.into());
+        }
+        let last = self.control.applied_index();
+        let after = after.filter(|after| *after >= self.purged.load(Ordering::Relaxed));
+        let after = after.unwrap_or(last);
+        Ok(LogPart {
+            epoch: self.control.epoch().unwrap(),
+            root: self.label(),
+            key: [7; 32],
+            after,
+            last,
+            has_changes: self.control.last_change.load(Ordering::Relaxed) > after,
+            complete_ms: Some(self.clock.unix_ms()),
+            payload: b"the entries".to_vec(),
         })
     }
 

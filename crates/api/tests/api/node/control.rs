@@ -58,6 +58,8 @@ type Hook = Box<dyn FnOnce(&MemoryControl) + Send>;
 pub(crate) struct MemoryControl {
     state: Mutex<Arc<Memory>>,
     applied: AtomicU64,
+    /// The last entry whose command was not routine.
+    pub(super) last_change: AtomicU64,
     rows_read: Arc<AtomicU64>,
     no_leader: AtomicBool,
     usable_up_to: AtomicU64,
@@ -84,6 +86,7 @@ impl MemoryControl {
         let control = Self {
             state: Mutex::default(),
             applied: AtomicU64::new(0),
+            last_change: AtomicU64::new(0),
             rows_read: Arc::default(),
             no_leader: AtomicBool::new(false),
             usable_up_to: AtomicU64::new(u64::MAX),
@@ -244,6 +247,9 @@ impl MemoryControl {
     fn commit(&self, proposal: Proposal) -> Committed {
         let mut state = self.state.lock();
         let index = self.applied.load(Ordering::Relaxed) + 1;
+        if !proposal.command.is_routine() {
+            self.last_change.store(index, Ordering::Relaxed);
+        }
         let not_after_ms = twinkeep_core::apply::now_ms(&**state).unwrap() + Batch::TTL_MS;
         let batch = Batch { not_after_ms, commands: vec![proposal] }.to_bytes();
         let cluster = ClusterRecord::load(&**state, &()).unwrap();

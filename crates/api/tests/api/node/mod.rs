@@ -113,7 +113,11 @@ impl TestNode {
         let hsms = Arc::new(hsms::NoHsms::default());
         let control = Arc::new(MemoryControl::begun());
         let vault = Arc::new(TestVault::default());
-        let cluster = Arc::new(FakeCluster::new(Arc::clone(&vault), Arc::clone(&control)));
+        let cluster = Arc::new(FakeCluster::new(
+            Arc::clone(&vault),
+            Arc::clone(&control),
+            Arc::clone(&clock),
+        ));
         let stop = CancellationToken::new();
         let outbound: Arc<twinkeep_outbound::Guard> = Arc::default();
         let ports = Ports {

@@ -1,0 +1,245 @@
+//! The leader ships the log to a directory. The fake cluster's payloads hold no entries.
+
+use std::fmt::Debug;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+use twinkeep_api::ports::ControlPlane as _;
+use twinkeep_core::access::Role;
+use twinkeep_core::backup::{Backups, LogBackup};
+use twinkeep_core::clock::Clock as _;
+use twinkeep_core::id::NodeId;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_delivery::snapshots::Name;
+use twinkeep_outbound::AllowList;
+
+use crate::node::{CLUSTER, Json, MAIN, on_instance};
+
+const SET: &str = "SetSnapshotSchedule";
+
+/// A node with a schedule. Its bucket is the link `mount`, which leads to `disk`.
+struct Backup {
+    node: Json,
+    root: TempDir,
+}
+
+/// Waits until a value is as wanted, and returns it.
+async fn until<T: Debug>(read: impl Fn() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let value = read();
+        if is_wanted(&value) {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "timed out; last seen: {value:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+impl Backup {
+    async fn with(mut settings: Value) -> Self {
+        let (node, root) = (Json::start().await, tempfile::tempdir().unwrap());
+        node.outbound
+            .set(AllowList { directories: vec![root.path().into()], ..Default::default() });
+        let backup = Self { node, root };
+        fs::create_dir(backup.path("disk")).unwrap();
+        symlink("disk", backup.path("mount")).unwrap();
+        settings["bucket"] = json!(format!("file://{}", backup.path("mount").display()));
+        backup.node.ok("operator", SET, settings).await;
+        backup
+    }
+
+    /// Starts the scheduler, and waits for the first snapshot.
+    async fn lead(&self) -> JoinHandle<()> {
+        let task = tokio::spawn(self.node.operations.background(NodeId::FIRST));
+        until(|| (self.snapshot(), self.record()), |(snapshot, _)| snapshot.is_some()).await;
+        task
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn record(&self) -> Option<LogBackup> {
+        LogBackup::load(&*self.node.control.view(), &()).unwrap()
+    }
+
+    fn snapshot(&self) -> Option<Name> {
+        let schedule = Backups::current(&*self.node.control.view()).unwrap().schedule?;
+        Name::in_cluster(CLUSTER, &schedule.success?.name)
+    }
+
+    fn names(&self, folder: &str) -> Vec<String> {
+        let found = fs::read_dir(self.path("disk").join(folder)).into_iter().flatten();
+        found.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+    }
+
+    /// Returns `after` and `last` of each log object.
+    fn objects(&self) -> Vec<(u64, u64)> {
+        let range = |name: &String| {
+            let mut numbers = name.strip_suffix(".log")?.split('_');
+            let last = numbers.next()?.parse::<u64>().ok()?;
+            Some((numbers.next()?.parse::<u64>().ok()?, last))
+        };
+        let names = self.names(&format!("snapshot-log/{CLUSTER}/incarnation-1"));
+        let mut objects: Vec<_> = names.iter().filter_map(range).collect();
+        objects.sort_unstable();
+        objects
+    }
+
+    async fn until_shipped(&self, index: u64) -> Vec<(u64, u64)> {
+        let spans = |(after, last): &(u64, u64)| (*after..=*last).contains(&index);
+        until(|| self.objects(), |objects| objects.iter().any(spans)).await
+    }
+
+    /// Commits a change, and returns its index.
+    fn change(&self) -> u64 {
+        let caller = format!("caller-{}", self.node.control.applied());
+        self.node.bind(&caller, &[on_instance(Role::KeyUser, MAIN)]);
+        self.node.control.applied()
+    }
+
+    /// Advances the clock, and waits until the leader reports a backup that is complete by then.
+    async fn pass(&self, seconds: u64) -> LogBackup {
+        self.node.clock.advance(Duration::from_secs(seconds));
+        let now_ms = self.node.clock.unix_ms();
+        until(|| self.record().unwrap(), |record| record.complete_ms == now_ms).await
+    }
+
+    /// Returns the resources of each audit record of an operation.
+    fn recorded(&self, operation: &str) -> Vec<String> {
+        let mut calls = self.node.recorded();
+        calls.retain(|call| call.operation.as_str() == operation);
+        let resources = |call: &twinkeep_audit::call::Call| {
+            call.resources.listed().iter().map(|one| format!("{one} ")).collect::<String>()
+        };
+        calls.iter().map(resources).collect()
+    }
+
+    async fn schedule(&self) -> Value {
+        self.node.ok("operator", "GetSnapshotSchedule", json!({})).await["schedule"].clone()
+    }
+}
+
+#[tokio::test]
+async fn continuous_is_kept_unless_given_and_needs_its_cluster_version() {
+    let backup = Backup::with(json!({"continuous": true})).await;
+    backup.node.ok("operator", SET, json!({"keep": 5})).await;
+    backup.node.clock.advance(Duration::from_secs(90));
+    let schedule = backup.schedule().await;
+    assert_eq!(schedule["continuous"], true, "{schedule}");
+    let log = &schedule["log"];
+    assert!(log["lagging"] == true && log["awaitsSnapshot"] == true, "{log}");
+
+    backup.node.ok("operator", SET, json!({"continuous": false})).await;
+    assert!(backup.schedule().await["log"].is_null() && backup.record().is_none());
+
+    backup.node.control.write(|state| {
+        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
+        ClusterRecord { version: ClusterVersion(17), ..cluster }.store(state);
+    });
+    let request = json!({"continuous": true, "validateOnly": true});
+    let refused = backup.node.call("operator", SET, request).await;
+    assert!(refused["message"].as_str().is_some_and(|text| text.contains("18")), "{refused}");
+    backup.node.ok("operator", SET, json!({"keep": 6})).await;
+}
+
+#[tokio::test]
+async fn idle_cluster_uploads_every_two_minutes() {
+    let backup = Backup::with(json!({"continuous": true})).await;
+    backup.lead().await;
+    backup.pass(10).await;
+    let settled = backup.objects();
+    backup.pass(50).await;
+    assert_eq!(backup.objects(), settled);
+    backup.pass(70).await;
+    assert_eq!(backup.objects().len(), settled.len() + 1, "{:?}", backup.objects());
+    assert_eq!(backup.names(&format!("snapshots/{CLUSTER}")).len(), 1);
+}
+
+#[tokio::test]
+async fn missing_entry_begins_a_chain_and_a_snapshot() {
+    let backup = Backup::with(json!({"continuous": true})).await;
+    backup.lead().await;
+    let lost = backup.change();
+    backup.node.cluster.purged.store(lost, Ordering::Relaxed);
+    until(|| backup.record().unwrap(), |record| record.gap.is_some()).await;
+
+    let LogBackup { head, gap, .. } = backup.pass(10).await;
+    let (start, gap) = (head.unwrap().start, gap.unwrap());
+    assert!(gap.after < lost && lost <= gap.until && gap.until == start, "{lost}: {gap:?}");
+    assert!(backup.snapshot().unwrap().index >= start);
+    assert!(backup.objects().contains(&(start, start)));
+    let chains = backup.recorded("BackupChainStarted");
+    assert!(chains.len() == 2 && chains[0].contains("cause/enabled"), "{chains:?}");
+    assert!(chains[1].contains(&format!("gap/{}-{start}", gap.after + 1)), "{chains:?}");
+    assert_eq!(backup.schedule().await["log"]["gapUntilUnixMs"], gap.until_ms.to_string());
+}
+
+#[tokio::test]
+async fn root_rotation_begins_a_snapshot_and_a_chain() {
+    let rotate = |continuous: bool| async move {
+        let backup = Backup::with(json!({"continuous": continuous})).await;
+        backup.lead().await;
+        backup.node.cluster.rotate_root();
+        until(|| backup.snapshot().unwrap(), |snapshot| snapshot.root.is_some()).await;
+        backup
+    };
+    let (snapshots_only, continuous) =
+        tokio::join!(Box::pin(rotate(false)), Box::pin(rotate(true)));
+    assert!(snapshots_only.names("snapshot-log").is_empty());
+    let LogBackup { head, gap, .. } = continuous.record().unwrap();
+    assert_eq!((head.unwrap().epoch.get(), gap), (2, None));
+    let chains = continuous.recorded("BackupChainStarted");
+    assert!(chains.len() == 2 && chains[1].contains("cause/root-rotation"), "{chains:?}");
+}
+
+#[tokio::test]
+async fn next_leader_continues_the_chain_after_a_bucket_outage() {
+    let backup = Backup::with(json!({"continuous": true})).await;
+    let first_leader = backup.lead().await;
+    fs::remove_file(backup.path("mount")).unwrap();
+    let written = backup.change();
+    let failing = until(|| backup.record().unwrap(), |record| record.failure.is_some()).await;
+    assert!(failing.head.as_ref().unwrap().last < written, "{failing:?}");
+    let log = backup.schedule().await["log"].clone();
+    assert!(log["lastError"].as_str().unwrap().contains("cannot ship the log"), "{log}");
+
+    first_leader.abort();
+    symlink("disk", backup.path("mount")).unwrap();
+    backup.lead().await;
+    let record = until(|| backup.record().unwrap(), |record| record.failure.is_none()).await;
+    let (before, head) = (failing.head.unwrap(), record.head.unwrap());
+    assert!(head.start == before.start && head.last >= written && record.gap.is_none(), "{head:?}");
+    assert!(backup.objects().contains(&(before.last, head.last)), "{:?}", backup.objects());
+}
+
+#[tokio::test]
+async fn retention_deletes_the_log_with_its_snapshot() {
+    let backup = Backup::with(json!({"continuous": true, "keep": 2})).await;
+    backup.lead().await;
+    let next_day = async || {
+        let index = backup.change();
+        backup.node.clock.advance(Duration::from_secs(86_400));
+        let saved = until(|| backup.snapshot().unwrap(), |snapshot| snapshot.index >= index).await;
+        saved.index
+    };
+    let first = backup.until_shipped(backup.snapshot().unwrap().index).await;
+    let second = next_day().await;
+    backup.until_shipped(second).await;
+    next_day().await;
+
+    let is_gone = |objects: &Vec<(u64, u64)>| !first.iter().any(|old| objects.contains(old));
+    until(|| backup.objects(), is_gone).await;
+    // The oldest snapshot that is left still has its log.
+    backup.until_shipped(second).await;
+    assert_eq!(backup.names(&format!("snapshots/{CLUSTER}")).len(), 2);
+    let names_index = |all: &Vec<String>| all.concat().contains(&format!("before/{second} "));
+    until(|| backup.recorded("BackupLogDeletion"), names_index).await;
+}
