@@ -268,6 +268,22 @@ groups:
         annotations:
           summary: The newest scheduled snapshot is too old
           runbook_url: docs/runbook.md#backup-overdue
+      - alert: TwinkeepBackupLagging
+        # As above. Nodes report 0 while continuous backup is off.
+        expr: min(twinkeep_api_backup_lag_seconds{job="twinkeep"} > 0) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: The continuous backup is more than a minute behind
+          runbook_url: docs/runbook.md#backup-lagging
+      - alert: TwinkeepBackupGap
+        expr: sum(increase(twinkeep_api_backup_gaps_total{job="twinkeep"}[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Log entries never reached the backup's bucket
+          runbook_url: docs/runbook.md#backup-gap
       - alert: TwinkeepScheduledWorkFails
         expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", outcome="failed"}[5m])) > 0
         for: 15m

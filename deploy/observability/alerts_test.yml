@@ -284,6 +284,28 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations: { summary: The newest scheduled snapshot is too old, runbook_url: docs/runbook.md#backup-overdue }
 
+  - name: the log stops reaching the bucket, and continues after a gap
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_backup_lag_seconds{job="twinkeep", node="a1"}', values: '8x10 68+60x9 8x10' }
+      - { series: 'twinkeep_api_backup_lag_seconds{job="twinkeep", node="b1"}', values: '9000+60x30' }
+      - { series: 'twinkeep_api_backup_lag_seconds{job="twinkeep", node="b2"}', values: '0x30' }
+      - { series: 'twinkeep_api_backup_gaps_total{job="twinkeep", node="a1"}', values: '0x20 1x10' }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: TwinkeepBackupLagging, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: TwinkeepBackupLagging
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: The continuous backup is more than a minute behind, runbook_url: docs/runbook.md#backup-lagging }
+      - { eval_time: 15m, alertname: TwinkeepBackupGap, exp_alerts: [] }
+      - { eval_time: 25m, alertname: TwinkeepBackupLagging, exp_alerts: [] }
+      - eval_time: 25m
+        alertname: TwinkeepBackupGap
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "Log entries never reached the backup's bucket", runbook_url: docs/runbook.md#backup-gap }
+
   - name: quotas fill up and an instance expires
     interval: 1m
     input_series:

@@ -15,6 +15,8 @@ pub struct Health {
     pub timing_profile: String,
     /// The rate limits of control calls, as text.
     pub rate_limits: String,
+    /// How the cluster is backed up.
+    pub backup: Backup,
     /// The zones, including the witness's.
     pub zones: Vec<Zone>,
     /// What each further loss would cause.
@@ -23,6 +25,26 @@ pub struct Health {
     pub findings: Vec<Finding>,
     /// The recent traffic of each node that responded.
     pub traffic: Vec<Vec<v1::TrafficInterval>>,
+}
+
+/// The state of the cluster's backup.
+#[derive(Debug)]
+pub enum Backup {
+    /// No snapshots are scheduled.
+    Unscheduled,
+    /// A restore has paused the schedule.
+    Paused,
+    /// Only snapshots are saved.
+    Snapshots,
+    /// The log is shipped too, but the snapshot to replay it on is not in the bucket yet.
+    AwaitsSnapshot,
+    /// The log is shipped too.
+    Continuous {
+        /// How far the bucket is behind, as text.
+        lag: String,
+        /// Whether uploads work and the lag is within its limit.
+        is_healthy: bool,
+    },
 }
 
 /// A zone.

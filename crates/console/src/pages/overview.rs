@@ -5,7 +5,7 @@ use std::time::Duration;
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission;
 
-use crate::health::{Finding, Health, Loss, Node, Role, State, Zone};
+use crate::health::{Backup, Finding, Health, Loss, Node, Role, State, Zone};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
 use crate::view::{
@@ -108,6 +108,16 @@ fn summary(health: &Health, region: &str) -> Card {
         "SYNC" => Cell::badge(Tone::Good, "In sync"),
         other => Cell::badge(Tone::Warn, words(other, "")),
     };
+    let backup = match &health.backup {
+        Backup::Unscheduled => Cell::from("Not scheduled"),
+        Backup::Paused => Cell::badge(Tone::Warn, "Paused"),
+        Backup::Snapshots => Cell::from("Scheduled snapshots"),
+        Backup::AwaitsSnapshot => Cell::badge(Tone::Warn, "Waiting for a snapshot"),
+        Backup::Continuous { lag, is_healthy } => {
+            let tone = if *is_healthy { Tone::Good } else { Tone::Warn };
+            Cell::badge(tone, format!("Continuous, lag {lag}"))
+        }
+    };
     let up = nodes().filter(|(_, node)| node.state == State::Up).count();
     Card::new(
         "",
@@ -115,6 +125,7 @@ fn summary(health: &Health, region: &str) -> Card {
             ("Replication", replication),
             ("Leader", leader),
             ("Nodes up", format!("{up} of {}", nodes().count())),
+            ("Backup", backup),
             ("Region ID", region),
             ("Cluster version", health.cluster_version.to_string()),
             ("Timing profile", health.timing_profile.clone()),

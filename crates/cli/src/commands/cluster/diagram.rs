@@ -50,6 +50,9 @@ impl Status {
         }
         if let Some(schedule) = &self.snapshot_schedule {
             say(&format!("scheduled snapshots: {}", schedule.summary()), Paint::Plain);
+            if let Some(log) = &schedule.log {
+                say(&format!("continuous backup: {}", log.summary()), Paint::Plain);
+            }
         }
         let Self { asked_node_id, committed_index, last_log_index, applied_index, .. } = self;
         say(

@@ -1,10 +1,12 @@
 //! The doctor's report in the form that the console shows.
 
 use twinkeep_client::Client;
-use twinkeep_console::health::{Finding, Health, Loss, Node, Role, State, Zone};
+use twinkeep_console::health::{Backup, Finding, Health, Loss, Node, Role, State, Zone};
 
+use super::super::snapshot::ScheduleView;
 use super::super::status::{self, Status};
 use super::{Level, Report, collect};
+use crate::commands::audit::values;
 
 pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     let status = Status::of(client, false).await?;
@@ -41,11 +43,25 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
         cluster_version: status.cluster_version,
         timing_profile: status.timing_profile.clone(),
         rate_limits: status.rate_limits.unwrap_or_default().to_string(),
+        backup: backup(status.snapshot_schedule.as_ref()),
         zones: zones.collect(),
         losses: losses.collect(),
         findings: findings.collect(),
         traffic: diagnoses.into_iter().map(|one| one.traffic).collect(),
     })
+}
+
+fn backup(schedule: Option<&ScheduleView>) -> Backup {
+    let Some(schedule) = schedule else { return Backup::Unscheduled };
+    match &schedule.log {
+        None if schedule.paused => Backup::Paused,
+        None => Backup::Snapshots,
+        Some(log) if log.awaits_snapshot => Backup::AwaitsSnapshot,
+        Some(log) => Backup::Continuous {
+            lag: values::duration(log.lag_s),
+            is_healthy: !(log.lagging || log.is_failing()),
+        },
+    }
 }
 
 fn node(node: &status::Node) -> Node {

@@ -1,5 +1,7 @@
 //! `twinkeep cluster snapshot schedule …`.
 
+mod log;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use serde::Serialize;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::backup::Plan;
 
+use self::log::LogView;
 use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
 use crate::context::Context;
@@ -20,7 +23,7 @@ const TEST_CALL: Duration = Duration::from_secs(15);
 pub(crate) enum Schedule {
     /// Enable, change or resume scheduled snapshots, after testing the bucket from every data node. Omitted settings keep their value.
     Set(Set),
-    /// Show the schedule, the last snapshot and the last error.
+    /// Show the schedule, the last snapshot, the last error and the continuous backup's lag.
     Show,
     /// Stop scheduled snapshots and delete the stored credential. Snapshots stay in the bucket.
     Disable,
@@ -129,6 +132,11 @@ impl Set {
         }
         let set = patient(client).set_snapshot_schedule(request).await?;
         untested.iter().for_each(|warning| eprintln!("twinkeep: {}", plain(warning)));
+        // An older node ignores the field.
+        anyhow::ensure!(
+            !self.continuous || set.schedule.as_ref().is_some_and(|set| set.continuous),
+            "the schedule was set, but without continuous backup: upgrade the nodes and raise the cluster version to 18"
+        );
         Ok(set.schedule)
     }
 }
@@ -171,6 +179,9 @@ pub(in crate::commands::cluster) struct ScheduleView {
     next_due: Option<String>,
     last_success: Option<LastSuccess>,
     last_error: Option<LastError>,
+    continuous: bool,
+    /// `None` unless the schedule is continuous and not paused.
+    pub(in crate::commands::cluster) log: Option<LogView>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -186,6 +197,17 @@ struct LastError {
     message: String,
 }
 
+impl LastError {
+    fn row(&self) -> String {
+        format!("{}, {}", self.time, self.message)
+    }
+
+    /// Returns the end of a summary line.
+    fn suffix(&self) -> String {
+        format!("; last error at {}: {}", self.time, self.message)
+    }
+}
+
 impl ScheduleView {
     pub(in crate::commands::cluster) fn of(wire: v1::SnapshotSchedule) -> Self {
         Self {
@@ -195,6 +217,8 @@ impl ScheduleView {
             keep: Some(wire.keep).filter(|keep| *keep != 0),
             paused: wire.paused,
             overdue: wire.overdue,
+            continuous: wire.continuous,
+            log: wire.log.map(LogView::of),
             next_due: (!wire.paused).then(|| time(wire.next_due_unix_ms)),
             last_success: wire.last_success.map(|last| LastSuccess {
                 time: time(last.saved_unix_ms),
@@ -224,10 +248,7 @@ impl ScheduleView {
     /// Returns the state, the last success and the last error in one line.
     pub(in crate::commands::cluster) fn summary(&self) -> String {
         let success = self.last_success.as_ref().map_or("none yet", |last| &last.time);
-        let error = self
-            .last_error
-            .as_ref()
-            .map(|last| format!("; last error at {}: {}", last.time, last.message));
+        let error = self.last_error.as_ref().map(LastError::suffix);
         plain(&format!("{}; last success: {success}{}", self.state(), error.unwrap_or_default()))
     }
 }
@@ -247,10 +268,9 @@ impl Show for Shown {
         };
         let success =
             |last: &LastSuccess| format!("{}, {} ({} bytes)", last.time, last.name, last.bytes);
-        let error = |last: &LastError| format!("{}, {}", last.time, last.message);
         let history = history_s(view.interval_s, view.keep.unwrap_or(0));
         let resume = "after `twinkeep cluster snapshot schedule set`";
-        for (label, value) in [
+        let mut rows = vec![
             ("state", view.state().to_owned()),
             ("bucket", view.bucket.clone()),
             ("interval", values::duration(view.interval_s.into())),
@@ -258,8 +278,14 @@ impl Show for Shown {
             ("history", history.map_or("unlimited".to_owned(), values::duration)),
             ("next due", view.next_due.as_deref().unwrap_or(resume).to_owned()),
             ("last success", view.last_success.as_ref().map_or("none yet".to_owned(), success)),
-            ("last error", view.last_error.as_ref().map_or("none".to_owned(), error)),
-        ] {
+            ("last error", view.last_error.as_ref().map_or("none".to_owned(), LastError::row)),
+        ];
+        match &view.log {
+            Some(log) => rows.extend(log.rows()),
+            None if view.continuous => rows.push(("continuous", "paused".to_owned())),
+            None => rows.push(("continuous", "off".to_owned())),
+        }
+        for (label, value) in rows {
             writeln!(out, "{label:<14}{}", plain(&value))?;
         }
         Ok(())

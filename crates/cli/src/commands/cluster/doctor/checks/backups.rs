@@ -1,9 +1,12 @@
-//! Findings about scheduled snapshots.
+//! Findings about scheduled snapshots and the continuous backup.
 
 use twinkeep_core::record::ClusterVersion;
 
 use super::super::facts::Facts;
 use super::{Finding, note, warning};
+
+/// How long a gap is reported.
+const GAP_REPORTED_S: u64 = 7 * 86_400;
 
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let Some(schedule) = &facts.snapshot_schedule else {
@@ -26,9 +29,29 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     })
 }
 
+pub(super) fn log_findings(facts: &Facts) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let log = facts.snapshot_schedule.as_ref().and_then(|schedule| schedule.log.as_ref());
+    let Some(log) = log else { return found };
+    if log.lagging || log.is_failing() {
+        let text = format!("continuous backup is {}", log.summary());
+        found.push(warning("backup-lagging", text, "see runbook.md, backup-lagging"));
+    }
+    if let Some(gap) = &log.last_gap
+        && facts.now_unix.saturating_sub(gap.until_unix) < GAP_REPORTED_S
+    {
+        let text = format!(
+            "continuous backup has a gap {}, so a restore cannot stop in that period",
+            gap.period()
+        );
+        found.push(warning("backup-gap", text, "see runbook.md, backup-gap"));
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
-    use twinkeep_client::v1::SnapshotSchedule;
+    use twinkeep_client::v1::{LogBackupStatus, SnapshotSchedule};
 
     use super::super::tests::{facts, two_two_one};
     use super::*;
@@ -51,5 +74,23 @@ mod tests {
         assert_eq!(code(Some(&schedule)), "backup-overdue");
         schedule.paused = true;
         assert_eq!(code(Some(&schedule)), "backup-paused");
+    }
+
+    #[test]
+    fn lag_and_errors_are_reported_while_they_last_and_a_gap_for_a_week() {
+        let found = |log: LogBackupStatus, now_unix| {
+            let schedule = SnapshotSchedule { log: Some(log), ..Default::default() };
+            let snapshot_schedule = Some(ScheduleView::of(schedule));
+            let all = log_findings(&Facts { snapshot_schedule, now_unix, ..facts(two_two_one()) });
+            all.iter().map(|one| format!("{}: {}", one.code, one.text)).collect::<String>()
+        };
+        assert_eq!(found(LogBackupStatus { lag_s: 12, ..Default::default() }, 0), "");
+        let lagging = LogBackupStatus { lag_s: 90, lagging: true, ..Default::default() };
+        assert_eq!(found(lagging, 0), "backup-lagging: continuous backup is lagging; lag: 1m 30s");
+        let failing = LogBackupStatus { last_error: "disk full".to_owned(), ..Default::default() };
+        assert!(found(failing, 0).ends_with("disk full"));
+        let gap = LogBackupStatus { gap_until_unix_ms: 1000, ..Default::default() };
+        assert!(found(gap.clone(), GAP_REPORTED_S).starts_with("backup-gap"));
+        assert_eq!(found(gap, GAP_REPORTED_S + 1), "");
     }
 }

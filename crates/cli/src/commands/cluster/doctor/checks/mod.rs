@@ -77,6 +77,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(external::findings(facts));
     all.extend(audit::findings(facts));
     all.extend(backups::finding(facts));
+    all.extend(backups::log_findings(facts));
     all.extend(slack(facts));
     all.extend(replication(facts));
     all.extend(leadership(facts));

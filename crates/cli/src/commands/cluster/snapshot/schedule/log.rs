@@ -1,0 +1,88 @@
+//! The state of the continuous backup.
+
+use serde::Serialize;
+use twinkeep_client::v1;
+
+use super::LastError;
+use crate::commands::audit::values;
+use crate::ui::output::{plain, time};
+
+/// The continuous backup as `schedule show`, `cluster status`, `doctor` and the console report it.
+#[derive(Clone, Debug, Serialize)]
+pub(in crate::commands::cluster) struct LogView {
+    shipped_index: u64,
+    complete_until: String,
+    pub(in crate::commands::cluster) lag_s: u64,
+    pub(in crate::commands::cluster) lagging: bool,
+    pub(in crate::commands::cluster) awaits_snapshot: bool,
+    last_error: Option<LastError>,
+    pub(in crate::commands::cluster) last_gap: Option<Gap>,
+}
+
+/// A period whose log entries never reached the bucket.
+#[derive(Clone, Debug, Serialize)]
+pub(in crate::commands::cluster) struct Gap {
+    from: String,
+    until: String,
+    #[serde(skip)]
+    pub(in crate::commands::cluster) until_unix: u64,
+}
+
+impl Gap {
+    pub(in crate::commands::cluster) fn period(&self) -> String {
+        format!("from {} to {}", self.from, self.until)
+    }
+}
+
+impl LogView {
+    pub(super) fn of(wire: v1::LogBackupStatus) -> Self {
+        Self {
+            shipped_index: wire.shipped_index,
+            complete_until: time(wire.complete_until_unix_ms),
+            lag_s: wire.lag_s,
+            lagging: wire.lagging,
+            awaits_snapshot: wire.awaits_snapshot,
+            last_gap: (wire.gap_until_unix_ms != 0).then(|| Gap {
+                from: time(wire.gap_from_unix_ms),
+                until: time(wire.gap_until_unix_ms),
+                until_unix: wire.gap_until_unix_ms / 1000,
+            }),
+            last_error: (!wire.last_error.is_empty()).then(|| LastError {
+                time: time(wire.last_error_unix_ms),
+                message: wire.last_error,
+            }),
+        }
+    }
+
+    pub(in crate::commands::cluster) fn is_failing(&self) -> bool {
+        self.last_error.is_some()
+    }
+
+    fn state(&self) -> &'static str {
+        match self {
+            Self { last_error: Some(_), .. } => "failing",
+            Self { awaits_snapshot: true, .. } => "waiting for a snapshot",
+            Self { lagging: true, .. } => "lagging",
+            _ => "enabled",
+        }
+    }
+
+    /// Returns the state, the lag and the error in one line.
+    pub(in crate::commands::cluster) fn summary(&self) -> String {
+        let error = self.last_error.as_ref().map(LastError::suffix).unwrap_or_default();
+        plain(&format!("{}; lag: {}{error}", self.state(), values::duration(self.lag_s)))
+    }
+
+    /// Returns the labels and values for `schedule show`.
+    pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
+        let lag = values::duration(self.lag_s);
+        let mut rows = vec![
+            ("continuous", self.state().to_owned()),
+            ("lag", format!("{lag} (backed up until {})", self.complete_until)),
+            ("shipped index", self.shipped_index.to_string()),
+        ];
+        rows.extend(self.last_error.as_ref().map(|last| ("log error", last.row())));
+        rows.extend(self.last_gap.as_ref().map(|gap| ("last gap", gap.period())));
+        rows
+    }
+}
