@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::id::{ClusterId, Epoch, NodeId};
-use twinkeep_core::record::{ClusterRecord, Record as _};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::root::RootLabel;
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::recovery::Identity;
@@ -142,13 +142,13 @@ pub(super) struct OpenedSnapshot<'a> {
 }
 
 impl OpenedSnapshot<'_> {
-    /// Verifies the whole snapshot without storing it.
-    pub(super) fn verify(mut self) -> anyhow::Result<()> {
+    /// Verifies the whole snapshot without storing it, and returns its cluster version.
+    pub(super) fn verify(mut self) -> anyhow::Result<ClusterVersion> {
         let (me, key) = (saved_by(&self.about), &self.root.bundle.command_key);
         let version = check_saved(&mut self.content, me, key, &CommandVerifier)
             .with_context(|| format!("{} is damaged, or not signed by its cluster", self.name))?;
         self.check_end()?;
-        version.check_understood().context("this software is too old to restore the snapshot")
+        Ok(version)
     }
 
     /// Verifies the whole snapshot, and opens its state in a new folder.
@@ -165,6 +165,10 @@ impl OpenedSnapshot<'_> {
         ensure!(is_whole, "{} is damaged at its end", self.name);
         Ok(())
     }
+}
+
+pub(super) fn check_understood(version: ClusterVersion) -> anyhow::Result<()> {
+    version.check_understood().context("this software is too old to restore the snapshot")
 }
 
 pub(super) fn cluster(state: &StateDb) -> anyhow::Result<ClusterRecord> {

@@ -59,7 +59,7 @@ impl SnapshotVerify {
         let bundles = self.bundles.read()?;
         let snapshot = bundles.open(&self.file, self.file.display().to_string())?;
         let about = snapshot.about;
-        snapshot.verify()?;
+        file::check_understood(snapshot.verify()?)?;
         println!(
             "the snapshot is complete, signed by its cluster, and can be decrypted with the \
              recovery bundle: {}",

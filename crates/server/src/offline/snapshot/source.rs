@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 use std::fs::{self, DirBuilder, File};
-use std::io::{Read, Write as _};
+use std::io::{self, Read, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -29,7 +29,7 @@ use twinkeep_raft::types::Entry;
 use twinkeep_storage::{Identity, StateDb};
 
 use super::Scratch;
-use super::file::{Bundles, Root, cluster};
+use super::file::{Bundles, OpenedSnapshot, Root, check_understood, cluster};
 
 /// How often a long step says how far it is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -103,16 +103,24 @@ impl<'a> Source<'a> {
         eprintln!("restore: downloading {name}");
         let downloaded = self.runtime.block_on(self.download(stored, &file));
         downloaded.with_context(|| format!("cannot download {name}"))?;
-        match self.unpack(name, &file, &folder) {
-            Ok(base) => {
-                let understood = cluster(&base.state)?.version.check_understood();
-                understood.context("this software is too old to restore the snapshot")?;
-                Ok(Ok(base))
+        let error = match self.unpack(name, &file, &folder) {
+            Ok(base) => return check_understood(cluster(&base.state)?.version).map(|()| Ok(base)),
+            Err(error) => error,
+        };
+        drop(Scratch(folder));
+        // This machine's disk may have failed. The snapshot is damaged only if its copy is readable
+        // and also fails a check that writes nothing.
+        let read = File::open(&file).and_then(|mut copy| io::copy(&mut copy, &mut io::sink()));
+        read.with_context(|| format!("cannot read {}", file.display()))?;
+        match self.open_snapshot(name, &file).and_then(OpenedSnapshot::verify) {
+            Ok(version) => {
+                check_understood(version)?;
+                Err(error.context(format!(
+                    "{name} is intact, but cannot be unpacked in {}; check that disk",
+                    self.scratch.display()
+                )))
             }
-            Err(error) => {
-                drop(Scratch(folder));
-                Ok(Err(format!("{}: {error:#}", name.path())))
-            }
+            Err(damage) => Ok(Err(format!("{}: {damage:#}", name.path()))),
         }
     }
 
@@ -127,11 +135,18 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    fn unpack(&self, name: Name, file: &Path, folder: &Path) -> anyhow::Result<Base<'a>> {
+    /// Starts decrypting a download, and checks it against its name.
+    fn open_snapshot(&self, name: Name, file: &Path) -> anyhow::Result<OpenedSnapshot<'a>> {
         let snapshot = self.bundles.open(file, "the snapshot".to_owned())?;
         let SnapshotInfo { cluster, incarnation, index, saved_ms, root } = snapshot.about;
         let own = Name { cluster, incarnation, index, saved_s: saved_ms / 1000, root };
         ensure!(own == name, "the object contains another snapshot, {own}");
+        Ok(snapshot)
+    }
+
+    fn unpack(&self, name: Name, file: &Path, folder: &Path) -> anyhow::Result<Base<'a>> {
+        let snapshot = self.open_snapshot(name, file)?;
+        let SnapshotInfo { cluster, incarnation, saved_ms, .. } = snapshot.about;
         let root = snapshot.root;
         let state = snapshot.unpack(folder)?;
         let restore = RestoreRecord::load(&state.latest(), &())?.map(|record| record.id);
