@@ -16,6 +16,47 @@ fn swap_bucket(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(renameat_with(CWD, &bucket, CWD, &away, RenameFlags::EXCHANGE)?)
 }
 
+/// Replaces the only admin with one whom no earlier point knows.
+async fn replace_admin(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.succeeds(
+        "twinkeep --as admin access grant ann --role ADMIN
+         twinkeep --as admin access create-token ann -o ann.token",
+    )?;
+    cluster.until_caught_up().await?;
+    let revoke = "twinkeep --token-file ann.token access revoke-certificate callers/admin.pem";
+    cluster.succeeds(revoke).map(drop)
+}
+
+/// Restores to a point before [`replace_admin`].
+fn check_admin_is_needed(
+    cluster: &Cluster,
+    backup: &Backup<'_>,
+    point: &str,
+) -> anyhow::Result<()> {
+    let restore = backup.restore_on_a1(&format!("{FIRST_BUNDLE} --until {point}"));
+    cluster.fails(&restore, 1, "pass --admin-out")?;
+    cluster.succeeds(&format!("{restore} --admin-out rescue"))?;
+    let twinkeep = start_restored(cluster)?;
+    cluster.fails(&format!("{twinkeep} --as admin access whoami"), 3, "is revoked")?;
+    let admin = "--certificate rescue/admin/admin.pem --private-key rescue/admin/admin.key";
+    cluster.succeeds(&format!("{twinkeep} {admin} access grant bob --role ADMIN")).map(drop)
+}
+
+/// Damages the snapshots under the second root key, in a copy of the bucket.
+fn check_fallback(cluster: &Cluster, bundles: &str, first_snapshot: &str) -> anyhow::Result<()> {
+    cluster.succeeds(&format!(
+        "cp -r {LOCAL_FOLDER} copy; find copy -name '*_root-*.snapshot' -exec truncate -s -1 {{}} +"
+    ))?;
+    let restore = Backup::in_folder(cluster, "copy").restore_on_a1(bundles);
+    let refused = cluster.fails(&restore, 1, "damaged or incomplete")?;
+    ensure!(refused.err.contains(".snapshot: "), "no snapshot is named: {refused:?}");
+    // Damage alone must not bring the old root key back.
+    cluster.fails(&format!("{restore} --accept-loss"), 1, "--undo-trust-changes")?;
+    let report = cluster.succeeds(&format!("{restore} --accept-loss --undo-trust-changes"))?;
+    ensure!(report.contains(&format!("snapshot: {first_snapshot}\n")), "{report}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
@@ -54,18 +95,23 @@ async fn slow_bucket_outage_with_erasure_and_restarts_leaves_no_gap() -> anyhow:
         ensure!(left.is_empty(), "the backlog keeps uploaded entries: {left}");
         Ok(())
     })?;
+    let point = now(&cluster)?;
+    replace_admin(&cluster).await?;
+    backup.until_complete()?;
     cluster.kill(cluster.nodes())?;
     cluster.succeeds(&backup.restore_on_a1(FIRST_BUNDLE))?;
     let twinkeep = start_restored(&cluster)?;
     check_secret(&cluster, &twinkeep, "during", "kept")?;
-    cluster.fails(&format!("{twinkeep} secret get erased"), 4, "").map(drop)
+    cluster.fails(&format!("{twinkeep} secret get erased"), 4, "")?;
+    cluster.kill(cluster.nodes())?;
+    check_admin_is_needed(&cluster, &backup, &point)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_root_rotation_starts_a_chain_and_going_back_needs_the_flag() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let backup = Backup::local(&cluster);
-    backup.enable()?;
+    let first = backup.enable()?;
     cluster.succeeds("printf before | twinkeep secret create db")?;
     let point = now(&cluster)?;
     backup.until_complete()?;
@@ -86,7 +132,9 @@ async fn slow_root_rotation_starts_a_chain_and_going_back_needs_the_flag() -> an
     check_secret(&cluster, &start_restored(&cluster)?, "db", "after")?;
     cluster.kill(cluster.nodes())?;
 
-    let back = backup.restore_on_a1(&format!("{FIRST_BUNDLE} {new_bundle} --until {point}"));
+    let bundles = format!("{FIRST_BUNDLE} {new_bundle}");
+    check_fallback(&cluster, &bundles, &first.snapshot)?;
+    let back = backup.restore_on_a1(&format!("{bundles} --until {point}"));
     cluster.fails(&back, 1, "--undo-trust-changes")?;
     let ran = cluster.shell(&format!("{back} --undo-trust-changes"))?;
     ensure!(ran.code == 0 && ran.err.contains("rotate"), "{ran:?}");

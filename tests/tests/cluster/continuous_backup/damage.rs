@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use twinkeep_tests::Cluster;
 use twinkeep_tests::backup::{Backup, FIRST_BUNDLE, LOCAL_FOLDER, log_objects};
+use twinkeep_tests::{Cluster, eventually};
 
 use super::{check_secret, objects_with, start_restored};
 
@@ -61,7 +61,7 @@ async fn slow_damaged_log_is_named_and_not_replayed() -> anyhow::Result<()> {
     let foreign = object_of_another_cluster().await?;
     let cluster = Cluster::small().await?;
     let backup = Backup::local(&cluster);
-    backup.enable()?;
+    let first = backup.enable()?;
     cluster.succeeds(&format!(
         "twinkeep --as admin access grant {CALLER} --role KEY_USER
          twinkeep alias create alias/{ALIAS} --key $KEY
@@ -104,5 +104,20 @@ async fn slow_damaged_log_is_named_and_not_replayed() -> anyhow::Result<()> {
         let accepted = cluster.succeeds(&format!("{restore} --accept-loss"))?;
         ensure!(accepted.contains(&format!("up to log entry {good}\n")), "{damage:?}: {accepted}");
     }
-    check_secret(&cluster, &start_restored(&cluster)?, SECRET, VALUES[0])
+    let twinkeep = start_restored(&cluster)?;
+    check_secret(&cluster, &twinkeep, SECRET, VALUES[0])?;
+
+    // The restored cluster resumes its backup beside the intact log, which only --name reaches now.
+    eventually(|| cluster.succeeds(&format!("{twinkeep} cluster snapshot schedule set")))?;
+    eventually(|| {
+        let resumed = backup.verify("")?;
+        ensure!(resumed.snapshot.contains("incarnation-2"), "{resumed:?}");
+        Ok(())
+    })?;
+    cluster.kill(cluster.nodes())?;
+    let named = backup.restore_on_a1(&format!("{FIRST_BUNDLE} --name {}", first.snapshot));
+    cluster.fails(&named, 1, "pass --incarnation 3")?;
+    let ran = cluster.shell(&format!("{named} --incarnation 3"))?;
+    ensure!(ran.code == 0 && ran.err.contains("from another restore"), "{ran:?}");
+    check_secret(&cluster, &start_restored(&cluster)?, SECRET, VALUES[2])
 }

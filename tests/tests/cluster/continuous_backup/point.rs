@@ -38,7 +38,7 @@ async fn slow_until_brings_back_an_overwritten_secret() -> anyhow::Result<()> {
         "printf right | twinkeep secret create db
          printf kept | twinkeep secret create deleted",
     )?;
-    let (time, index) = (now(&cluster)?, cluster.status().await?.applied_index);
+    let time = now(&cluster)?;
     let shipped = backup.until_complete()?.last_index;
 
     cluster.succeeds(&format!(
@@ -53,7 +53,7 @@ async fn slow_until_brings_back_an_overwritten_secret() -> anyhow::Result<()> {
     backup.until_complete()?;
     cluster.kill(cluster.nodes())?;
 
-    for until in [time.clone(), index.to_string()] {
+    for until in [time.clone(), shipped.to_string()] {
         println!("restoring until {until}");
         cluster.succeeds(&backup.restore_on_a1(&format!("{FIRST_BUNDLE} --until {until}")))?;
         let review = std::fs::read_to_string(cluster.path("a1/data/restore-review.txt"))?;
