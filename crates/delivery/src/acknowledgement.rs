@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use twinkeep_audit::signed::{self, Document};
 
 use crate::bucket::{Bucket, BucketError, text};
-use crate::name::{is_scope, sha256};
+use crate::name::{Period, is_scope, sha256};
 
 /// A node that will never write its last manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,23 @@ pub struct LostNode {
     pub last_sha256: String,
     /// The end of that manifest's period; 0 without manifests.
     pub last_end_unix_ms: u64,
+    /// The objects that the node uploaded for its next period, which has no manifest. Each is the
+    /// SHA-256 of its name, a space and its content's SHA-256, all in hex.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unverified: Vec<String>,
+}
+
+impl LostNode {
+    /// Most entries of [`Self::unverified`]. A period has fewer objects.
+    pub const UNVERIFIED_MAX: usize = 256;
+
+    /// Tells whether an object is named like a part of the period after the newest manifest.
+    /// Periods are uploaded in order, so no later one can have begun.
+    pub(crate) fn was_uploading(&self, name: &str) -> bool {
+        let (scope, destination) = (self.scope.as_str(), self.destination.as_str());
+        let number = self.last_number.saturating_add(1);
+        Period { scope, destination, node: self.node, number }.has_part(name)
+    }
 }
 
 /// The document that the cluster signs.

@@ -65,15 +65,20 @@ impl Period<'_> {
             "date=[year]-[month]-[day]/[year][month][day]T[hour][minute][second]Z"
         );
         let time = time.format(layout).expect("a time has all these fields");
-        let Self { scope, destination, node, number } = self;
         let part = part.map(|part| format!("-{part:03}")).unwrap_or_default();
-        let (destination, hash) =
-            (destination.get(..12).unwrap_or_default(), sha256.get(..12).unwrap_or_default());
-        format!(
-            "{}/{time}_node-{node}_{destination}_{number:08}{part}_{hash}.{}",
-            kind.folder(scope),
-            kind.words().1
-        )
+        let (label, hash) = (self.label(), sha256.get(..12).unwrap_or_default());
+        format!("{}/{time}_{label}{part}_{hash}.{}", kind.folder(self.scope), kind.words().1)
+    }
+
+    /// Tells whether an object of this scope is named like a part of this period.
+    pub(crate) fn has_part(&self, name: &str) -> bool {
+        let after_time = name.rsplit('/').next().and_then(|file| file.split_once('_'));
+        after_time.is_some_and(|(_, rest)| rest.starts_with(&format!("{}-", self.label())))
+    }
+
+    fn label(&self) -> String {
+        let Self { destination, node, number, .. } = self;
+        format!("node-{node}_{}_{number:08}", destination.get(..12).unwrap_or_default())
     }
 }
 

@@ -261,6 +261,8 @@ async fn acknowledgement_needs_valid_fields_and_cluster_version_18() {
         (json!({"restoreId": "AB".repeat(16)}), "restore_id"),
         (json!({"lastSha256": "55"}), "last_sha256"),
         (json!({"lastNumber": 0}), "last_number"),
+        (json!({"unverified": ["55"]}), "unverified"),
+        (json!({"unverified": vec!["5".repeat(64); 257]}), "unverified"),
         (json!({"reason": " "}), "reason"),
         (json!({"reason": "a\nb"}), "reason"),
         (json!({"reason": "x".repeat(257)}), "reason"),

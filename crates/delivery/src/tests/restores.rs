@@ -92,6 +92,7 @@ fn acknowledgement_and_restore_have_their_golden_bytes() {
         last_number: 2,
         last_sha256: "h".to_owned(),
         last_end_unix_ms: 3,
+        unverified: Vec::new(),
     };
     let body = Acknowledgement { lost, by: "b".to_owned(), at_unix_ms: 4, reason: "r".to_owned() };
     let document = String::from_utf8(signed::sign(&body, &*World::new(&[])).unwrap()).unwrap();
@@ -168,6 +169,52 @@ async fn trail_before_a_restore_is_required_before_and_after_its_acknowledgement
         }
         undo();
     }
+}
+
+#[tokio::test]
+async fn acknowledgement_excuses_only_the_objects_that_the_lost_node_was_uploading() {
+    let home = World::new(&[1]);
+    let id = home.enable(A, "a", Policy::DEFAULT);
+    deliver(&home, id).await;
+    deliver(&restore(&home, &home, 7, 2), id).await;
+    tokio::time::pause();
+    let complete = home.verify("a", Range::default()).await;
+
+    // Node 1 died before it uploaded the manifest of its last records.
+    let records = files(&home.path(&format!("a/{A}/records")));
+    let file = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
+    let period = |path: &PathBuf| file(path).split('_').nth(3).unwrap()[..8].to_owned();
+    let own = records.iter().filter(|path| file(path).contains("_node-1_"));
+    let object = own.max_by_key(|path| period(path)).unwrap();
+    for manifest in files(&home.path(&format!("a/{A}/manifests"))) {
+        if file(&manifest).contains("_node-1_") && period(&manifest) >= period(object) {
+            std::fs::remove_file(manifest).unwrap();
+        }
+    }
+    let report = home.verify("a", Range::default()).await;
+    assert!(has(&report, "is in no manifest") && report.unverified.is_empty(), "{report:?}");
+    let lost = &report.lost_nodes[0];
+    assert_eq!((lost.node, lost.unverified.len()), (1, 1), "{report:?}");
+
+    // Only the period after the acknowledged manifest can be excused.
+    let other = LostNode { last_number: lost.last_number + 1, ..lost.clone() };
+    let name = acknowledge(&home, &other).await;
+    assert!(has(&home.verify("a", Range::default()).await, "is in no manifest"));
+    drop(delete(&home, &[name.as_str()]));
+
+    acknowledge(&home, lost).await;
+    let report = home.verify("a", Range::default()).await;
+    assert!(report.intact && report.unverified.len() == 1, "{report:?}");
+    assert!(report.unverified[0].ends_with(&file(object)), "{report:?}");
+    let counted = |report: &Report| report.trails.iter().map(|trail| trail.records).sum::<u64>();
+    assert!(counted(&report) < counted(&complete), "{report:?}");
+
+    let planted = object.with_file_name(file(object).replace(".jsonl", "0.jsonl"));
+    std::fs::copy(object, &planted).unwrap();
+    assert!(has(&home.verify("a", Range::default()).await, &file(&planted)));
+    std::fs::remove_file(planted).unwrap();
+    std::fs::write(object, b"other").unwrap();
+    assert!(has(&home.verify("a", Range::default()).await, &file(object)));
 }
 
 #[tokio::test]

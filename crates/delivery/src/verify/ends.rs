@@ -48,7 +48,14 @@ pub(super) enum Verdict {
     Finding(String, Option<LostNode>),
 }
 
-/// The valid documents of one scope.
+/// An object that is in no manifest.
+pub(super) struct Unlisted {
+    pub(super) name: String,
+    /// As in [`LostNode::unverified`]; `None` if the object was not read.
+    pub(super) fingerprint: Option<String>,
+}
+
+/// The valid documents of one scope, and the objects that they do not list.
 pub(super) struct Evidence<'a> {
     pub(super) scope: &'a str,
     pub(super) since_ms: Option<u64>,
@@ -56,6 +63,7 @@ pub(super) struct Evidence<'a> {
     pub(super) trails: BTreeMap<TrailId, Chains>,
     /// With the keys that signed them.
     pub(super) acknowledgements: Vec<(Acknowledgement, PublicKey)>,
+    pub(super) unlisted: Vec<Unlisted>,
 }
 
 impl Evidence<'_> {
@@ -120,6 +128,15 @@ impl Evidence<'_> {
         findings
     }
 
+    /// Tells whether this very object was there when its node's loss was acknowledged.
+    pub(super) fn is_acknowledged(&self, object: &Unlisted) -> bool {
+        self.acknowledgements.iter().any(|(Acknowledgement { lost, .. }, key)| {
+            object.fingerprint.as_ref().is_some_and(|one| lost.unverified.contains(one))
+                && lost.was_uploading(&object.name)
+                && !self.was_replaced(&TrailId::of_lost(lost), lost.node, *key)
+        })
+    }
+
     /// Decides whether a problem with the end of a node's chain is a finding or an acknowledged gap.
     pub(super) fn judge(&self, id: &TrailId, node: u64, problem: Problem) -> Verdict {
         let last = self.chain(id, node).last();
@@ -142,7 +159,7 @@ impl Evidence<'_> {
         match problem {
             Problem::Behind(problem) => Verdict::Finding(format!("{whose}: {problem}"), None),
             Problem::Lost(problem) => {
-                let lost = LostNode {
+                let mut lost = LostNode {
                     scope: self.scope.to_owned(),
                     destination: id.destination.clone(),
                     restore: id.restore.clone(),
@@ -150,7 +167,12 @@ impl Evidence<'_> {
                     last_number: last.map_or(0, |link| link.manifest.number),
                     last_sha256: last.map(|link| link.sha256.clone()).unwrap_or_default(),
                     last_end_unix_ms: last.map_or(0, |link| link.manifest.end_unix_ms),
+                    unverified: Vec::new(),
                 };
+                let trailing = self.unlisted.iter().filter(|one| lost.was_uploading(&one.name));
+                let fingerprints = trailing.filter_map(|one| one.fingerprint.clone());
+                let unverified: Vec<_> = fingerprints.take(LostNode::UNVERIFIED_MAX).collect();
+                lost.unverified = unverified;
                 Verdict::Finding(format!("{whose}: {problem}; {remedy}"), Some(lost))
             }
         }

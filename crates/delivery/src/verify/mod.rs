@@ -14,7 +14,7 @@ use twinkeep_audit::rfc3339;
 use twinkeep_audit::signed::{self, DOCUMENT_BYTES_MAX, Document, PublicKey};
 use twinkeep_core::id::InstanceId;
 
-use self::ends::{Evidence, Problem, TrailId, Verdict};
+use self::ends::{Evidence, Problem, TrailId, Unlisted, Verdict};
 use crate::acknowledgement::{Acknowledgement, LostNode};
 use crate::bucket::{Bucket, BucketError};
 use crate::manifest::{Gap, GapReason, Last, Manifest};
@@ -49,6 +49,9 @@ pub struct Report {
     pub findings: Vec<String>,
     /// The nodes whose findings an [`Acknowledgement`] would turn into gaps.
     pub lost_nodes: Vec<LostNode>,
+    /// Objects that an acknowledged node uploaded without their manifest. They are not findings,
+    /// but nothing proves their content, and no trail counts their records.
+    pub unverified: Vec<String>,
 }
 
 /// What all nodes delivered to one destination.
@@ -206,9 +209,7 @@ impl Check<'_> {
                 }
             }
         }
-        for name in objects.keys() {
-            self.find(format!("{name} is in no manifest: it was added or moved, its manifest is missing, or its upload is unfinished"));
-        }
+        let unlisted = self.unlisted(objects).await?;
         for chain in trails.values_mut().flat_map(BTreeMap::values_mut) {
             chain.sort_by_key(|link| link.manifest.number);
         }
@@ -217,8 +218,31 @@ impl Check<'_> {
             let valid = self.document(&name, size, Acknowledgement::name).await?;
             acknowledgements.extend(valid.map(|(acknowledgement, _, key)| (acknowledgement, key)));
         }
-        self.trails(&Evidence { scope, since_ms: self.range.since_ms, trails, acknowledgements });
+        let since_ms = self.range.since_ms;
+        let evidence = Evidence { scope, since_ms, trails, acknowledgements, unlisted };
+        for object in &evidence.unlisted {
+            let name = &object.name;
+            if evidence.is_acknowledged(object) {
+                self.report.unverified.push(name.clone());
+            } else {
+                self.find(format!("{name} is in no manifest: it was added or moved, its manifest is missing, or its upload is unfinished"));
+            }
+        }
+        self.trails(&evidence);
         Ok(())
+    }
+
+    /// Hashes the first objects of those that are in no manifest.
+    async fn unlisted(&self, objects: BTreeMap<String, u64>) -> Result<Vec<Unlisted>, BucketError> {
+        let mut unlisted = Vec::new();
+        for (name, size) in objects {
+            let is_read = unlisted.len() < FINDINGS_MAX && name::unix_ms(&name).is_some();
+            let bytes = if is_read { self.bucket.get(&name, size).await? } else { None };
+            let fingerprint =
+                bytes.map(|bytes| sha256(format!("{name} {}", sha256(&bytes)).as_bytes()));
+            unlisted.push(Unlisted { name, fingerprint });
+        }
+        Ok(unlisted)
     }
 
     /// Returns a manifest with its hash and its key, if it is in range and valid.

@@ -27,6 +27,7 @@ impl Handle<op::AcknowledgeLostNode> for AuditLog {
         let destination: DestinationId = field::parse("destination_id", &request.destination_id)?;
         check_hex("restore_id", &request.restore_id, 32)?;
         check_manifest(request)?;
+        check_unverified(&request.unverified)?;
         let reason = field::reason(&request.reason)?.to_owned();
 
         // Neither a revoked caller nor an outdated list of members may produce a signature.
@@ -47,6 +48,7 @@ impl Handle<op::AcknowledgeLostNode> for AuditLog {
             last_number: request.last_number,
             last_sha256: request.last_sha256.clone(),
             last_end_unix_ms: request.last_end_unix_ms,
+            unverified: request.unverified.clone(),
         };
         let (by, at_unix_ms) = (call.caller().to_string(), self.ports.clock.unix_ms());
         let acknowledgement = Acknowledgement { lost, by, at_unix_ms, reason };
@@ -94,6 +96,15 @@ fn check_manifest(request: &v1::AcknowledgeLostNodeRequest) -> Result<(), Invali
         return Err(Invalid::Text { field: "last_number", problem: problem.to_owned() });
     }
     Ok(())
+}
+
+fn check_unverified(hashes: &[String]) -> Result<(), Invalid> {
+    let (field, most) = ("unverified", LostNode::UNVERIFIED_MAX);
+    if hashes.len() > most || hashes.iter().any(String::is_empty) {
+        let problem = format!("give at most {most} hashes, none of them empty");
+        return Err(Invalid::Text { field, problem });
+    }
+    hashes.iter().try_for_each(|hash| check_hex(field, hash, 64))
 }
 
 /// Checks that a field is empty or has this many hex digits.

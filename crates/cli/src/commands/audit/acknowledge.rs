@@ -57,7 +57,8 @@ impl Acknowledge {
             !report.trails.is_empty(),
             "no valid manifest was found; check --bucket, --public-key and --instance"
         );
-        let others = report.findings.len().saturating_sub(report.lost_nodes.len());
+        let resolved: usize = report.lost_nodes.iter().map(|lost| 1 + lost.unverified.len()).sum();
+        let others = report.findings.len().saturating_sub(resolved);
         if others > 0 {
             eprintln!(
                 "twinkeep: warning: {others} other findings will remain; review them first with `twinkeep audit verify`"
@@ -66,6 +67,13 @@ impl Acknowledge {
         let selected = select(report.lost_nodes, &self.node)?;
         for lost in &selected {
             eprintln!("twinkeep: {}", plain(&describe(lost)));
+            if !lost.unverified.is_empty() {
+                eprintln!(
+                    "twinkeep: warning: {} objects of node {} have no manifest and will stay unverified. It died while uploading, or its newest manifest was deleted",
+                    lost.unverified.len(),
+                    lost.node
+                );
+            }
         }
         ensure!(
             selected.is_empty()
@@ -145,6 +153,7 @@ async fn sign(
         last_number: lost.last_number,
         last_sha256: lost.last_sha256.clone(),
         last_end_unix_ms: lost.last_end_unix_ms,
+        unverified: lost.unverified.clone(),
         reason: reason.to_owned(),
         ..Default::default()
     };
@@ -196,6 +205,7 @@ mod tests {
             last_number: 0,
             last_sha256: String::new(),
             last_end_unix_ms: 0,
+            unverified: Vec::new(),
         };
         let all = vec![lost(1), lost(2), lost(1)];
         assert_eq!(select(all.clone(), &[]).unwrap(), all);

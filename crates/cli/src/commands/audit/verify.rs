@@ -93,6 +93,9 @@ impl Show for Report {
                 .try_for_each(|disabled| writeln!(out, "  disabled {disabled}"))?;
             trail.gaps.iter().try_for_each(|gap| writeln!(out, "  signed gap: {}", plain(gap)))?;
         }
+        for name in &self.unverified {
+            writeln!(out, "unverified, not evidence: {}", plain(name))?;
+        }
         self.findings
             .iter()
             .try_for_each(|finding| writeln!(out, "finding: {}", plain(finding)))?;
