@@ -153,8 +153,11 @@ async fn continuous_is_kept_unless_given_and_needs_its_cluster_version() {
 #[tokio::test]
 async fn idle_cluster_uploads_every_two_minutes() {
     let backup = Backup::with(json!({"continuous": true})).await;
+    // Otherwise the monotonic time, which paces uploads and reports, would ignore `advance`.
+    backup.node.clock.stop();
     backup.lead().await;
-    backup.pass(10).await;
+    let index = backup.snapshot().unwrap().index;
+    until(|| backup.record().unwrap().head.unwrap(), |head| head.last >= index).await;
     let settled = backup.objects();
     backup.pass(50).await;
     assert_eq!(backup.objects(), settled);

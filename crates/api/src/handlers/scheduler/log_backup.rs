@@ -73,7 +73,7 @@ struct Shipper<'a> {
     /// The `complete_ms` of this leader's last object.
     signed_ms: UnixMs,
     uploaded_at: Option<Duration>,
-    /// When the last report was applied; `None` if there is news that must not wait.
+    /// When the last successful report was proposed; `None` if there is news that must not wait.
     reported_at: Option<Duration>,
     writer: Option<Writer>,
 }
@@ -283,8 +283,9 @@ impl<'a> Shipper<'a> {
         }
         self.scheduler.still_responsible(&self.plan)?;
         let report = LogReport { credential: self.plan.credential, backup: self.backup.clone() };
+        let proposed_at = self.now();
         match propose(&self.scheduler.ports, report).await {
-            Ok(_) => self.reported_at = Some(self.now()),
+            Ok(_) => self.reported_at = Some(proposed_at),
             Err(error @ CallError::Refused(_)) => return Err(error),
             Err(error) => tracing::debug!(%error, "cannot record the progress of the backup"),
         }
