@@ -270,7 +270,7 @@ groups:
           runbook_url: docs/runbook.md#backup-overdue
       - alert: TwinkeepBackupLagging
         # As above. Nodes report 0 while continuous backup is off.
-        expr: min(twinkeep_api_backup_lag_seconds{job="twinkeep"} > 0) > 60
+        expr: (min(twinkeep_api_backup_lag_seconds{job="twinkeep"} > 0) or vector(0)) > 60
         for: 2m
         labels:
           severity: critical

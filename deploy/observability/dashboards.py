@@ -174,6 +174,10 @@ DASHBOARDS = {
             panel("Resident memory", "bytes", (metric("server_resident_bytes"), NODE)),
             panel("CPU usage (cores)", "short", (rate("server_cpu_seconds"), NODE)),
             panel("Open files", "short", (metric("server_open_files"), NODE)),
+            panel("Continuous backup lag", "s", (metric("api_backup_lag_seconds"), NODE),
+                  text="Overstated by up to 12 s; 0 while continuous backup is off or paused."),
+            panel("Continuous backup backlog", "bytes", (metric("raft_backup_backlog_bytes"), NODE),
+                  text="Log entries that are kept until they are shipped. Above 256 MiB, the backup gets a gap."),
         ],
     ),
 }
