@@ -343,6 +343,9 @@ request!(AcknowledgeLostNodeRequest, |m, a| {
     a.word("restore", &m.restore_id);
     a.detail("manifest", m.last_number);
     a.word("manifest-sha256", &m.last_sha256);
+    if !m.unverified.is_empty() {
+        a.detail("unverified-objects", m.unverified.len());
+    }
     field::reason(&m.reason).iter().for_each(|reason| a.detail("reason", reason));
 });
 response!(AcknowledgeLostNodeResponse);
