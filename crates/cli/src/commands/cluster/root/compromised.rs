@@ -19,7 +19,7 @@ use super::nodes::data_node_keys;
 use crate::context::{CallerFiles, Context};
 use crate::system::private::write_private;
 use crate::ui::exit::Usage;
-use crate::ui::output::{Show as _, shown};
+use crate::ui::output::{Show as _, plain, shown};
 
 const WILL_STOP: &str = "will-stop.txt";
 const EXPOSED: &str = "exposed.txt";
@@ -148,7 +148,8 @@ impl<'a> Recovery<'a> {
                 shown(&files.path("key"))
             ),
             None => eprintln!(
-                "warning: {} is missing; before the switch, make sure that {} has the key that the order names",
+                "warning: {} is missing; before the switch, make sure that {} has the key that the order names. \
+                 If that key is lost, cancel the ceremony: nobody could call the cluster afterwards",
                 shown(&files.path("key")),
                 self.admin.caller
             ),
@@ -189,6 +190,12 @@ impl<'a> Recovery<'a> {
     pub(super) async fn save_exposure(&self, client: &Client) -> anyhow::Result<()> {
         let exposure = Exposure::read(client, false).await.context("cannot list the exposure")?;
         write_list(self.dir, EXPOSED, |out| exposure.table(out))?;
+        if let Err(error) = self.wait_for_context().await {
+            eprintln!(
+                "warning: the new context cannot connect yet: {}",
+                plain(&format!("{error:#}"))
+            );
+        }
         eprintln!(
             "Every earlier credential is revoked. Continue as {} with `twinkeep --config {}`.\n\
              To change or review: {}. See {}.",
@@ -198,6 +205,20 @@ impl<'a> Recovery<'a> {
             shown(&self.dir.path(EXPOSED)),
         );
         Ok(())
+    }
+
+    /// Waits until the admin's context works. It verifies the endpoint certificate instead of the
+    /// pinned keys, and nodes replace that certificate a few seconds after the switch.
+    async fn wait_for_context(&self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + RELOAD_MAX;
+        loop {
+            let client = self.files().client(self.context.endpoints()?)?;
+            match latest(self.context, &client).await {
+                Ok(_) => return Ok(()),
+                Err(error) if Instant::now() >= deadline => return Err(error.into()),
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {

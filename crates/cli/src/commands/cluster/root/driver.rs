@@ -166,7 +166,10 @@ impl<'a> Ceremony<'a> {
 
     async fn describe(&self) -> anyhow::Result<v1::DescribeRootResponse> {
         let described = latest(self.context, &self.client).await;
-        described.context("cannot read the root key's state from a data node that the order names")
+        described.context(
+            "cannot read the root key's state from a data node that the order names (if the cluster was \
+             restored since, start again with a new directory)",
+        )
     }
 
     /// Returns the switch that carried out this order.

@@ -85,8 +85,8 @@ struct CeremonyOptions {
     /// The new passphrase of a development cluster. Default: the nodes' `unseal.passphrase-file`.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// A data node that is down or sealed, and need not hold the new key. It needs the new shares
-    /// when it returns. Can be repeated.
+    /// The id of a data node that is down or sealed, and need not hold the new key. It needs the
+    /// new shares when it returns. Can be repeated.
     #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
     without: Vec<u64>,
     /// Stage another key if no node holds the staged one any more. Everybody must confirm again.

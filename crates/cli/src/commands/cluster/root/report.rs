@@ -159,10 +159,11 @@ impl Report {
                 self.confirm_command(),
             )?;
         }
+        let secret = if self.holders.is_some() { "the new shares" } else { "the passphrase" };
         for node in &self.nodes_without_key {
             writeln!(
                 out,
-                "- Node {node} did not get the new root key. Unseal it with the new shares when it returns."
+                "- Node {node} did not get the new root key. Unseal it with {secret} when it returns."
             )?;
         }
         writeln!(out, "- Save a snapshot now, with `twinkeep cluster snapshot save FILE`.")?;

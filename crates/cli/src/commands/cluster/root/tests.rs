@@ -166,6 +166,22 @@ fn directory_is_exclusive_and_counts_no_invalid_signature() {
 }
 
 #[test]
+fn report_names_the_seal_for_a_node_without_the_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = Directory::open(folder.path().to_owned()).unwrap();
+    let mut written = order(&shares(vec![person("ann", 1), person("dee", 4)], 2));
+    for words in ["with the new shares when", "with the passphrase when"] {
+        let mut report = Report::new(&written, &dir);
+        (report.state, report.nodes_without_key) = (State::Complete, vec![2]);
+        let mut text = Vec::new();
+        report.table(&mut text).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains(words), "{text}");
+        written.holders = None;
+    }
+}
+
+#[test]
 fn report_names_who_is_missing_and_the_next_command() {
     let folder = tempfile::tempdir().unwrap();
     let dir = Directory::open(folder.path().to_owned()).unwrap();
