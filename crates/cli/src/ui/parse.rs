@@ -10,6 +10,9 @@ use twinkeep_core::clock::parse_time_or_utc;
 
 use super::output::plain;
 
+const NODE_ID_FORM: &str =
+    "give a node id, which is a number such as 3; `twinkeep cluster members` lists them under NODE";
+
 /// An unset shell variable must not turn an option off.
 pub(crate) fn not_empty(text: &str) -> Result<String, &'static str> {
     Some(text.trim().to_owned())
@@ -39,6 +42,16 @@ pub(crate) fn expiry_ms(text: &str) -> Result<u64, &'static str> {
         "give a duration such as 90d, a time such as 2030-01-31T00:00:00Z or \
          2030-01-31T08:00:00+08:00, or `never`",
     )
+}
+
+/// Reads a node id. People often give the node's name from the cluster file instead.
+pub(crate) fn node_id(text: &str) -> Result<u64, &'static str> {
+    text.trim().parse().map_err(|_| NODE_ID_FORM)
+}
+
+/// As [`node_id`], and refuses 0.
+pub(crate) fn nonzero_node_id(text: &str) -> Result<u64, &'static str> {
+    node_id(text).ok().filter(|id| *id != 0).ok_or(NODE_ID_FORM)
 }
 
 /// Reads `KEY=VALUE` or `KEY`.

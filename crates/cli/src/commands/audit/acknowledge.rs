@@ -15,6 +15,7 @@ use super::read_keys;
 use crate::context::Context;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Show, plain, show, time};
+use crate::ui::parse::node_id;
 use crate::ui::prompt::{confirm_on_terminal, is_interactive};
 
 /// Store a signed record that a node is lost, so that `audit verify` reports a gap instead of a finding.
@@ -30,7 +31,7 @@ pub(crate) struct Acknowledge {
     #[arg(long, value_name = "ID")]
     instance: Option<InstanceId>,
     /// The id of a lost node. Can be repeated.
-    #[arg(long, value_name = "ID", required_unless_present = "all")]
+    #[arg(long, value_name = "ID", value_parser = node_id, required_unless_present = "all")]
     node: Vec<u64>,
     /// Every node that `audit verify` reports as lost.
     #[arg(long, conflicts_with = "node")]

@@ -30,6 +30,7 @@ use crate::context::Context;
 use crate::service::idempotent;
 use crate::ui::exit::Usage;
 use crate::ui::output::show;
+use crate::ui::parse;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
 pub(crate) use root::ChangeOperators;
@@ -66,7 +67,7 @@ pub(crate) enum Online {
     /// Promote learners to voters. List all nodes to promote in one command.
     Promote {
         /// Node ids, from `twinkeep cluster members`.
-        #[arg(required = true)]
+        #[arg(required = true, value_parser = parse::node_id)]
         nodes: Vec<u64>,
     },
     /// Raise the cluster version once every node runs the newer release. This is irreversible.
@@ -88,6 +89,7 @@ pub(crate) enum Online {
     /// Remove a node permanently.
     Remove {
         /// The node id, from `twinkeep cluster members`.
+        #[arg(value_parser = parse::node_id)]
         node: u64,
         /// Confirm the removal. The node id is never reused.
         #[arg(long)]

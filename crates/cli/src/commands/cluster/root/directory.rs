@@ -1,8 +1,9 @@
 //! The files of a ceremony: its order, its handout, and the signatures that people add.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::ops::Deref;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use twinkeep_core::admission::Approval;
@@ -100,6 +101,37 @@ impl Deref for Directory {
 
     fn deref(&self) -> &WorkDir {
         &self.0
+    }
+}
+
+/// Removes, when dropped, a ceremony's directory and those of its parents that did not exist before.
+pub(super) struct Temporary {
+    /// The directory first; empty if it existed.
+    missing: Vec<PathBuf>,
+}
+
+impl Temporary {
+    pub(super) fn of(path: &Path) -> Self {
+        // `new/../old` does not exist yet, but names a directory that does.
+        let goes_up = path.components().any(|part| part == Component::ParentDir);
+        let is_missing = |path: &&Path| matches!(path.try_exists(), Ok(false));
+        let missing = path
+            .ancestors()
+            .take_while(is_missing)
+            .take_while(|path| !goes_up || path.parent().is_some_and(Path::exists));
+        Self { missing: missing.map(Path::to_owned).collect() }
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        let Some(dir) = self.missing.first() else { return };
+        let _ = fs::remove_file(dir.join(Directory::ORDER));
+        let inside = [Directory::APPROVALS, Directory::CONFIRMATIONS].map(|name| dir.join(name));
+        for folder in inside.iter().chain(&self.missing) {
+            // Fails if somebody has put a file there, which is then kept.
+            let _ = fs::remove_dir(folder);
+        }
     }
 }
 

@@ -22,11 +22,12 @@ use twinkeep_core::root::RootOrder;
 
 use self::compromised::CompromiseOptions;
 pub(super) use self::describe::{Rewrap, ShowRootKey};
-use self::directory::Directory;
+use self::directory::{Directory, Temporary};
 use self::driver::Ceremony;
 use self::order::{NamedKey, Wish};
 use crate::context::Context;
 use crate::ui::output::show;
+use crate::ui::parse::nonzero_node_id;
 
 /// A minute below the cluster's limit, to allow for clock skew.
 const LIFETIME_S_MAX: u64 = RootOrder::TTL_MAX_MS / 1000 - 60;
@@ -87,7 +88,7 @@ struct CeremonyOptions {
     passphrase_file: Option<PathBuf>,
     /// The id of a data node that is down or sealed, and need not hold the new key. It needs the
     /// new shares when it returns. Can be repeated.
-    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "NODE", value_parser = nonzero_node_id)]
     without: Vec<u64>,
     /// Stage another key if no node holds the staged one any more. Everybody must confirm again.
     #[arg(long)]
@@ -132,6 +133,8 @@ impl CeremonyOptions {
     }
 
     async fn run(&self, context: &Context, wish: &Wish) -> anyhow::Result<ExitCode> {
+        // A cancellation needs no earlier files, and has none to keep.
+        let _temporary = self.cancel.then(|| Temporary::of(&self.dir));
         let dir = Directory::open(self.dir.clone())?;
         let ceremony = Box::pin(Ceremony::open(context, self, wish, dir)).await?;
         let report = match self.cancel {

@@ -4,7 +4,7 @@ use twinkeep_core::record::Operator;
 use twinkeep_core::root::{Group, RootOrder};
 use twinkeep_pki::root_order::{parse_operator, public_key};
 
-use super::directory::Directory;
+use super::directory::{Directory, Temporary};
 use super::order::{Wish, why_outdated};
 use super::report::{Report, State};
 use crate::ui::output::Show as _;
@@ -148,6 +148,42 @@ fn private_key_in_place_of_a_public_key_is_not_shown() {
     let line = ["twinkeep", "operator", "change", "dir", "--add", "dee=AGE-SECRET-KEY-1QQQQ"];
     let error = crate::Arguments::try_parse_from(line).unwrap_err().to_string();
     assert!(error.contains("--add: key: expected") && !error.contains("QQQQ"), "{error}");
+}
+
+#[test]
+fn node_name_in_place_of_an_id_is_explained() {
+    for line in [
+        "twinkeep cluster rotate-root dir --without b1",
+        "twinkeep cluster rotate-root dir --without 0",
+        "twinkeep cluster promote 2 b1",
+        "twinkeep cluster remove b1",
+        "twinkeep audit acknowledge --bucket file:///b --public-key k --reason lost --node b1",
+    ] {
+        let error = crate::Arguments::try_parse_from(line.split(' ')).unwrap_err().to_string();
+        assert!(error.contains("such as 3; `twinkeep cluster members`"), "{line}: {error}");
+    }
+}
+
+#[test]
+fn cancellation_removes_only_a_directory_that_it_created() {
+    let folder = tempfile::tempdir().unwrap();
+    let old = folder.path().join("old");
+    let download = |path: &std::path::Path| {
+        let dir = Directory::open(path.to_owned()).unwrap();
+        dir.write(&dir.path(Directory::ORDER), "order").unwrap();
+    };
+    download(&old);
+    for name in ["typo", "new/typo", "old"] {
+        let path = folder.path().join(name);
+        let _temporary = Temporary::of(&path);
+        download(&path);
+    }
+    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    let indirect = folder.path().join("new/../old");
+    let temporary = Temporary::of(&indirect);
+    std::fs::create_dir(folder.path().join("new")).unwrap();
+    drop(temporary);
+    assert!(old.join(Directory::ORDER).exists());
 }
 
 #[test]
