@@ -76,9 +76,13 @@ impl LogView {
     /// Returns the labels and values for `schedule show`.
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
         let lag = values::duration(self.lag_s);
+        let coverage = match self.awaits_snapshot {
+            true => "new writes are not protected until the snapshot is uploaded".to_owned(),
+            false => format!("backed up until {}", self.complete_until),
+        };
         let mut rows = vec![
             ("continuous", self.state().to_owned()),
-            ("lag", format!("{lag} (backed up until {})", self.complete_until)),
+            ("lag", format!("{lag} ({coverage})")),
             ("shipped index", self.shipped_index.to_string()),
         ];
         rows.extend(self.last_error.as_ref().map(|last| ("log error", last.row())));
