@@ -186,6 +186,35 @@ async fn missing_entry_begins_a_chain_and_a_snapshot() {
 }
 
 #[tokio::test]
+async fn emptied_bucket_begins_a_chain_and_a_snapshot() {
+    let empty = |repeats_set: bool| async move {
+        let backup = Backup::with(json!({"continuous": true})).await;
+        backup.node.clock.stop();
+        backup.lead().await;
+        let lost = backup.snapshot().unwrap();
+        for folder in ["snapshot-log", "snapshots"] {
+            fs::rename(backup.path("disk").join(folder), backup.path(folder)).unwrap();
+        }
+        if repeats_set {
+            backup.node.ok("operator", SET, json!({"continuous": true})).await;
+        } else {
+            backup.node.clock.advance(Duration::from_secs(300));
+        }
+
+        let saved = until(|| backup.snapshot().unwrap(), |snapshot| *snapshot != lost).await;
+        let LogBackup { head, gap, .. } = backup.record().unwrap();
+        let (start, gap) = (head.unwrap().start, gap.unwrap());
+        assert_eq!((gap.after, gap.until, gap.from_ms), (lost.index, start, lost.saved_ms()));
+        assert!(lost.index < start && start <= saved.index, "{lost}, {start}, {saved}");
+        assert_eq!(backup.names(&format!("snapshots/{CLUSTER}")), [saved.to_string()]);
+        backup.until_shipped(saved.index).await;
+        let chains = backup.recorded("BackupChainStarted");
+        assert!(chains.last().unwrap().contains("cause/gap"), "{chains:?}");
+    };
+    tokio::join!(Box::pin(empty(false)), Box::pin(empty(true)));
+}
+
+#[tokio::test]
 async fn root_rotation_begins_a_snapshot_and_a_chain() {
     let rotate = |continuous: bool| async move {
         let backup = Backup::with(json!({"continuous": continuous})).await;

@@ -12,11 +12,11 @@ use metrics::counter;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use twinkeep_audit::signed::PublicKey;
-use twinkeep_core::backup::{LogBackup, LogGap, LogHead, LogReport, Plan};
+use twinkeep_core::backup::{LogBackup, LogGap, LogHead, LogReport, Plan, Schedule};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_delivery::log::{self, Cause, Header, Link, Object};
-use twinkeep_delivery::snapshots::Writer;
+use twinkeep_delivery::snapshots::{Name, Writer};
 
 use super::{INTERVAL, Scheduler};
 use crate::error::{CallError, ClusterError};
@@ -35,6 +35,10 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 const UPLOAD_MAX: Duration = Duration::from_secs(30);
 /// Time between two reports to the replicated state.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two checks that the newest snapshot is still in the bucket.
+const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// Longest time for which that check delays shipping.
+const CHECK_MAX: Duration = Duration::from_secs(10);
 
 impl Scheduler {
     pub(super) async fn ship_log(&self) {
@@ -75,6 +79,9 @@ struct Shipper<'a> {
     uploaded_at: Option<Duration>,
     /// When the last successful report was proposed; `None` if there is news that must not wait.
     reported_at: Option<Duration>,
+    checked_at: Option<Duration>,
+    /// The chain's newest snapshot, from when it is found missing until the next chain begins.
+    missing: Option<Name>,
     writer: Option<Writer>,
 }
 
@@ -95,6 +102,8 @@ impl<'a> Shipper<'a> {
             signed_ms: 0,
             uploaded_at: None,
             reported_at: None,
+            checked_at: None,
+            missing: None,
             writer: None,
         })
     }
@@ -143,10 +152,12 @@ impl<'a> Shipper<'a> {
         let (schedule, cluster) =
             schedule.zip(scheduler.load::<ClusterRecord>()).ok_or(CallError::ConcurrentChange)?;
         let head = current_head(&cluster, &self.backup).cloned();
-        let part = self.read(&cluster, head.as_ref()).await?;
+        self.check_snapshot(&cluster, &schedule).await;
+        let continues = self.missing.is_none();
+        let part = self.read(&cluster, head.as_ref().filter(|_| continues)).await?;
         let complete_ms = part.complete_ms;
         match head {
-            Some(head) if head.last == part.after => {
+            Some(head) if continues && head.last == part.after => {
                 // A restore needs the object that spans its snapshot's index.
                 let is_due = part.has_changes
                     || complete_ms.is_none()
@@ -168,6 +179,36 @@ impl<'a> Shipper<'a> {
         Ok(complete_ms.is_some())
     }
 
+    /// Looks for the chain's newest snapshot in the bucket, if that is due. A failed listing proves
+    /// nothing: the credential may only be allowed to write.
+    async fn check_snapshot(&mut self, cluster: &ClusterRecord, schedule: &Schedule) {
+        if !self.is_older(self.checked_at, CHECK_INTERVAL)
+            || !has_snapshot(cluster, schedule, &self.backup)
+        {
+            return;
+        }
+        let Some(newest) = newest_snapshot(cluster, schedule) else { return };
+        self.checked_at = Some(self.now());
+        let scheduler = self.scheduler;
+        let list = async {
+            let writer = scheduler.open_bucket(&schedule.plan).await?;
+            writer.list(cluster.id).await.map_err(CallError::from)
+        };
+        let listed = match timeout(CHECK_MAX, list).await {
+            Ok(Ok(listed)) => listed,
+            failed => {
+                tracing::debug!(?failed, "cannot check that the newest snapshot still exists");
+                return;
+            }
+        };
+        // Retention may have deleted it meanwhile, but only after a newer one was committed.
+        let current = scheduler.schedule().and_then(|it| newest_snapshot(cluster, &it));
+        if current == Some(newest) && listed.iter().all(|stored| stored.name != newest) {
+            tracing::warn!(name = %newest, "the newest snapshot is missing from the bucket");
+            self.missing = Some(newest);
+        }
+    }
+
     async fn read(
         &self,
         cluster: &ClusterRecord,
@@ -186,7 +227,7 @@ impl<'a> Shipper<'a> {
     }
 
     /// Uploads an empty part as the first object of a chain. `broken` is the head of a chain whose
-    /// next entry is gone.
+    /// next entry or newest snapshot is gone.
     async fn begin_chain(
         &mut self,
         cluster: &ClusterRecord,
@@ -204,10 +245,13 @@ impl<'a> Shipper<'a> {
         self.reported_at = None;
         tracing::info!(%cause, start, "the continuous backup started a new chain");
         let mut details = vec![("cause", cause.to_string()), ("index", start.to_string())];
-        if let Some(LogHead { last: after, .. }) = broken {
+        // The log since a missing snapshot may be gone too, or have no snapshot to be replayed on.
+        let missing = self.missing.take().map(|name| (name.index, name.saved_ms()));
+        let unshipped = broken.map(|head| (head.last, self.backup.complete_ms));
+        if let Some((after, from_ms)) = missing.or(unshipped) {
             tracing::warn!(after, until = start, "log entries are missing from the backup");
             counter!(BACKUP_GAPS_TOTAL).increment(1);
-            let (from_ms, until_ms) = (self.backup.complete_ms, scheduler.ports.clock.unix_ms());
+            let until_ms = scheduler.ports.clock.unix_ms();
             self.backup.gap = Some(LogGap { after, until: start, from_ms, until_ms });
             details.push(("gap", format!("{}-{start}", after + 1)));
         }
