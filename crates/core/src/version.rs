@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::CONTINUOUS_BACKUP;
+    pub const NEWEST: Self = Self::VAULT_API;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -67,6 +67,12 @@ impl ClusterVersion {
     /// Adds continuous backup ([`crate::backup::LogBackup`]) and the record of a restore, and gives
     /// each incarnation its own range of version numbers.
     pub const CONTINUOUS_BACKUP: Self = Self(18);
+    /// Adds ML-DSA, ML-KEM and ECDH keys.
+    pub const POST_QUANTUM: Self = Self(19);
+    /// Adds what the AWS KMS API stores, and its surface in audit records.
+    pub const AWS_API: Self = Self(19);
+    /// Adds what Vault's transit and KV APIs store, and their surface in audit records.
+    pub const VAULT_API: Self = Self(20);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
