@@ -1,0 +1,189 @@
+"""Clients of a dev cluster and of a real Vault. The working directory is the cluster's."""
+
+import base64
+import contextlib
+import json
+import os
+import re
+import secrets
+import shlex
+import socket
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+import hvac
+import requests
+
+TOOLS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "twinkeep"
+CA = str(Path("callers/endpoint-root.pem").absolute())
+# Other programs inherit none of the user's credentials or proxies.
+ENV = {
+    "PATH": f"{TOOLS}/bin:{os.environ['PATH']}",
+    "HOME": os.getcwd(),
+    "TWINKEEP_HOME": os.getcwd(),
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "SOPS_DISABLE_VERSION_CHECK": "1",
+}
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def has(actual, **expected):
+    assert {name: actual.get(name) for name in expected} == expected, (actual, expected)
+    return actual
+
+
+def fails(kind, call, /, *args, **params):
+    """Returns the text of the exception that the call must raise."""
+    try:
+        call(*args, **params)
+    except kind as error:
+        return str(error)
+    raise AssertionError(f"expected {kind.__name__}")
+
+
+def eventually(check):
+    deadline = time.monotonic() + 120
+    while True:
+        try:
+            return check()
+        except (AssertionError, hvac.exceptions.VaultError, requests.ConnectionError):
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
+
+
+def run(line, env=ENV, code=0, stdin=""):
+    ran = subprocess.run(shlex.split(line), env=env, input=stdin, capture_output=True, text=True)
+    assert ran.returncode == code, f"{line}: exit code {ran.returncode}\n{ran.stdout}\n{ran.stderr}"
+    return ran
+
+
+@contextlib.contextmanager
+def background(line, env=ENV):
+    """Runs a program during the block, and prints the end of its output if the block fails."""
+    with (
+        tempfile.TemporaryFile() as log,
+        subprocess.Popen(shlex.split(line), env=env, stdout=log, stderr=log) as process,
+    ):
+        try:
+            yield process
+        except Exception:
+            log.seek(0)
+            print(log.read()[-2000:].decode(errors="replace"))
+            raise
+        finally:
+            process.terminate()
+
+
+def cli(line):
+    return run(f"twinkeep --output json {line}").stdout
+
+
+def admin(line):
+    return cli(f"--as admin {line}")
+
+
+def urls():
+    """Returns the URL of each data node, by name."""
+    nodes = json.loads(cli("dev status"))["nodes"]
+    return {node["node"]: node["https_url"] for node in nodes if node["https_url"]}
+
+
+def connect(url, token, **options):
+    session = requests.Session()
+    session.trust_env, session.verify = False, CA if url.startswith("https") else True
+    return hvac.Client(url, token, session=session, timeout=120, **options)
+
+
+def env_of(client):
+    """Returns the environment in which a program calls the same server with the same token."""
+    trust = {"VAULT_CACERT": CA} if client.url.startswith("https") else {}
+    return ENV | trust | {"VAULT_ADDR": client.url, "VAULT_TOKEN": client.token}
+
+
+def sign_in(caller):
+    """Returns a client with a new token of the caller, which is also in the file CALLER.token."""
+    admin(f"access create-token {caller} -o {caller}.token")
+    client = connect(urls()["b1"], Path(f"{caller}.token").read_text().strip())
+    eventually(client.auth.token.lookup_self)
+    return client
+
+
+def tenant():
+    """Returns a client that may do everything in a new instance. `.name` is its caller and its instance."""
+    name = f"tenant-{secrets.token_hex(4)}"
+    admin(f"instance create {name}")
+    for role in ["ADMIN", "KEY_ADMIN", "KEY_USER"]:
+        admin(f"access grant {name} --role {role} --instance {name}")
+    admin(f"access put-policy --caller {name} --instance {name} --template secret-admin")
+    client = sign_in(name)
+    client.name = name
+    return client
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+@contextlib.contextmanager
+def real_vault():
+    """Yields the root client of an empty Vault with the mounts `transit` and `secret`."""
+    address, token = free_address(), secrets.token_hex(16)
+    line = f"vault server -dev -dev-no-store-token -dev-listen-address={address} -log-level=error"
+    with background(line, ENV | {"VAULT_DEV_ROOT_TOKEN_ID": token}):
+        client = connect(f"http://{address}", token)
+        eventually(client.secrets.kv.v2.read_configuration)
+        client.sys.enable_secrets_engine("transit")
+        yield client
+
+
+def send(client, method, path, body=None):
+    """Returns the status and the JSON of one request. The path follows `/v1/`."""
+    headers = {"X-Vault-Token": client.token}
+    if method == "PATCH":
+        headers["Content-Type"] = "application/merge-patch+json"
+    url = f"{client.url}/v1/{path}"
+    response = client.session.request(method, url, json=body, headers=headers, timeout=120)
+    return response.status_code, response.json() if response.content else None
+
+
+def shape(value, ignore=()):
+    """Removes what two servers cannot agree on: random text, messages, times, and the fields in `ignore`."""
+    match value:
+        case dict():
+            return {name: shape(item, ignore) for name, item in value.items() if name not in ignore}
+        case list():
+            return [shape(item, ignore) for item in value]
+        case str() if value:
+            prefix = re.match(r"vault:v\d+:", value)
+            return prefix[0] if prefix else "text"
+        case int() if value > 1_000_000_000:
+            return "time"
+    return value
+
+
+class Pair:
+    """Sends each request to Vault and to Twinkeep, and compares the statuses and the shapes."""
+
+    def __init__(self, vault, twinkeep):
+        self.clients, self.history = (vault, twinkeep), []
+
+    def send(self, method, path, body=None, ignore=()):
+        """Returns the status and both responses, Vault's first.
+
+        `body` may be a function of the server's index, to send each server its own ciphertext.
+        """
+        bodies = [body(side) if callable(body) else body for side in range(2)]
+        replies = [send(client, method, path, bodies[side]) for side, client in enumerate(self.clients)]
+        self.history.append(f"{method} {path} {json.dumps(bodies[1])}")
+        expected, actual = ((status, shape(reply, ignore)) for status, reply in replies)
+        assert actual == expected, "\n".join(
+            [*self.history[-10:], f"Vault:    {replies[0]}", f"Twinkeep: {replies[1]}"]
+        )
+        return actual[0], [reply for _, reply in replies]
