@@ -52,7 +52,7 @@ resource "twinkeep_secret" "name" {
 resource "twinkeep_alias" "name" {
   instance_id = "kst-00000000000000000000000000000000"
   key_id      = "key-00000000000000000000000000000000"
-  name        = "alias/v1.2" # error: 1 to 255 letters
+  name        = "alias/v1:2" # error: 1 to 255 letters
 }
 
 resource "twinkeep_policy" "empty_filter" {

@@ -54,6 +54,7 @@ pub mod leadership;
 pub mod lifecycle;
 pub mod list;
 pub mod machine;
+pub mod mount;
 pub mod name;
 pub mod network;
 pub mod outcome;

@@ -105,7 +105,7 @@ impl FromStr for ResourcePattern {
             None if rest == "*" => ResourceKind::All,
             Some(("key", "*")) => ResourceKind::Keys,
             Some(("key", id)) => ResourceKind::Key(id.parse().map_err(|_| EXPECTED)?),
-            Some(("alias", pattern)) if is_pattern(pattern, "*-_/") => {
+            Some(("alias", pattern)) if is_pattern(pattern, "*-_./") => {
                 ResourceKind::Alias(Glob::new(rest))
             }
             Some(("secret", pattern)) if is_pattern(pattern, "*_/+=.@-") => {

@@ -61,6 +61,15 @@ fn check_bytes(name: &str, bytes: &[u8]) {
     assert_eq!(hex, frozen.trim(), "{name} is written otherwise than it was");
 }
 
+#[test]
+fn mounts_keep_their_bytes() {
+    use twinkeep_core::mount::MountEngine;
+    let mut properties = twinkeep_core::instance::Properties::default();
+    properties.mounts.add("a".parse().unwrap(), MountEngine::Transit).unwrap();
+    properties.mounts.add("b/c".parse().unwrap(), MountEngine::Kv).unwrap();
+    check("instance-mounts", &properties);
+}
+
 fn caller() -> CallerName {
     CallerName::parse("app-1").unwrap()
 }
@@ -754,6 +763,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         tags: [(name("team"), name("billing"))].into(),
         more_vpcs: [name("partner")].into(),
         protected: true,
+        mounts: Default::default(),
     };
     let edits = [
         InstanceEdit::Enable {

@@ -117,6 +117,11 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
         expires_unix_ms: terms.expires_ms.unwrap_or(0),
         auto_renew_months: terms.auto_renew_months.unwrap_or(0),
         tags: tags(&properties.tags),
+        mounts: properties
+            .mounts
+            .iter()
+            .map(|(path, engine)| v1::Mount { path: path.to_string(), engine: engine.to_wire() })
+            .collect(),
         deletion_protection: properties.protected,
         xks_proxy_path: if instance.settings.serves_xks {
             format!("/{}{}", instance.id, twinkeep_core::external::ProxyPath::SUFFIX)

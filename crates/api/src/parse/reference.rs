@@ -54,7 +54,7 @@ impl FromStr for AliasRef {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "write an alias as `alias/NAME` or `INSTANCE/alias/NAME`; NAME has 1 to 255 letters, digits, `-`, `_` and `/`";
+        const EXPECTED: &str = "write an alias as `alias/NAME` or `INSTANCE/alias/NAME`; NAME has 1 to 255 letters, digits, `-`, `_`, `.` and `/`";
         let (instance, name) = match text.split_once('/') {
             Some((instance, name)) if !text.starts_with(AliasName::PREFIX) => {
                 (Some(instance), name)

@@ -3,6 +3,7 @@
 
 use twinkeep_core::access as core_access;
 use twinkeep_core::key as core_key;
+use twinkeep_core::mount::MountEngine;
 use twinkeep_core::record::{InstanceKind, InstanceStatus};
 use twinkeep_core::replication::Durability;
 use twinkeep_core::topology;
@@ -101,6 +102,11 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     AesEcbPkcs7 = AesEcbPkcs7,
     AesEcb = AesEcb,
     AesGcm = AesGcm,
+});
+
+twins!(MountEngine, v1::MountEngine, {
+    Transit = Transit,
+    Kv = Kv,
 });
 
 twins!(core_access::Role, v1::Role, {

@@ -37,7 +37,7 @@ pub(crate) enum Alias {
 /// An alias and its key.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// `alias/` and up to 255 letters, digits, `-`, `_` and `/`. `INSTANCE/alias/NAME` requires the key to be in that instance.
+    /// `alias/` and up to 255 letters, digits, `-`, `_`, `.` and `/`. `INSTANCE/alias/NAME` requires the key to be in that instance.
     alias: String,
     /// The key's id or alias.
     #[arg(long)]

@@ -89,6 +89,7 @@ named! {
     Role "ROLE_" "role";
     NodeRole "NODE_ROLE_" "node role";
     Standing "STANDING_" "standing";
+    MountEngine "MOUNT_ENGINE_" "engine";
     InstanceType "INSTANCE_TYPE_" "instance type";
     InstanceStatus "INSTANCE_STATUS_" "instance status";
     InstanceState "INSTANCE_STATE_" "instance state";

@@ -22,6 +22,7 @@ use crate::hsm::{Connection, HsmChange, Offer};
 use crate::instance::{InstanceChange, InstanceEdit};
 use crate::key::{Algorithm, KeyEvent, KeySpec, KeyUsage};
 use crate::lifecycle::{LifecycleChange, LifecycleEdit, OpenImport};
+use crate::mount::Mounts;
 use crate::network::{NetworkEdit, ServiceEdit};
 use crate::policy::{
     Condition, Effect, Policy, PolicyChange, ResourceKind, ResourcePattern, Statement, Target,
@@ -276,10 +277,10 @@ impl MinVersion for LifecycleEdit {
             | Self::DeleteMaterial
             | Self::ExpireMaterial
             | Self::Tag(_)
-            | Self::Untag(_)
-            | Self::AddAlias(_)
-            | Self::MoveAlias(_)
-            | Self::RemoveAlias(_) => V::LIFECYCLE,
+            | Self::Untag(_) => V::LIFECYCLE,
+            Self::AddAlias(name) | Self::MoveAlias(name) | Self::RemoveAlias(name) => {
+                if name.as_str().contains('.') { V::VAULT_API } else { V::LIFECYCLE }
+            }
             Self::ForceDeletion(_) => V::TENANTS,
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
             Self::FirstImport { sealed, fingerprint, .. } => {
@@ -302,6 +303,7 @@ impl MinVersion for InstanceEdit {
     fn min_version(&self) -> V {
         match self {
             Self::Enable { hsm, .. } => highest!(V::INSTANCES, hsm),
+            Self::SetProperties(_, new) if new.mounts != Mounts::default() => V::VAULT_API,
             Self::SetTerms(_)
             | Self::SetProperties(..)
             | Self::ScheduleRelease(_)

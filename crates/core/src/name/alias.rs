@@ -4,13 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// `alias/` and a name.
+/// `alias/` and a name. A name with `.` needs cluster version 20.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AliasName(Arc<str>);
 
 /// Why a text is not an alias.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("an alias is `alias/` and 1 to 255 letters, digits, `-`, `_` and `/`")]
+#[error("an alias is `alias/` and 1 to 255 letters, digits, `-`, `_`, `.` and `/`")]
 pub struct InvalidAlias;
 
 impl AliasName {
@@ -29,7 +29,7 @@ impl FromStr for AliasName {
 
     fn from_str(text: &str) -> Result<Self, InvalidAlias> {
         let name = text.strip_prefix(Self::PREFIX).ok_or(InvalidAlias)?;
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/".contains(&byte);
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
         let valid = (1..=255).contains(&name.len()) && name.bytes().all(allowed);
         valid.then(|| Self(text.into())).ok_or(InvalidAlias)
     }

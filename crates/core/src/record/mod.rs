@@ -13,6 +13,7 @@ mod instance_index;
 mod key;
 mod leadership;
 pub(crate) mod lifecycle;
+pub(crate) mod mount;
 mod node;
 pub(crate) mod placement;
 pub(crate) mod policy;

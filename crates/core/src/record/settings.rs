@@ -7,6 +7,7 @@ use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::name::{VpcName, VswitchName, ZoneName};
 use crate::record::hsm::Assignment;
+use crate::record::mount::Mounts;
 use crate::record::proxy::Proxy;
 use crate::tag::Tags;
 
@@ -118,7 +119,7 @@ impl Terms {
     }
 }
 
-/// Tags, further VPCs and deletion protection.
+/// Tags, further VPCs, deletion protection and mounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Properties {
     /// Its tags.
@@ -130,6 +131,9 @@ pub struct Properties {
     /// Whether a release is refused.
     #[n(2)]
     pub protected: bool,
+    /// Its mounts in the Vault API.
+    #[cbor(n(3), with = "crate::cbor::omit_default", has_nil)]
+    pub mounts: Mounts,
 }
 
 /// The stages of a release.

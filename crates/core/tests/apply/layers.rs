@@ -43,6 +43,7 @@ fn imports_point_to_lower_layers() {
         "leadership",
         "lifecycle",
         "list",
+        "mount",
         "network",
         "policy",
         "rate_limit",

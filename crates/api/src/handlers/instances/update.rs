@@ -2,6 +2,7 @@
 
 use twinkeep_core::instance::InstanceEdit;
 use twinkeep_core::lifecycle::DELETION_DAYS;
+use twinkeep_core::mount::{MOUNTS_MAX, MountEngine, Mounts};
 use twinkeep_core::name::{InstanceName, VpcName};
 use twinkeep_core::network::{Network, VPCS_MAX};
 use twinkeep_core::record::InstanceRecord;
@@ -11,8 +12,10 @@ use twinkeep_proto::v1;
 use super::{Instances, as_cluster_admin};
 use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
+use crate::limits::check;
 use crate::parse::field;
 use crate::parse::reference::InstanceRef;
+use crate::parse::wire::Wire as _;
 use crate::pipeline::change::Effect;
 use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
@@ -79,7 +82,28 @@ fn updated(
     let more = field::list::<VpcName>("associate_vpcs", &request.associate_vpcs, VPCS_MAX)?;
     properties.more_vpcs.extend(more.into_iter().filter(|vpc| Some(vpc) != own));
     properties.protected = request.deletion_protection.unwrap_or(properties.protected);
+    update_mounts(&mut properties.mounts, request)?;
     Ok(InstanceEdit::SetProperties(name, properties))
+}
+
+fn update_mounts(
+    mounts: &mut Mounts,
+    request: &v1::UpdateInstanceRequest,
+) -> Result<(), CallError> {
+    for path in field::list("remove_mounts", &request.remove_mounts, MOUNTS_MAX)? {
+        mounts
+            .remove(&path)
+            .map_err(|problem| Invalid::Text { field: "remove_mounts", problem })?;
+    }
+    check("add_mounts", request.add_mounts.len(), MOUNTS_MAX, "give fewer")?;
+    for mount in &request.add_mounts {
+        let path = field::parse("add_mounts", &mount.path)?;
+        let engine = MountEngine::required("add_mounts.engine", mount.engine)?;
+        mounts
+            .add(path, engine)
+            .map_err(|problem| Invalid::Text { field: "add_mounts", problem })?;
+    }
+    Ok(())
 }
 
 impl Handle<op::ReleaseInstance> for Instances {

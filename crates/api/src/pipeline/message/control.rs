@@ -119,6 +119,7 @@ request!(UpdateInstanceRequest, |m, a| {
         .for_each(|on| a.detail("protection", if *on { "on" } else { "off" }));
     a.words("associate-vpc", &m.associate_vpcs);
     a.words("dissociate-vpc", &m.dissociate_vpcs);
+    a.mounts(&m.add_mounts, &m.remove_mounts);
     a.tags(&m.tags);
     a.tag_keys(&m.remove_tag_keys);
 });

@@ -9,6 +9,7 @@ use std::fmt::Display;
 use twinkeep_audit::Text;
 use twinkeep_audit::call::{NAME_BYTES_MAX, Resource};
 use twinkeep_core::external;
+use twinkeep_core::mount::{MOUNTS_MAX, MountPath};
 use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
 use twinkeep_core::network::{CIDRS_MAX, Cidr, VPCS_MAX};
 use twinkeep_core::record::Binding;
@@ -87,6 +88,14 @@ impl AuditFields {
 
     pub(super) fn words(&mut self, kind: &'static str, texts: &[String]) {
         texts.iter().take(VPCS_MAX).for_each(|text| self.word(kind, text));
+    }
+
+    pub(super) fn mounts(&mut self, added: &[v1::Mount], removed: &[String]) {
+        for mount in added.iter().take(MOUNTS_MAX) {
+            self.parsed::<MountPath>("mount", &mount.path);
+            self.choice("engine", mount.engine().as_str_name(), "MOUNT_ENGINE_");
+        }
+        removed.iter().take(MOUNTS_MAX).for_each(|path| self.parsed::<MountPath>("unmount", path));
     }
 
     pub(super) fn cidrs(&mut self, kind: &'static str, texts: &[String]) {

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::mount::MountEngine;
 
 use super::terms::Terms;
 use super::view::{Described, NO_INSTANCE};
@@ -53,6 +54,23 @@ pub(crate) enum Manage {
     AssociateVpc(Vpcs),
     /// Refuse the use of an instance's keys from these VPCs again.
     DissociateVpc(Vpcs),
+    /// Add a mount to the instance's Vault API. `transit` and `secret` always exist.
+    Mount {
+        /// The instance's id or name.
+        instance: String,
+        /// The mount's path, such as `payments` or `team/kv`.
+        path: String,
+        /// The secrets engine: `transit`, or `kv` for KV version 2.
+        #[arg(long)]
+        engine: MountEngine,
+    },
+    /// Remove a mount from the instance's Vault API. Its keys and secrets stay.
+    Unmount {
+        /// The instance's id or name.
+        instance: String,
+        /// The mount's path.
+        path: String,
+    },
     /// Turn deletion protection on, which refuses `instance release`.
     Protect {
         /// The instance's id or name.
@@ -138,6 +156,19 @@ impl Manage {
             Self::DissociateVpc(Vpcs { instance, vpcs }) => {
                 let (described, response) = update!(instance_id: instance, dissociate_vpcs: vpcs);
                 described.revoked(response.effective_everywhere, response.pending_in)
+            }
+            Self::Mount { instance, path, engine } => {
+                let mount = v1::Mount { path, engine: engine as i32 };
+                let (described, response) = update!(instance_id: instance, add_mounts: vec![mount]);
+                // An older node ignores the field.
+                anyhow::ensure!(
+                    response.instance.is_some_and(|instance| !instance.mounts.is_empty()),
+                    "mounts need cluster version 20; upgrade all nodes, then run `twinkeep cluster raise-version`"
+                );
+                described
+            }
+            Self::Unmount { instance, path } => {
+                update!(instance_id: instance, remove_mounts: vec![path]).0
             }
             Self::Protect { instance } => {
                 update!(instance_id: instance, deletion_protection: Some(true)).0

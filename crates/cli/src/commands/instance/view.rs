@@ -41,6 +41,8 @@ struct View {
     expires: Option<String>,
     auto_renew_months: Option<u32>,
     tags: BTreeMap<String, String>,
+    /// The engine of each path of the Vault API.
+    mounts: BTreeMap<String, &'static str>,
     deletion_protection: bool,
     release: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,6 +91,11 @@ impl View {
             expires: optional_time(instance.expires_unix_ms),
             auto_renew_months: Some(instance.auto_renew_months).filter(|months| *months != 0),
             tags: instance.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
+            mounts: instance
+                .mounts
+                .iter()
+                .map(|mount| (mount.path.clone(), v1::MountEngine::name(mount.engine)))
+                .collect(),
             deletion_protection: instance.deletion_protection,
             xks_proxy_path: Some(instance.xks_proxy_path.clone()).filter(|path| !path.is_empty()),
             release: optional_time(instance.release_unix_ms),
@@ -258,6 +265,9 @@ impl Show for Described {
         )?;
         view.xks_proxy_path.iter().try_for_each(|path| line("XKS proxy", path))?;
         hsm_cluster.iter().try_for_each(|token| line("hsm cluster", token))?;
+        for (path, engine) in &view.mounts {
+            line("vault mount", &format!("{path} ({engine})"))?;
+        }
         let limits = &view.specification;
         line("qps", &usage_of_limit(usage.qps, limits.qps))?;
         line("keys", &usage_of_limit(usage.keys, limits.keys))?;

@@ -85,6 +85,7 @@ fn basics(
         ("End date", date(instance.expires_unix_ms)),
         ("Auto-renewal", renewal),
         ("Deletion protection", Cell::on_off(instance.deletion_protection)),
+        ("Vault mounts", Cell::Chips(instance.mounts.iter().map(|m| m.path.clone()).collect())),
         ("Tags", Cell::Chips(tag_texts(&instance.tags))),
     ];
     Card::new("Details", [facts]).with([r.action(

@@ -9,6 +9,34 @@ use crate::problem::Result;
 use crate::request::{On, Reply, Request, done, revoked};
 use crate::view::{Choice, Field, Form, Kind};
 
+/// The form field of each engine's mounts, and its label.
+const MOUNT_FIELDS: [(v1::MountEngine, &str, &str); 2] = [
+    (v1::MountEngine::Transit, "transit_mounts", "Vault transit mounts"),
+    (v1::MountEngine::Kv, "kv_mounts", "Vault KV mounts"),
+];
+
+fn mount_fields(instance: &v1::Instance) -> [Field; 2] {
+    MOUNT_FIELDS.map(|(engine, name, label)| {
+        let mounts = instance.mounts.iter().filter(|mount| mount.engine() == engine);
+        let paths: Vec<_> = mounts.map(|mount| mount.path.as_str()).collect();
+        Field::text(name, label)
+            .hint("Paths, separated by commas. Removing a mount keeps its contents.")
+            .value(paths.join(", "))
+            .tracked()
+    })
+}
+
+/// Returns the mounts that the form adds, and the paths that it removes.
+fn mount_changes(form: &Input) -> (Vec<v1::Mount>, Vec<String>) {
+    let (mut added, mut removed) = (Vec::new(), Vec::new());
+    for (engine, name, _) in MOUNT_FIELDS {
+        let (new, gone) = Input::changes(form.list(name), &form.list(&format!("{name}_before")));
+        added.extend(new.into_iter().map(|path| v1::Mount { path, engine: engine.into() }));
+        removed.extend(gone);
+    }
+    (added, removed)
+}
+
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
     let others: Vec<_> =
@@ -48,6 +76,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         let (tags, remove_tag_keys) = r.form.tag_changes();
         let chosen = if is_listed { r.form.all("vpcs") } else { r.form.list("vpcs") };
         let (associate_vpcs, dissociate_vpcs) = Input::changes(chosen, &r.form.list("vpcs_before"));
+        let (add_mounts, remove_mounts) = mount_changes(&r.form);
         let request = v1::UpdateInstanceRequest {
             instance_id: instance.instance_id.clone(),
             name: if r.form.is_edited("name") { r.form.text("name") } else { String::new() },
@@ -56,6 +85,8 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             remove_tag_keys,
             associate_vpcs,
             dissociate_vpcs,
+            add_mounts,
+            remove_mounts,
             ..Default::default()
         };
         let saved = r.client.update_instance(request).await?;
@@ -66,7 +97,10 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             &saved.pending_in,
         )
     };
-    form.with((!instance.vpc.is_empty()).then_some(vpcs)).run(r, action).await
+    form.with((!instance.vpc.is_empty()).then_some(vpcs))
+        .with(mount_fields(&instance))
+        .run(r, action)
+        .await
 }
 
 pub(crate) async fn release(r: &Request<'_>) -> Result<Reply> {

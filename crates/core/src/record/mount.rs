@@ -1,0 +1,113 @@
+//! The paths under which the Vault API serves an instance's keys and secrets.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::checked_text::checked_text;
+use crate::closed_set::closed_set;
+
+/// Most mounts of an instance, besides the two default ones.
+pub const MOUNTS_MAX: usize = 64;
+pub(crate) const DEFAULT_TRANSIT: &str = "transit";
+pub(crate) const DEFAULT_KV: &str = "secret";
+
+static DEFAULTS: LazyLock<[(MountPath, MountEngine); 2]> = LazyLock::new(|| {
+    [(DEFAULT_TRANSIT, MountEngine::Transit), (DEFAULT_KV, MountEngine::Kv)]
+        .map(|(path, engine)| (MountPath(path.to_owned()), engine))
+});
+
+closed_set! {
+    /// The Vault secrets engine that a mount provides.
+    MountEngine, "engine", {
+        /// Transit, over keys.
+        Transit = 1, "transit";
+        /// KV version 2, over secrets.
+        Kv = 2, "kv";
+    }
+}
+
+checked_text! {
+    /// The path of a mount, without a leading or trailing `/`.
+    MountPath, mount_path
+}
+
+fn mount_path(text: &str) -> Result<String, &'static str> {
+    let path = text.trim_matches('/');
+    let is_segment = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
+    if path.len() > 64 || !path.split('/').all(is_segment) {
+        return Err(
+            "a mount's path has 1 to 64 letters, digits, `-`, `_` and `.`, with `/` between segments",
+        );
+    }
+    if matches!(path.split('/').next(), Some("sys" | "auth" | "identity" | "cubbyhole")) {
+        return Err(
+            "Vault reserves `sys`, `auth`, `identity` and `cubbyhole`; choose another path",
+        );
+    }
+    Ok(path.to_owned())
+}
+
+impl MountPath {
+    /// Returns the rest of a request's path, if that is in this mount.
+    #[must_use]
+    pub fn strip_from<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let rest = path.strip_prefix(self.as_str())?;
+        if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+    }
+}
+
+/// The mounts of an instance. None is inside another. `transit` and `secret` always exist, and are
+/// not stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[cbor(transparent)]
+pub struct Mounts(#[n(0)] BTreeMap<MountPath, MountEngine>);
+
+impl Mounts {
+    /// Returns all mounts, the default ones first.
+    pub fn iter(&self) -> impl Iterator<Item = (&MountPath, MountEngine)> {
+        let added = self.0.iter().map(|(path, engine)| (path, *engine));
+        DEFAULTS.iter().map(|(path, engine)| (path, *engine)).chain(added)
+    }
+
+    /// Returns the mount that contains a request's path, and the rest of that path.
+    #[must_use]
+    pub fn find<'a>(&self, path: &'a str) -> Option<(&MountPath, MountEngine, &'a str)> {
+        self.iter().find_map(|(mount, engine)| Some((mount, engine, mount.strip_from(path)?)))
+    }
+
+    /// Adds a mount, unless the same one exists.
+    ///
+    /// # Errors
+    /// If it overlaps another mount, or there are too many.
+    pub fn add(&mut self, path: MountPath, engine: MountEngine) -> Result<(), String> {
+        let overlapping = self.iter().find(|(other, _)| {
+            other.strip_from(path.as_str()).is_some() || path.strip_from(other.as_str()).is_some()
+        });
+        match overlapping {
+            Some(existing) if existing == (&path, engine) => Ok(()),
+            Some((other, _)) => Err(format!("path is already in use at {other}/; choose another")),
+            None if self.0.len() >= MOUNTS_MAX => {
+                Err(format!("an instance has at most {MOUNTS_MAX} added mounts; remove one first"))
+            }
+            None => {
+                self.0.insert(path, engine);
+                Ok(())
+            }
+        }
+    }
+
+    /// Removes a mount, if it exists.
+    ///
+    /// # Errors
+    /// If it is a default mount.
+    pub fn remove(&mut self, path: &MountPath) -> Result<(), String> {
+        if DEFAULTS.iter().any(|(default, _)| default == path) {
+            return Err(format!("every instance has the mount {path}; it cannot be removed"));
+        }
+        self.0.remove(path);
+        Ok(())
+    }
+}
