@@ -13,6 +13,7 @@ use twinkeep_audit::Log;
 use twinkeep_core::access::Class;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
+use twinkeep_core::name::CallerName;
 use twinkeep_proto::v1::method::Method;
 use twinkeep_proto::v1::{ErrorReason, ItemError};
 
@@ -506,19 +507,22 @@ impl Gate {
     /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever
     /// happens in between.
     pub(crate) async fn accepts(&self, peer: &Peer) -> bool {
-        let Principal::Bearer(bearer) = &peer.principal else {
-            return peer.certificate().is_some();
-        };
+        peer.certificate().is_some() || self.bearer_caller(peer).await.is_some()
+    }
+
+    /// As [`Self::accepts`], for a bearer token only; returns its caller.
+    pub(crate) async fn bearer_caller(&self, peer: &Peer) -> Option<CallerName> {
+        let Principal::Bearer(bearer) = &peer.principal else { return None };
         let refusal =
             match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
-                Ok(_) => return true,
+                Ok(known) => return Some(known.name),
                 Err(CallError::Unauthenticated(refusal)) => refusal,
                 Err(_) => Unauthenticated::Unverifiable(
                     "this node cannot read its state; call another node",
                 ),
             };
         bearer.0.refusal.get_or_init(|| refusal);
-        false
+        None
     }
 }
 

@@ -73,7 +73,10 @@ impl<'a> NameScope<'a> {
     }
 }
 
-fn unreleased(records: &Records, instances: &[InstanceId]) -> Result<Vec<InstanceId>, Fault> {
+pub(crate) fn unreleased(
+    records: &Records,
+    instances: &[InstanceId],
+) -> Result<Vec<InstanceId>, Fault> {
     let mut kept = Vec::new();
     for id in instances {
         kept.extend(records.instance(*id)?.filter(|found| !found.is_released()).map(|_| *id));

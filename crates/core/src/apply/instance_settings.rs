@@ -14,8 +14,8 @@ use crate::network::{self, Network, NetworkEdit, NetworkRefusal};
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::Indexed as _;
 use crate::record::{
-    ClusterRecord, ClusterVersion, Holding, InstanceEvent, InstanceKind, InstanceRecord,
-    InstanceStatus, Record, SealedRecord,
+    ClusterRecord, Holding, InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus, Record,
+    SealedRecord,
 };
 use crate::state::Write;
 use crate::tag::TAGS_MAX;
@@ -48,7 +48,7 @@ impl<S: Write> Apply<'_, S> {
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
-        needs_version(cluster, ClusterVersion::INSTANCES)?;
+        needs_version(cluster, change.min_version())?;
         match change {
             InstanceChange::Create { new, awaits_enable, terms } => Ok(self.create_instance(
                 new,

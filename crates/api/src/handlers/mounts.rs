@@ -1,0 +1,157 @@
+//! Support for the Vault API, which needs an instance's mounts to choose the RPC of a request.
+//!
+//! These look-ups read the node's caches and leave no audit record. They reveal only what the
+//! sender's roles and policies let it find out, and the RPC that follows is authorized as usual.
+
+use std::fmt;
+
+use twinkeep_core::access::{Permission, PermissionSet};
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::lifecycle::AliasName;
+use twinkeep_core::mount::Mounts;
+use twinkeep_core::policy::{Request, Subject};
+use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord};
+use twinkeep_core::state::Fault;
+
+use super::Operations;
+use crate::parse::reference::{AliasRef, InstanceRef};
+use crate::pipeline::{Peer, unreleased};
+use crate::state::caller::Caller;
+use crate::state::records::{Cached, Records};
+
+/// The instance that serves a Vault request, as the request's sender may see it.
+pub struct Namespace {
+    instance: Cached<InstanceRecord>,
+    caller: Cached<Caller>,
+    source: Option<std::net::IpAddr>,
+}
+
+/// Why no instance serves a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NamespaceError {
+    /// The token is not accepted, or the instance does not exist or is closed to the caller.
+    Denied,
+    /// The request names no instance, and several are possible.
+    Ambiguous,
+    /// The store cannot be read.
+    Unavailable,
+}
+
+impl From<Fault> for NamespaceError {
+    fn from(_: Fault) -> Self {
+        Self::Unavailable
+    }
+}
+
+impl Namespace {
+    /// Returns the instance's id.
+    #[must_use]
+    pub fn id(&self) -> InstanceId {
+        self.instance.id
+    }
+
+    /// Returns the instance's mounts.
+    #[must_use]
+    pub fn mounts(&self) -> &Mounts {
+        &self.instance.settings.properties.mounts
+    }
+
+    /// Tells whether the instance's keys are software keys.
+    #[must_use]
+    pub fn is_software(&self) -> bool {
+        self.instance.kind == InstanceKind::Software
+    }
+
+    fn allows(&self, permission: Permission, subject: Subject<'_>) -> bool {
+        self.caller.decide(&Request::new(permission, subject, self.source)).is_allowed()
+    }
+}
+
+impl fmt::Debug for Namespace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Namespace").field(&self.id()).finish()
+    }
+}
+
+impl Operations {
+    /// Returns the instance for the holder of a bearer token: the `named` one, else the
+    /// endpoint's, else the caller's only default instance or only accessible instance.
+    ///
+    /// # Errors
+    /// See [`NamespaceError`].
+    pub async fn namespace(
+        &self,
+        peer: &Peer,
+        named: Option<&str>,
+    ) -> Result<Namespace, NamespaceError> {
+        use NamespaceError::Denied;
+        let name = self.gate.bearer_caller(peer).await.ok_or(Denied)?;
+        let records = &self.caches.records;
+        let caller = records.caller(&name)?;
+        let id = match (named.map(str::parse), peer.instance) {
+            (Some(Ok(InstanceRef::Id(id))), _) | (None, Some(id)) => id,
+            (Some(Ok(InstanceRef::Name(name))), _) => {
+                records.instance_named(&name)?.ok_or(Denied)?
+            }
+            (Some(Err(_)), _) => return Err(Denied),
+            (None, None) => only_instance(records, &caller)?,
+        };
+        let has_access = is_cluster_wide(&caller) || records.instances_of(&caller)?.contains(&id);
+        if !has_access || peer.instance.is_some_and(|endpoint| endpoint != id) {
+            return Err(Denied);
+        }
+        let source = peer.remote.map(|remote| remote.ip().to_canonical());
+        Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source })
+    }
+
+    /// Tells whether an alias does not exist, if the caller may describe all keys of the instance.
+    /// RPCs report a missing key as denied to all but cluster-wide callers.
+    #[must_use]
+    pub fn is_known_missing(&self, namespace: &Namespace, alias: &AliasName) -> bool {
+        namespace.allows(Permission::DescribeKey, Subject::Instance(namespace.id()))
+            && matches!(self.key_of(namespace, alias), Ok(None))
+    }
+
+    /// Reads from the record of a key on which the caller has `permission`.
+    pub fn inspect_key<T>(
+        &self,
+        namespace: &Namespace,
+        alias: &AliasName,
+        permission: Permission,
+        read: fn(&KeyRecord) -> T,
+    ) -> Option<T> {
+        let key = self.key_of(namespace, alias).ok()??;
+        namespace.allows(permission, Subject::Key(&key)).then(|| read(&key))
+    }
+
+    fn key_of(
+        &self,
+        namespace: &Namespace,
+        alias: &AliasName,
+    ) -> Result<Option<Cached<KeyRecord>>, Fault> {
+        let alias = AliasRef { instance: Some(namespace.id().into()), name: alias.clone() };
+        let mut found = None;
+        self.caches.records.alias_targets(&alias, None, |_, key| found = Some(key))?;
+        found.map_or(Ok(None), |id| self.caches.records.key(id))
+    }
+}
+
+fn is_cluster_wide(caller: &Caller) -> bool {
+    caller.cluster_wide != PermissionSet::default()
+}
+
+fn only_instance(records: &Records, caller: &Caller) -> Result<InstanceId, NamespaceError> {
+    let candidates = match caller.binding.attached.defaults.instances.as_slice() {
+        [only] => return Ok(*only),
+        [] if is_cluster_wide(caller) => {
+            records.instances()?.unreleased().iter().copied().take(2).collect()
+        }
+        [] => unreleased(records, records.instances_of(caller)?)?,
+        several => unreleased(records, several)?,
+    };
+    match candidates[..] {
+        [] => Err(NamespaceError::Denied),
+        [only] => Ok(only),
+        _ => Err(NamespaceError::Ambiguous),
+    }
+}
