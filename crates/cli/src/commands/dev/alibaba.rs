@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use twinkeep_client::{Client, v1};
 
-use super::process;
 use super::up::{ADMIN, CALLER, client, progress, random_hex};
+use super::{env_file, process};
 use crate::layout::Layout;
 use crate::system::private::write_private;
 
@@ -20,9 +20,7 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
     if layout.path(ENV_FILE).exists() {
         return Ok(());
     }
-    let endpoint =
-        layout.nodes().iter().filter(|node| !node.witness).find_map(|node| node.https_address);
-    let Some(endpoint) = endpoint else {
+    let Some(endpoint) = env_file::https_endpoint(layout) else {
         progress("no SDK credentials: this cluster has no HTTPS listener");
         return Ok(());
     };
@@ -52,9 +50,7 @@ pub(super) async fn write_credentials(layout: &Layout) -> anyhow::Result<()> {
         ("CLIENT_KEY_FILE", key_file.display().to_string()),
         ("CLIENT_KEY_PASSWORD", password),
     ];
-    let lines = variables
-        .map(|(name, value)| format!("export KMS_{name}='{}'\n", value.replace('\'', r"'\''")));
-    write_private(&layout.path(ENV_FILE), lines.concat().as_bytes())
+    env_file::write(&layout.path(ENV_FILE), "KMS", &variables)
 }
 
 async fn create(

@@ -1,8 +1,10 @@
 //! `twinkeep dev`: a whole cluster as five processes on this machine.
 
 mod alibaba;
+mod aws;
 mod console;
 mod demo;
+mod env_file;
 mod external;
 mod hsm;
 pub(crate) mod load;
@@ -39,7 +41,7 @@ enum Command {
     Up {
         #[command(flatten)]
         settings: Settings,
-        /// Also write credentials for Alibaba Cloud's SDKs to `alibaba/` in the cluster's directory.
+        /// Also write credentials for Alibaba Cloud, AWS and Vault clients to `alibaba/`, `aws/` and `vault/` in the cluster's directory.
         #[arg(long)]
         sdk_credentials: bool,
     },
@@ -93,6 +95,7 @@ impl Dev {
                 let layout = up::up(home, settings).await?;
                 if sdk_credentials {
                     alibaba::write_credentials(&layout).await?;
+                    aws::write_credentials(&layout).await?;
                 }
                 return show(format, &Ready::of(&layout, started.elapsed()));
             }

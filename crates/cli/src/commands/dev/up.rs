@@ -327,7 +327,11 @@ fn grant(role: v1::Role) -> v1::Grant {
     v1::Grant { role: role.into(), ..v1::Grant::default() }
 }
 
-async fn grant_roles(admin: &Client, caller: &str, grants: Vec<v1::Grant>) -> anyhow::Result<()> {
+pub(super) async fn grant_roles(
+    admin: &Client,
+    caller: &str,
+    grants: Vec<v1::Grant>,
+) -> anyhow::Result<()> {
     let request = v1::GrantRolesRequest {
         caller: caller.to_owned(),
         grants,

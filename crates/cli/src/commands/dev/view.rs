@@ -143,6 +143,10 @@ impl Show for Ready {
         if sdk_env.exists() {
             writeln!(out, "\nCredentials for the programs in examples/: {}", sdk_env.display())?;
         }
+        let aws_env = home.join(super::aws::ENV_FILE);
+        if aws_env.exists() {
+            writeln!(out, "Credentials for AWS's SDKs and tools: {}", aws_env.display())?;
+        }
         writeln!(
             out,
             "\n`make demo` measures the loss of a zone; `{own} dev down` stops the cluster."
