@@ -11,15 +11,18 @@
 //! - [`heap::Wiping`], a global allocator that overwrites what is freed.
 //! - [`time_slice`], which is no matter of memory: how long the kernel lets a thread run at a time.
 //! - [`signal`]: handlers that respect the signals that were ignored at start.
+//! - [`aws_lc`]: the few calls of aws-lc that `aws-lc-rs` does not wrap.
 //!
 //! What this does not do: a copy that a cryptographic library makes on the stack or in its own
 //! buffers while it works is outside the arena, and so is what a caller copies out of
 //! [`Protected::danger_expose`].
 //!
 //! This is the only crate of ours with unsafe code. All of it is in [`process`], `mapping`,
-//! [`arena`], [`heap`], [`signal`] and [`time_slice`], each block with the reason why it is sound.
+//! [`arena`], [`aws_lc`], [`heap`], [`signal`] and [`time_slice`], each block with the reason why
+//! it is sound.
 
 pub mod arena;
+pub mod aws_lc;
 pub mod heap;
 mod mapping;
 pub mod process;
