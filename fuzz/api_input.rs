@@ -13,4 +13,5 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         assert!(!message.contains(char::is_control));
     }
     let _ = Checked::private_key(None, body);
+    let _ = twinkeep_crypto::Peer::parse(body);
 });

@@ -67,6 +67,7 @@ cells! {
     "stream" "one bidirectional stream" stream::run;
     "batch" "batches of 100 × 32 B beside the bare envelope" batch::run;
     "sign" "signatures and data keys, beside the bare library" sign::run;
+    "ml-dsa" "ML-DSA-65 signatures on the stream, beside the bare library" stream::ml_dsa;
     "library" "Encrypt through the client library" library::run;
     "peers" "other key management on the same core" peers::run;
     "vault" "Encrypt beside Vault's transit engine, with and without its file audit" vault::run;

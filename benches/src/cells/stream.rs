@@ -48,6 +48,16 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Sign with ML-DSA-65.
+pub(super) async fn ml_dsa(bench: &mut Bench) -> anyhow::Result<()> {
+    let key_id = bench.nodes.create_key(&bench.follower, KeySpec::MlDsa65).await?;
+    let ours = ours(bench, &Body::Sign(requests::sign(&key_id, Algorithm::MlDsaShake256)))?;
+    let (rate, bare) = beside(bench, &ours, Bare::SignMlDsa65).await?;
+    let title = "Sign ML-DSA-65 on the stream, to the library";
+    bench.report.add(title, rate / bare, "×", Target::AtLeast(0.8));
+    Ok(())
+}
+
 /// Encrypt on the stream, the bare stream with messages as long, and the bare envelope, in turns.
 async fn encrypt(bench: &mut Bench, size: usize) -> anyhow::Result<()> {
     let key_id = bench.nodes.cluster().first_key()?;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, ParsedPublicKey,
-    RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_SHA256, RsaKeyPair,
+    ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, ML_DSA_65_SIGNING,
+    ParsedPublicKey, PqdsaKeyPair, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_SHA256, RsaKeyPair,
 };
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_envelope::ciphertext::{self, Header};
@@ -28,6 +28,8 @@ pub(crate) enum Bare {
     SignP256,
     /// Ed25519.
     SignEd25519,
+    /// ML-DSA-65.
+    SignMlDsa65,
     /// RSA, PKCS#1 v1.5, SHA-256, 2048 bits.
     SignRsa2048,
     /// RSA, PKCS#1 v1.5, SHA-256, 4096 bits.
@@ -63,6 +65,11 @@ impl Bare {
             Self::SignEd25519 => {
                 let key = Ed25519KeyPair::generate()?;
                 repeat(time, || Ok(key.sign(MESSAGE).as_ref().len()))
+            }
+            Self::SignMlDsa65 => {
+                let key = PqdsaKeyPair::generate(&ML_DSA_65_SIGNING)?;
+                let mut signature = vec![0; ML_DSA_65_SIGNING.signature_len()];
+                repeat(time, || Ok(key.sign(MESSAGE, &mut signature)?))
             }
             Self::SignRsa2048 => rsa(KeySize::Rsa2048, &random, time),
             Self::SignRsa4096 => rsa(KeySize::Rsa4096, &random, time),

@@ -13,8 +13,8 @@ pub const CIPHERTEXT_BYTES_MAX: usize =
 pub const CONTEXT_BYTES_MAX: usize = twinkeep_envelope::Context::ENCODED_BYTES_MAX;
 /// Longest message to sign or authenticate.
 pub const MESSAGE_BYTES_MAX: usize = twinkeep_crypto::limits::MESSAGE_BYTES_MAX;
-/// Longest signature to verify: twice that of RSA-4096.
-pub const SIGNATURE_BYTES_MAX: usize = 1024;
+/// Longest signature to verify.
+pub const SIGNATURE_BYTES_MAX: usize = twinkeep_crypto::limits::SIGNATURE_BYTES_MAX;
 /// Longest authentication code to verify: that of SHA-512.
 pub const MAC_BYTES_MAX: usize = 64;
 /// Longest data key.
@@ -134,6 +134,9 @@ pub(crate) const fn cost(spec: KeySpec, work: Work) -> u32 {
         (KeySpec::Rsa4096, Work::Private) => 530,
         (KeySpec::EcP256 | KeySpec::Ed25519, _) => 10,
         (KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1, _) => 50,
+        (KeySpec::MlDsa44 | KeySpec::MlDsa65 | KeySpec::MlDsa87, Work::Light) => 20,
+        (KeySpec::MlDsa44 | KeySpec::MlDsa65 | KeySpec::MlDsa87, Work::Private) => 60,
+        (KeySpec::MlKem512 | KeySpec::MlKem768 | KeySpec::MlKem1024, _) => 10,
     }
 }
 

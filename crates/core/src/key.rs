@@ -44,6 +44,18 @@ closed_set! {
         Aes256Raw = 17, "AES_256_RAW";
         /// 32 bytes for AES-GCM without an envelope.
         Aes256Gcm = 18, "AES_256_GCM";
+        /// ML-DSA-44 (FIPS 204).
+        MlDsa44 = 19, "ML_DSA_44";
+        /// ML-DSA-65 (FIPS 204).
+        MlDsa65 = 20, "ML_DSA_65";
+        /// ML-DSA-87 (FIPS 204).
+        MlDsa87 = 21, "ML_DSA_87";
+        /// ML-KEM-512 (FIPS 203).
+        MlKem512 = 22, "ML_KEM_512";
+        /// ML-KEM-768 (FIPS 203).
+        MlKem768 = 23, "ML_KEM_768";
+        /// ML-KEM-1024 (FIPS 203).
+        MlKem1024 = 24, "ML_KEM_1024";
     }
 }
 
@@ -56,6 +68,10 @@ closed_set! {
         SignVerify = 2, "SIGN_VERIFY";
         /// Generate and verify message authentication codes.
         GenerateVerifyMac = 3, "GENERATE_VERIFY_MAC";
+        /// Derive shared secrets with ECDH.
+        KeyAgreement = 4, "KEY_AGREEMENT";
+        /// Encapsulate and decapsulate shared secrets.
+        EncapsulateDecapsulate = 5, "ENCAPSULATE_DECAPSULATE";
     }
 }
 
@@ -107,6 +123,12 @@ closed_set! {
         /// AES-GCM (NIST SP 800-38D) under the key itself: a random IV of 12 bytes, the ciphertext,
         /// a tag of 16 bytes.
         AesGcm = 22, "AES_GCM";
+        /// Pure ML-DSA (FIPS 204), with randomized signatures.
+        MlDsaShake256 = 23, "ML_DSA_SHAKE_256";
+        /// ML-KEM (FIPS 203).
+        MlKem = 24, "ML_KEM";
+        /// ECDH (NIST SP 800-56A, 5.7.1.2), without a key derivation function.
+        Ecdh = 25, "ECDH";
     }
 }
 
@@ -123,10 +145,28 @@ impl KeySpec {
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => {
                 &[KeyUsage::SignVerify, KeyUsage::EncryptDecrypt]
             }
-            Self::EcP256 | Self::EcP384 | Self::EcP521 | Self::EcP256k1 | Self::Ed25519 => {
-                &[KeyUsage::SignVerify]
+            Self::EcP256 | Self::EcP384 | Self::EcP521 => {
+                &[KeyUsage::SignVerify, KeyUsage::KeyAgreement]
+            }
+            Self::EcP256k1 | Self::Ed25519 => &[KeyUsage::SignVerify],
+            Self::MlDsa44 | Self::MlDsa65 | Self::MlDsa87 => &[KeyUsage::SignVerify],
+            Self::MlKem512 | Self::MlKem768 | Self::MlKem1024 => {
+                &[KeyUsage::EncapsulateDecapsulate]
             }
         }
+    }
+
+    /// Returns the usage of a key that is created without one; `None` for RSA, which needs a choice.
+    #[must_use]
+    pub const fn default_usage(self) -> Option<KeyUsage> {
+        if self.modulus_bytes().is_some() { None } else { Some(self.usages()[0]) }
+    }
+
+    /// Tells whether this is an ML-DSA or ML-KEM spec.
+    #[must_use]
+    pub const fn is_post_quantum(self) -> bool {
+        matches!(self, Self::MlDsa44 | Self::MlDsa65 | Self::MlDsa87)
+            || matches!(self, Self::MlKem512 | Self::MlKem768 | Self::MlKem1024)
     }
 
     /// Returns the algorithms of a key of this spec and usage, the default first; none where the
@@ -162,6 +202,14 @@ impl KeySpec {
             (Self::EcP384, KeyUsage::SignVerify) => &[A::EcdsaSha384],
             (Self::EcP521, KeyUsage::SignVerify) => &[A::EcdsaSha512],
             (Self::Ed25519, KeyUsage::SignVerify) => &[A::Ed25519],
+            (Self::EcP256 | Self::EcP384 | Self::EcP521, KeyUsage::KeyAgreement) => &[A::Ecdh],
+            (Self::MlDsa44 | Self::MlDsa65 | Self::MlDsa87, KeyUsage::SignVerify) => {
+                &[A::MlDsaShake256]
+            }
+            (
+                Self::MlKem512 | Self::MlKem768 | Self::MlKem1024,
+                KeyUsage::EncapsulateDecapsulate,
+            ) => &[A::MlKem],
             _ => &[],
         }
     }
@@ -189,6 +237,8 @@ impl KeySpec {
             Self::Hmac512 => Some(64),
             Self::Rsa2048 | Self::Rsa3072 | Self::Rsa4096 => None,
             Self::EcP256 | Self::EcP384 | Self::EcP521 | Self::EcP256k1 | Self::Ed25519 => None,
+            Self::MlDsa44 | Self::MlDsa65 | Self::MlDsa87 => None,
+            Self::MlKem512 | Self::MlKem768 | Self::MlKem1024 => None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The `KeyBackend` trait and the software backend.
 //!
 //! [`backend`] says what any holder of keys has to do, [`software`] does it in this process, on
-//! ring (randomness, AES-256-GCM, HMAC, key derivation) and aws-lc (RSA, ECDSA, Ed25519). What a
+//! ring (randomness, AES-256-GCM, HMAC, key derivation) and aws-lc (all key pairs). What a
 //! caller gets:
 //!
 //! ```
@@ -49,11 +49,12 @@ pub mod secret_value;
 pub mod software;
 
 pub use backend::{
-    Blocked, Call, Capabilities, Custody, Error, External, ExternalKind, Failure, Generated,
-    Health, InvalidInput, KeyBackend, KeyCapability, KeyHandle, KeyTemplate, Material, Message,
-    PublicKey, Reply, Unavailable, Verdict,
+    Blocked, Call, Capabilities, Custody, Encapsulated, Error, External, ExternalKind, Failure,
+    Generated, Health, InvalidInput, KeyBackend, KeyCapability, KeyHandle, KeyTemplate, Material,
+    Message, PublicKey, Reply, SharedSecret, Unavailable, Verdict,
 };
 pub use data_key::{DataKey, generate_data_key};
 
 pub use software::SoftwareBackend;
+pub use software::ecdh::Peer;
 pub use software::self_test::{Primitive, SelfTestFailed, self_test};

@@ -14,7 +14,10 @@ pub const PLAINTEXT_BYTES_MAX: usize = 64 * 1024;
 /// Longest message of one sign, verify, MAC or verify-MAC call.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// Longest material that an import looks at. An RSA-4096 key in PKCS#8 has about 2,400.
+/// Longest signature to verify. An ML-DSA-87 signature has 4,627 bytes.
+pub const SIGNATURE_BYTES_MAX: usize = 8 * 1024;
+
+/// Longest material that an import looks at. An ML-DSA-87 key in PKCS#8 has up to 5,000.
 pub const IMPORT_BYTES_MAX: usize = 8 * 1024;
 
 /// Returns the longest plaintext that RSAES-OAEP takes: `k − 2·hLen − 2` (RFC 8017, section 7.1.1);
@@ -52,6 +55,7 @@ pub(crate) fn check_message(algorithm: Algorithm, len: usize) -> Result<(), Erro
 pub fn check_message_within(algorithm: Algorithm, len: usize, max: usize) -> Result<(), Error> {
     let hint = match algorithm {
         Algorithm::Ed25519 => "sign a hash of the data as the message",
+        Algorithm::MlDsaShake256 => "hash it to mu yourself and use message type EXTERNAL_MU",
         Algorithm::HmacSha256 | Algorithm::HmacSha384 | Algorithm::HmacSha512 => {
             "authenticate a hash of the data"
         }

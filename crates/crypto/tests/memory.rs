@@ -19,7 +19,7 @@ use std::time::Duration;
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_crypto::{
-    Call, KeyBackend as _, KeyHandle, KeyTemplate, Material, Message, SoftwareBackend,
+    Call, KeyBackend as _, KeyHandle, KeyTemplate, Material, Message, Peer, SoftwareBackend,
 };
 use twinkeep_envelope::Context;
 
@@ -40,6 +40,9 @@ fn secret_part(spec: KeySpec) -> Range<usize> {
         // The scalar of a curve, behind 36 bytes of PKCS#8 (one or two less for longer ones).
         KeySpec::EcP256 | KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1 => 40,
         KeySpec::Ed25519 => 20,
+        KeySpec::MlDsa44 | KeySpec::MlDsa65 | KeySpec::MlDsa87 => 26,
+        // The second half of the seed, which is also part of the expanded key.
+        KeySpec::MlKem512 | KeySpec::MlKem768 | KeySpec::MlKem1024 => 60,
         // The first prime: behind modulus, exponent and private exponent, each of known length.
         KeySpec::Rsa2048 => 600,
         KeySpec::Rsa3072 => 880,
@@ -132,6 +135,17 @@ async fn use_once(backend: &SoftwareBackend, key: &KeyHandle) {
         }
         KeyUsage::SignVerify => {
             backend.sign(call(), key, algorithm, Message::Raw(b"m")).await.unwrap();
+            if key.template().spec.is_post_quantum() {
+                backend.sign(call(), key, algorithm, Message::ExternalMu(&[0; 64])).await.unwrap();
+            }
+        }
+        KeyUsage::KeyAgreement => {
+            let peer = Peer::parse(backend.public_key(call(), key).await.unwrap().as_der());
+            backend.derive_shared_secret(call(), key, algorithm, &peer.unwrap()).await.unwrap();
+        }
+        KeyUsage::EncapsulateDecapsulate => {
+            let sent = backend.encapsulate(call(), key, algorithm).await.unwrap();
+            backend.decapsulate(call(), key, algorithm, &sent.ciphertext).await.unwrap();
         }
         KeyUsage::GenerateVerifyMac => {
             backend.mac(call(), key, algorithm, b"m").await.unwrap();

@@ -2,7 +2,7 @@
 //!
 //! Mechanism lists overstate support (SoftHSM lists OAEP but has it only with SHA-1), so each kind
 //! of key is created and used as a session object. Only "unsupported" removes a kind from the list;
-//! any other failure fails the survey.
+//! any other failure fails the survey, except for ECDH.
 
 use std::sync::Arc;
 
@@ -126,6 +126,7 @@ fn candidates(quirks: &Quirks, rsa_bits_max: u32) -> Vec<Offer> {
     let may_work = |spec: &KeySpec| {
         // It follows from AES_256, and older members could not read findings that name it.
         *spec != KeySpec::Aes256Gcm
+            && !spec.is_post_quantum()
             && !quirks.lacks(spec.as_str())
             && spec.modulus_bytes().is_none_or(|bytes| 8 * bytes <= rsa_bits_max as usize)
     };
@@ -158,6 +159,14 @@ async fn tried(
             .find(|tried| is_rsa(&candidate) && is_rsa(tried) && tried.usage == candidate.usage);
         let algorithms = match shorter {
             Some(shorter) => shorter.algorithms.clone(),
+            // Many HSMs have a policy against readable derived keys, and refuse with a code of
+            // their own. That must not prevent the use of their other keys.
+            None if candidate.usage == KeyUsage::KeyAgreement => {
+                working(call, backend, &candidate).await.unwrap_or_else(|error| {
+                    tracing::warn!(spec = %candidate.spec, %error, "the HSM failed the ECDH trial");
+                    Vec::new()
+                })
+            }
             None => working(call, backend, &candidate).await?,
         };
         offers.push(Offer { algorithms, ..candidate });

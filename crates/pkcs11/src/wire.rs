@@ -130,6 +130,9 @@ pub(crate) enum Operation {
     /// Of a digest, but for Ed25519 and HMAC. Answered in the encoding of the API.
     #[n(6)]
     Sign(#[n(0)] Algorithm),
+    /// From a validated, uncompressed point to the shared secret.
+    #[n(7)]
+    Ecdh,
 }
 
 impl Operation {
@@ -139,7 +142,7 @@ impl Operation {
         match self {
             Self::Seal(_) | Self::Open(_) | Self::EncryptBlocks(_) | Self::DecryptBlocks(_) => true,
             Self::Sign(algorithm) => matches!(algorithm, HmacSha256 | HmacSha384 | HmacSha512),
-            Self::DecryptOaep(_) => false,
+            Self::DecryptOaep(_) | Self::Ecdh => false,
         }
     }
 }
@@ -194,6 +197,7 @@ impl From<KeyUsage> for Purpose {
         match usage {
             KeyUsage::EncryptDecrypt => Self::Encrypt,
             KeyUsage::SignVerify | KeyUsage::GenerateVerifyMac => Self::Sign,
+            KeyUsage::KeyAgreement | KeyUsage::EncapsulateDecapsulate => Self::Derive,
         }
     }
 }

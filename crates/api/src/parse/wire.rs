@@ -63,12 +63,20 @@ twins!(core_key::KeySpec, v1::KeySpec, {
     Aes192Raw = Aes192Raw,
     Aes256Raw = Aes256Raw,
     Aes256Gcm = Aes256Gcm,
+    MlDsa44 = MlDsa44,
+    MlDsa65 = MlDsa65,
+    MlDsa87 = MlDsa87,
+    MlKem512 = MlKem512,
+    MlKem768 = MlKem768,
+    MlKem1024 = MlKem1024,
 });
 
 twins!(core_key::KeyUsage, v1::KeyUsage, {
     EncryptDecrypt = EncryptDecrypt,
     SignVerify = SignVerify,
     GenerateVerifyMac = GenerateVerifyMac,
+    KeyAgreement = KeyAgreement,
+    EncapsulateDecapsulate = EncapsulateDecapsulate,
 });
 
 twins!(core_key::KeyState, v1::KeyState, {
@@ -102,6 +110,9 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     AesEcbPkcs7 = AesEcbPkcs7,
     AesEcb = AesEcb,
     AesGcm = AesGcm,
+    MlDsaShake256 = MlDsaShake256,
+    MlKem = MlKem,
+    Ecdh = Ecdh,
 });
 
 twins!(MountEngine, v1::MountEngine, {

@@ -65,6 +65,7 @@ pub(super) fn handle_bytes(handle: &KeyHandle) -> usize {
     use twinkeep_core::key::KeySpec::{Rsa2048, Rsa3072, Rsa4096};
     match handle.template().spec {
         Rsa2048 | Rsa3072 | Rsa4096 => 12 << 10,
+        spec if spec.is_post_quantum() => 20 << 10,
         spec if spec.secret_bytes().is_none() => 2 << 10,
         _ => 320,
     }

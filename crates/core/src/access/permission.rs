@@ -79,6 +79,9 @@ impl Permission {
             Self::GenerateDataKeyPairWithoutPlaintext => (UseKey, &[KeyUser], UNGATED),
             Self::GenerateAndExportDataKey => (UseKey, &[KeyUser], UNGATED),
             Self::ExportDataKey => (UseKey, &[KeyUser], UNGATED),
+            Self::DeriveSharedSecret | Self::Encapsulate | Self::Decapsulate => {
+                (UseKey, &[KeyUser], ClusterVersion::POST_QUANTUM)
+            }
             Self::GetClusterStatus => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::ListMembers => (Administer, &[Admin, Operator, Auditor], UNGATED),
             Self::WatchTopology => {

@@ -71,8 +71,12 @@ by_variant! {
         Hmac256 | Hmac384 | Hmac512 | Rsa2048 | Rsa3072 | Rsa4096 => FIRST,
         EcP256 | EcP384 | EcP521 | EcP256k1 | Ed25519 => FIRST,
         Aes256Gcm => EXTERNAL,
+        MlDsa44 | MlDsa65 | MlDsa87 | MlKem512 | MlKem768 | MlKem1024 => POST_QUANTUM,
     }
-    KeyUsage { EncryptDecrypt | SignVerify | GenerateVerifyMac => FIRST, }
+    KeyUsage {
+        EncryptDecrypt | SignVerify | GenerateVerifyMac => FIRST,
+        KeyAgreement | EncapsulateDecapsulate => POST_QUANTUM,
+    }
     Algorithm {
         SymmetricDefault | AesCbcPkcs7 | AesCbc | AesEcbPkcs7 | AesEcb | AesGcm => FIRST,
         RsaOaepSha256 | RsaOaepSha384 | RsaOaepSha512 => FIRST,
@@ -80,6 +84,7 @@ by_variant! {
         RsaPkcs1Sha256 | RsaPkcs1Sha384 | RsaPkcs1Sha512 => FIRST,
         EcdsaSha256 | EcdsaSha384 | EcdsaSha512 | Ed25519 => FIRST,
         HmacSha256 | HmacSha384 | HmacSha512 => FIRST,
+        MlDsaShake256 | MlKem | Ecdh => POST_QUANTUM,
     }
     KeyEvent { Enable | Disable | ScheduleDeletion | CancelDeletion | DeletionDue => FIRST, }
     BackendKind { Software | Pkcs11 | Xks => FIRST, }

@@ -245,6 +245,13 @@ impl Error {
         }
     }
 
+    /// Refuses [`Message::ExternalMu`](super::Message::ExternalMu) for another kind of key.
+    #[must_use]
+    pub fn mu_needs_ml_dsa() -> Self {
+        let problem = "EXTERNAL_MU is for ML-DSA keys only; send the message as RAW";
+        InvalidInput::Unfit { field: "message type", problem }.into()
+    }
+
     /// Says that keys of a kind do not do what is wanted, and what they do.
     #[must_use]
     pub fn unsupported(spec: KeySpec, usage: KeyUsage, wanted: &'static str) -> Self {

@@ -77,8 +77,8 @@ pub struct Generated {
 pub struct PublicKey(Box<[u8]>);
 
 impl PublicKey {
-    /// Longest DER that is looked at, in bytes. An RSA-4096 key has 550.
-    pub const LEN_MAX: usize = 2048;
+    /// Longest DER that is looked at, in bytes. An ML-DSA-87 key has 2,614.
+    pub const LEN_MAX: usize = 4096;
 
     /// Takes DER bytes. Whether they are a key is found out by opening them.
     #[must_use]

@@ -30,6 +30,7 @@ pub use self::capabilities::{Capabilities, Custody, KeyCapability};
 pub use self::error::{Blocked, Error, External, ExternalKind, Failure, InvalidInput, Unavailable};
 pub use self::key::{Generated, KeyHandle, KeyTemplate, Material, PublicKey};
 pub use self::reply::Reply;
+use crate::Peer;
 
 /// What a caller hands over to be signed or verified.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +39,19 @@ pub enum Message<'a> {
     Raw(&'a [u8]),
     /// The digest of the message by the hash of the algorithm. Not for Ed25519, which hashes twice.
     Digest(&'a [u8]),
+    /// ML-DSA's message representative μ (FIPS 204, 6.2), computed by the caller.
+    ExternalMu(&'a [u8]),
+}
+
+/// The result of ECDH or ML-KEM. Wiped on drop.
+pub type SharedSecret = Zeroizing<Vec<u8>>;
+
+/// A new ML-KEM shared secret.
+pub struct Encapsulated {
+    /// The secret.
+    pub shared_secret: SharedSecret,
+    /// The ciphertext from which the private key recovers the secret.
+    pub ciphertext: Vec<u8>,
 }
 
 /// What a verification found. An enum, so that `verify(…).await?;` alone does not compile quietly.
@@ -220,6 +234,47 @@ pub trait KeyBackend: Send + Sync {
         mac: &'a [u8],
     ) -> Reply<'a, Verdict>;
 
+    /// Computes an ECDH shared secret: the x-coordinate, with its leading zeros.
+    ///
+    /// # Errors
+    /// [`Error::InvalidInput`] for a peer on another curve; [`Error::Unsupported`] by default.
+    fn derive_shared_secret<'a>(
+        &'a self,
+        _call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        _peer: &'a Peer,
+    ) -> Reply<'a, SharedSecret> {
+        Reply::ready(Err(not_implemented(key, algorithm)))
+    }
+
+    /// Generates an ML-KEM shared secret and its ciphertext.
+    ///
+    /// # Errors
+    /// [`Error::Unsupported`] by default.
+    fn encapsulate<'a>(
+        &'a self,
+        _call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+    ) -> Reply<'a, Encapsulated> {
+        Reply::ready(Err(not_implemented(key, algorithm)))
+    }
+
+    /// Recovers an ML-KEM shared secret. An altered ciphertext gives an unrelated secret.
+    ///
+    /// # Errors
+    /// [`Error::InvalidInput`] for a wrong length; [`Error::Unsupported`] by default.
+    fn decapsulate<'a>(
+        &'a self,
+        _call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        _ciphertext: &'a [u8],
+    ) -> Reply<'a, SharedSecret> {
+        Reply::ready(Err(not_implemented(key, algorithm)))
+    }
+
     /// Returns the public half of an asymmetric key.
     ///
     /// # Errors
@@ -232,4 +287,8 @@ pub trait KeyBackend: Send + Sync {
     /// # Errors
     /// [`Error::Unavailable`] while the holder of kept material cannot be reached.
     fn destroy<'a>(&'a self, call: Call, template: &'a KeyTemplate) -> Reply<'a, ()>;
+}
+
+fn not_implemented(key: &KeyHandle, algorithm: Algorithm) -> Error {
+    Error::unsupported(key.template().spec, key.template().usage, algorithm.as_str())
 }

@@ -39,6 +39,15 @@ pub async fn spent_deadline_is_refused_before_any_work(subject: &Subject) {
                 is_refused_as_late(backend.verify(late, handle, algorithm, message, b"s")).await;
                 is_refused_as_late(backend.public_key(late, handle)).await;
             }
+            KeyUsage::KeyAgreement => {
+                let peer = key.as_peer();
+                is_refused_as_late(backend.derive_shared_secret(late, handle, algorithm, &peer))
+                    .await;
+            }
+            KeyUsage::EncapsulateDecapsulate => {
+                is_refused_as_late(backend.encapsulate(late, handle, algorithm)).await;
+                is_refused_as_late(backend.decapsulate(late, handle, algorithm, b"c")).await;
+            }
             KeyUsage::GenerateVerifyMac => {
                 is_refused_as_late(backend.mac(late, handle, algorithm, b"m")).await;
                 is_refused_as_late(backend.verify_mac(late, handle, algorithm, b"m", b"s")).await;
@@ -119,6 +128,13 @@ pub async fn handle_of_another_backend_is_refused(subject: &Subject) {
             }
             KeyUsage::SignVerify => {
                 subject.backend.sign(soon(), &foreign, algorithm, Message::Raw(b"m")).await.err()
+            }
+            KeyUsage::KeyAgreement => {
+                let peer = key.as_peer();
+                subject.backend.derive_shared_secret(soon(), &foreign, algorithm, &peer).await.err()
+            }
+            KeyUsage::EncapsulateDecapsulate => {
+                subject.backend.encapsulate(soon(), &foreign, algorithm).await.err()
             }
             KeyUsage::GenerateVerifyMac => {
                 subject.backend.mac(soon(), &foreign, algorithm, b"m").await.err()

@@ -4,6 +4,7 @@ use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_envelope::{Context, SecretBytes};
 
 use super::{Subject, soon, template};
+use crate::Peer;
 use crate::backend::{Custody, Error, InvalidInput, Material, Message};
 
 /// What a store gives back of what it was given.
@@ -45,6 +46,17 @@ pub async fn material_serves_again_after_it_was_stored(subject: &Subject) {
                     backend.sign(soon(), &one, algorithm, message).await.expect("signs");
                 let verdict = backend.verify(soon(), &two, algorithm, message, &signature).await;
                 assert!(verdict.expect("the same key").is_valid());
+            }
+            KeyUsage::KeyAgreement => {
+                let own = Peer::parse(generated.public_key.expect("a key pair").as_der());
+                let (peer, expected) = own.and_then(|own| own.challenge()).expect("a NIST curve");
+                let derived = backend.derive_shared_secret(soon(), &two, algorithm, &peer).await;
+                assert_eq!(derived.expect("the same key"), expected);
+            }
+            KeyUsage::EncapsulateDecapsulate => {
+                let sent = backend.encapsulate(soon(), &one, algorithm).await.expect("a KEM key");
+                let received = backend.decapsulate(soon(), &two, algorithm, &sent.ciphertext).await;
+                assert_eq!(received.expect("the same key"), sent.shared_secret);
             }
             KeyUsage::GenerateVerifyMac => {
                 let mac = backend.mac(soon(), &one, algorithm, b"m").await.expect("authenticates");

@@ -17,6 +17,7 @@ mod contract;
 mod encryption;
 mod macs;
 mod material;
+mod shared_secrets;
 mod signatures;
 
 use std::time::Duration;
@@ -28,9 +29,10 @@ pub use self::contract::*;
 pub use self::encryption::*;
 pub use self::macs::*;
 pub use self::material::*;
+pub use self::shared_secrets::*;
 pub use self::signatures::*;
 use crate::backend::{Call, KeyBackend, KeyHandle, KeyTemplate, PublicKey};
-use crate::random;
+use crate::{Peer, random};
 
 /// A backend under test, with two keys of every kind that it offers.
 pub struct Subject {
@@ -47,6 +49,10 @@ pub struct TestKey {
 impl TestKey {
     fn template(&self) -> &KeyTemplate {
         self.handle.template()
+    }
+
+    fn as_peer(&self) -> Peer {
+        Peer::parse(self.public.as_ref().expect("a key pair").as_der()).expect("a NIST curve")
     }
 
     fn algorithms(&self) -> &'static [Algorithm] {
@@ -132,6 +138,10 @@ macro_rules! conformance_tests {
             message_at_the_limit_passes_and_one_byte_more_names_the_hint
             digest_of_wrong_length_is_refused_by_name
             ed25519_takes_no_digest
+            only_ml_dsa_takes_external_mu
+            ecdh_agrees_with_the_peer_and_keeps_leading_zeros
+            ecdh_needs_an_agreement_key_on_the_curve_of_the_peer
+            decapsulation_rejects_implicitly
             mac_verifies_and_has_full_length
             mac_that_does_not_fit_is_invalid_and_no_error
             material_serves_again_after_it_was_stored

@@ -1,4 +1,4 @@
-//! Signatures: RSA, ECDSA, Ed25519.
+//! Signatures: RSA, ECDSA, Ed25519, ML-DSA.
 
 use ring::digest;
 use twinkeep_core::key::{Algorithm, KeyUsage};
@@ -122,7 +122,9 @@ pub async fn message_at_the_limit_passes_and_one_byte_more_names_the_hint(subjec
                     backend.verify_mac(soon(), handle, algorithm, &message, &[0; 32]).await.err(),
                 );
             }
-            KeyUsage::EncryptDecrypt => {}
+            KeyUsage::EncryptDecrypt
+            | KeyUsage::KeyAgreement
+            | KeyUsage::EncapsulateDecapsulate => {}
         }
     }
 }
@@ -169,5 +171,23 @@ pub async fn ed25519_takes_no_digest(subject: &Subject) {
         let verified =
             subject.backend.verify(soon(), &key.handle, algorithm, digest, &[0; 64]).await;
         assert!(matches!(verified, Err(Error::InvalidInput(InvalidInput::Unfit { .. }))));
+    }
+}
+
+/// μ is as long as a SHA-512 digest, and neither may be taken for the other.
+pub async fn only_ml_dsa_takes_external_mu(subject: &Subject) {
+    for (key, _) in subject.pairs(KeyUsage::SignVerify) {
+        let algorithm = key.algorithms()[0];
+        let refused: &[_] = match algorithm {
+            Algorithm::MlDsaShake256 => &[Message::Digest(&[0; 64]), Message::ExternalMu(&[0; 63])],
+            _ => &[Message::ExternalMu(&[0; 64])],
+        };
+        for message in refused.iter().copied() {
+            let signed = subject.backend.sign(soon(), &key.handle, algorithm, message).await;
+            assert!(matches!(signed, Err(Error::InvalidInput(_))), "{algorithm}");
+            let verified =
+                subject.backend.verify(soon(), &key.handle, algorithm, message, b"s").await;
+            assert!(matches!(verified, Err(Error::InvalidInput(_))), "{algorithm}");
+        }
     }
 }

@@ -7,8 +7,13 @@ use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_envelope::SecretBytes;
 use zeroize::Zeroizing;
 
-use super::{ec, ed25519, rsa};
-use crate::backend::{Error, Failure, InvalidInput, KeyTemplate, Message, PublicKey, Verdict};
+use super::ecdh::{self, Peer};
+use super::seed_key::Format;
+use super::{ec, ed25519, ml_dsa, ml_kem, rsa};
+use crate::backend::{
+    Encapsulated, Error, Failure, InvalidInput, KeyTemplate, Message, PublicKey, SharedSecret,
+    Verdict,
+};
 
 /// A key pair, or the public half of one.
 pub(super) struct Pair {
@@ -22,6 +27,9 @@ enum Private {
     RsaDecrypting(rsa::DecryptingKey),
     Ec(ec::SigningKey),
     Ed25519(ed25519::SigningKey),
+    Ecdh(ecdh::PrivateKey),
+    MlDsa(ml_dsa::SigningKey),
+    MlKem(ml_kem::DecapsulationKey),
 }
 
 enum Public {
@@ -29,6 +37,10 @@ enum Public {
     RsaEncrypting(rsa::EncryptingKey),
     Ec(ec::VerifyingKey),
     Ed25519(ed25519::VerifyingKey),
+    /// An ECDH key has no public operation.
+    Ecdh,
+    MlDsa(ml_dsa::VerifyingKey),
+    MlKem(ml_kem::EncapsulationKey),
 }
 
 /// How a spec and its usage are computed.
@@ -37,11 +49,15 @@ enum Kind {
     RsaDecrypting,
     Ec,
     Ed25519,
+    Ecdh,
+    MlDsa,
+    MlKem,
 }
 
 fn kind(template: &KeyTemplate) -> Result<Kind, Error> {
     template.check_usage()?;
     match (template.spec, template.usage) {
+        (_, KeyUsage::KeyAgreement) => Ok(Kind::Ecdh),
         (KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096, KeyUsage::SignVerify) => {
             Ok(Kind::RsaSigning)
         }
@@ -50,6 +66,8 @@ fn kind(template: &KeyTemplate) -> Result<Kind, Error> {
             Ok(Kind::Ec)
         }
         (KeySpec::Ed25519, _) => Ok(Kind::Ed25519),
+        (KeySpec::MlDsa44 | KeySpec::MlDsa65 | KeySpec::MlDsa87, _) => Ok(Kind::MlDsa),
+        (KeySpec::MlKem512 | KeySpec::MlKem768 | KeySpec::MlKem1024, _) => Ok(Kind::MlKem),
         _ => Err(unsupported(template, "a key pair")),
     }
 }
@@ -62,8 +80,9 @@ fn unsupported(template: &KeyTemplate, wanted: &'static str) -> Error {
 pub(super) fn generate(template: &KeyTemplate) -> Result<(SecretBytes, PublicKey), Error> {
     let pkcs8 = match kind(template)? {
         Kind::RsaSigning | Kind::RsaDecrypting => rsa::generate(template.spec)?,
-        Kind::Ec => ec::generate(template.spec)?,
+        Kind::Ec | Kind::Ecdh => ec::generate(template.spec)?,
         Kind::Ed25519 => ed25519::generate()?,
+        Kind::MlDsa | Kind::MlKem => Format::of(template.spec)?.generate()?,
     };
     let pair = Pair::open(template, pkcs8.danger_expose())?;
     pair.test_by_use(template)?;
@@ -88,6 +107,10 @@ pub(crate) fn import(
         Some(Private::RsaSigning(key)) => key.encode()?,
         Some(Private::Ec(key)) => key.encode()?,
         Some(Private::Ed25519(key)) => key.encode()?,
+        Some(Private::Ecdh(_)) => ec::SigningKey::open(template.spec, pkcs8)?.0.encode()?,
+        Some(Private::MlDsa(_) | Private::MlKem(_)) => {
+            Format::of(template.spec)?.normalize(pkcs8)?
+        }
         // The decrypting type of the library has no way back to PKCS#8; the signing type reads the
         // same.
         Some(Private::RsaDecrypting(_)) => {
@@ -129,11 +152,23 @@ impl Pair {
                 let (private, public, der) = ed25519::SigningKey::open(pkcs8)?;
                 (Private::Ed25519(private), Public::Ed25519(public), der)
             }
+            Kind::Ecdh => {
+                let (.., der) = ec::SigningKey::open(template.spec, pkcs8)?;
+                (Private::Ecdh(ecdh::PrivateKey::open(template.spec, pkcs8)?), Public::Ecdh, der)
+            }
+            Kind::MlDsa => {
+                let (private, public, der) = ml_dsa::SigningKey::open(template.spec, pkcs8)?;
+                (Private::MlDsa(private), Public::MlDsa(public), der)
+            }
+            Kind::MlKem => {
+                let (private, public, der) = ml_kem::DecapsulationKey::open(template.spec, pkcs8)?;
+                (Private::MlKem(private), Public::MlKem(public), der)
+            }
         };
         Ok(Self { private: Some(private), public, public_der })
     }
 
-    /// Parses `SubjectPublicKeyInfo`. The result verifies, or encrypts with RSA, and nothing else.
+    /// Parses `SubjectPublicKeyInfo`. The result has only the public operations.
     pub(super) fn open_public(
         template: &KeyTemplate,
         public_der: PublicKey,
@@ -150,6 +185,14 @@ impl Pair {
             }
             Kind::Ec => Public::Ec(ec::VerifyingKey::open(template.spec, &public_der)?),
             Kind::Ed25519 => Public::Ed25519(ed25519::VerifyingKey::open(&public_der)?),
+            Kind::Ecdh => {
+                Peer::parse(public_der.as_der())?.point_on(template.spec)?;
+                Public::Ecdh
+            }
+            Kind::MlDsa => Public::MlDsa(ml_dsa::VerifyingKey::open(template.spec, &public_der)?),
+            Kind::MlKem => {
+                Public::MlKem(ml_kem::EncapsulationKey::open(template.spec, &public_der)?)
+            }
         };
         Ok(Self { private: None, public, public_der })
     }
@@ -168,7 +211,8 @@ impl Pair {
             Some(Private::RsaSigning(key)) => key.sign(algorithm, message),
             Some(Private::Ec(key)) => key.sign(algorithm, message),
             Some(Private::Ed25519(key)) => key.sign(message),
-            Some(Private::RsaDecrypting(_)) | None => Err(unsupported(template, "signing")),
+            Some(Private::MlDsa(key)) => key.sign(message),
+            _ => Err(unsupported(template, "signing")),
         }
     }
 
@@ -183,7 +227,8 @@ impl Pair {
             Public::RsaVerifying(key) => key.verify(algorithm, message, signature),
             Public::Ec(key) => key.verify(algorithm, message, signature),
             Public::Ed25519(key) => key.verify(message, signature),
-            Public::RsaEncrypting(_) => Err(unsupported(template, "verifying")),
+            Public::MlDsa(key) => key.verify(message, signature),
+            _ => Err(unsupported(template, "verifying")),
         }
     }
 
@@ -211,6 +256,35 @@ impl Pair {
         }
     }
 
+    pub(super) fn derive(
+        &self,
+        template: &KeyTemplate,
+        peer: &Peer,
+    ) -> Result<SharedSecret, Error> {
+        match &self.private {
+            Some(Private::Ecdh(key)) => key.derive(peer),
+            _ => Err(unsupported(template, "key agreement")),
+        }
+    }
+
+    pub(super) fn encapsulate(&self, template: &KeyTemplate) -> Result<Encapsulated, Error> {
+        match &self.public {
+            Public::MlKem(key) => key.encapsulate(),
+            _ => Err(unsupported(template, "encapsulation")),
+        }
+    }
+
+    pub(super) fn decapsulate(
+        &self,
+        template: &KeyTemplate,
+        ciphertext: &[u8],
+    ) -> Result<SharedSecret, Error> {
+        match &self.private {
+            Some(Private::MlKem(key)) => key.decapsulate(ciphertext),
+            _ => Err(unsupported(template, "decapsulation")),
+        }
+    }
+
     /// The pairwise consistency test: what one half does, the other half undoes.
     fn test_by_use(&self, template: &KeyTemplate) -> Result<(), Error> {
         const MESSAGE: &[u8] = b"pairwise consistency test";
@@ -219,6 +293,14 @@ impl Pair {
             KeyUsage::EncryptDecrypt => {
                 let ciphertext = self.encrypt(template, algorithm, MESSAGE)?;
                 *self.decrypt(template, algorithm, &ciphertext)? == MESSAGE
+            }
+            KeyUsage::KeyAgreement => {
+                let (peer, expected) = Peer::parse(self.public_der.as_der())?.challenge()?;
+                self.derive(template, &peer)? == expected
+            }
+            KeyUsage::EncapsulateDecapsulate => {
+                let sent = self.encapsulate(template)?;
+                self.decapsulate(template, &sent.ciphertext)? == sent.shared_secret
             }
             KeyUsage::SignVerify | KeyUsage::GenerateVerifyMac => {
                 let message = Message::Raw(MESSAGE);
@@ -307,6 +389,9 @@ mod tests {
             (KeySpec::Ed25519, KeyUsage::SignVerify),
             (KeySpec::Rsa2048, KeyUsage::SignVerify),
             (KeySpec::Rsa2048, KeyUsage::EncryptDecrypt),
+            (KeySpec::EcP256, KeyUsage::KeyAgreement),
+            (KeySpec::MlDsa44, KeyUsage::SignVerify),
+            (KeySpec::MlKem512, KeyUsage::EncapsulateDecapsulate),
         ] {
             let template = template(spec, usage);
             let pair = || {
@@ -315,7 +400,7 @@ mod tests {
             };
             let (one, other) = (pair(), pair());
             one.test_by_use(&template).unwrap();
-            let mixed = Pair { public: other.public, ..one };
+            let mixed = Pair { private: one.private, ..other };
             assert!(mixed.test_by_use(&template).is_err(), "{spec} for {usage}");
         }
     }

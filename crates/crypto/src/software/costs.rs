@@ -24,7 +24,9 @@ fn cost<T>(mut work: impl FnMut() -> T) -> Duration {
 #[test]
 fn costs() {
     println!("{:10} {:>12} {:>12} {:>12} {:>12}", "spec", "generate", "open", "private", "public");
-    for spec in KeySpec::ALL.iter().copied().filter(|spec| spec.is_asymmetric()) {
+    for spec in
+        KeySpec::ALL.iter().copied().filter(|spec| spec.usages().contains(&KeyUsage::SignVerify))
+    {
         let template = KeyTemplate { spec, usage: KeyUsage::SignVerify, ..super::probe_template() };
         let algorithm = spec.algorithms(KeyUsage::SignVerify)[0];
         let began = Instant::now();

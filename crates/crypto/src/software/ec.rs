@@ -108,6 +108,7 @@ impl SigningKey {
     ) -> Result<Vec<u8>, Error> {
         match message {
             Message::Raw(message) => self.pair.sign(&SystemRandom::new(), message),
+            Message::ExternalMu(_) => return Err(Error::mu_needs_ml_dsa()),
             Message::Digest(bytes) => {
                 self.pair.sign_digest(&imported_digest(bytes, self.hash, algorithm)?)
             }
@@ -131,6 +132,7 @@ impl VerifyingKey {
     ) -> Result<Verdict, Error> {
         let checked = match message {
             Message::Raw(message) => self.key.verify_sig(message, signature),
+            Message::ExternalMu(_) => return Err(Error::mu_needs_ml_dsa()),
             Message::Digest(bytes) => {
                 let digest = imported_digest(bytes, self.hash, algorithm)?;
                 self.key.verify_digest_sig(&digest, signature)

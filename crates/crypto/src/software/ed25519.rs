@@ -19,6 +19,7 @@ pub(super) struct VerifyingKey(ParsedPublicKey);
 fn raw(message: Message<'_>) -> Result<&[u8], Error> {
     match message {
         Message::Raw(message) => Ok(message),
+        Message::ExternalMu(_) => Err(Error::mu_needs_ml_dsa()),
         Message::Digest(_) => Err(invalid_input(
             "message type",
             "DIGEST cannot be used with ED25519_SHA_512; send the message itself as RAW",

@@ -6,6 +6,10 @@
 //! | `ed25519.rs`    | Ed25519                                                | at once                      |
 //! | `ec.rs`         | ECDSA                                                  | P-256 at once, others pooled |
 //! | `rsa.rs`        | RSA signatures and OAEP                                | public half at once          |
+//! | `ecdh.rs`       | ECDH                                                   | P-256 at once, others pooled |
+//! | `ml_dsa.rs`     | ML-DSA                                                 | pooled                       |
+//! | `ml_kem.rs`     | ML-KEM                                                 | at once                      |
+//! | `seed_key.rs`   | encodings of ML-DSA and ML-KEM keys                    |                              |
 //! | `asymmetric.rs` | what pairs have in common: import, tests by use        |                              |
 //! | `key.rs`        | material and handles                                   |                              |
 //! | `pool.rs`       | threads for slow work                                  |                              |
@@ -24,12 +28,16 @@ mod asymmetric;
 #[cfg(test)]
 mod costs;
 mod ec;
+pub(crate) mod ecdh;
 mod ed25519;
 mod fair_queue;
 mod gcm;
 mod key;
+mod ml_dsa;
+mod ml_kem;
 mod pool;
 mod rsa;
+mod seed_key;
 pub mod self_test;
 pub mod symmetric;
 
@@ -42,12 +50,14 @@ use zeroize::Zeroizing;
 
 use self::asymmetric::{Pair, invalid_input};
 pub(crate) use self::asymmetric::{import as import_pair, to_pkcs8};
+use self::ecdh::Peer;
 use self::key::Key;
 pub(crate) use self::key::check_raw;
 use self::pool::Pool;
 use crate::backend::{
-    Call, Capabilities, Custody, Error, Failure, Generated, Health, KeyBackend, KeyCapability,
-    KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, Verdict,
+    Call, Capabilities, Custody, Encapsulated, Error, Failure, Generated, Health, KeyBackend,
+    KeyCapability, KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, SharedSecret,
+    Verdict,
 };
 use crate::{limits, random};
 
@@ -120,7 +130,7 @@ const fn is_slow_in_private(spec: KeySpec) -> bool {
 
 /// The same for the public half, where RSA is fast.
 const fn is_slow_in_public(spec: KeySpec) -> bool {
-    matches!(spec, KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1)
+    matches!(spec, KeySpec::EcP384 | KeySpec::EcP521 | KeySpec::EcP256k1) || spec.is_post_quantum()
 }
 
 impl KeyBackend for SoftwareBackend {
@@ -238,7 +248,7 @@ impl KeyBackend for SoftwareBackend {
         Reply::begin(|| {
             admit(call, key, algorithm)?;
             check_message(algorithm, message)?;
-            if signature.len() > SIGNATURE_BYTES_MAX {
+            if signature.len() > limits::SIGNATURE_BYTES_MAX {
                 return Ok(Reply::ready(Ok(Verdict::Invalid)));
             }
             if !is_slow_in_public(key.template().spec) {
@@ -280,6 +290,47 @@ impl KeyBackend for SoftwareBackend {
         )
     }
 
+    fn derive_shared_secret<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        peer: &'a Peer,
+    ) -> Reply<'a, SharedSecret> {
+        Reply::begin(|| {
+            admit(call, key, algorithm)?;
+            if !is_slow_in_private(key.template().spec) {
+                return Ok(Reply::ready(pair(key)?.derive(key.template(), peer)));
+            }
+            let (key, peer) = (key.clone(), peer.clone());
+            Ok(Reply::later(self.pool.run(call, move || pair(&key)?.derive(key.template(), &peer))))
+        })
+    }
+
+    fn encapsulate<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+    ) -> Reply<'a, Encapsulated> {
+        Reply::ready(
+            admit(call, key, algorithm).and_then(|()| pair(key)?.encapsulate(key.template())),
+        )
+    }
+
+    fn decapsulate<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        ciphertext: &'a [u8],
+    ) -> Reply<'a, SharedSecret> {
+        Reply::ready(
+            admit(call, key, algorithm)
+                .and_then(|()| pair(key)?.decapsulate(key.template(), ciphertext)),
+        )
+    }
+
     fn public_key<'a>(&'a self, call: Call, key: &'a KeyHandle) -> Reply<'a, PublicKey> {
         Reply::ready(call.remaining().and_then(|_| Ok(pair(key)?.public_key().clone())))
     }
@@ -289,9 +340,6 @@ impl KeyBackend for SoftwareBackend {
         Reply::ready(call.remaining().map(drop))
     }
 }
-
-/// Longer than any signature: an RSA-4096 one has 512 bytes.
-const SIGNATURE_BYTES_MAX: usize = 1024;
 
 /// What every operation checks first: time left, a handle of ours, an algorithm of the key.
 fn admit(call: Call, key: &KeyHandle, algorithm: Algorithm) -> Result<(), Error> {
@@ -365,7 +413,7 @@ fn check_message(algorithm: Algorithm, message: Message<'_>) -> Result<(), Error
     match message {
         Message::Raw(message) => limits::check_message(algorithm, message.len()),
         // Its one right length is checked where the hash is known.
-        Message::Digest(_) => Ok(()),
+        Message::Digest(_) | Message::ExternalMu(_) => Ok(()),
     }
 }
 
@@ -373,6 +421,7 @@ fn check_message(algorithm: Algorithm, message: Message<'_>) -> Result<(), Error
 enum OwnedMessage {
     Raw(Vec<u8>),
     Digest(Vec<u8>),
+    ExternalMu(Vec<u8>),
 }
 
 impl OwnedMessage {
@@ -380,6 +429,7 @@ impl OwnedMessage {
         match message {
             Message::Raw(bytes) => Self::Raw(bytes.to_vec()),
             Message::Digest(bytes) => Self::Digest(bytes.to_vec()),
+            Message::ExternalMu(bytes) => Self::ExternalMu(bytes.to_vec()),
         }
     }
 
@@ -387,6 +437,7 @@ impl OwnedMessage {
         match self {
             Self::Raw(bytes) => Message::Raw(bytes),
             Self::Digest(bytes) => Message::Digest(bytes),
+            Self::ExternalMu(bytes) => Message::ExternalMu(bytes),
         }
     }
 }

@@ -171,6 +171,7 @@ impl SigningKey {
             Message::Raw(message) => {
                 self.0.sign(scheme.signing, &SystemRandom::new(), message, &mut signature)
             }
+            Message::ExternalMu(_) => return Err(Error::mu_needs_ml_dsa()),
             Message::Digest(bytes) => {
                 let digest = imported_digest(bytes, scheme.hash, algorithm)?;
                 self.0.sign_digest(scheme.signing, &digest, &mut signature)
@@ -201,6 +202,7 @@ impl VerifyingKey {
         let key = UnparsedPublicKey::new(scheme.verifying, self.0.as_der());
         let checked = match message {
             Message::Raw(message) => key.verify(message, signature),
+            Message::ExternalMu(_) => return Err(Error::mu_needs_ml_dsa()),
             Message::Digest(bytes) => {
                 let digest: Digest = imported_digest(bytes, scheme.hash, algorithm)?;
                 key.verify_digest(&digest, signature)

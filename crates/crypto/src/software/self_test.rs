@@ -15,6 +15,7 @@ use twinkeep_envelope::{Context, OpenKey, SecretBytes};
 
 use self::vectors as v;
 use super::asymmetric::Pair;
+use super::ecdh::Peer;
 use super::symmetric;
 use crate::backend::{Error, KeyTemplate, Message, PublicKey};
 
@@ -41,6 +42,8 @@ pub enum Primitive {
     Signature(KeySpec, Algorithm),
     /// RSA decryption by aws-lc.
     RsaOaep,
+    /// ECDH or ML-KEM by aws-lc.
+    SharedSecret(Algorithm),
 }
 
 impl fmt::Display for Primitive {
@@ -48,7 +51,7 @@ impl fmt::Display for Primitive {
         match self {
             Self::Aes256Gcm => f.write_str("AES-256-GCM"),
             Self::Envelope => f.write_str("envelope format 1, suite 1"),
-            Self::Hmac(algorithm) => write!(f, "{algorithm}"),
+            Self::Hmac(algorithm) | Self::SharedSecret(algorithm) => write!(f, "{algorithm}"),
             Self::Ed25519Signing => f.write_str("signing with ED25519"),
             Self::Signature(spec, algorithm) => write!(f, "{algorithm} with {spec}"),
             Self::RsaOaep => write!(f, "{}", Algorithm::RsaOaepSha256),
@@ -71,6 +74,9 @@ pub fn self_test() -> Result<(), SelfTestFailed> {
     for vector in v::SIGNATURES {
         check(Primitive::Signature(vector.spec, vector.algorithm), signature(&vector))?;
     }
+    check(Primitive::Signature(KeySpec::MlDsa44, Algorithm::MlDsaShake256), ml_dsa())?;
+    check(Primitive::SharedSecret(Algorithm::MlKem), ml_kem())?;
+    check(Primitive::SharedSecret(Algorithm::Ecdh), ecdh())?;
     check(Primitive::RsaOaep, rsa_oaep())
 }
 
@@ -153,6 +159,39 @@ fn rsa_oaep() -> Result<bool, Error> {
     let opened = decrypt(&v::RSA_OAEP_CIPHERTEXT)?;
     Ok(*opened == v::RSA_OAEP_PLAINTEXT
         && matches!(decrypt(&flipped), Err(Error::InvalidCiphertext)))
+}
+
+/// Signatures are randomized, so a new one is checked by the verifier that passed the known answer.
+fn ml_dsa() -> Result<bool, Error> {
+    let (template, algorithm) =
+        (template(KeySpec::MlDsa44, KeyUsage::SignVerify), Algorithm::MlDsaShake256);
+    let key = Pair::open(&template, &v::ML_DSA_PRIVATE)?;
+    let (raw, mu) = (Message::Raw(&v::ML_DSA_MESSAGE), Message::ExternalMu(&v::ML_DSA_MU));
+    let verify = |message, signature: &[u8]| key.verify(&template, algorithm, message, signature);
+    let mut flipped = v::ML_DSA_SIGNATURE;
+    flipped[0] ^= 1;
+    for message in [raw, mu] {
+        if !verify(message, &v::ML_DSA_SIGNATURE)?.is_valid()
+            || verify(message, &flipped)?.is_valid()
+        {
+            return Ok(false);
+        }
+    }
+    Ok(verify(raw, &key.sign(&template, algorithm, mu)?)?.is_valid())
+}
+
+fn ml_kem() -> Result<bool, Error> {
+    let template = template(KeySpec::MlKem512, KeyUsage::EncapsulateDecapsulate);
+    let key = Pair::open(&template, &v::ML_KEM_PRIVATE)?;
+    let sent = key.encapsulate(&template)?;
+    Ok(*key.decapsulate(&template, &v::ML_KEM_CIPHERTEXT)? == v::ML_KEM_SECRET
+        && key.decapsulate(&template, &sent.ciphertext)? == sent.shared_secret)
+}
+
+fn ecdh() -> Result<bool, Error> {
+    let template = template(KeySpec::EcP256, KeyUsage::KeyAgreement);
+    let key = Pair::open(&template, &v::ECDH_PRIVATE)?;
+    Ok(*key.derive(&template, &Peer::parse(&v::ECDH_PEER)?)? == v::ECDH_SECRET)
 }
 
 #[cfg(test)]

@@ -4,12 +4,13 @@
 use std::num::NonZeroUsize;
 
 use cryptoki::mechanism::eddsa::{EddsaParams, EddsaSignatureScheme};
+use cryptoki::mechanism::elliptic_curve::{EcKdf, Ecdh1DeriveParams};
 use cryptoki::mechanism::kbkdf::{
     Endianness, KbkdfCounterFormat, KbkdfParams, PrfDataParam, PrfDataParamType,
 };
 use cryptoki::mechanism::rsa::{PkcsMgfType, PkcsOaepParams, PkcsOaepSource, PkcsPssParams};
 use cryptoki::mechanism::{Mechanism, MechanismType};
-use cryptoki::object::{Attribute, ObjectClass, ObjectHandle};
+use cryptoki::object::{Attribute, AttributeType, ObjectClass, ObjectHandle};
 use cryptoki::session::SessionState;
 use twinkeep_core::id::KeyVersionId;
 use twinkeep_core::key::Algorithm;
@@ -44,6 +45,7 @@ impl Session<'_> {
                 token.mapped(self.decrypt(&oaep(Some(hash(*algorithm)?)), key, data))
             }
             Operation::Sign(algorithm) => self.signature(key, *algorithm, data),
+            Operation::Ecdh => self.shared_secret(key, data),
         })
     }
 
@@ -119,6 +121,19 @@ impl Session<'_> {
             .mapped(self.destroy_object(key))
             .map_err(|fault| Kind::SessionLost.fault(fault))?;
         result
+    }
+
+    fn shared_secret(&self, key: ObjectHandle, point: &[u8]) -> Result<Vec<u8>, Fault> {
+        // The point is a format byte and two coordinates, and the secret is one coordinate.
+        let len = point.len() / 2;
+        let ecdh = Mechanism::Ecdh1Derive(Ecdh1DeriveParams::new(EcKdf::null(), point));
+        let secret = self.derive_key(&ecdh, key, &templates::shared_secret(len));
+        self.once(self.token.mapped(secret)?, |secret| {
+            match self.token.mapped(self.get_attributes(secret, &[AttributeType::Value]))?.pop() {
+                Some(Attribute::Value(value)) if value.len() == len => Ok(value),
+                _ => Err(Kind::Unsupported.fault("the token does not return the ECDH secret")),
+            }
+        })
     }
 
     fn signature(

@@ -39,6 +39,19 @@ pub(super) fn ephemeral(purpose: Purpose) -> Vec<A> {
     [guarded(KeySpec::Aes256, purpose), vec![A::Token(false)]].concat()
 }
 
+/// Returns the template of an ECDH shared secret, which is read and then destroyed.
+pub(super) fn shared_secret(len: usize) -> Vec<A> {
+    vec![
+        A::Class(ObjectClass::SECRET_KEY),
+        A::KeyType(KeyType::GENERIC_SECRET),
+        A::Token(false),
+        A::Private(true),
+        A::Sensitive(false),
+        A::Extractable(true),
+        A::ValueLen((len as u64).into()),
+    ]
+}
+
 /// Returns the template of the public half of a key pair.
 pub(super) fn public(new: &NewKey) -> Vec<A> {
     let mut template = named(new);

@@ -10,7 +10,7 @@ use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::{Wrapped, WrappingKey};
 use twinkeep_crypto::{
     Call, Error, Failure, Generated, InvalidInput, KeyBackend as _, KeyHandle, KeyTemplate,
-    Material, Message, PublicKey, Unavailable,
+    Material, Message, Peer, PublicKey, Unavailable,
 };
 use twinkeep_envelope::Context;
 use twinkeep_envelope::hsm::Suite;
@@ -25,6 +25,10 @@ use crate::wire::{self, Job, NewKey, Purpose, WrappedMaterial};
 const KNOWN: &[u8; 32] = b"twinkeep-hsm-key-check-value-v1.";
 /// What RFC 3394 adds to a key.
 const KEY_WRAP_OVERHEAD: usize = 8;
+const NO_POST_QUANTUM: &str =
+    "is not available in a hardware instance; create ML-DSA and ML-KEM keys in a software instance";
+const NO_ECDH: &str = "KEY_AGREEMENT is not offered by this HSM for this curve; if the HSM was \
+    connected before cluster version 19, run `twinkeep instance hsm reconnect` to detect ECDH";
 
 impl Pkcs11Backend {
     /// Has the HSM make a key, which is not tested yet.
@@ -69,6 +73,8 @@ impl Pkcs11Backend {
             }
             KeyUsage::SignVerify => self.sign(call, key, algorithm, Message::Raw(KNOWN)).await?,
             KeyUsage::GenerateVerifyMac => self.mac(call, key, algorithm, KNOWN).await?,
+            // These keys cannot process a text; `holds` tests them with a challenge.
+            KeyUsage::KeyAgreement | KeyUsage::EncapsulateDecapsulate => Vec::new(),
         };
         if self.holds(call, key, algorithm, &made).await? {
             Ok(made)
@@ -159,6 +165,14 @@ impl Pkcs11Backend {
             KeyUsage::SignVerify => {
                 self.verify(call, key, algorithm, Message::Raw(KNOWN), made).await?.is_valid()
             }
+            KeyUsage::KeyAgreement => {
+                let own = Peer::parse(self.public_key(call, key).await?.as_der())?;
+                let (peer, expected) = own.challenge()?;
+                self.derive_shared_secret(call, key, algorithm, &peer).await? == expected
+            }
+            KeyUsage::EncapsulateDecapsulate => {
+                return Err(self.unsupported(key.template(), algorithm.as_str()));
+            }
             KeyUsage::GenerateVerifyMac => {
                 self.verify_mac(call, key, algorithm, KNOWN, made).await?.is_valid()
             }
@@ -201,7 +215,11 @@ impl Pkcs11Backend {
     fn first_algorithm(&self, template: &KeyTemplate) -> Result<Algorithm, Error> {
         let default = template.spec.algorithms(template.usage).first();
         let wanted = default.map_or("anything", |algorithm| algorithm.as_str());
-        self.offered(template).first().copied().ok_or_else(|| self.unsupported(template, wanted))
+        self.offered(template).first().copied().ok_or_else(|| match default {
+            Some(Algorithm::MlDsaShake256 | Algorithm::MlKem) => invalid("spec", NO_POST_QUANTUM),
+            Some(Algorithm::Ecdh) => invalid("usage", NO_ECDH),
+            _ => self.unsupported(template, wanted),
+        })
     }
 
     fn has_sha1_only(&self) -> bool {

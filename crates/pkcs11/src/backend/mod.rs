@@ -26,7 +26,8 @@ use twinkeep_crypto::hsm::{EndpointStatus, Hsm, Object};
 use twinkeep_crypto::import::{Wrapped, WrappingKey};
 use twinkeep_crypto::{
     Call, Capabilities, Custody, Error, Generated, Health, InvalidInput, KeyBackend, KeyCapability,
-    KeyHandle, KeyTemplate, Material, Message, PublicKey, Reply, SoftwareBackend, Verdict,
+    KeyHandle, KeyTemplate, Material, Message, Peer, PublicKey, Reply, SharedSecret,
+    SoftwareBackend, Verdict,
 };
 use twinkeep_envelope::hsm::Suite;
 use twinkeep_envelope::{Context, SecretBytes};
@@ -290,6 +291,20 @@ impl KeyBackend for Pkcs11Backend {
         mac: &'a [u8],
     ) -> Reply<'a, Verdict> {
         Reply::later(self.compare_mac(call, key, algorithm, message, mac))
+    }
+
+    fn derive_shared_secret<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        peer: &'a Peer,
+    ) -> Reply<'a, SharedSecret> {
+        Reply::later(async move {
+            self.admit(call, key, KeyUsage::KeyAgreement, algorithm)?;
+            let point = peer.point_on(key.template().spec)?.to_vec();
+            self.operate(call, key, Operation::Ecdh, point).await.map(Zeroizing::new)
+        })
     }
 
     fn public_key<'a>(&'a self, call: Call, key: &'a KeyHandle) -> Reply<'a, PublicKey> {

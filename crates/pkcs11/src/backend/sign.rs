@@ -64,6 +64,7 @@ impl Pkcs11Backend {
                     (given.len(), algorithm.as_str(), hash.output_len());
                 Err(InvalidInput::WrongLength { field: "digest", len, algorithm, expected }.into())
             }
+            (Message::ExternalMu(_), _) => Err(Error::mu_needs_ml_dsa()),
             (Message::Digest(_), None) => Err(invalid(
                 "message type",
                 "DIGEST does not go with Ed25519; send the message itself",

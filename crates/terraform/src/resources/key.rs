@@ -21,14 +21,18 @@ impl Resource for Key {
     fn schema(&self) -> Schema {
         let attributes = vec![
             fields::instance_id(),
-            optional("spec", Text, "The key spec, such as `RSA_3072` or `EC_P256`.")
+            optional("spec", Text, "The key spec, such as `RSA_3072`, `EC_P256` or `ML_DSA_65`.")
                 .default("AES_256")
                 .check(KeySpec::check)
                 .forces_replacement(),
-            optional("usage", Text, "RSA keys need `ENCRYPT_DECRYPT` or `SIGN_VERIFY`.")
-                .mode(Mode::Inherited)
-                .check(KeyUsage::check)
-                .forces_replacement(),
+            optional(
+                "usage",
+                Text,
+                "RSA keys need `ENCRYPT_DECRYPT` or `SIGN_VERIFY`; ECDH keys need `KEY_AGREEMENT`.",
+            )
+            .mode(Mode::Inherited)
+            .check(KeyUsage::check)
+            .forces_replacement(),
             optional("external_key_id", Text, "In an external instance, its id at the proxy.")
                 .check(checks::parses::<ExternalKeyId>)
                 .forces_replacement(),

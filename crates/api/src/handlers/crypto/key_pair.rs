@@ -1,7 +1,7 @@
 //! GenerateDataKeyPair, with and without the plaintext.
 
 use bytes::Bytes;
-use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
+use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::{Call, Generated, Material};
 use twinkeep_envelope::Context;
 use twinkeep_pki::pem;
@@ -74,17 +74,14 @@ impl Crypto {
     ) -> Result<v1::GenerateDataKeyPairResponse, CallError> {
         let spec = KeySpec::required("key_pair_spec", spec)?;
         if !spec.is_asymmetric() {
-            let problem = format!(
-                "{spec} is symmetric; give an RSA, EC or ED25519 spec, or call GenerateDataKey"
-            );
+            let problem =
+                format!("{spec} is symmetric; give an asymmetric spec, or call GenerateDataKey");
             return Err(Invalid::Text { field: "key_pair_spec", problem }.into());
         }
         // Before the generation, which can take seconds.
         call.on_key_with(field::key("key_id", key_id)?, context, false)?.check_enabled()?;
-        let (limit, template) = (
-            Call::until(call.deadline()).of(call.share()),
-            new_template(spec, KeyUsage::SignVerify)?,
-        );
+        let (limit, template) =
+            (Call::until(call.deadline()).of(call.share()), new_template(spec, spec.usages()[0])?);
         let Generated { material: Material::Sealable(private_key), public_key: Some(public_key) } =
             self.backends.software.generate(limit, &template).await?
         else {

@@ -11,6 +11,7 @@ mod mac;
 mod public_key;
 mod random;
 mod secret;
+mod shared_secret;
 mod sign;
 
 use std::sync::Arc;

@@ -88,11 +88,13 @@ impl Handle<op::Verify> for Crypto {
 }
 
 fn message(bytes: &[u8], kind: i32) -> Result<Message<'_>, CallError> {
-    let hint = "hash it yourself and send the digest with message type DIGEST";
+    let hint =
+        "hash it yourself and send the digest with message type DIGEST (ML-DSA: EXTERNAL_MU)";
     check("message", bytes.len(), MESSAGE_BYTES_MAX, hint)?;
     let unknown = |_| Invalid::UnknownValue { field: "message_type", number: kind };
     Ok(match v1::MessageType::try_from(kind).map_err(unknown)? {
         v1::MessageType::Unspecified | v1::MessageType::Raw => Message::Raw(bytes),
         v1::MessageType::Digest => Message::Digest(bytes),
+        v1::MessageType::ExternalMu => Message::ExternalMu(bytes),
     })
 }

@@ -4,8 +4,11 @@
 //! password that was wrong from the start.
 
 use twinkeep_core::hsm::{Connection, HsmChange};
+use twinkeep_core::key::KeyUsage;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::record::{InstanceEvent, InstanceRecord, InstanceStatus, SealedRecord};
+use twinkeep_core::record::{
+    ClusterVersion, InstanceEvent, InstanceRecord, InstanceStatus, SealedRecord,
+};
 use twinkeep_crypto::Call;
 use twinkeep_envelope::SecretBytes;
 use twinkeep_proto::v1;
@@ -100,7 +103,7 @@ impl Hardware {
         };
         call.audit_record().actor().announce(&self.ports, instance.id, Attempt::Connect).await?;
         let hsms = &self.ports.backends.hardware;
-        let (findings, credential) =
+        let (mut findings, credential) =
             match hsms.survey(Call::until(call.deadline()), &instance, &access, password).await {
                 Ok(surveyed) => surveyed,
                 Err(error) => return Err(self.failed(call, &instance, error).await),
@@ -108,6 +111,10 @@ impl Hardware {
         if instance.hsm.is_none() {
             // Should the connection not be stored, nothing else names it.
             tracing::info!(instance = %instance.id, object = %findings.probe.key, "a probe key was made");
+        }
+        if call.records().cluster()?.version < ClusterVersion::POST_QUANTUM {
+            // Older members could not decode these offers.
+            findings.offers.retain(|offer| offer.usage != KeyUsage::KeyAgreement);
         }
         Ok((instance, Connection { access, findings }, credential))
     }

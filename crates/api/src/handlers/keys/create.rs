@@ -215,11 +215,11 @@ impl NewKey {
         when_stale: Option<&v1::WhenStale>,
     ) -> Result<Self, CallError> {
         let spec = KeySpec::required("spec", spec)?;
-        let usage = match (KeyUsage::optional("usage", usage)?, spec.usages()) {
-            (Some(usage), usages) if usages.contains(&usage) => usage,
+        let usage = match (KeyUsage::optional("usage", usage)?, spec.default_usage()) {
+            (Some(usage), _) if spec.usages().contains(&usage) => usage,
             (Some(usage), _) => return Err(Refusal::UsageMismatch { spec, usage }.into()),
-            (None, [only]) => *only,
-            (None, _) => {
+            (None, Some(default)) => default,
+            (None, None) => {
                 let hint = "a key of this spec can sign or decrypt, not both: specify one usage";
                 return Err(Invalid::Missing { field: "usage", hint }.into());
             }

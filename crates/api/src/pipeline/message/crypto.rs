@@ -101,3 +101,23 @@ request!(ExportDataKeyRequest, |m, a| {
     a.input_bytes = m.ciphertext.len();
 });
 product!(ExportDataKeyResponse, |m| m.exported_data_key.len());
+
+request!(DeriveSharedSecretRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.public_key_der.len();
+});
+product!(DeriveSharedSecretResponse, |m| m.shared_secret.len());
+
+request!(EncapsulateRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+});
+product!(EncapsulateResponse, |m| m.shared_secret.len() + m.ciphertext.len());
+
+request!(DecapsulateRequest, |m, a| {
+    a.key(&m.key_id);
+    a.algorithm(m.algorithm);
+    a.input_bytes = m.ciphertext.len();
+});
+product!(DecapsulateResponse, |m| m.shared_secret.len());

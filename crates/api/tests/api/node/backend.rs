@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use twinkeep_core::key::Algorithm;
 use twinkeep_crypto::{
-    Call, Capabilities, Generated, Health, KeyBackend, KeyHandle, KeyTemplate, Material, Message,
-    PublicKey, Reply, SoftwareBackend, Verdict,
+    Call, Capabilities, Encapsulated, Generated, Health, KeyBackend, KeyHandle, KeyTemplate,
+    Material, Message, Peer, PublicKey, Reply, SharedSecret, SoftwareBackend, Verdict,
 };
 use twinkeep_envelope::{Context, SecretBytes};
 use zeroize::Zeroizing;
@@ -70,6 +70,9 @@ impl KeyBackend for TestBackend {
         verify(key: &'a KeyHandle, algorithm: Algorithm, message: Message<'a>, signature: &'a [u8]) -> Verdict;
         mac(key: &'a KeyHandle, algorithm: Algorithm, message: &'a [u8]) -> Vec<u8>;
         verify_mac(key: &'a KeyHandle, algorithm: Algorithm, message: &'a [u8], mac: &'a [u8]) -> Verdict;
+        derive_shared_secret(key: &'a KeyHandle, algorithm: Algorithm, peer: &'a Peer) -> SharedSecret;
+        encapsulate(key: &'a KeyHandle, algorithm: Algorithm) -> Encapsulated;
+        decapsulate(key: &'a KeyHandle, algorithm: Algorithm, ciphertext: &'a [u8]) -> SharedSecret;
         public_key(key: &'a KeyHandle) -> PublicKey;
         destroy(template: &'a KeyTemplate) -> ();
     }

@@ -18,7 +18,7 @@ const MESSAGE_MAX: usize = 64 << 10;
 /// Largest ciphertext, in bytes: that of the largest plaintext, in base64, and then some.
 const CIPHERTEXT_MAX: usize = 128 << 10;
 /// Largest signature or code, in bytes, in base64.
-const SIGNATURE_MAX: usize = 2 << 10;
+const SIGNATURE_MAX: usize = 8 << 10;
 
 /// One input.
 pub(super) struct Input {
@@ -34,7 +34,7 @@ pub(super) fn messages(files: Vec<PathBuf>) -> anyhow::Result<Vec<Input>> {
         ensure!(
             bytes.len() <= MESSAGE_MAX,
             "{} is larger than {} KiB; for larger files use `twinkeep encrypt`, or `--digest` to \
-             sign",
+             sign (ML-DSA: `--external-mu`)",
             name(path),
             MESSAGE_MAX >> 10
         );
@@ -57,7 +57,7 @@ pub(super) fn ciphertexts(files: Vec<PathBuf>, base64: bool) -> anyhow::Result<V
 }
 
 /// Reads a public key in PEM or DER, and returns it as DER.
-pub(super) fn public_key(path: &Path) -> anyhow::Result<Bytes> {
+fn public_key_der(path: &Path) -> anyhow::Result<Vec<u8>> {
     /// An RSA-4096 key has about 800 bytes in PEM.
     const MAX: usize = 16 << 10;
     let bytes = read(path, MAX)?;
@@ -68,17 +68,35 @@ pub(super) fn public_key(path: &Path) -> anyhow::Result<Bytes> {
         MAX >> 10
     );
     twinkeep_pki::input::refuse_utf16(&bytes).with_context(|| name(path))?;
-    let der = match pem::read_public_key(&bytes) {
+    Ok(match pem::read_public_key(&bytes) {
         Ok(der) => der,
         Err(NotPem::Der | NotPem::Missing(_) | NotPem::OtherKind { .. }) => bytes.to_vec(),
         Err(form) => bail!("{}: {form}", name(path)),
-    };
+    })
+}
+
+/// Reads an RSA public key.
+pub(super) fn public_key(path: &Path) -> anyhow::Result<Bytes> {
+    let der = public_key_der(path)?;
     // Anything else could be a private key, which must not be sent.
     let checked =
         twinkeep_crypto::export::Recipient::new(&der, twinkeep_core::key::Algorithm::RsaOaepSha256);
     ensure!(
         checked.is_ok(),
         "{} is not an RSA public key of 2048, 3072 or 4096 bits; `openssl pkey -in PRIVATE_KEY -pubout` writes one",
+        name(path)
+    );
+    Ok(der.into())
+}
+
+/// Reads an ECDH peer's public key.
+pub(super) fn peer_key(path: &Path) -> anyhow::Result<Bytes> {
+    let der = public_key_der(path)?;
+    // Anything else could be a private key, which must not be sent.
+    ensure!(
+        twinkeep_crypto::Peer::parse(&der).is_ok(),
+        "{} is not an uncompressed P-256, P-384 or P-521 public key; `openssl pkey -in PRIVATE_KEY \
+         -pubout` writes one",
         name(path)
     );
     Ok(der.into())

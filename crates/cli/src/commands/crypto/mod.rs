@@ -15,6 +15,7 @@ mod output;
 mod per_file;
 mod public_key;
 mod random;
+mod shared_secret;
 mod sign;
 
 use crate::context::Context;
@@ -40,6 +41,9 @@ pub(crate) enum Crypto {
     Mac(mac::Mac),
     /// Verify MACs. Exits with 1 if any is invalid.
     VerifyMac(mac::VerifyMac),
+    DeriveSharedSecret(shared_secret::DeriveSharedSecret),
+    Encapsulate(shared_secret::Encapsulate),
+    Decapsulate(shared_secret::Decapsulate),
     /// Print the public keys of asymmetric keys as PEM.
     PublicKey(public_key::PublicKey),
     /// Generate random bytes.
@@ -60,6 +64,9 @@ impl Crypto {
             Self::Verify(command) => command.run(context).await,
             Self::Mac(command) => command.run(context).await,
             Self::VerifyMac(command) => command.run(context).await,
+            Self::DeriveSharedSecret(command) => command.run(context).await,
+            Self::Encapsulate(command) => command.run(context).await,
+            Self::Decapsulate(command) => command.run(context).await,
             Self::PublicKey(command) => command.run(context).await,
             Self::Random(command) => command.run(context).await,
         }

@@ -120,7 +120,9 @@ outputs!(
     EncryptResponse.ciphertext,
     DecryptResponse.plaintext,
     SignResponse.signature,
-    GenerateMacResponse.mac
+    GenerateMacResponse.mac,
+    DeriveSharedSecretResponse.shared_secret,
+    DecapsulateResponse.shared_secret
 );
 
 impl From<v1::ReEncryptResponse> for Output {

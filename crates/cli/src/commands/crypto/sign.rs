@@ -68,11 +68,20 @@ struct SigningOptions {
     /// messages.
     #[arg(long)]
     digest: bool,
+    /// For ML-DSA: treat each file as the 64-byte message representative mu (FIPS 204).
+    #[arg(long, conflicts_with = "digest")]
+    external_mu: bool,
 }
 
 impl SigningOptions {
     fn message_type(&self) -> v1::MessageType {
-        if self.digest { v1::MessageType::Digest } else { v1::MessageType::Raw }
+        if self.external_mu {
+            v1::MessageType::ExternalMu
+        } else if self.digest {
+            v1::MessageType::Digest
+        } else {
+            v1::MessageType::Raw
+        }
     }
 }
 

@@ -66,7 +66,8 @@ pub(crate) struct Create {
 /// What created and imported keys have in common.
 #[derive(Debug, clap::Args)]
 struct Properties {
-    /// ENCRYPT_DECRYPT, SIGN_VERIFY or GENERATE_VERIFY_MAC; required only for RSA.
+    /// ENCRYPT_DECRYPT, SIGN_VERIFY, GENERATE_VERIFY_MAC, KEY_AGREEMENT or ENCAPSULATE_DECAPSULATE.
+    /// Required only for RSA; elliptic curve keys default to SIGN_VERIFY.
     #[arg(long, value_parser = v1::KeyUsage::parse)]
     usage: Option<v1::KeyUsage>,
     /// The instance's id or name; default: your default instance.

@@ -38,12 +38,18 @@ async fn offers(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<(KeySpec
                 S::Rsa2048,
                 S::Rsa3072,
                 S::Rsa4096,
+                S::MlDsa44,
+                S::MlDsa65,
+                S::MlDsa87,
             ];
             [
                 &encryption.map(|spec| (spec, KeyUsage::EncryptDecrypt))[..],
                 &signing.map(|spec| (spec, KeyUsage::SignVerify)),
                 &[S::Hmac256, S::Hmac384, S::Hmac512]
                     .map(|spec| (spec, KeyUsage::GenerateVerifyMac)),
+                &[S::EcP256, S::EcP384, S::EcP521].map(|spec| (spec, KeyUsage::KeyAgreement)),
+                &[S::MlKem512, S::MlKem768, S::MlKem1024]
+                    .map(|spec| (spec, KeyUsage::EncapsulateDecapsulate)),
             ]
             .concat()
         }

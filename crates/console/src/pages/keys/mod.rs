@@ -51,6 +51,8 @@ const fn usage_name(usage: KeyUsage) -> &'static str {
         KeyUsage::EncryptDecrypt => "Encrypt and decrypt",
         KeyUsage::SignVerify => "Sign and verify",
         KeyUsage::GenerateVerifyMac => "Generate and verify MACs",
+        KeyUsage::KeyAgreement => "Key agreement",
+        KeyUsage::EncapsulateDecapsulate => "Encapsulate and decapsulate",
         KeyUsage::Unspecified => "",
     }
 }

@@ -17,7 +17,9 @@
     reason = "a failed unwrap is a failed test, in helper functions too"
 )]
 
+mod ecdh;
 mod oaep;
+mod post_quantum;
 mod signatures;
 mod symmetric;
 mod tally;

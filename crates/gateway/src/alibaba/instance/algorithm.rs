@@ -20,7 +20,7 @@ const CIPHERS: [(Algorithm, &str, &str); 9] = [
 ];
 
 /// The vendor has only those with SHA-256. The others are the defaults of key specs that it lacks.
-const SIGNATURES: [(Algorithm, &str); 7] = [
+const SIGNATURES: [(Algorithm, &str); 8] = [
     (Algorithm::Unspecified, ""),
     (Algorithm::RsassaPssSha256, "RSA_PSS_SHA_256"),
     (Algorithm::RsassaPkcs1V15Sha256, "RSA_PKCS1_SHA_256"),
@@ -28,6 +28,7 @@ const SIGNATURES: [(Algorithm, &str); 7] = [
     (Algorithm::EcdsaSha384, "ECDSA_SHA_384"),
     (Algorithm::EcdsaSha512, "ECDSA_SHA_512"),
     (Algorithm::Ed25519Sha512, "ED25519_SHA_512"),
+    (Algorithm::MlDsaShake256, "ML_DSA_SHAKE_256"),
 ];
 
 /// Returns the error for a value that is unknown, or that only the vendor supports.

@@ -193,6 +193,7 @@ impl Cluster {
             ("encrypts", v1::KeyUsage::EncryptDecrypt),
             ("signs", v1::KeyUsage::SignVerify),
             ("MACs", v1::KeyUsage::GenerateVerifyMac),
+            ("ECDH", v1::KeyUsage::KeyAgreement),
         ] {
             let specs: Vec<_> = self
                 .offers

@@ -43,8 +43,10 @@ fn spec(key: &v1::Key) -> &'static str {
     known.map_or(key.spec().as_str_name().trim_start_matches("KEY_SPEC_"), |(name, _)| name)
 }
 
+/// Usages that Alibaba lacks keep their own names.
 fn usage(key: &v1::Key) -> &'static str {
-    USAGES.iter().find(|(_, usage)| *usage == key.usage()).map_or("", |(name, _)| name)
+    let known = USAGES.iter().find(|(_, usage)| *usage == key.usage());
+    known.map_or(key.usage().as_str_name().trim_start_matches("KEY_USAGE_"), |(name, _)| name)
 }
 
 fn state(key: &v1::Key) -> &'static str {
