@@ -97,8 +97,15 @@ impl Statement {
         let patterns: Vec<_> = self.actions.iter().map(Glob::to_lowercase).collect();
         let applies = |permission: &Permission| {
             let name = permission.action().to_ascii_lowercase();
+            // An Allow of `*Secret*` was written for secrets, and must not come to use ECDH keys.
+            let is_for_secrets = |pattern: &Glob| {
+                *permission == Permission::DeriveSharedSecret
+                    && self.effect == Effect::Allow
+                    && pattern.matches("deletesecret")
+                    && !pattern.matches("decrypt")
+            };
             (self.effect == Effect::Deny || permission.class() != Class::Administrative)
-                && patterns.iter().any(|pattern| pattern.matches(&name))
+                && patterns.iter().any(|pattern| pattern.matches(&name) && !is_for_secrets(pattern))
         };
         Permission::ALL.iter().copied().filter(applies).collect()
     }
