@@ -127,8 +127,9 @@ impl Session<'_> {
         // The point is a format byte and two coordinates, and the secret is one coordinate.
         let len = point.len() / 2;
         let ecdh = Mechanism::Ecdh1Derive(Ecdh1DeriveParams::new(EcKdf::null(), point));
-        let secret = self.derive_key(&ecdh, key, &templates::shared_secret(len));
-        self.once(self.token.mapped(secret)?, |secret| {
+        let secret =
+            self.token.alone(|| self.derive_key(&ecdh, key, &templates::shared_secret(len)))?;
+        self.once(secret, |secret| {
             match self.token.mapped(self.get_attributes(secret, &[AttributeType::Value]))?.pop() {
                 Some(Attribute::Value(value)) if value.len() == len => Ok(value),
                 _ => Err(Kind::Unsupported.fault("the token does not return the ECDH secret")),
