@@ -46,7 +46,7 @@ async fn every_payload_has_its_limit() {
             .err(),
         crypto.sign(v1::SignRequest { message: long(65_537), ..Default::default() }).await.err(),
         crypto
-            .verify(v1::VerifyRequest { signature: long(1025), ..Default::default() })
+            .verify(v1::VerifyRequest { signature: long(8193), ..Default::default() })
             .await
             .err(),
         crypto
@@ -74,7 +74,7 @@ async fn every_payload_has_its_limit() {
         "aad of 8197 is over the limit of 8192",
         "ciphertext of 65723 is over the limit of 65722",
         "message of 65537 is over the limit of 65536",
-        "signature of 1025 is over the limit of 1024",
+        "signature of 8193 is over the limit of 8192",
         "message of 65537 is over the limit of 65536",
         "mac of 65 is over the limit of 64",
         "length_bytes of 65537 is over the limit of 65536",

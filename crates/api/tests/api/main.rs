@@ -57,6 +57,7 @@ mod rotation;
 mod scopes;
 mod secret_keys;
 mod secrets;
+mod shared_secrets;
 mod shedding;
 mod stale;
 mod stream;

@@ -89,6 +89,10 @@ pub(crate) const CASES: &[Case] = &[
         .refuses("--key {key} --spec AES_256 -o {folder}/x --public-out {folder}/y", 2, "key_pair_spec"),
     // It needs an RSA key: cluster/import.rs.
     other("crypto export-data-key").refuses("{ciphertext} --recipient {folder}/none -o {folder}/x", 1, "No such file"),
+    // These need keys of their own: clients/python/tests/test_algorithms.py.
+    other("crypto derive-shared-secret").refuses("--key {ec-key} --peer {message} -o {folder}/x", 1, "-pubout"),
+    other("crypto encapsulate").refuses("--key {key} -o {folder}/x --secret-out {folder}/y", 2, "ENCAPSULATE_DECAPSULATE"),
+    other("crypto decapsulate").refuses("--key {key} {ciphertext} -o {folder}/x", 2, "ENCAPSULATE_DECAPSULATE"),
     one("cluster confirm-deletions", "").refuses(AWAY, 5, LOOK),
     other("rewrap").refuses("{folder}/none", 1, "No such file"),
     other("encrypt").refuses("--key {key} {folder}/none", 1, "No such file"),

@@ -42,6 +42,13 @@ impl Sample {
                     v1::GenerateMacRequest { key_id, message: TEXT, ..Default::default() };
                 app.generate_mac(request).await?.mac
             }
+            v1::KeyUsage::KeyAgreement => {
+                let own = v1::GetPublicKeyRequest { key_id: key_id.clone(), ..Default::default() };
+                let public_key_der = app.get_public_key(own).await?.public_key_der;
+                let request =
+                    v1::DeriveSharedSecretRequest { key_id, public_key_der, ..Default::default() };
+                app.derive_shared_secret(request).await?.shared_secret
+            }
             _ => {
                 let request = v1::EncryptRequest { key_id, plaintext: TEXT, ..Default::default() };
                 app.encrypt(request).await?.ciphertext
@@ -63,7 +70,7 @@ impl Sample {
                 };
                 app.verify(request).await?.valid
             }
-            v1::KeyUsage::GenerateVerifyMac => made == self.made,
+            v1::KeyUsage::GenerateVerifyMac | v1::KeyUsage::KeyAgreement => made == self.made,
             _ => {
                 let request =
                     v1::DecryptRequest { key_id, ciphertext: self.made, ..Default::default() };

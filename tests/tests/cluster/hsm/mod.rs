@@ -2,6 +2,7 @@
 
 mod attempts;
 mod cloudhsm;
+mod ecdh;
 mod faults;
 mod lifecycle;
 
