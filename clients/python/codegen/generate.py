@@ -61,6 +61,7 @@ SCALARS = {
     FieldDescriptor.TYPE_STRING: ("str", '""'),
     FieldDescriptor.TYPE_BYTES: ("bytes", 'b""'),
     FieldDescriptor.TYPE_BOOL: ("bool", "False"),
+    FieldDescriptor.TYPE_INT32: ("int", "0"),
     FieldDescriptor.TYPE_UINT32: ("int", "0"),
     FieldDescriptor.TYPE_UINT64: ("int", "0"),
 }

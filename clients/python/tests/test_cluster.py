@@ -75,6 +75,15 @@ def test_key_lifecycle(kms):
     assert kms.schedule_key_deletion(key.key_id, 7).key.state == "PENDING_DELETION"
 
 
+def test_transit_key_signs_under_a_chosen_version(kms):
+    assert kms.create_key("AES_256", setup=types.KeySetup(rotation_period_days=9)).key.transit is None
+    key = kms.create_key("RSA_2048", setup=types.KeySetup(transit=types.Transit())).key.key_id
+    kms.rotate_key(key)
+    signature = kms.sign(key, b"yes", key_version=1, pss_salt_length=-1).signature
+    assert kms.set_min_key_versions(key, min_encryption_version=2).key.min_decryption_version == 1
+    assert kms.verify(key, b"yes", signature, key_version=1) and not kms.verify(key, b"yes", signature)
+
+
 def test_wrong_signature_or_mac_is_false(kms):
     signer, mac_key = (kms.create_key(spec).key.key_id for spec in ("ED25519", "HMAC_256"))
     signature, mac = kms.sign(signer, b"yes").signature, kms.generate_mac(mac_key, b"yes").mac

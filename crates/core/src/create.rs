@@ -1,10 +1,13 @@
 //! New instances and keys, as several commands carry them.
 
+use crate::clock::UnixMs;
 use crate::freshness::WhenStale;
-use crate::id::{InstanceId, KeyId, KeyVersionId};
+use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber};
 use crate::key::{KeySpec, KeyUsage};
+use crate::name::alias::AliasName;
 use crate::name::{Description, InstanceName};
 use crate::record::{BackendKind, InstanceKind, SealedRecord};
+use crate::transit::Transit;
 
 /// A new instance.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -59,4 +62,70 @@ pub struct CreateKey {
     /// Whether it is used on a node whose state may be old; `None` takes the instance's default.
     #[n(9)]
     pub when_stale: Option<WhenStale>,
+    /// Its further settings. Needs cluster version 20.
+    #[n(10)]
+    pub setup: Option<Box<KeySetup>>,
+}
+
+impl CreateKey {
+    /// Returns the sealed material of all versions.
+    pub(crate) fn materials(&self) -> Vec<&SealedRecord> {
+        let history = self.setup.iter().flat_map(|setup| &setup.history);
+        let earlier = history.flat_map(|history| &history.earlier);
+        earlier.map(|version| &version.sealed).chain([&self.sealed]).collect()
+    }
+}
+
+/// Settings that a key gets in the command that creates it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct KeySetup {
+    /// Its alias. If the alias exists, no key is created.
+    #[n(0)]
+    pub alias: Option<AliasName>,
+    /// Whether deletion is refused.
+    #[n(1)]
+    pub protected: bool,
+    /// Days between automatic rotations.
+    #[n(2)]
+    pub rotation_days: Option<u32>,
+    /// Makes it a transit key.
+    #[n(3)]
+    pub transit: Option<Transit>,
+    /// The imported versions of a transit key.
+    #[n(4)]
+    pub history: Option<KeyHistory>,
+}
+
+/// The versions of an imported transit key. The version in [`CreateKey`] is the primary one.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct KeyHistory {
+    /// The primary version's number.
+    #[n(0)]
+    pub primary: KeyVersionNumber,
+    /// When the primary version was created, if it is imported too.
+    #[n(1)]
+    pub imported_primary_ms: Option<UnixMs>,
+    /// The other versions, in ascending order.
+    #[n(2)]
+    pub earlier: Vec<ImportedVersion>,
+}
+
+/// A version that another system created.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct ImportedVersion {
+    /// Its number.
+    #[n(0)]
+    pub number: KeyVersionNumber,
+    /// Its id on the wire.
+    #[n(1)]
+    pub id: KeyVersionId,
+    /// When it was created.
+    #[n(2)]
+    pub created_ms: UnixMs,
+    /// The public key as SPKI DER, for asymmetric keys.
+    #[cbor(n(3), with = "minicbor::bytes")]
+    pub public_key: Option<Vec<u8>>,
+    /// Its material, sealed under the instance key.
+    #[n(4)]
+    pub sealed: SealedRecord,
 }

@@ -129,6 +129,8 @@ closed_set! {
         MlKem = 24, "ML_KEM";
         /// ECDH (NIST SP 800-56A, 5.7.1.2), without a key derivation function.
         Ecdh = 25, "ECDH";
+        /// HMAC with SHA-224, for transit keys.
+        HmacSha224 = 40, "HMAC_SHA_224";
     }
 }
 

@@ -73,5 +73,6 @@ pub mod tag;
 pub mod tenancy;
 pub mod timing;
 pub mod topology;
+pub mod transit;
 mod version;
 mod xks;

@@ -100,6 +100,7 @@ fn new_key() -> CreateKey {
         public_key: None,
         sealed: sealed(),
         when_stale: None,
+        setup: None,
     }
 }
 
@@ -549,7 +550,16 @@ fn cluster_and_access_commands_keep_their_encoding() {
     check("set-standings", &Command::SetStandings { changes });
     check("raise-version", &Command::RaiseVersion { to: ClusterVersion(7), expected });
     let (key, version) = (KeyId::from_bytes([0x30; 16]), KeyVersionId::from_random([0x40; 16]));
-    check("rotate-key", &Command::RotateKey { key, version, sealed: Box::new(sealed()), expected });
+    check(
+        "rotate-key",
+        &Command::RotateKey {
+            key,
+            version,
+            sealed: Box::new(sealed()),
+            expected,
+            public_key: None,
+        },
+    );
     check(
         "set-clock",
         &Command::SetClock { unix_ms: 1_800_000_000_000, expected_ms: 1_900_000_000_000 },
@@ -711,6 +721,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         hsm_objects_left: false,
         external_key_id: None,
         deletion_held: false,
+        transit: None,
     };
     let key_record = KeyRecord {
         id: key,
@@ -1028,6 +1039,7 @@ fn external_commands_and_records_keep_their_encoding() {
         public_key: None,
         sealed: sealed(),
         when_stale: None,
+        setup: None,
     };
     let edits = [
         ExternalEdit::Connect(Box::new(proxy.clone()), sealed()),
@@ -1345,6 +1357,50 @@ fn re_encryption_keeps_its_encoding() {
     check(
         "re-encrypt-secret",
         &SecretEdit::ReEncrypt { key: KeyId::from_bytes([0xa0; 16]), values },
+    );
+}
+
+#[test]
+fn transit_keys_keep_their_encoding() {
+    use twinkeep_core::command::{ImportedVersion, KeyHistory, KeySetup};
+    use twinkeep_core::lifecycle::{Lifecycle, LifecycleEdit, LifecycleRefusal};
+    use twinkeep_core::transit::{Cipher, MinVersions, Transit};
+
+    let CreateKey { id: key, version: id, .. } = new_key();
+    let (number, primary) = (KeyVersionNumber::FIRST, KeyVersionNumber::new(4).unwrap());
+    let minimums = MinVersions { decryption: Some(2), encryption: Some(3) };
+    let transit = Transit::new(true, Cipher::ChaCha20Poly1305).with(minimums, primary);
+    let public_key = Some(vec![0x30; 3]);
+    let earlier = vec![ImportedVersion {
+        number,
+        id,
+        created_ms: 5,
+        public_key: public_key.clone(),
+        sealed: sealed(),
+    }];
+    let setup = KeySetup {
+        alias: Some("alias/a".parse().unwrap()),
+        protected: true,
+        rotation_days: Some(7),
+        transit,
+        history: Some(KeyHistory { primary, imported_primary_ms: Some(6), earlier }),
+    };
+    let commands = [
+        Command::CreateKey(Box::new(CreateKey { setup: Some(Box::new(setup)), ..new_key() })),
+        Command::RotateKey {
+            key,
+            version: id,
+            sealed: Box::new(sealed()),
+            expected: Revision::FIRST,
+            public_key,
+        },
+    ];
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::VAULT_API));
+    let refusals = [LifecycleRefusal::NotTransit(key), LifecycleRefusal::MinVersions(primary)];
+    let lifecycle = Lifecycle { transit, ..Default::default() };
+    check(
+        "transit-keys",
+        &(commands, LifecycleEdit::SetMinVersions(minimums), refusals, lifecycle),
     );
 }
 

@@ -93,41 +93,85 @@ impl Checked {
     /// # Errors
     /// [`Error::Internal`] where the wrapping key is no RSA key, or there is no randomness.
     pub fn wrap(&self, to: &WrappingKey) -> Result<Wrapped, Error> {
-        let transport = random::secret(32)?;
-        let wrapped = self.wrap_with(transport.danger_expose(), to);
-        wrapped.map_err(|Unspecified| Failure::Library { operation: "wrapping" }.into())
-    }
-
-    fn wrap_with(&self, transport: &[u8], to: &WrappingKey) -> Result<Wrapped, Unspecified> {
-        let rsa =
-            OaepPublicEncryptingKey::new(PublicEncryptingKey::from_der(to.public_key.as_der())?)?;
-        let oaep = if to.sha1 { &OAEP_SHA1_MGF1SHA1 } else { &OAEP_SHA256_MGF1SHA256 };
-        let mut transport_key = vec![0; rsa.ciphertext_size()];
-        rsa.encrypt(oaep, transport, &mut transport_key, None)?;
-        let (kek, secret) = (AesKek::new(&AES_256, transport)?, self.secret.danger_expose());
-        let mut room = vec![0; secret.len() + 16];
-        let material = match self.public_key {
-            Some(_) => kek.wrap_with_padding(secret, &mut room)?,
-            None => kek.wrap(secret, &mut room)?,
-        };
+        let transport = TransportKey::generate()?;
         Ok(Wrapped {
-            transport_key,
-            material: material.to_vec(),
+            transport_key: transport.encrypt_to(to)?,
+            material: transport.wrap_as(self.secret.danger_expose(), self.public_key.is_some())?,
             public_key: self.public_key.clone(),
         })
     }
 }
 
+/// The AES-256 key that wraps the material of one import.
+#[derive(Debug)]
+pub struct TransportKey(SecretBytes);
+
+impl TransportKey {
+    /// Generates a key.
+    ///
+    /// # Errors
+    /// [`Failure::Randomness`].
+    pub fn generate() -> Result<Self, Error> {
+        random::secret(32).map(Self)
+    }
+
+    /// Encrypts the key to an import's wrapping key.
+    ///
+    /// # Errors
+    /// [`Error::Internal`] if that is not an RSA key.
+    pub fn encrypt_to(&self, to: &WrappingKey) -> Result<Vec<u8>, Error> {
+        let rsa = PublicEncryptingKey::from_der(to.public_key.as_der()).map_err(Unspecified::from);
+        let rsa = rsa.and_then(OaepPublicEncryptingKey::new).map_err(wrapping_failed)?;
+        let oaep = if to.sha1 { &OAEP_SHA1_MGF1SHA1 } else { &OAEP_SHA256_MGF1SHA256 };
+        let mut encrypted = vec![0; rsa.ciphertext_size()];
+        rsa.encrypt(oaep, self.0.danger_expose(), &mut encrypted, None).map_err(wrapping_failed)?;
+        Ok(encrypted)
+    }
+
+    /// Wraps a secret of a transit key's version, by RFC 5649. An empty secret stays empty.
+    ///
+    /// # Errors
+    /// [`Error::Internal`] if the library fails.
+    pub fn wrap(&self, secret: &[u8]) -> Result<Vec<u8>, Error> {
+        if secret.is_empty() { Ok(Vec::new()) } else { self.wrap_as(secret, true) }
+    }
+
+    fn wrap_as(&self, secret: &[u8], is_padded: bool) -> Result<Vec<u8>, Error> {
+        let kek = AesKek::new(&AES_256, self.0.danger_expose()).map_err(wrapping_failed)?;
+        let mut room = vec![0; secret.len() + 16];
+        let wrapped = if is_padded {
+            kek.wrap_with_padding(secret, &mut room)
+        } else {
+            kek.wrap(secret, &mut room)
+        };
+        Ok(wrapped.map_err(wrapping_failed)?.to_vec())
+    }
+}
+
+fn wrapping_failed(_: Unspecified) -> Error {
+    Failure::Library { operation: "wrapping" }.into()
+}
+
 /// Unwraps material with the decrypted transport key. `None` for every failure.
 #[must_use]
 pub fn unwrap_material(spec: KeySpec, transport: &[u8], wrapped: &[u8]) -> Option<SecretBytes> {
+    unwrap_as(transport, wrapped, spec.is_asymmetric())
+}
+
+/// Reverses [`TransportKey::wrap`]. `None` for every failure.
+#[must_use]
+pub fn unwrap_padded(transport: &[u8], wrapped: &[u8]) -> Option<SecretBytes> {
+    unwrap_as(transport, wrapped, true)
+}
+
+fn unwrap_as(transport: &[u8], wrapped: &[u8], is_padded: bool) -> Option<SecretBytes> {
     // Two blocks are the least that either RFC produces.
     if wrapped.len() < 16 {
         return None;
     }
     let kek = AesKek::new(&AES_256, transport).ok()?;
     let mut buffer = Zeroizing::new(vec![0; wrapped.len()]);
-    let material = if spec.is_asymmetric() {
+    let material = if is_padded {
         kek.unwrap_with_padding(wrapped, &mut buffer)
     } else {
         kek.unwrap(wrapped, &mut buffer)

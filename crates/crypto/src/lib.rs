@@ -55,6 +55,6 @@ pub use backend::{
 };
 pub use data_key::{DataKey, generate_data_key};
 
-pub use software::SoftwareBackend;
 pub use software::ecdh::Peer;
 pub use software::self_test::{Primitive, SelfTestFailed, self_test};
+pub use software::{SoftwareBackend, transit};

@@ -117,5 +117,6 @@ pub fn create_key(id: u8) -> Command {
         public_key: None,
         sealed: sealed(RecordKind::KeyMaterial, INSTANCE, material),
         when_stale: None,
+        setup: None,
     }))
 }

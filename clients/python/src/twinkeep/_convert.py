@@ -85,6 +85,10 @@ def _encode(field: Any, value: Any) -> Any:
                 if name == wanted:
                     return number
             raise InvalidArgument(f"{field.name} must be one of {', '.join(list(names.values())[1:])}")
+        case field.TYPE_INT32:
+            if isinstance(value, bool) or not isinstance(value, int) or not -(1 << 31) <= value < 1 << 31:
+                raise InvalidArgument(f"{field.name} must be an integer from -2**31 to 2**31 - 1")
+            return value
         case field.TYPE_MESSAGE:
             return _encode_message(field, value)
     bits = 64 if field.type == field.TYPE_UINT64 else 32

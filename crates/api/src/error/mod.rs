@@ -269,6 +269,23 @@ pub enum CallError {
          run `twinkeep cluster remove {0}` first"
     )]
     NodeNotLost(NodeId),
+    /// The version is below a minimum version of its transit key.
+    #[error(
+        "version {version} of key {key} is too old: the key's {setting} is {min}; use a newer version, or lower the minimum"
+    )]
+    KeyVersionTooOld {
+        /// The key.
+        key: KeyId,
+        /// The version in the request.
+        version: KeyVersionNumber,
+        /// The name of the minimum.
+        setting: &'static str,
+        /// Its value.
+        min: KeyVersionNumber,
+    },
+    /// A hardware or external instance was asked for a transit key.
+    #[error("transit keys need a software instance; choose one, or create an ordinary key")]
+    TransitNeedsSoftware,
     /// The key is not of a kind that can be rotated.
     #[error("key {key} cannot be rotated: {why}; create a new key instead")]
     NotRotatable {

@@ -65,6 +65,7 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::KeyNotRotatable
         | R::KeyExposed
         | R::KeyVersionExhausted
+        | R::KeyVersionTooOld
         | R::LastAdmin
         | R::ClusterVersionTooLow
         | R::ClusterState
@@ -158,6 +159,8 @@ impl Coded for CallError {
                 R::AmbiguousName
             }
             Self::IncorrectMaterial(_) => R::IncorrectKeyMaterial,
+            Self::KeyVersionTooOld { .. } => R::KeyVersionTooOld,
+            Self::TransitNeedsSoftware => R::InstanceState,
             Self::NotRotatable { .. } => R::KeyNotRotatable,
             Self::KeyExposed(_) => R::KeyExposed,
             Self::OwnAdmin | Self::OwnLockout(_) => R::LastAdmin,
@@ -309,7 +312,8 @@ impl Coded for LifecycleRefusal {
         match self {
             Self::State(_, state) => state.reason(),
             Self::Protected(_) => R::DeletionProtected,
-            Self::NotImported(_) | Self::AliasKind(_) => R::WrongKeyUsage,
+            Self::NotImported(_) | Self::AliasKind(_) | Self::NotTransit(_) => R::WrongKeyUsage,
+            Self::MinVersions(_) => R::InvalidField,
             Self::NotDue => R::InvalidKeyState,
             Self::AliasExists(_) => R::AlreadyExists,
             Self::NoAlias(_) => R::NotFound,

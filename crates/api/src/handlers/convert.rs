@@ -30,6 +30,7 @@ pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {
 
 /// Returns a key as callers see it.
 pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
+    let transit = key.lifecycle.transit;
     v1::Key {
         key_id: key.id.to_string(),
         instance_id: key.instance.to_string(),
@@ -47,6 +48,12 @@ pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
         rotation_period_days: key.lifecycle.rotation.map_or(0, |rotation| rotation.period_days),
         next_rotation_unix_ms: Task::Rotate.due_ms(key).unwrap_or(0),
         deletion_protection: key.lifecycle.protected,
+        transit: transit
+            .map(|transit| v1::Transit { derived: transit.derived, cipher: transit.cipher as i32 }),
+        min_decryption_version: transit.map_or(0, |transit| transit.min_decryption.get()),
+        min_encryption_version: transit
+            .and_then(|transit| transit.min_encryption)
+            .map_or(0, |number| number.get()),
         deletion_held: key.lifecycle.deletion_held,
         deletion_unix_ms: key.lifecycle.deletion_ms.unwrap_or(0),
         material_expires_unix_ms: key.lifecycle.material_expires_ms.unwrap_or(0),

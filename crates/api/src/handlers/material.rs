@@ -3,7 +3,7 @@
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, SealedRecord};
-use twinkeep_crypto::{KeyTemplate, Material, random};
+use twinkeep_crypto::{Call, Generated, KeyTemplate, Material, random, transit};
 use twinkeep_envelope::SecretBytes;
 
 use crate::error::CallError;
@@ -14,6 +14,21 @@ pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate
     let (key_id, version_id) =
         (KeyId::from_bytes(random_id()?), KeyVersionId::from_random(random_id()?));
     Ok(KeyTemplate { key_id, version: KeyVersionNumber::FIRST, version_id, spec, usage })
+}
+
+/// Generates the material of a software key's version.
+pub(super) async fn generate_software(
+    ports: &Ports,
+    call: Call,
+    template: &KeyTemplate,
+    is_transit: bool,
+) -> Result<Generated, CallError> {
+    let backend = &*ports.backends.software;
+    Ok(if is_transit {
+        transit::generate(backend, call, template).await?
+    } else {
+        backend.generate(call, template).await?
+    })
 }
 
 /// Seals the stored form of a key version. The identification of an HSM key is not secret, and is

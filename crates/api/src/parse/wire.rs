@@ -105,6 +105,7 @@ twins!(core_key::Algorithm, v1::Algorithm, {
     HmacSha256 = HmacSha256,
     HmacSha384 = HmacSha384,
     HmacSha512 = HmacSha512,
+    HmacSha224 = HmacSha224,
     AesCbcPkcs7 = AesCbcPkcs7,
     AesCbc = AesCbc,
     AesEcbPkcs7 = AesEcbPkcs7,

@@ -147,6 +147,15 @@ impl AdmittedCall {
         Ok(Authorized { call: self, resource: instance })
     }
 
+    /// Authorizes a further permission on an instance, for a call that does another RPC's work too.
+    pub(crate) fn also_requires(
+        &self,
+        permission: Permission,
+        instance: InstanceId,
+    ) -> Result<(), CallError> {
+        self.require(&Request { permission, ..self.request(Subject::Instance(instance)) })
+    }
+
     pub(super) fn instance_id(&self, instance: InstanceRef) -> Result<InstanceId, CallError> {
         match instance {
             InstanceRef::Id(id) => Ok(id),

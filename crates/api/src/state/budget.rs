@@ -4,7 +4,7 @@
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::policy::Policy;
 use twinkeep_core::record::{KeyRecord, KeyVersionRecord};
-use twinkeep_crypto::KeyHandle;
+use twinkeep_crypto::{KeyHandle, transit};
 
 /// The allocator's header and rounding, or a reference count.
 const BLOCK: usize = 32;
@@ -63,10 +63,12 @@ pub(super) fn alias_bytes(targets: &AliasTargets) -> usize {
 /// A key pair is parsed by the library, which precomputes values for RSA.
 pub(super) fn handle_bytes(handle: &KeyHandle) -> usize {
     use twinkeep_core::key::KeySpec::{Rsa2048, Rsa3072, Rsa4096};
-    match handle.template().spec {
+    let bytes = match handle.template().spec {
         Rsa2048 | Rsa3072 | Rsa4096 => 12 << 10,
         spec if spec.is_post_quantum() => 20 << 10,
         spec if spec.secret_bytes().is_none() => 2 << 10,
         _ => 320,
-    }
+    };
+    // A transit key also holds an HMAC key, and an RSA key once for each usage.
+    if transit::Version::of(handle).is_some() { 2 * bytes } else { bytes }
 }

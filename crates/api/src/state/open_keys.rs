@@ -13,7 +13,9 @@ use twinkeep_core::record::{
     BackendKind, KeyRecord, KeyVersionRecord, Record, RecordKind, SealedRecord,
 };
 use twinkeep_core::state::RowMark;
-use twinkeep_crypto::{Call, Error as BackendError, KeyBackend, KeyHandle, KeyTemplate, Material};
+use twinkeep_crypto::{
+    Call, Error as BackendError, KeyBackend, KeyHandle, KeyTemplate, Material, transit,
+};
 
 use crate::error::{CallError, VaultError};
 use crate::ports::{ControlPlane, Ports, Vault};
@@ -166,12 +168,19 @@ impl OpenKeys {
         let sealed = sealed.ok_or_else(|| self.missing(key, version.number))?;
         let material = self.vault.open_material(&*self.control.view(), &sealed)?;
         let template = template(key, version);
-        let material = match version.backend {
-            BackendKind::Software | BackendKind::Xks => Material::Sealable(material),
-            BackendKind::Pkcs11 => Material::Kept(material.danger_expose().to_vec()),
+        let handle = match (version.backend, key.lifecycle.transit) {
+            (_, Some(settings)) => {
+                transit::open(backend, call, &template, settings, &material).await
+            }
+            (BackendKind::Software | BackendKind::Xks, None) => {
+                backend.open(call, &template, Material::Sealable(material)).await
+            }
+            (BackendKind::Pkcs11, None) => {
+                let material = Material::Kept(material.danger_expose().to_vec());
+                backend.open(call, &template, material).await
+            }
         };
-        let opening = backend.open(call, &template, material);
-        let handle = opening.await.map_err(refused)?;
+        let handle = handle.map_err(refused)?;
         let id = (key.id, version.number);
         let opened = Opened { handle, id, sealed: sealed.revision, generation, row };
         self.keep(key, &opened);

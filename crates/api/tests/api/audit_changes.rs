@@ -177,6 +177,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "CancelKeyDeletion" CancelKeyDeletionRequest { key_id: key.clone() } => key;
         "DeleteAlias" DeleteAliasRequest { alias: "alias/db" } => format!("key-alias/alias/db {key}");
         "SetDeletionProtection" SetDeletionProtectionRequest { key_id: key.clone(), enabled: true } => format!("{key} protection/on");
+        "SetMinKeyVersions" SetMinKeyVersionsRequest { key_id: key.clone(), min_decryption_version: Some(2_u32) } => format!("{key} min-decryption-version/2");
         "DeleteKeyMaterial" DeleteKeyMaterialRequest { key_id: key.clone() } => key;
         "ConfirmKeyDeletions" ConfirmKeyDeletionsRequest { hold_id: 5_u64 } => "hold/5";
         "CreateInstance" CreateInstanceRequest { name: "billing", r#type: v1::InstanceType::Software }

@@ -64,4 +64,5 @@ mod stream;
 mod tag_changes;
 mod tenancy;
 mod times;
+mod transit_keys;
 mod waits;

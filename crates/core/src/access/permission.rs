@@ -61,6 +61,7 @@ impl Permission {
             Self::CancelKeyDeletion => (ManageKey, &[KeyAdmin], UNGATED),
             Self::SetDeletionProtection => (ManageKey, &[KeyAdmin], UNGATED),
             Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin], UNGATED),
+            Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin], ClusterVersion::VAULT_API),
             Self::TagKey => (ManageKey, &[KeyAdmin], UNGATED),
             Self::UntagKey => (ManageKey, &[KeyAdmin], UNGATED),
             Self::Encrypt => (UseKey, &[KeyUser], UNGATED),

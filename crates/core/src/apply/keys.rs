@@ -1,7 +1,7 @@
 //! Keys.
 
 use super::{
-    Apply, Done, check_when_stale, is_fresh, needs_version, next_revision, now_ms, refuse,
+    Apply, Done, Stop, check_when_stale, is_fresh, needs_version, next_revision, now_ms, refuse,
 };
 use crate::clock::UnixMs;
 use crate::command::MinVersion;
@@ -63,14 +63,16 @@ impl<S: Write> Apply<'_, S> {
         if !new.spec.usages().contains(&new.usage) {
             return refuse(Refusal::UsageMismatch { spec: new.spec, usage: new.usage });
         }
-        let material = KeyVersionRecord::material_key(&new.id, KeyVersionNumber::FIRST);
+        let history = new.setup.as_ref().and_then(|setup| setup.history.as_ref());
+        let number = history.map_or(KeyVersionNumber::FIRST, |history| history.primary);
+        let material = KeyVersionRecord::material_key(&new.id, number);
         if !is_fresh(&new.sealed, RecordKind::KeyMaterial, &new.instance, &material) {
             return refuse(Refusal::SealedElsewhere);
         }
         let now = now_ms(self.state)?;
-        let version = KeyVersionRecord {
+        let mut version = KeyVersionRecord {
             key: new.id,
-            number: KeyVersionNumber::FIRST,
+            number,
             id: new.version,
             backend: new.backend,
             public_key: new.public_key,
@@ -78,13 +80,13 @@ impl<S: Write> Apply<'_, S> {
             created_index: self.index,
             origin,
         };
-        let key = KeyRecord {
+        let mut key = KeyRecord {
             id: new.id,
             instance: new.instance,
             spec: new.spec,
             usage: new.usage,
             state: KeyState::Enabled,
-            primary: KeyVersionNumber::FIRST,
+            primary: number,
             description: new.description,
             created_by,
             created_ms: now,
@@ -93,6 +95,11 @@ impl<S: Write> Apply<'_, S> {
             when_stale: new.when_stale,
             lifecycle: Lifecycle::default(),
         };
+        if let Some(setup) = new.setup
+            && let Err(stop) = self.set_up(&mut key, &mut version, *setup)
+        {
+            return Stop::done(Err(stop));
+        }
         new.sealed.store(self.state);
         version.store(self.state);
         key.store(self.state);
@@ -123,6 +130,7 @@ impl<S: Write> Apply<'_, S> {
         &mut self,
         id: &KeyId,
         version: KeyVersionId,
+        public_key: Option<Vec<u8>>,
         sealed: &SealedRecord,
         expected: Revision,
         cluster: &ClusterRecord,
@@ -152,7 +160,7 @@ impl<S: Write> Apply<'_, S> {
                 number: key.primary,
                 id: version,
                 backend: BackendKind::Software,
-                public_key: None,
+                public_key,
                 created_ms: key.updated_ms,
                 created_index: self.index,
                 origin: None,

@@ -29,6 +29,7 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         | LifecycleEdit::ScheduleDeletion(_)
         | LifecycleEdit::ForceDeletion(_)
         | LifecycleEdit::Protect(_)
+        | LifecycleEdit::SetMinVersions(_)
         | LifecycleEdit::Reimport { .. }
         | LifecycleEdit::FirstImport { .. }
         | LifecycleEdit::Tag(_)
@@ -147,6 +148,12 @@ impl<S: Write> Apply<'_, S> {
             }
             LifecycleEdit::Untag(names) => {
                 key.lifecycle.tags.retain(|name, _| !names.contains(name))
+            }
+            LifecycleEdit::SetMinVersions(change) => {
+                let transit = key.lifecycle.transit.ok_or(LifecycleRefusal::NotTransit(id))?;
+                let changed = transit.with(change, key.primary);
+                key.lifecycle.transit =
+                    Some(changed.ok_or(LifecycleRefusal::MinVersions(key.primary))?);
             }
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,
             LifecycleEdit::MoveAlias(name) => self.move_alias(&mut key, name)?,

@@ -23,6 +23,7 @@ mod hsm;
 mod indexes;
 mod instance_settings;
 mod instances;
+mod key_setup;
 mod keys;
 mod leadership;
 mod lifecycle;
@@ -242,8 +243,8 @@ impl<S: Write> Apply<'_, S> {
             (Command::DescribeKey { key, description, expected }, Some(_)) => {
                 self.describe_key(&key, description, expected)
             }
-            (Command::RotateKey { key, version, sealed, expected }, Some(cluster)) => {
-                self.rotate_key(&key, version, &sealed, expected, &cluster)
+            (Command::RotateKey { key, version, sealed, expected, public_key }, Some(cluster)) => {
+                self.rotate_key(&key, version, public_key, &sealed, expected, &cluster)
             }
             (Command::SetBinding { caller, grants, expected }, Some(cluster)) => {
                 Stop::done(self.set_binding((caller, grants), expected, actor.as_ref(), &cluster))

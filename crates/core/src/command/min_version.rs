@@ -8,7 +8,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::{CreateInstance, CreateKey};
+use super::{CreateInstance, CreateKey, KeySetup};
 use crate::access::{Grant, Role, Scope};
 use crate::access_key::AccessKeyChange;
 use crate::access_point::{AccessPointEdit, NamedPolicy, Template};
@@ -38,6 +38,7 @@ use crate::secret::{SecretChange, SecretEdit};
 use crate::tenancy::BindingEdit;
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing};
+use crate::transit::Cipher;
 use crate::version::ClusterVersion as V;
 
 /// A value that nodes can decode only from some cluster version on.
@@ -79,6 +80,7 @@ by_variant! {
     }
     Algorithm {
         SymmetricDefault | AesCbcPkcs7 | AesCbc | AesEcbPkcs7 | AesEcb | AesGcm => FIRST,
+        HmacSha224 => VAULT_API,
         RsaOaepSha256 | RsaOaepSha384 | RsaOaepSha512 => FIRST,
         RsaPssSha256 | RsaPssSha384 | RsaPssSha512 => FIRST,
         RsaPkcs1Sha256 | RsaPkcs1Sha384 | RsaPkcs1Sha512 => FIRST,
@@ -89,6 +91,7 @@ by_variant! {
     KeyEvent { Enable | Disable | ScheduleDeletion | CancelDeletion | DeletionDue => FIRST, }
     BackendKind { Software | Pkcs11 | Xks => FIRST, }
     Origin { Hsm | External | KeyManager => FIRST, }
+    Cipher { Aes256Gcm | Aes128Gcm | ChaCha20Poly1305 => VAULT_API, }
     WhenStale { FailClosed | Grace => ZONE_GUARANTEES, }
     RecordKind {
         KeyMaterial | SecretVersion | InstanceKey | EpochKey | RootKey => FIRST,
@@ -181,8 +184,16 @@ impl MinVersion for CreateKey {
             public_key: _,
             sealed,
             when_stale,
+            setup,
         } = self;
-        highest!(spec, usage, backend, sealed, when_stale)
+        highest!(spec, usage, backend, sealed, when_stale, setup)
+    }
+}
+
+impl MinVersion for KeySetup {
+    fn min_version(&self) -> V {
+        let Self { alias: _, protected: _, rotation_days: _, transit, history: _ } = self;
+        highest!(V::VAULT_API, transit.map(|transit| transit.cipher))
     }
 }
 
@@ -288,6 +299,7 @@ impl MinVersion for LifecycleEdit {
             }
             Self::ForceDeletion(_) => V::TENANTS,
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
+            Self::SetMinVersions(_) => V::VAULT_API,
             Self::FirstImport { sealed, fingerprint, .. } => {
                 highest!(V::ACCESS_POINTS, sealed, fingerprint.sealed)
             }

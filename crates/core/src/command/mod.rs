@@ -19,7 +19,7 @@ use crate::audit::AuditChange;
 use crate::backup::{BackupChange, BackupEdit, LogReport};
 use crate::ca::CaChange;
 use crate::clock::{UnixMs, Utc};
-pub use crate::create::{CreateInstance, CreateKey};
+pub use crate::create::{CreateInstance, CreateKey, ImportedVersion, KeyHistory, KeySetup};
 use crate::credential::CredentialChange;
 use crate::external::ExternalChange;
 use crate::hsm::HsmChange;
@@ -200,6 +200,9 @@ pub enum Command {
         /// The key's revision that the proposer saw.
         #[n(3)]
         expected: Revision,
+        /// The public key of an asymmetric transit key's version. Needs cluster version 20.
+        #[cbor(n(4), with = "minicbor::bytes")]
+        public_key: Option<Vec<u8>>,
     },
     /// A change to a key's aliases, tags, rotation, deletion or imported material.
     #[n(18)]
@@ -317,7 +320,9 @@ impl Command {
             Self::SetLeadership { .. } => V::LEADERSHIP,
             Self::Hsm(change) => change.min_version(),
             Self::SetClock { .. } => V::SET_CLOCK,
-            Self::RotateKey { sealed, .. } => highest!(V::ROTATION, sealed),
+            Self::RotateKey { sealed, public_key, .. } => {
+                highest!(V::ROTATION, sealed, public_key.as_ref().map(|_| V::VAULT_API))
+            }
             Self::Lifecycle(change) => change.min_version(),
             Self::Instance(change) => change.min_version(),
             Self::Network { edit, .. } => edit.min_version(),

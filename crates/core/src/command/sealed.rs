@@ -25,7 +25,7 @@ impl Command {
     pub fn sealed(&self) -> Vec<&SealedRecord> {
         match self {
             Self::CreateInstance(new) => vec![&new.sealed],
-            Self::CreateKey(new) => vec![&new.sealed],
+            Self::CreateKey(new) => new.materials(),
             Self::RotateKey { sealed, .. } => vec![&**sealed],
             Self::Hsm(change) => of_hsm(change),
             Self::Lifecycle(change) => of_lifecycle(change),
@@ -78,7 +78,7 @@ impl Command {
 fn of_hsm(change: &HsmChange) -> Vec<&SealedRecord> {
     match change {
         HsmChange::Connected { credential, .. } => vec![credential],
-        HsmChange::AddKey { new, .. } => vec![&new.sealed],
+        HsmChange::AddKey { new, .. } => new.materials(),
         HsmChange::AddVersion { sealed, .. } => vec![sealed],
         // A seal wraps the root key. The command names the cluster record's revision, which a
         // switch changes.
@@ -96,9 +96,9 @@ fn of_lifecycle(change: &LifecycleChange) -> Vec<&SealedRecord> {
         LifecycleChange::Edit { edit, .. } => of_lifecycle_edit(edit),
         LifecycleChange::BeginImport(import) => vec![&import.wrapping_key],
         LifecycleChange::ImportKey { new, fingerprint, .. } => {
-            vec![&new.sealed, &fingerprint.sealed]
+            [new.materials(), vec![&fingerprint.sealed]].concat()
         }
-        LifecycleChange::AwaitImport(new) => vec![&new.sealed],
+        LifecycleChange::AwaitImport(new) => new.materials(),
         LifecycleChange::ClaimImport { .. }
         | LifecycleChange::Used(_)
         | LifecycleChange::ConfirmDeletions(_) => Vec::new(),
@@ -119,6 +119,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         | LifecycleEdit::ExpireMaterial
         | LifecycleEdit::Tag(_)
         | LifecycleEdit::Untag(_)
+        | LifecycleEdit::SetMinVersions(_)
         | LifecycleEdit::AddAlias(_)
         | LifecycleEdit::MoveAlias(_)
         | LifecycleEdit::RemoveAlias(_)
@@ -154,7 +155,7 @@ fn of_audit(change: &AuditChange) -> Vec<&SealedRecord> {
 
 fn of_external(change: &ExternalChange) -> Vec<&SealedRecord> {
     match change {
-        ExternalChange::AddKey(new, _) => vec![&new.sealed],
+        ExternalChange::AddKey(new, _) => new.materials(),
         ExternalChange::Edit { edit, .. } => match edit {
             ExternalEdit::Connect(_, secret) => vec![secret],
             ExternalEdit::Disconnect | ExternalEdit::Serve(_) => Vec::new(),

@@ -3,10 +3,11 @@
 use super::{AliasName, Fingerprint, OpenImport};
 use crate::clock::UnixMs;
 use crate::create::CreateKey;
-use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
+use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::key::KeyState;
 use crate::record::SealedRecord;
 use crate::tag::{TagKey, Tags};
+use crate::transit::MinVersions;
 
 /// A lifecycle command.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -132,6 +133,9 @@ pub enum LifecycleEdit {
     /// them. Needs cluster version 15.
     #[n(16)]
     ForceDeletion(#[n(0)] u32),
+    /// Sets the oldest usable versions of a transit key. Needs cluster version 20.
+    #[n(20)]
+    SetMinVersions(#[n(0)] MinVersions),
 }
 
 impl LifecycleChange {
@@ -160,6 +164,7 @@ impl LifecycleEdit {
             Self::DeleteMaterial | Self::ExpireMaterial => "delete key material",
             Self::Reimport { .. } | Self::FirstImport { .. } => "import key material",
             Self::Tag(_) | Self::Untag(_) => "change tags",
+            Self::SetMinVersions(_) => "set minimum key versions",
             Self::AddAlias(_) => "create an alias",
             Self::MoveAlias(_) => "update an alias",
             Self::RemoveAlias(_) => "delete an alias",
@@ -208,4 +213,15 @@ pub enum LifecycleRefusal {
     #[error("deletions are held by hold {0} now; review that one")]
     #[n(9)]
     OtherHold(#[n(0)] u64),
+    /// Only transit keys have minimum versions.
+    #[error("key {0} is not a transit key, so it has no minimum versions")]
+    #[n(20)]
+    NotTransit(#[n(0)] KeyId),
+    /// The minimum versions are out of order; with the primary version.
+    #[error(
+        "min_decryption_version and min_encryption_version must not exceed the latest version, \
+         {0}, and min_encryption_version must be 0 or at least min_decryption_version"
+    )]
+    #[n(21)]
+    MinVersions(#[n(0)] KeyVersionNumber),
 }

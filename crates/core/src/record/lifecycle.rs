@@ -7,6 +7,7 @@ use crate::key::KeyState;
 use crate::name::alias::AliasName;
 use crate::record::policy::Policy;
 use crate::tag::Tags;
+use crate::transit::Transit;
 use crate::xks::ExternalKeyId;
 
 /// The lifecycle fields of a key's record.
@@ -49,6 +50,9 @@ pub struct Lifecycle {
     /// 15.
     #[cbor(n(11), with = "crate::cbor::omit_default", has_nil)]
     pub deletion_held: bool,
+    /// Present if it is a transit key. Needs cluster version 20.
+    #[n(12)]
+    pub transit: Option<Transit>,
 }
 
 impl Lifecycle {

@@ -51,7 +51,7 @@ pub fn next_key_version(
 }
 
 /// Tells whether a version that has no record may have existed in an earlier incarnation. `first` is
-/// the key's version 1.
+/// the key's oldest version.
 #[must_use]
 pub fn may_be_lost(
     cluster: &ClusterRecord,

@@ -43,7 +43,7 @@ fn raise(node: &mut Node) {
 }
 
 /// Makes changes to a copy of the node, and carries them over to the node.
-fn go_back(point: &mut Node, later: impl FnOnce(&mut Node)) -> CarriedOver {
+pub(super) fn go_back(point: &mut Node, later: impl FnOnce(&mut Node)) -> CarriedOver {
     let mut newest = Node {
         state: point.state.clone(),
         index: point.index,
@@ -63,7 +63,7 @@ fn listed(point: &mut Node, later: impl FnOnce(&mut Node)) -> Vec<String> {
     shown(&carried.review)
 }
 
-fn shown(items: &[Item]) -> Vec<String> {
+pub(super) fn shown(items: &[Item]) -> Vec<String> {
     items.iter().map(|item| format!("{}: {}", item.kind, item.detail)).collect()
 }
 

@@ -23,6 +23,7 @@ fn imports_point_to_lower_layers() {
         "state",
         "tag",
         "timing",
+        "transit",
         "version",
         "xks",
     ];

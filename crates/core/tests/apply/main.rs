@@ -26,6 +26,7 @@ mod secrets;
 mod tags;
 mod tenancy;
 mod timing;
+mod transit;
 mod unsealer;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};

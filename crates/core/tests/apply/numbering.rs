@@ -41,7 +41,8 @@ fn rotates_to(node: &mut Node, key: u8, to: u32) -> bool {
     let material = KeyVersionRecord::material_key(&id, number(to));
     let sealed = Box::new(sealed(RecordKind::KeyMaterial, INSTANCE, material));
     let version = KeyVersionId::from_random([9; 16]);
-    let command = Command::RotateKey { key: id, version, sealed, expected: revision };
+    let command =
+        Command::RotateKey { key: id, version, sealed, expected: revision, public_key: None };
     match apply_in_second_incarnation(node, command) {
         Outcome::Applied(_) => true,
         Outcome::Refused(Refusal::SealedElsewhere) => false,

@@ -201,6 +201,10 @@ impl Pair {
         &self.public_der
     }
 
+    pub(super) fn rsa_signing(&self) -> Option<&rsa::SigningKey> {
+        if let Some(Private::RsaSigning(key)) = &self.private { Some(key) } else { None }
+    }
+
     pub(super) fn sign(
         &self,
         template: &KeyTemplate,

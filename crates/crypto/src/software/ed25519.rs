@@ -33,6 +33,14 @@ pub(super) fn generate() -> Result<SecretBytes, Error> {
     encode(&pair)
 }
 
+/// Returns the pair of a seed as PKCS#8.
+pub(super) fn from_seed(seed: &[u8; 32]) -> Result<SecretBytes, Error> {
+    encode(
+        &Ed25519KeyPair::from_seed_unchecked(seed)
+            .map_err(|_| library("Ed25519 key derivation"))?,
+    )
+}
+
 fn encode(pair: &Ed25519KeyPair) -> Result<SecretBytes, Error> {
     let document = pair.to_pkcs8v1().map_err(|_| library("Ed25519 key encoding"))?;
     Ok(SecretBytes::copy_of(document.as_ref()))

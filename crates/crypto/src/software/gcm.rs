@@ -40,11 +40,19 @@ pub(super) fn decrypt(
     blob: &[u8],
     context: &Context<'_>,
 ) -> Result<Zeroizing<Vec<u8>>, Error> {
-    let aad = Aad::from(associated_data(context)?);
+    open(&cipher(key), blob, associated_data(context)?)
+}
+
+/// Decrypts a 12-byte nonce, encrypted bytes and a tag.
+pub(super) fn open(
+    cipher: &LessSafeKey,
+    blob: &[u8],
+    aad: &[u8],
+) -> Result<Zeroizing<Vec<u8>>, Error> {
     let (iv, sealed) = blob.split_first_chunk().ok_or(Error::InvalidCiphertext)?;
     let mut plaintext = Zeroizing::new(sealed.to_vec());
-    let len = cipher(key)
-        .open_in_place(Nonce::assume_unique_for_key(*iv), aad, &mut plaintext)
+    let len = cipher
+        .open_in_place(Nonce::assume_unique_for_key(*iv), Aad::from(aad), &mut plaintext)
         .map_err(|_| Error::InvalidCiphertext)?
         .len();
     plaintext.truncate(len);

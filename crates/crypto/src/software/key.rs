@@ -43,7 +43,7 @@ pub(crate) fn check_raw(
     Err(InvalidInput::WrongLength { field: "key material", len, algorithm, expected }.into())
 }
 
-fn symmetric(material: SecretBytes) -> Generated {
+pub(super) fn symmetric(material: SecretBytes) -> Generated {
     Generated { material: Material::Sealable(material), public_key: None }
 }
 

@@ -12,6 +12,7 @@
 //! | `seed_key.rs`   | encodings of ML-DSA and ML-KEM keys                    |                              |
 //! | `asymmetric.rs` | what pairs have in common: import, tests by use        |                              |
 //! | `key.rs`        | material and handles                                   |                              |
+//! | `transit/`      | versions of transit keys                               |                              |
 //! | `pool.rs`       | threads for slow work                                  |                              |
 //! | `fair_queue.rs` | whose slow work is next                                |                              |
 //!
@@ -40,6 +41,7 @@ mod rsa;
 mod seed_key;
 pub mod self_test;
 pub mod symmetric;
+pub mod transit;
 
 use std::time::Instant;
 
@@ -222,6 +224,12 @@ impl KeyBackend for SoftwareBackend {
         algorithm: Algorithm,
         message: Message<'a>,
     ) -> Reply<'a, Vec<u8>> {
+        if key.key::<transit::PssSigner>().is_ok() {
+            let key = key.clone();
+            return Reply::later(
+                self.pool.run(call, move || key.key::<transit::PssSigner>()?.sign()),
+            );
+        }
         Reply::begin(|| {
             admit(call, key, algorithm)?;
             check_message(algorithm, message)?;

@@ -160,6 +160,16 @@ impl SigningKey {
         encode(&self.0)
     }
 
+    pub(super) fn sign_digest(
+        &self,
+        encoding: &'static RsaSignatureEncoding,
+        digest: &Digest,
+    ) -> Result<Vec<u8>, Error> {
+        let mut signature = vec![0; self.0.public_modulus_len()];
+        self.0.sign_digest(encoding, digest, &mut signature).map_err(|_| library("RSA signing"))?;
+        Ok(signature)
+    }
+
     pub(super) fn sign(
         &self,
         algorithm: Algorithm,

@@ -1,14 +1,16 @@
 //! Encrypt, Decrypt, ReEncrypt.
 
 use bytes::Bytes;
+use twinkeep_core::id::KeyVersionNumber;
 use twinkeep_core::key::{Algorithm, KeyUsage};
+use twinkeep_core::record::{KeyRecord, Origin};
 use twinkeep_crypto::{Error as BackendError, Failure};
 use twinkeep_envelope::ciphertext::Header;
 use twinkeep_envelope::{Context, text};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{Crypto, KeyRequest, PreparedKey, Version};
+use super::{Crypto, KeyRequest, PreparedKey, Target, Version};
 use crate::error::{CallError, Invalid};
 use crate::limits::{CIPHERTEXT_BYTES_MAX, PLAINTEXT_BYTES_MAX, Work, check};
 use crate::parse::checksum;
@@ -25,9 +27,35 @@ pub(super) struct Sealed<'a> {
     pub(super) key_id: &'a str,
     /// May be empty.
     pub(super) version_id: &'a str,
+    /// May be 0.
+    pub(super) version: u32,
+    pub(super) derivation_context: &'a [u8],
     pub(super) ciphertext: &'a [u8],
     pub(super) context: Context<'a>,
     pub(super) algorithm: i32,
+}
+
+impl<'a> Sealed<'a> {
+    /// Returns the ciphertext's version, and whether it must be in Vault's symmetric format.
+    fn version_of(&self, key: &KeyRecord) -> Result<(Version<'a>, bool), CallError> {
+        let named = KeyVersionNumber::new(self.version).ok();
+        if !key.spec.makes_envelopes() {
+            return Ok((named.map_or(Version::Id(self.version_id), Version::OfCiphertext), false));
+        }
+        match (header(self.ciphertext), named) {
+            // Vault's random bytes can start like an envelope, but do not contain the key's id.
+            (Ok(header), _) if header.key() == key.id => {
+                let number =
+                    header.version().ok().filter(|own| named.is_none_or(|named| named == *own));
+                Ok((Version::OfCiphertext(number.ok_or(CallError::InvalidCiphertext)?), false))
+            }
+            (_, Some(number)) if key.lifecycle.transit.is_some() => {
+                Ok((Version::OfCiphertext(number), true))
+            }
+            (Ok(_), _) => Err(CallError::InvalidCiphertext),
+            (Err(invalid), _) => Err(invalid.into()),
+        }
+    }
 }
 
 impl Handle<op::Encrypt> for Crypto {
@@ -44,8 +72,9 @@ impl Handle<op::Encrypt> for Crypto {
         let verified = checksum::verify("plaintext", &request.plaintext, request.plaintext_crc32c)?;
         let verified_aad = checksum::verify("aad", &request.aad, request.aad_crc32c)?;
         let is_text = call.encrypt_mode() == EncryptMode::Text;
+        let target = Target::new(&request.key_id, request.key_version, &request.derivation_context);
         let (ciphertext, ready) = self
-            .seal(call, &request.key_id, request.algorithm, &request.plaintext, &context, is_text)
+            .seal(call, target, request.algorithm, &request.plaintext, &context, is_text)
             .await?;
         let ciphertext_crc32c = checksum::of(&ciphertext);
         if call.encrypt_mode() == EncryptMode::TrialDecryption {
@@ -56,6 +85,7 @@ impl Handle<op::Encrypt> for Crypto {
             ciphertext: ciphertext.into(),
             key_id: ready.key_id(),
             key_version_id: ready.version_id(),
+            key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
             verified_plaintext_crc32c: verified,
             verified_aad_crc32c: verified_aad,
@@ -81,6 +111,8 @@ impl Handle<op::Decrypt> for Crypto {
             field: "key_id",
             key_id: &request.key_id,
             version_id: &request.key_version_id,
+            version: request.key_version,
+            derivation_context: &request.derivation_context,
             ciphertext: &request.ciphertext,
             context,
             algorithm: request.algorithm,
@@ -131,16 +163,24 @@ impl Handle<op::ReEncrypt> for Crypto {
             field: "source_key_id",
             key_id: &request.source_key_id,
             version_id: &request.source_key_version_id,
+            version: request.source_key_version,
+            derivation_context: &request.source_derivation_context,
             ciphertext: &request.ciphertext,
             context,
             algorithm: request.source_algorithm,
         };
         let (plaintext, source) = self.open(call, sealed).await?;
-        let (key_id, algorithm) = (&request.destination_key_id, request.destination_algorithm);
-        let is_text =
-            source.algorithm == Algorithm::SymmetricDefault && text::has_flag(&request.ciphertext);
+        let target = Target::new(
+            &request.destination_key_id,
+            request.destination_key_version,
+            &request.destination_derivation_context,
+        );
+        let algorithm = request.destination_algorithm;
+        let is_text = source.algorithm == Algorithm::SymmetricDefault
+            && text::has_flag(&request.ciphertext)
+            && header(&request.ciphertext).is_ok_and(|header| header.key() == source.version.key);
         let (ciphertext, destination) =
-            self.seal(call, key_id, algorithm, &plaintext, &new_context, is_text).await?;
+            self.seal(call, target, algorithm, &plaintext, &new_context, is_text).await?;
         Ok(v1::ReEncryptResponse {
             ciphertext_crc32c: checksum::of(&ciphertext),
             ciphertext: ciphertext.into(),
@@ -148,6 +188,7 @@ impl Handle<op::ReEncrypt> for Crypto {
             source_key_version_id: source.version_id(),
             destination_key_id: destination.key_id(),
             destination_key_version_id: destination.version_id(),
+            destination_key_version: destination.version.number.get(),
             verified_ciphertext_crc32c: verified,
             state_age_ms: 0,
             state_index: 0,
@@ -160,17 +201,22 @@ impl Crypto {
     pub(super) async fn seal(
         &self,
         call: &AdmittedCall,
-        key_id: &str,
+        target: Target<'_>,
         algorithm: i32,
         plaintext: &[u8],
         context: &Context<'_>,
         is_text: bool,
     ) -> Result<(Vec<u8>, PreparedKey<'_>), CallError> {
-        let key = call.on_key_with(field::key("key_id", key_id)?, context, false)?;
+        let key = call.on_key_with(field::key("key_id", target.key_id)?, context, false)?;
         let usage = KeyUsage::EncryptDecrypt;
-        let key_request =
-            KeyRequest { usage, version: Version::Primary, algorithm, work: Work::Light };
-        let ready = self.ready(&key, key_request).await?;
+        let key_request = KeyRequest {
+            usage,
+            version: Version::for_output(target.version),
+            algorithm,
+            work: Work::Light,
+        };
+        let ready =
+            self.ready(&key, key_request).await?.select(usage, target.derivation_context)?;
         let text_context =
             (is_text && ready.algorithm == Algorithm::SymmetricDefault).then(|| context.for_text());
         let context = text_context.as_ref().unwrap_or(context);
@@ -193,25 +239,30 @@ impl Crypto {
             "" => call.on_key_with(header(sealed.ciphertext)?.key(), &sealed.context, true)?,
             named => call.on_key_with(field::key(sealed.field, named)?, &sealed.context, true)?,
         };
-        let version = match key.resource().spec {
-            // Compared before anything is derived: a ciphertext of another key does not open.
-            spec if spec.makes_envelopes() => {
-                let header = header(sealed.ciphertext)?;
-                if header.key() != key.resource().id {
-                    return Err(CallError::InvalidCiphertext);
-                }
-                Version::OfCiphertext(header.version().map_err(|_| CallError::InvalidCiphertext)?)
-            }
-            _ => Version::Id(sealed.version_id),
-        };
+        let (version, is_vaults) = sealed.version_of(key.resource())?;
         let usage = KeyUsage::EncryptDecrypt;
         let key_request =
             KeyRequest { usage, version, algorithm: sealed.algorithm, work: Work::Private };
-        let ready = self.ready(&key, key_request).await?;
+        let ready =
+            self.ready(&key, key_request).await?.select(usage, sealed.derivation_context)?;
         if !sealed.version_id.is_empty() && sealed.version_id != ready.version_id() {
             return Err(CallError::InvalidCiphertext);
         }
         let (handle, algorithm) = (ready.handle(), ready.algorithm);
+        if is_vaults {
+            handle.template().check(algorithm)?;
+            let is_imported = ready.version.origin == Some(Origin::External);
+            let transit = ready
+                .transit
+                .as_ref()
+                .filter(|_| is_imported)
+                .ok_or(CallError::InvalidCiphertext)?;
+            let Sealed { ciphertext, context, derivation_context, .. } = sealed;
+            return Ok((
+                transit.decrypt_imported(ciphertext, &context, derivation_context)?,
+                ready,
+            ));
+        }
         let unflagged = match algorithm {
             Algorithm::SymmetricDefault => text::without_flag(sealed.ciphertext),
             _ => None,

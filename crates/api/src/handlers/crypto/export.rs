@@ -4,8 +4,8 @@ use twinkeep_core::key::Algorithm;
 use twinkeep_crypto::export::Recipient;
 use twinkeep_proto::v1;
 
-use super::Crypto;
 use super::encrypt::{Sealed, check_ciphertext};
+use super::{Crypto, Target};
 use crate::error::CallError;
 use crate::parse::field::{self, ContextFields};
 use crate::parse::wire::Wire as _;
@@ -21,8 +21,9 @@ impl Handle<op::GenerateAndExportDataKey> for Crypto {
         let context =
             field::context(ContextFields::PLAIN, &request.encryption_context, &request.aad)?;
         let recipient = recipient(call, &request.public_key_der, request.wrapping_algorithm)?;
-        let (key, ready) =
-            self.data_key(call, &request.key_id, request.length_bytes, &context).await?;
+        let (key, ready) = self
+            .data_key(call, Target::primary(&request.key_id), request.length_bytes, &context)
+            .await?;
         Ok(v1::GenerateAndExportDataKeyResponse {
             exported_data_key: recipient.encrypt(&key.plaintext)?.into(),
             ciphertext: key.ciphertext.into(),
@@ -48,6 +49,8 @@ impl Handle<op::ExportDataKey> for Crypto {
             field: "key_id",
             key_id: &request.key_id,
             version_id: "",
+            version: 0,
+            derivation_context: &[],
             ciphertext: &request.ciphertext,
             context,
             algorithm: Algorithm::SymmetricDefault.to_wire(),

@@ -8,7 +8,7 @@ use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::Crypto;
+use super::{Crypto, Target};
 use crate::error::{CallError, Invalid};
 use crate::handlers::material::new_template;
 use crate::parse::field::{self, ContextFields};
@@ -93,7 +93,14 @@ impl Crypto {
             private_key.danger_expose().to_vec()
         });
         let (ciphertext, ready) = self
-            .seal(call, key_id, Algorithm::SymmetricDefault.to_wire(), &private_key, context, false)
+            .seal(
+                call,
+                Target::primary(key_id),
+                Algorithm::SymmetricDefault.to_wire(),
+                &private_key,
+                context,
+                false,
+            )
             .await?;
         Ok(v1::GenerateDataKeyPairResponse {
             public_key_der: public_key.as_der().to_vec().into(),

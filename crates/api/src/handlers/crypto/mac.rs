@@ -22,18 +22,22 @@ impl Handle<op::GenerateMac> for Crypto {
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
         let key_request = KeyRequest {
             usage: KeyUsage::GenerateVerifyMac,
-            version: Version::Primary,
+            version: Version::for_output(request.key_version),
             algorithm: request.algorithm,
             work: Work::Private,
         };
         let ready = self.ready(&key, key_request).await?;
         let (handle, algorithm) = (ready.handle(), ready.algorithm);
-        let mac = ready.backend.mac(ready.call, handle, algorithm, &request.message).await?;
+        let mac = match &ready.transit {
+            Some(transit) => transit.mac(algorithm, &request.message)?,
+            None => ready.backend.mac(ready.call, handle, algorithm, &request.message).await?,
+        };
         Ok(v1::GenerateMacResponse {
             mac_crc32c: checksum::of(&mac),
             mac: mac.into(),
             key_id: ready.key_id(),
             key_version_id: ready.version_id(),
+            key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
             verified_message_crc32c: verified,
             state_age_ms: 0,
@@ -55,15 +59,17 @@ impl Handle<op::VerifyMac> for Crypto {
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
         let key_request = KeyRequest {
             usage: KeyUsage::GenerateVerifyMac,
-            version: Version::Id(&request.key_version_id),
+            version: Version::named(&request.key_version_id, request.key_version)?,
             algorithm: request.algorithm,
             work: Work::Private,
         };
         let ready = self.ready(&key, key_request).await?;
         let (handle, algorithm) = (ready.handle(), ready.algorithm);
-        let verifying =
-            ready.backend.verify_mac(ready.call, handle, algorithm, &request.message, &request.mac);
-        let verdict = verifying.await?;
+        let (message, mac) = (&request.message, &request.mac);
+        let verdict = match &ready.transit {
+            Some(transit) => transit.verify_mac(algorithm, message, mac)?,
+            None => ready.backend.verify_mac(ready.call, handle, algorithm, message, mac).await?,
+        };
         Ok(v1::VerifyMacResponse {
             valid: verdict.is_valid(),
             key_id: ready.key_id(),

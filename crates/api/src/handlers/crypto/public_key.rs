@@ -1,10 +1,11 @@
-//! GetPublicKey: from the key version's record, no key is opened.
+//! GetPublicKey: from the key version's record. Only a derived key is opened.
 
 use twinkeep_proto::v1;
 
-use super::{Crypto, Version, version};
+use super::{Crypto, KeyRequest, Version};
 use crate::error::{CallError, Invalid};
 use crate::handlers::convert::algorithms;
+use crate::limits::Work;
 use crate::parse::wire::Wire as _;
 use crate::parse::{checksum, field};
 use crate::pipeline::operation as op;
@@ -19,9 +20,9 @@ impl Handle<op::GetPublicKey> for Crypto {
         let authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
         let key = authorized.resource().clone();
         authorized.check_enabled()?;
-        let version = version(call, &key, Version::Id(&request.key_version_id))?;
+        let wanted = Version::named(&request.key_version_id, request.key_version)?;
         // Data that others encrypt to the public key needs the private key to be durable.
-        self.durable(call, &version).await?;
+        let version = self.usable_version(call, &key, wanted).await?;
         call.audit_record().annotate(|fields| fields.version(key.id, version.number));
         call.charge(1)?;
         let Some(public_key) = &version.public_key else {
@@ -29,9 +30,21 @@ impl Handle<op::GetPublicKey> for Crypto {
             return Err(Invalid::Text { field: "key_id", problem }.into());
         };
         authorized.use_public_key(&version)?;
+        let public_key = if key.lifecycle.transit.is_some_and(|transit| transit.derived) {
+            let key_request =
+                KeyRequest { usage: key.usage, version: wanted, algorithm: 0, work: Work::Light };
+            let ready = self
+                .ready(&authorized, key_request)
+                .await?
+                .select(key.usage, &request.derivation_context)?;
+            ready.backend.public_key(ready.call, ready.handle()).await?.as_der().to_vec()
+        } else {
+            public_key.clone()
+        };
         Ok(v1::GetPublicKeyResponse {
-            public_key_der: public_key.clone().into(),
-            public_key_der_crc32c: checksum::of(public_key),
+            public_key_der_crc32c: checksum::of(&public_key),
+            public_key_der: public_key.into(),
+            key_version: version.number.get(),
             key_id: key.id.to_string(),
             key_version_id: version.id.to_string(),
             spec: key.spec.to_wire(),

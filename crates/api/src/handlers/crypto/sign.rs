@@ -1,10 +1,11 @@
 //! Sign, Verify.
 
 use twinkeep_core::key::{KeySpec, KeyUsage};
+use twinkeep_crypto::transit::{self, Salt};
 use twinkeep_crypto::{Message, low_s};
 use twinkeep_proto::v1;
 
-use super::{Crypto, KeyRequest, Version};
+use super::{Crypto, KeyRequest, PreparedKey, Version};
 use crate::error::{CallError, Invalid};
 use crate::limits::{MESSAGE_BYTES_MAX, SIGNATURE_BYTES_MAX, Work, check};
 use crate::parse::wire::Wire as _;
@@ -28,19 +29,25 @@ impl Handle<op::Sign> for Crypto {
         }
         let key_request = KeyRequest {
             usage: KeyUsage::SignVerify,
-            version: Version::Primary,
+            version: Version::for_output(request.key_version),
             algorithm: request.algorithm,
             work: Work::Private,
         };
         let ready = self.ready(&key, key_request).await?;
-        let signing = ready.backend.sign(ready.call, ready.handle(), ready.algorithm, message);
-        let signature = signing.await?;
+        let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
+        let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
+        let salt = salt(&ready, request.pss_salt_length)?;
+        let signature = match ready.transit {
+            Some(_) => transit::sign(backend, ready.call, handle, algorithm, message, salt).await?,
+            None => backend.sign(ready.call, handle, algorithm, message).await?,
+        };
         let signature = if request.low_s { low_s::normalize(&signature)? } else { signature };
         Ok(v1::SignResponse {
             signature_crc32c: checksum::of(&signature),
             signature: signature.into(),
             key_id: ready.key_id(),
             key_version_id: ready.version_id(),
+            key_version: ready.version.number.get(),
             algorithm: ready.algorithm.to_wire(),
             verified_message_crc32c: verified,
             low_s: request.low_s,
@@ -65,15 +72,22 @@ impl Handle<op::Verify> for Crypto {
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
         let key_request = KeyRequest {
             usage: KeyUsage::SignVerify,
-            version: Version::Id(&request.key_version_id),
+            version: Version::named(&request.key_version_id, request.key_version)?,
             algorithm: request.algorithm,
             work: Work::Light,
         };
         let ready = self.ready(&key, key_request).await?;
-        let (handle, algorithm) = (ready.handle(), ready.algorithm);
-        let verifying =
-            ready.backend.verify(ready.call, handle, algorithm, message, &request.signature);
-        let verdict = verifying.await?;
+        let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
+        let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
+        let salt = salt(&ready, request.pss_salt_length)?;
+        let signature = &request.signature;
+        let verdict = match ready.transit {
+            Some(_) => {
+                transit::verify(backend, ready.call, handle, algorithm, message, salt, signature)
+                    .await?
+            }
+            None => backend.verify(ready.call, handle, algorithm, message, signature).await?,
+        };
         Ok(v1::VerifyResponse {
             valid: verdict.is_valid(),
             key_id: ready.key_id(),
@@ -85,6 +99,17 @@ impl Handle<op::Verify> for Crypto {
             state_index: 0,
         })
     }
+}
+
+fn salt(key: &PreparedKey<'_>, length: Option<i32>) -> Result<Option<Salt>, Invalid> {
+    let Some(length) = length else { return Ok(None) };
+    let problem = match usize::try_from(length) {
+        _ if key.transit.is_none() => "applies to transit keys only; omit it",
+        Ok(bytes) => return Ok(Some(Salt::Bytes(bytes))),
+        Err(_) if length == -1 => return Ok(Some(Salt::Longest)),
+        Err(_) => "give a number of bytes, or -1 for the longest salt",
+    };
+    Err(Invalid::Text { field: "pss_salt_length", problem: problem.to_owned() })
 }
 
 fn message(bytes: &[u8], kind: i32) -> Result<Message<'_>, CallError> {

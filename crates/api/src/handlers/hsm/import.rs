@@ -115,11 +115,16 @@ impl Hardware {
             request.usage,
             &request.description,
             request.when_stale.as_ref(),
+            request.setup.as_ref(),
         )?;
         let (template, import) = (new_key.template, field::parse("import_id", &request.import_id)?);
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
         instance.check_accepts_keys()?;
         refuse_external(instance.resource().kind)?;
+        self.keys.check_setup(&instance, &new_key, request.history.is_none())?;
+        if let Some(history) = &request.history {
+            return Box::pin(self.keys.import_history(&instance, new_key, request, history)).await;
+        }
         if instance.resource().kind == InstanceKind::Software {
             return self.keys.import(&instance, new_key, request).await;
         }

@@ -3,7 +3,7 @@
 //! ([`crate::handlers::objects`]).
 
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::command::{Command, CreateKey};
+use twinkeep_core::command::{Command, CreateKey, KeySetup};
 use twinkeep_core::external::{ExternalChange, ExternalKeyId, ExternalRefusal};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::hsm::HsmChange;
@@ -19,11 +19,11 @@ use twinkeep_crypto::{Call, Generated, KeyTemplate};
 use twinkeep_proto::v1;
 use twinkeep_xks::XksBackend;
 
-use super::{Keys, shown};
+use super::{Keys, setup, shown};
 use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
 use crate::handlers::instances;
-use crate::handlers::material::{new_template, seal_generated};
+use crate::handlers::material::{generate_software, new_template, seal_generated};
 use crate::handlers::objects::{ObjectFactory, Pending};
 use crate::parse::field;
 use crate::parse::wire::Wire as _;
@@ -38,6 +38,7 @@ pub(crate) struct NewKey {
     pub(crate) template: KeyTemplate,
     description: Description,
     when_stale: Option<WhenStale>,
+    pub(super) setup: KeySetup,
 }
 
 /// Where the material of a new key comes from.
@@ -66,6 +67,7 @@ impl Handle<op::CreateKey> for Keys {
             request.usage,
             &request.description,
             request.when_stale.as_ref(),
+            request.setup.as_ref(),
         )?;
         let token = self.changes.token(call, request)?;
         // Before the instance is resolved: an omitted instance may have become ambiguous since.
@@ -78,6 +80,7 @@ impl Handle<op::CreateKey> for Keys {
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?;
         instance.check_accepts_keys()?;
+        self.check_setup(&instance, &new_key, request.await_import)?;
         if request.await_import
             && (instance.resource().kind != InstanceKind::Software
                 || new_key.template.spec.secret_bytes().is_none())
@@ -108,8 +111,9 @@ impl Handle<op::CreateKey> for Keys {
             }
             InstanceKind::Software => {
                 let deadline = Call::until(call.deadline()).of(call.share());
+                let is_transit = new_key.setup.transit.is_some();
                 (
-                    self.ports.backends.software.generate(deadline, &new_key.template).await?,
+                    generate_software(&self.ports, deadline, &new_key.template, is_transit).await?,
                     if request.await_import { Source::AwaitImport } else { Source::Software },
                 )
             }
@@ -135,6 +139,7 @@ impl Keys {
         source: Source,
     ) -> Result<(v1::Key, Reached), CallError> {
         let (call, new) = (instance.call(), self.new_key(instance.resource(), new_key, generated)?);
+        let has_setup = new.setup.is_some();
         let (version, command, pending) = match source {
             Source::Software => {
                 (first_version(&new, None), Command::CreateKey(Box::new(new)), None)
@@ -178,6 +183,11 @@ impl Keys {
         if let Some(pending) = pending {
             pending.keep();
         }
+        if has_setup {
+            // As after CreateAlias, the next call may name the alias on another node.
+            self.propagate_labels(call, &key, reached).await?;
+            return Ok((shown(call, &key)?, reached));
+        }
         let version = KeyVersionRecord { created_ms: key.created_ms, ..version };
         Ok((convert::key(&key, &version), reached))
     }
@@ -185,7 +195,7 @@ impl Keys {
     fn new_key(
         &self,
         instance: &InstanceRecord,
-        NewKey { template, description, when_stale }: NewKey,
+        NewKey { template, description, when_stale, setup }: NewKey,
         generated: Generated,
     ) -> Result<CreateKey, CallError> {
         Ok(CreateKey {
@@ -203,6 +213,7 @@ impl Keys {
             public_key: generated.public_key.map(|key| key.as_der().to_vec()),
             sealed: seal_generated(&self.ports, instance, &template, generated.material)?,
             when_stale,
+            setup: (setup != KeySetup::default()).then(|| Box::new(setup)),
         })
     }
 }
@@ -213,8 +224,12 @@ impl NewKey {
         usage: i32,
         description: &str,
         when_stale: Option<&v1::WhenStale>,
+        setup: Option<&v1::KeySetup>,
     ) -> Result<Self, CallError> {
         let spec = KeySpec::required("spec", spec)?;
+        let setup = setup.map(|setup| setup::parse(spec, setup)).transpose()?.unwrap_or_default();
+        let usage =
+            if setup.transit.is_some() { setup::transit_usage(spec, usage)? } else { usage };
         let usage = match (KeyUsage::optional("usage", usage)?, spec.default_usage()) {
             (Some(usage), _) if spec.usages().contains(&usage) => usage,
             (Some(usage), _) => return Err(Refusal::UsageMismatch { spec, usage }.into()),
@@ -228,6 +243,7 @@ impl NewKey {
             template: new_template(spec, usage)?,
             description: field::parse_with("description", description, Description::parse)?,
             when_stale: field::when_stale(when_stale)?,
+            setup,
         })
     }
 }

@@ -45,7 +45,7 @@ impl Keys {
         };
         instance.check_accepts_keys()?;
         let mut new_key =
-            NewKey::of(KeySpec::Aes256.to_wire(), 0, "Default key for secrets", None)?;
+            NewKey::of(KeySpec::Aes256.to_wire(), 0, "Default key for secrets", None, None)?;
         new_key.template.key_id = key_id;
         let (generated, source) = match instance.resource().kind {
             InstanceKind::Software => (

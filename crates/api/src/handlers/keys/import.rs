@@ -13,6 +13,7 @@ use twinkeep_crypto::import::{fingerprint, is_same, unwrap_material};
 use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material};
 use twinkeep_envelope::{Context, SecretBytes};
 use twinkeep_proto::v1;
+use zeroize::Zeroizing;
 
 use super::{Keys, NewKey, Source, shown};
 use crate::error::{CallError, Invalid};
@@ -23,10 +24,16 @@ use crate::ports::Reached;
 use crate::state::open_keys::template;
 use crate::state::records::Cached;
 
-type Instance<'a> = Authorized<'a, Cached<InstanceRecord>>;
+pub(super) type Instance<'a> = Authorized<'a, Cached<InstanceRecord>>;
 
 fn wrapping_template(spec: Option<KeySpec>) -> Result<KeyTemplate, CallError> {
     new_template(spec.unwrap_or(KeySpec::Rsa4096), KeyUsage::EncryptDecrypt)
+}
+
+/// One error for every step of unwrapping.
+pub(super) fn not_unwrapped() -> Invalid {
+    let problem = "cannot be unwrapped with this import's key; start a new import, and check the wrapping steps";
+    Invalid::Text { field: "wrapped_material", problem: problem.to_owned() }
 }
 
 impl Keys {
@@ -119,9 +126,11 @@ impl Keys {
             || request.usage != 0
             || !request.description.is_empty()
             || request.when_stale.is_some()
+            || request.setup.is_some()
+            || request.history.is_some()
         {
             let (other, hint) = (
-                "spec, usage, description or when_stale",
+                "spec, usage, description, when_stale, setup or history",
                 "the existing key's settings apply; leave these fields empty",
             );
             return Err(Invalid::Both { one: "key_id", other, hint }.into());
@@ -155,14 +164,13 @@ impl Keys {
         Ok((shown(call, &key)?, reached))
     }
 
-    /// Uses up the import, and returns the checked material with its fingerprint.
-    async fn unwrap(
+    /// Uses up the import. Returns its transport key, if that decrypts, and the import.
+    pub(super) async fn claim_import(
         &self,
         call: &AdmittedCall,
         instance: &InstanceRecord,
-        template: &KeyTemplate,
         request: &v1::ImportKeyRequest,
-    ) -> Result<(Generated, SecretBytes), CallError> {
+    ) -> Result<(Option<Zeroizing<Vec<u8>>>, OpenImport), CallError> {
         let id: KeyVersionId = field::parse("import_id", &request.import_id)?;
         self.changes.still_allowed(call).await?;
         self.ports.control.catch_up(call.deadline()).await?;
@@ -183,27 +191,39 @@ impl Keys {
             .open(limit, &wrapping_template(import.spec)?, Material::Sealable(private_key))
             .await?;
         let wrapped = &request.wrapped_transport_key;
+        match backend
+            .decrypt(limit, &wrapping_key, Algorithm::RsaOaepSha256, wrapped, &Context::NONE)
+            .await
+        {
+            Ok(transport) => Ok((Some(transport), import)),
+            Err(BackendError::InvalidCiphertext) => Ok((None, import)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Uses up the import, and returns the checked material with its fingerprint.
+    async fn unwrap(
+        &self,
+        call: &AdmittedCall,
+        instance: &InstanceRecord,
+        template: &KeyTemplate,
+        request: &v1::ImportKeyRequest,
+    ) -> Result<(Generated, SecretBytes), CallError> {
+        let (transport, import) = self.claim_import(call, instance, request).await?;
         // Only on request: otherwise a forgotten `wrapped_material` would import the transport key.
         let is_direct = import.spec.is_some()
             && !request.key_id.is_empty()
             && request.wrapped_material.is_empty();
-        let material = match backend
-            .decrypt(limit, &wrapping_key, Algorithm::RsaOaepSha256, wrapped, &Context::NONE)
-            .await
-        {
-            Ok(material) if is_direct => Some(SecretBytes::from_vec(material.to_vec())),
-            Ok(transport) => unwrap_material(template.spec, &transport, &request.wrapped_material),
-            Err(BackendError::InvalidCiphertext) => None,
-            Err(error) => return Err(error.into()),
+        let material = match transport {
+            Some(material) if is_direct => Some(SecretBytes::from_vec(material.to_vec())),
+            Some(transport) => {
+                unwrap_material(template.spec, &transport, &request.wrapped_material)
+            }
+            None => None,
         };
-        let material = material.ok_or_else(|| Invalid::Text {
-            field: "wrapped_material",
-            problem:
-                "cannot be unwrapped with this import's key; start a new import, and check the \
-                 wrapping steps"
-                    .to_owned(),
-        })?;
-        let generated = backend.import(limit, template, material).await?;
+        let material = material.ok_or_else(not_unwrapped)?;
+        let limit = Call::until(call.deadline()).of(call.share());
+        let generated = self.ports.backends.software.import(limit, template, material).await?;
         let hash = match (&generated.public_key, &generated.material) {
             (Some(public_key), _)
                 if !request.public_key_der.is_empty()

@@ -6,6 +6,7 @@ use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::lifecycle::{DELETION_DAYS, LifecycleChange, LifecycleEdit, ROTATION_DAYS};
 use twinkeep_core::record::{ClusterVersion, KeyRecord, Token};
 use twinkeep_core::tag::TAGS_MAX;
+use twinkeep_core::transit::MinVersions;
 use twinkeep_proto::v1;
 
 use super::rotate::check_rotatable;
@@ -187,6 +188,33 @@ impl Handle<op::DeleteKeyMaterial> for Keys {
         let secrets = Some(self.secrets_of(call, key.id).await?);
         Ok(v1::DeleteKeyMaterialResponse {
             secrets,
+            key: Some(shown(call, &key)?),
+            effective_everywhere,
+            pending_in,
+            durability: durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::SetMinKeyVersions> for Keys {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::SetMinKeyVersionsRequest,
+    ) -> Result<v1::SetMinKeyVersionsResponse, CallError> {
+        let (decryption, encryption) =
+            (request.min_decryption_version, request.min_encryption_version);
+        if decryption.or(encryption).is_none() {
+            let hint = "give it, or min_encryption_version";
+            return Err(Invalid::Missing { field: "min_decryption_version", hint }.into());
+        }
+        let named = (&*request.key_id, request.expected_revision);
+        let edit = LifecycleEdit::SetMinVersions(MinVersions { decryption, encryption });
+        let (key, reached) = self.edit_named(call, request, named, edit).await?;
+        let Effect { effective_everywhere, pending_in } =
+            self.revoke(call, key.id, reached).await?;
+        Ok(v1::SetMinKeyVersionsResponse {
             key: Some(shown(call, &key)?),
             effective_everywhere,
             pending_in,

@@ -5,11 +5,13 @@ mod change;
 mod create;
 mod default_key;
 mod exposed;
+mod history;
 mod import;
 mod lifecycle;
 mod list;
 mod rotate;
 mod secrets;
+mod setup;
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::KeyId;

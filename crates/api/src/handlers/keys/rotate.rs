@@ -16,7 +16,7 @@ use twinkeep_proto::v1;
 use super::{Keys, create, shown};
 use crate::error::CallError;
 use crate::handlers::convert;
-use crate::handlers::material::{random_id, seal_generated};
+use crate::handlers::material::{generate_software, random_id, seal_generated};
 use crate::handlers::objects::{ObjectFactory, Pending, next_version};
 use crate::limits::KEY_VERSIONS_MAX;
 use crate::parse::field;
@@ -117,7 +117,9 @@ pub(crate) async fn prepare_rotation(
     let (next, instance) = (next_template(records, key)?, records.instance_of(key)?);
     match instance.kind {
         InstanceKind::Software => {
-            let generated = ports.backends.software.generate(Call::until(deadline), &next).await?;
+            let is_transit = key.lifecycle.transit.is_some();
+            let generated =
+                generate_software(ports, Call::until(deadline), &next, is_transit).await?;
             let sealed = Box::new(seal_generated(ports, &instance, &next, generated.material)?);
             Ok((
                 Command::RotateKey {
@@ -125,6 +127,7 @@ pub(crate) async fn prepare_rotation(
                     version: next.version_id,
                     sealed,
                     expected: key.revision,
+                    public_key: generated.public_key.map(|key| key.as_der().to_vec()),
                 },
                 None,
             ))
@@ -145,8 +148,13 @@ pub(super) fn check_rotatable(
     primary: &KeyVersionRecord,
 ) -> Result<(), CallError> {
     let refused = |why| Err(CallError::NotRotatable { key: key.id, why });
+    if key.lifecycle.transit.is_some() {
+        return Ok(());
+    }
     if !key.spec.makes_envelopes() {
-        return refused("only AES_256, AES_192 and AES_128 ciphertexts identify their key version");
+        return refused(
+            "only AES_256, AES_192 and AES_128 ciphertexts identify their key version, and it is not a transit key",
+        );
     }
     if primary.origin == Some(Origin::KeyManager) {
         return refused(EXTERNAL);

@@ -60,6 +60,11 @@ pub(super) fn chosen_key(
     key: KeyRef,
 ) -> Result<Authorized<'_, Cached<KeyRecord>>, CallError> {
     let key = call.on_key_for_secrets(instance, key)?;
+    // A minimum version or a derivation context would make the secret unreadable.
+    if key.resource().lifecycle.transit.is_some() {
+        let problem = "a transit key cannot encrypt secrets; give an ordinary AES_256 key";
+        return Err(Invalid::Text { field: "key_id", problem: problem.to_owned() }.into());
+    }
     let spec = key.resource().spec;
     if spec.makes_envelopes() {
         return Ok(key);

@@ -11,6 +11,7 @@ use crate::parse::field;
 request!(CreateKeyRequest, |m, a| {
     a.instance(&m.instance_id);
     a.new_key(m.spec(), m.usage(), m.when_stale.as_ref());
+    m.setup.iter().for_each(|setup| a.key_setup(setup));
     a.parsed::<ExternalKeyId>("external-key", &m.external_key_id);
     if m.await_import {
         a.detail("state", "PENDING_IMPORT");
@@ -52,6 +53,11 @@ request!(SetDeletionProtectionRequest, |m, a| {
     a.detail("protection", if m.enabled { "on" } else { "off" });
 });
 response!(SetDeletionProtectionResponse);
+request!(SetMinKeyVersionsRequest, |m, a| {
+    a.key(&m.key_id);
+    a.min_versions(m.min_decryption_version, m.min_encryption_version);
+});
+response!(SetMinKeyVersionsResponse);
 request!(DeleteKeyMaterialRequest, |m, a| a.key(&m.key_id));
 response!(DeleteKeyMaterialResponse);
 request!(TagKeyRequest, |m, a| {
@@ -381,6 +387,11 @@ request!(ImportKeyRequest, |m, a| {
     a.instance(&m.instance_id);
     a.word("import", &m.import_id);
     a.new_key(m.spec(), m.usage(), m.when_stale.as_ref());
+    m.setup.iter().for_each(|setup| a.key_setup(setup));
+    if let Some(history) = &m.history {
+        a.detail("imported-versions", history.versions.len());
+        a.min_versions(Some(history.min_decryption_version), Some(history.min_encryption_version));
+    }
     if m.material_expires_unix_ms != 0 {
         a.detail("expires-unix-ms", m.material_expires_unix_ms);
     }

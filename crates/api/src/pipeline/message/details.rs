@@ -160,6 +160,25 @@ impl AuditFields {
         self.when_stale(when_stale);
     }
 
+    pub(super) fn key_setup(&mut self, setup: &v1::KeySetup) {
+        self.parsed::<twinkeep_core::lifecycle::AliasName>(super::ALIAS, &setup.alias);
+        if setup.deletion_protection {
+            self.detail("protection", "on");
+        }
+        if setup.rotation_period_days != 0 {
+            self.detail("period-days", setup.rotation_period_days);
+        }
+        if let Some(transit) = setup.transit {
+            self.detail("transit", if transit.derived { "derived" } else { "plain" });
+            self.choice("cipher", transit.cipher().as_str_name(), "TRANSIT_CIPHER_");
+        }
+    }
+
+    pub(super) fn min_versions(&mut self, decryption: Option<u32>, encryption: Option<u32>) {
+        decryption.iter().for_each(|number| self.detail("min-decryption-version", number));
+        encryption.iter().for_each(|number| self.detail("min-encryption-version", number));
+    }
+
     pub(super) fn new_instance(&mut self, request: &v1::CreateInstanceRequest) {
         if let Ok(name) = request.name.parse::<InstanceName>() {
             self.detail("name", name);

@@ -179,6 +179,7 @@ impl<S: Write> Revoker<'_, S> {
     fn keys(&mut self) -> Result<(), Fault> {
         for change in changes::<KeyRecord>(self.point(), self.newest, &[])? {
             let Changed(mut key, new) = change else { continue };
+            self.min_versions(&mut key, &new)?;
             if is_disabled(&key) || !is_disabled(&new) {
                 continue;
             }
@@ -192,6 +193,29 @@ impl<S: Write> Revoker<'_, S> {
             self.apply.touch(&mut key)?;
             self.apply.save_key(&key)?;
             self.carried.applied.push(Item::new("key", &key.id, "disabled").within(key.instance));
+        }
+        Ok(())
+    }
+
+    /// Raises a transit key's minimum versions again. The primary version stays usable.
+    fn min_versions(&mut self, key: &mut KeyRecord, new: &KeyRecord) -> Result<(), Fault> {
+        let Some((old, later)) = key.lifecycle.transit.zip(new.lifecycle.transit) else {
+            return Ok(());
+        };
+        if later.oldest_encrypting() > key.primary {
+            let detail = format!(
+                "version {} is usable again: rotate the key, then raise its minimum versions",
+                key.primary
+            );
+            self.carried.review.push(Item::new("key", &key.id, detail).within(key.instance));
+        }
+        let raised = old.at_least(later, key.primary);
+        if raised != old {
+            key.lifecycle.transit = Some(raised);
+            self.apply.touch(key)?;
+            self.apply.save_key(key)?;
+            let item = Item::new("key", &key.id, "minimum versions raised");
+            self.carried.applied.push(item.within(key.instance));
         }
         Ok(())
     }

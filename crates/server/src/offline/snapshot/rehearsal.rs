@@ -13,7 +13,7 @@ use twinkeep_core::record::{
 use twinkeep_core::secret::{Secret, Value, Version};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_crypto::{
-    Call, KeyBackend as _, KeyHandle, KeyTemplate, Material, SoftwareBackend, secret_value,
+    Call, KeyBackend as _, KeyHandle, KeyTemplate, Material, SoftwareBackend, secret_value, transit,
 };
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
@@ -150,7 +150,7 @@ impl Opener<'_> {
         }
         let id = (RecordKind::KeyMaterial, key.instance, version.own_row());
         let sealed = SealedRecord::load(self.state, &id)?.context("the key material is missing")?;
-        let material = Material::Sealable(self.keyring.open_material(self.state, &sealed)?);
+        let material = self.keyring.open_material(self.state, &sealed)?;
         let template = KeyTemplate {
             key_id: key.id,
             version: number,
@@ -158,7 +158,13 @@ impl Opener<'_> {
             spec: key.spec,
             usage: key.usage,
         };
-        let handle = self.backend.open(Call::within(CALL_MAX), &template, material).await?;
+        let call = Call::within(CALL_MAX);
+        let handle = match key.lifecycle.transit {
+            Some(settings) => {
+                transit::open(&self.backend, call, &template, settings, &material).await?
+            }
+            None => self.backend.open(call, &template, Material::Sealable(material)).await?,
+        };
         Ok(Some(handle))
     }
 

@@ -1,0 +1,253 @@
+//! Finds the key version that a call uses, and checks that it may be used.
+
+use tokio::time::timeout_at;
+use twinkeep_core::id::{KeyVersionId, KeyVersionNumber};
+use twinkeep_core::record::{
+    BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin,
+};
+use twinkeep_core::recovery::{may_be_lost, reserved_key_versions};
+
+use super::Crypto;
+use crate::error::{CallError, Invalid};
+use crate::handlers::objects::may_exist_elsewhere;
+use crate::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
+use crate::parse::field;
+use crate::pipeline::AdmittedCall;
+use crate::ports::Freshness;
+use crate::state::records::Cached;
+
+/// Which version of a key a call wants.
+#[derive(Clone, Copy)]
+pub(super) enum Version<'a> {
+    Primary,
+    /// As on the wire; empty takes the primary one.
+    Id(&'a str),
+    /// As a ciphertext names it.
+    OfCiphertext(KeyVersionNumber),
+    /// As the caller names it, for existing data.
+    Number(KeyVersionNumber),
+    /// As the caller names it, for a new ciphertext, signature or MAC.
+    ForOutput(KeyVersionNumber),
+}
+
+impl<'a> Version<'a> {
+    /// Reads `key_version` of a call that encrypts, signs or generates a MAC.
+    pub(super) fn for_output(number: u32) -> Self {
+        KeyVersionNumber::new(number).map_or(Self::Primary, Self::ForOutput)
+    }
+
+    /// Reads `key_version_id` and `key_version` of any other call.
+    pub(super) fn named(id: &'a str, number: u32) -> Result<Self, Invalid> {
+        match KeyVersionNumber::new(number) {
+            Err(_) => Ok(Self::Id(id)),
+            Ok(number) if id.is_empty() => Ok(Self::Number(number)),
+            Ok(_) => {
+                Err(Invalid::Both { one: "key_version", other: "key_version_id", hint: "give one" })
+            }
+        }
+    }
+}
+
+impl Crypto {
+    /// Returns the wanted version once it is durable, unless the key's settings refuse it.
+    pub(super) async fn usable_version(
+        &self,
+        call: &AdmittedCall,
+        key: &KeyRecord,
+        wanted: Version<'_>,
+    ) -> Result<Cached<KeyVersionRecord>, CallError> {
+        if let Some(number) = unseen(call, key, wanted) {
+            call.wait_for_state(Box::pin(self.catch_up(call, key, number))).await??;
+        }
+        let version = version(call, key, wanted)?;
+        check_minimum(key, version.number, matches!(wanted, Version::ForOutput(_)))?;
+        self.durable(call, &version).await?;
+        Ok(version)
+    }
+
+    /// Refuses a version that is not yet durable in every zone: a zone loss could still destroy it,
+    /// while its ciphertexts and signatures would remain. Waits first, because another node may
+    /// already allow the version, and results from that node must be usable here immediately.
+    pub(super) async fn durable(
+        &self,
+        call: &AdmittedCall,
+        version: &KeyVersionRecord,
+    ) -> Result<(), CallError> {
+        let (control, index) = (call.records().control(), version.created_index);
+        if index <= control.usable_up_to() {
+            return Ok(());
+        }
+        let deadline = call.wait_deadline(DURABLE_WAIT_MAX);
+        if let Ok(_permit) = self.durable_waits.try_acquire()
+            && call.wait_for_state(control.wait_usable(index, deadline)).await?
+        {
+            return Ok(());
+        }
+        Err(CallError::NotDurableYet { key: version.key, version: version.number })
+    }
+
+    /// Catches up with a software key's rotation that other nodes may have applied already. If the
+    /// leader is unreachable, the ciphertext may be valid, so the call fails with an error that
+    /// clients retry on another node.
+    async fn catch_up(
+        &self,
+        call: &AdmittedCall,
+        key: &KeyRecord,
+        version: KeyVersionNumber,
+    ) -> Result<(), CallError> {
+        // An import can start the numbers of a transit key anywhere.
+        if (key.lifecycle.transit.is_none() && !is_reachable_by_rotation(call, version)?)
+            || call.records().primary(key)?.backend != BackendKind::Software
+        {
+            return Ok(());
+        }
+        let (control, deadline) = (call.records().control(), call.wait_deadline(DURABLE_WAIT_MAX));
+        if control.freshness() == Freshness::Fresh
+            && let Ok(Ok(_permit)) = timeout_at(deadline.into(), self.catch_ups.acquire()).await
+            // The call before this one may have caught up already.
+            && (call.records().version(key, version)?.is_some() || control.catch_up(deadline).await.is_ok())
+        {
+            return Ok(());
+        }
+        Err(CallError::VersionNotSeen { key: key.id, version })
+    }
+}
+
+/// Returns a version that the call may mean, and that only other nodes may know so far.
+fn unseen(call: &AdmittedCall, key: &KeyRecord, wanted: Version<'_>) -> Option<KeyVersionNumber> {
+    match wanted {
+        Version::OfCiphertext(number) | Version::Number(number) | Version::ForOutput(number) => {
+            (number > key.primary).then_some(number)
+        }
+        Version::Id(id) if !id.is_empty() && key.lifecycle.transit.is_some() => {
+            let is_unknown = matches!(version(call, key, wanted), Err(CallError::NotFound { .. }));
+            key.primary.next().filter(|_| is_unknown)
+        }
+        Version::Id(_) | Version::Primary => None,
+    }
+}
+
+fn check_minimum(
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+    is_for_output: bool,
+) -> Result<(), CallError> {
+    let Some(transit) = key.lifecycle.transit else {
+        if is_for_output && version < key.primary {
+            let problem = "only a transit key encrypts under an earlier version; omit the field";
+            return Err(Invalid::Text { field: "key_version", problem: problem.to_owned() }.into());
+        }
+        return Ok(());
+    };
+    let (setting, min) = match transit.min_encryption {
+        Some(min) if is_for_output => ("min_encryption_version", min),
+        _ => ("min_decryption_version", transit.min_decryption),
+    };
+    if version < min {
+        return Err(CallError::KeyVersionTooOld { key: key.id, version, setting, min });
+    }
+    Ok(())
+}
+
+/// Tells whether a software key can have a version with this number.
+fn is_reachable_by_rotation(
+    call: &AdmittedCall,
+    number: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    let Some(excess @ 1..) = number.get().checked_sub(KEY_VERSIONS_MAX) else { return Ok(true) };
+    // Other nodes may have raised the cluster version already.
+    let cluster = ClusterRecord { version: ClusterVersion::NEWEST, ..call.records().cluster()? };
+    Ok(u64::from(excess) <= reserved_key_versions(&cluster))
+}
+
+fn version(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    wanted: Version<'_>,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    match wanted {
+        Version::Primary | Version::Id("") => newest_usable(call, key),
+        Version::Id(text) => version_by_id(call, key, field::parse("key_version_id", text)?),
+        Version::Number(number) | Version::ForOutput(number) => {
+            call.records().version(key, number)?.ok_or_else(|| {
+                let problem =
+                    format!("the key has no version {number}; its latest is {}", key.primary);
+                Invalid::Text { field: "key_version", problem }.into()
+            })
+        }
+        Version::OfCiphertext(number) => call
+            .records()
+            .version(key, number)?
+            .map_or_else(|| Err(unknown_version(call, key, number)), Ok),
+    }
+}
+
+/// Returns the primary version, or the one before it while a rotation is not durable yet: keys are
+/// rotated when they are busiest.
+fn newest_usable(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    let primary = call.records().primary(key)?;
+    // Its MACs and signatures do not name their version, so the choice must not vary between nodes.
+    if key.lifecycle.transit.is_some() {
+        return Ok(primary);
+    }
+    let before = match KeyVersionNumber::new(key.primary.get() - 1) {
+        Ok(before) if primary.created_index > call.records().control().usable_up_to() => before,
+        _ => return Ok(primary),
+    };
+    if let Some(version) = call.records().version(key, before)? {
+        return Ok(version);
+    }
+    // The first rotation after a restore skips numbers.
+    let numbers = call.records().versions(key.id)?.into_iter().map(|version| version.number);
+    let Some(before) = numbers.filter(|number| *number < key.primary).max() else {
+        return Ok(primary);
+    };
+    Ok(call.records().version(key, before)?.unwrap_or(primary))
+}
+
+/// A rotating key may have a version that only other nodes know so far, and a valid ciphertext must
+/// not be reported as invalid. Nor may a node that can tell report a forged one as unavailable:
+/// clients would penalize the node.
+fn unknown_version(call: &AdmittedCall, key: &KeyRecord, version: KeyVersionNumber) -> CallError {
+    let rotates =
+        call.records().primary(key).is_ok_and(|primary| primary.origin == Some(Origin::Hsm));
+    match rotates.then(|| may_exist_elsewhere(call.records().control().as_ref(), key.id, version)) {
+        None | Some(Ok(false)) => match is_lost(call, key, version) {
+            Ok(true) => CallError::KeyVersionLost { key: key.id, version },
+            Ok(false) => CallError::InvalidCiphertext,
+            Err(error) => error,
+        },
+        Some(Ok(true)) => CallError::NotDurableYet { key: key.id, version },
+        Some(Err(error)) => error,
+    }
+}
+
+/// Tells whether a version that exists nowhere may have been lost in a restore or a recovery.
+fn is_lost(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    version: KeyVersionNumber,
+) -> Result<bool, CallError> {
+    let cluster = call.records().cluster()?;
+    let first = key.lifecycle.transit.map_or(KeyVersionNumber::FIRST, |transit| transit.first);
+    let first = call.records().version(key, first)?.filter(|_| version > first);
+    Ok(first.is_some_and(|first| may_be_lost(&cluster, &first, version)))
+}
+
+fn version_by_id(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    id: KeyVersionId,
+) -> Result<Cached<KeyVersionRecord>, CallError> {
+    let primary = call.records().primary(key)?;
+    if primary.id == id {
+        return Ok(primary);
+    }
+    let all = call.records().versions(key.id)?;
+    let number = all.into_iter().find(|version| version.id == id).map(|version| version.number);
+    let found = number.map(|number| call.records().version(key, number)).transpose()?.flatten();
+    found.ok_or_else(|| CallError::NotFound { what: "key version", id: id.to_string() })
+}

@@ -1,0 +1,107 @@
+//! The `setup` of CreateKey and ImportKey.
+
+use twinkeep_core::access::Permission;
+use twinkeep_core::command::KeySetup;
+use twinkeep_core::key::{KeySpec, KeyUsage};
+use twinkeep_core::lifecycle::ROTATION_DAYS;
+use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord};
+use twinkeep_core::transit::{Cipher, SPECS, Transit};
+use twinkeep_crypto::transit::default_algorithm;
+use twinkeep_proto::v1;
+
+use super::{Keys, NewKey};
+use crate::error::{CallError, Invalid};
+use crate::parse::field;
+use crate::parse::wire::Wire as _;
+use crate::pipeline::Authorized;
+use crate::state::records::Cached;
+
+impl Keys {
+    /// Checks a setup against the caller's permissions and the instance, before any material exists.
+    /// `is_plain_import` is for imported material other than the versions of a transit key.
+    pub(crate) fn check_setup(
+        &self,
+        instance: &Authorized<'_, Cached<InstanceRecord>>,
+        NewKey { setup, template, .. }: &NewKey,
+        is_plain_import: bool,
+    ) -> Result<(), CallError> {
+        if *setup == KeySetup::default() {
+            return Ok(());
+        }
+        for (is_set, permission) in [
+            (setup.alias.is_some(), Permission::CreateAlias),
+            (setup.protected, Permission::SetDeletionProtection),
+            (setup.rotation_days.is_some(), Permission::UpdateRotationPolicy),
+        ] {
+            if is_set {
+                instance.call().also_requires(permission, instance.resource().id)?;
+            }
+        }
+        self.changes.cluster_from(ClusterVersion::VAULT_API)?;
+        let kind = instance.resource().kind;
+        let rotates =
+            template.spec.makes_envelopes() && !is_plain_import && kind != InstanceKind::External;
+        match setup.transit {
+            Some(_) if kind != InstanceKind::Software => Err(CallError::TransitNeedsSoftware),
+            Some(_) if is_plain_import => {
+                Err(invalid("setup.transit", "import a transit key with ImportKey and `history`"))
+            }
+            None if setup.rotation_days.is_some() && !rotates => Err(invalid(
+                "setup.rotation_period_days",
+                "only transit keys and generated AES keys can be rotated",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn parse(spec: KeySpec, setup: &v1::KeySetup) -> Result<KeySetup, CallError> {
+    let rotation_days = Some(setup.rotation_period_days).filter(|days| *days != 0);
+    if rotation_days.is_some_and(|days| !ROTATION_DAYS.contains(&days)) {
+        let problem = format!("give 1 to {}, or 0 for no automatic rotation", ROTATION_DAYS.end());
+        return Err(invalid("setup.rotation_period_days", problem));
+    }
+    let alias = Some(&setup.alias).filter(|alias| !alias.is_empty());
+    Ok(KeySetup {
+        alias: alias.map(|alias| field::parse("setup.alias", alias)).transpose()?,
+        protected: setup.deletion_protection,
+        rotation_days,
+        transit: setup.transit.map(|settings| transit(spec, settings)).transpose()?,
+        history: None,
+    })
+}
+
+/// Returns the usage that a transit key's metadata shows, as on the wire.
+pub(super) fn transit_usage(spec: KeySpec, usage: i32) -> Result<i32, CallError> {
+    let usage = KeyUsage::optional("usage", usage)?.unwrap_or(spec.usages()[0]);
+    match default_algorithm(spec, usage) {
+        Some(_) => Ok(usage.to_wire()),
+        None => Err(invalid("usage", format!("a {spec} transit key cannot have {usage}; omit it"))),
+    }
+}
+
+fn transit(spec: KeySpec, settings: v1::Transit) -> Result<Transit, CallError> {
+    if !SPECS.contains(&spec) {
+        let specs = SPECS.map(KeySpec::as_str).join(", ");
+        return Err(invalid("spec", format!("a transit key needs one of {specs}")));
+    }
+    if settings.derived && !matches!(spec, KeySpec::Aes256 | KeySpec::Ed25519) {
+        return Err(invalid(
+            "setup.transit.derived",
+            "only AES_256 and ED25519 keys can be derived",
+        ));
+    }
+    let (field, number) = ("setup.transit.cipher", settings.cipher);
+    let cipher = match v1::TransitCipher::try_from(number) {
+        Ok(v1::TransitCipher::Unspecified) => Cipher::Aes256Gcm,
+        Ok(_) if spec != KeySpec::Aes256 => return Err(invalid(field, "applies to AES_256 only")),
+        Ok(v1::TransitCipher::Aes128Gcm) => Cipher::Aes128Gcm,
+        Ok(v1::TransitCipher::Chacha20Poly1305) => Cipher::ChaCha20Poly1305,
+        Err(_) => return Err(Invalid::UnknownValue { field, number }.into()),
+    };
+    Ok(Transit::new(settings.derived, cipher))
+}
+
+pub(super) fn invalid(field: &'static str, problem: impl Into<String>) -> CallError {
+    Invalid::Text { field, problem: problem.into() }.into()
+}
