@@ -42,4 +42,5 @@ mod snapshot;
 mod threads;
 mod topologies;
 mod traces;
+mod transit_keys;
 mod versions;

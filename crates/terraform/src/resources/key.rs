@@ -14,6 +14,8 @@ use crate::model::schema::{Mode, Schema, optional, output};
 use crate::model::time;
 use crate::model::value::{Value, object};
 
+const MIN_VERSIONS: [&str; 2] = ["min_decryption_version", "min_encryption_version"];
+
 pub(crate) struct Key;
 
 #[async_trait::async_trait]
@@ -36,6 +38,24 @@ impl Resource for Key {
             optional("external_key_id", Text, "In an external instance, its id at the proxy.")
                 .check(checks::parses::<ExternalKeyId>)
                 .forces_replacement(),
+            optional("transit", Bool, "Creates a transit key, as the Vault API does.")
+                .mode(Mode::Inherited)
+                .forces_replacement(),
+            optional("derived", Bool, "Whether calls to a transit key need a derivation context.")
+                .mode(Mode::Inherited)
+                .forces_replacement(),
+            optional(
+                "min_decryption_version",
+                Number(1..=1_000_000_000),
+                "Older versions of a transit key refuse every use.",
+            )
+            .mode(Mode::Inherited),
+            optional(
+                "min_encryption_version",
+                Number(0..=1_000_000_000),
+                "Older versions of a transit key only decrypt and verify.",
+            )
+            .mode(Mode::Inherited),
             fields::stale_grace(),
             fields::description(),
             optional("enabled", Bool, "Whether the key can be used.").default(true),
@@ -57,6 +77,14 @@ impl Resource for Key {
     }
 
     fn validate(&self, config: &Value) -> Result<()> {
+        // An unknown value may turn out to be true.
+        if !config["transit"].is_null() && config["transit"] != Value::from(false) {
+            return Ok(());
+        }
+        ensure!(!config["derived"].is_true(), "derived needs transit = true");
+        for name in MIN_VERSIONS {
+            ensure!(config[name].is_null(), "{name} needs transit = true");
+        }
         let spec = config["spec"].as_str();
         ensure!(!(spec.starts_with("RSA_") && config["usage"].is_null()), "an RSA key needs usage");
         let rotates = config["rotation_period_days"].number().is_some_and(|days: u32| days > 0);
@@ -102,12 +130,17 @@ impl Resource for Key {
     }
 
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
+        let transit =
+            Some(v1::Transit { derived: wanted["derived"].is_true(), ..Default::default() });
         let request = v1::CreateKeyRequest {
             instance_id: wanted["instance_id"].string(),
             spec: KeySpec::number(wanted["spec"].as_str()),
             usage: KeyUsage::number(wanted["usage"].as_str()),
             description: wanted["description"].string(),
             external_key_id: wanted["external_key_id"].string(),
+            setup: wanted["transit"]
+                .is_true()
+                .then(|| v1::KeySetup { transit, ..Default::default() }),
             when_stale: fields::stale_grace_to_api(&wanted["stale_grace_seconds"]),
             ..Default::default()
         };
@@ -188,6 +221,10 @@ fn attributes(key: v1::Key) -> Value {
         state: key.state().name(),
         enabled: key.state() == KeyState::Enabled,
         pending_deletion: key.state() == KeyState::PendingDeletion,
+        transit: key.transit.is_some(),
+        derived: key.transit.is_some_and(|transit| transit.derived),
+        min_decryption_version: key.transit.map(|_| key.min_decryption_version),
+        min_encryption_version: key.transit.map(|_| key.min_encryption_version),
         id: key.key_id,
         instance_id: key.instance_id,
         external_key_id: key.external_key_id,
@@ -217,6 +254,17 @@ async fn update_metadata(session: &Session, id: &str, change: Change<'_>) -> Res
             ..Default::default()
         };
         client.update_rotation_policy(request).await?;
+    }
+    let [decryption, encryption]: [Option<u32>; 2] =
+        MIN_VERSIONS.map(|name| wanted[name].number().filter(|_| change.affects(&[name])));
+    if decryption.or(encryption).is_some() {
+        let request = v1::SetMinKeyVersionsRequest {
+            key_id: id.into(),
+            min_decryption_version: decryption,
+            min_encryption_version: encryption,
+            ..Default::default()
+        };
+        session.warn_pending(&client.set_min_key_versions(request).await?.pending_in);
     }
     let (tag_keys, tags) = (change.removed_keys("tags"), fields::tags_to_api(&wanted["tags"]));
     if !tag_keys.is_empty() {

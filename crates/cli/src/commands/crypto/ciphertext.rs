@@ -7,6 +7,7 @@ use twinkeep_client::v1;
 use super::input::{self, Input};
 use super::output::{Kind, Out};
 use super::per_file;
+use super::version::{Derivation, InputVersion, OutputVersion};
 use crate::context::Context;
 use crate::ui::names::Named;
 use crate::ui::parse::{not_empty, pair};
@@ -31,6 +32,10 @@ pub(crate) struct Encrypt {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: OutputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 /// Decrypts ciphertexts.
@@ -52,6 +57,10 @@ pub(crate) struct Decrypt {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: InputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 /// Moves ciphertexts to another key.
@@ -76,6 +85,10 @@ pub(crate) struct ReEncrypt {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: InputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 /// What comes of encryption.
@@ -96,6 +109,8 @@ impl Encrypt {
             plaintext: input.bytes.clone(),
             encryption_context: self.pairs.clone(),
             algorithm: self.algorithm.unwrap_or_default().into(),
+            key_version: self.version.number,
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         per_file::produce(context, &self.out, kind, self.files, input::messages, request).await
@@ -113,6 +128,9 @@ impl Decrypt {
             ciphertext: input.bytes.clone(),
             encryption_context: self.pairs.clone(),
             algorithm: self.algorithm.unwrap_or_default().into(),
+            key_version: self.version.number(),
+            key_version_id: self.version.id(),
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         per_file::produce(context, &self.out, kind, self.files, read, request).await
@@ -130,6 +148,10 @@ impl ReEncrypt {
             source_encryption_context: self.pairs.clone(),
             destination_key_id: self.to.clone(),
             destination_encryption_context: self.to_pairs.clone(),
+            source_key_version: self.version.number(),
+            source_key_version_id: self.version.id(),
+            source_derivation_context: self.derivation.context(),
+            destination_derivation_context: self.derivation.context(),
             ..Default::default()
         };
         per_file::produce(context, &self.out, kind, self.files, read, request).await

@@ -9,6 +9,7 @@ use super::batch::each;
 use super::ciphertext::ciphertexts;
 use super::input::with_extension;
 use super::output::{Details, Kind, Out, Output, PlaintextKey, check_absent};
+use super::version::{Derivation, OutputVersion};
 use crate::context::Context;
 use crate::ui::exit::Usage;
 use crate::ui::parse::pair;
@@ -40,6 +41,10 @@ pub(crate) struct DataKey {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: OutputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 impl DataKey {
@@ -88,6 +93,8 @@ impl DataKey {
             key_id: self.key.clone(),
             length_bytes: self.length,
             encryption_context: self.pairs.clone(),
+            key_version: self.version.number,
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         let output = |response: v1::GenerateDataKeyWithoutPlaintextResponse| Output {
@@ -109,6 +116,8 @@ impl DataKey {
             key_id: self.key.clone(),
             length_bytes: self.length,
             encryption_context: self.pairs.clone(),
+            key_version: self.version.number,
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         if names.len() > 1 {

@@ -7,6 +7,7 @@ use twinkeep_client::v1;
 use super::input::{self, Input};
 use super::output::{Kind, Out};
 use super::per_file;
+use super::version::{InputVersion, OutputVersion};
 use crate::context::Context;
 
 const fn macs(base64: bool) -> Kind {
@@ -26,6 +27,8 @@ pub(crate) struct Mac {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: OutputVersion,
 }
 
 /// Verifies MACs.
@@ -39,18 +42,11 @@ pub(crate) struct VerifyMac {
     /// File with the MAC. Default: FILE.mac for each FILE.
     #[arg(long, value_name = "FILE")]
     mac: Option<PathBuf>,
-    /// The key version that generated the MAC, from `twinkeep key describe`. Default: the primary
-    /// version.
-    #[arg(
-        long = "key-version",
-        value_name = "VERSION",
-        default_value = "",
-        hide_default_value = true
-    )]
-    version: String,
     /// Read the MAC as base64.
     #[arg(long)]
     base64: bool,
+    #[command(flatten)]
+    version: InputVersion,
 }
 
 impl Mac {
@@ -60,6 +56,7 @@ impl Mac {
         let request = |input: &Input| v1::GenerateMacRequest {
             key_id: self.key.clone(),
             message: input.bytes.clone(),
+            key_version: self.version.number,
             ..Default::default()
         };
         per_file::produce(context, &self.out, kind, self.files, input::messages, request).await
@@ -73,7 +70,8 @@ impl VerifyMac {
             key_id: self.key.clone(),
             message: input.bytes.clone(),
             mac,
-            key_version_id: self.version.clone(),
+            key_version: self.version.number(),
+            key_version_id: self.version.id(),
             ..Default::default()
         };
         per_file::verify(context, self.files, macs(self.base64), self.mac, request).await

@@ -17,6 +17,7 @@ mod public_key;
 mod random;
 mod shared_secret;
 mod sign;
+mod version;
 
 use crate::context::Context;
 

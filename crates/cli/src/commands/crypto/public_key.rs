@@ -8,6 +8,7 @@ use twinkeep_client::v1;
 
 use super::batch::each;
 use super::output::{Details, Kind, Out, Output};
+use super::version::{Derivation, InputVersion};
 use crate::context::Context;
 
 /// Columns of base64 in PEM (RFC 7468, 2).
@@ -19,16 +20,12 @@ pub(crate) struct PublicKey {
     /// The keys.
     #[arg(required = true)]
     keys: Vec<String>,
-    /// The key version, from `twinkeep key describe`. Default: the primary version.
-    #[arg(
-        long = "key-version",
-        value_name = "VERSION",
-        default_value = "",
-        hide_default_value = true
-    )]
-    version: String,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: InputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 const KIND: Kind =
@@ -41,7 +38,9 @@ impl PublicKey {
         self.out.check(context, KIND, &paths)?;
         let request = |key: &String| v1::GetPublicKeyRequest {
             key_id: key.clone(),
-            key_version_id: self.version.clone(),
+            key_version: self.version.number(),
+            key_version_id: self.version.id(),
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         let requests = self.keys.iter().map(request).collect();

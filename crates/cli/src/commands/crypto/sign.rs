@@ -8,6 +8,7 @@ use twinkeep_client::v1;
 use super::input::{self, Input};
 use super::output::{Kind, Out};
 use super::per_file;
+use super::version::{Derivation, InputVersion, OutputVersion};
 use crate::context::Context;
 use crate::ui::names::Named;
 
@@ -30,6 +31,10 @@ pub(crate) struct Sign {
     base64: bool,
     #[command(flatten)]
     out: Out,
+    #[command(flatten)]
+    version: OutputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 /// Verifies signatures.
@@ -42,17 +47,13 @@ pub(crate) struct Verify {
     /// File with the signature. Default: FILE.sig for each FILE.
     #[arg(long, value_name = "FILE")]
     signature: Option<PathBuf>,
-    /// The key version that signed, from `twinkeep key describe`. Default: the primary version.
-    #[arg(
-        long = "key-version",
-        value_name = "VERSION",
-        default_value = "",
-        hide_default_value = true
-    )]
-    version: String,
     /// Read the signature as base64.
     #[arg(long)]
     base64: bool,
+    #[command(flatten)]
+    version: InputVersion,
+    #[command(flatten)]
+    derivation: Derivation,
 }
 
 /// With what, and what the files hold.
@@ -98,6 +99,8 @@ impl Sign {
                 message_type: self.options.message_type().into(),
                 algorithm: self.options.algorithm.unwrap_or_default().into(),
                 low_s: self.low_s,
+                key_version: self.version.number,
+                derivation_context: self.derivation.context(),
                 ..Default::default()
             })
         };
@@ -119,7 +122,9 @@ impl Verify {
             message_type: self.options.message_type().into(),
             signature,
             algorithm: self.options.algorithm.unwrap_or_default().into(),
-            key_version_id: self.version.clone(),
+            key_version: self.version.number(),
+            key_version_id: self.version.id(),
+            derivation_context: self.derivation.context(),
             ..Default::default()
         };
         per_file::verify(context, self.files, signatures(self.base64), self.signature, request)

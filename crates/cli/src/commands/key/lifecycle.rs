@@ -26,6 +26,18 @@ pub(crate) enum Lifecycle {
         #[arg(long, group = "policy")]
         off: bool,
     },
+    /// Set the oldest usable versions of a transit key. Lowering a minimum restores access.
+    #[command(group = clap::ArgGroup::new("minimum").required(true).multiple(true))]
+    SetMinVersions {
+        /// The key's id or alias.
+        key: String,
+        /// Older versions refuse every use; 0 allows all.
+        #[arg(long, group = "minimum", value_name = "NUMBER")]
+        decryption: Option<u32>,
+        /// Older versions only decrypt and verify; 0 removes this minimum.
+        #[arg(long, group = "minimum", value_name = "NUMBER")]
+        encryption: Option<u32>,
+    },
     /// Stop all use of a key now, and destroy it after a waiting period. Data encrypted under it is then lost.
     ///
     /// If secrets use the key, the command names them and asks on a terminal. The key is not destroyed while they exist.
@@ -88,6 +100,17 @@ impl Lifecycle {
                     update_rotation_policy,
                     UpdateRotationPolicyRequest { key_id: key, period_days: days.unwrap_or(0) }
                 )
+            }
+            Self::SetMinVersions { key, decryption, encryption } => {
+                let request = v1::SetMinKeyVersionsRequest {
+                    key_id: key,
+                    min_decryption_version: decryption,
+                    min_encryption_version: encryption,
+                    ..Default::default()
+                };
+                let response = client.set_min_key_versions(request).await?;
+                Ok(Described::changed(response.key, response.durability)?
+                    .revoked(response.effective_everywhere, response.pending_in))
             }
             Self::ScheduleDeletion { key, days, ignore_secrets, yes } => {
                 let (key_id, has_secrets) = show_use(client, key).await?;

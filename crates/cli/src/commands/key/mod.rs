@@ -28,7 +28,7 @@ pub(crate) enum Key {
     Enable(Which),
     /// Stop all use of a key, including decryption.
     Disable(Which),
-    /// Add a new primary version to an AES key. Earlier versions keep decrypting.
+    /// Add a new primary version to an AES or transit key. Earlier versions keep decrypting and verifying.
     Rotate(Which),
     /// List the versions of a key.
     Versions(Which),
@@ -59,6 +59,15 @@ pub(crate) struct Create {
     /// In an external instance: the id of the key in its key manager.
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     external_key_id: Option<String>,
+    /// Also create this alias, such as `alias/orders`. If it exists, no key is created.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    alias: Option<String>,
+    /// Create a transit key, as the Vault API does: it can be rotated whatever its spec, and also computes MACs.
+    #[arg(long)]
+    transit: bool,
+    /// With --transit, for AES_256 and ED25519: each call selects a subkey with a derivation context.
+    #[arg(long, requires = "transit")]
+    derived: bool,
     #[command(flatten)]
     properties: Properties,
 }
@@ -109,9 +118,15 @@ impl Key {
         let client = context.client()?;
         let format = context.format();
         let shown = match self {
-            Self::Create(Create { spec, external_key_id, properties }) => {
+            Self::Create(Create { spec, external_key_id, alias, transit, derived, properties }) => {
+                let setup = (transit || alias.is_some()).then(|| v1::KeySetup {
+                    alias: alias.clone().unwrap_or_default(),
+                    transit: transit.then(|| v1::Transit { derived, ..Default::default() }),
+                    ..Default::default()
+                });
                 let request = v1::CreateKeyRequest {
                     external_key_id: external_key_id.clone().unwrap_or_default(),
+                    setup,
                     ..properties.request(&client, spec).await?
                 };
                 let is_slow = spec.short().starts_with("RSA");
@@ -121,11 +136,12 @@ impl Key {
                     client
                 };
                 let response = client.create_key(request).await?;
-                if let Some(key) = response
-                    .key
-                    .as_ref()
-                    .filter(|key| external_key_id.is_some() && key.external_key_id.is_empty())
-                {
+                let lacks_an_option = |key: &&v1::Key| {
+                    (external_key_id.is_some() && key.external_key_id.is_empty())
+                        || (alias.is_some() && key.aliases.is_empty())
+                        || (transit && key.transit.is_none())
+                };
+                if let Some(key) = response.key.as_ref().filter(lacks_an_option) {
                     anyhow::bail!(
                         "a node with older software created {} as an ordinary key; do not use it, and finish the upgrade",
                         key.key_id

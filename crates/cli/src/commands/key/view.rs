@@ -70,12 +70,32 @@ pub(super) struct KeyView {
     tags: BTreeMap<String, String>,
     rotation_period_days: Option<u32>,
     next_rotation: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transit: Option<TransitView>,
     deletion_protection: bool,
     deletion: Option<String>,
     deletion_held: bool,
     material_expires: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     external_key_id: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct TransitView {
+    derived: bool,
+    min_decryption_version: u32,
+    min_encryption_version: u32,
+}
+
+impl TransitView {
+    fn text(&self) -> String {
+        let kind = if self.derived { "derived" } else { "not derived" };
+        let (decryption, encryption) = (self.min_decryption_version, self.min_encryption_version);
+        format!(
+            "{kind}; minimum version {decryption} for any use, {} for new output",
+            encryption.max(decryption)
+        )
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -131,6 +151,11 @@ impl KeyView {
             tags: key.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             rotation_period_days: Some(key.rotation_period_days).filter(|days| *days != 0),
             next_rotation: optional_time(key.next_rotation_unix_ms),
+            transit: key.transit.map(|transit| TransitView {
+                derived: transit.derived,
+                min_decryption_version: key.min_decryption_version,
+                min_encryption_version: key.min_encryption_version,
+            }),
             deletion_protection: key.deletion_protection,
             deletion: optional_time(key.deletion_unix_ms),
             deletion_held: key.deletion_held,
@@ -211,6 +236,7 @@ impl Show for Described {
         let tags = key.tags.iter().map(|(name, value)| ("tag", format!("{name}={value}")));
         let optional = [
             ("last used", self.last_used_unix_ms.map(last_used)),
+            ("transit", key.transit.as_ref().map(TransitView::text)),
             ("rotation", key.rotation_period_days.map(rotation)),
             (
                 "protection",

@@ -47,7 +47,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
             )
         ),
         ("Spec", spec_name(key.spec())),
-        ("Usage", usage_name(key.usage())),
+        ("Usage", usage(key)),
         ("Created", time(key.created_unix_ms)),
         ("Last recorded use", date(described.last_used_unix_ms)),
         ("Automatic rotation", rotation),
@@ -88,7 +88,10 @@ fn actions(r: &Request<'_>, key: &v1::Key) -> Vec<Action> {
                 action("Try encryption", "encrypt", P::Encrypt),
                 action("Try decryption", "decrypt", P::Decrypt),
             ];
-            let tries = tries.into_iter().filter(|_| key.usage() == v1::KeyUsage::EncryptDecrypt);
+            let is_derived = key.transit.is_some_and(|transit| transit.derived);
+            let tries = tries
+                .into_iter()
+                .filter(|_| key.usage() == v1::KeyUsage::EncryptDecrypt && !is_derived);
             tries.chain([action("Disable", "disable", P::DisableKey).danger(), delete]).collect()
         }
         KeyState::Disabled => vec![action("Enable", "enable", P::EnableKey).primary(), delete],
@@ -99,6 +102,15 @@ fn actions(r: &Request<'_>, key: &v1::Key) -> Vec<Action> {
         }
         KeyState::Destroyed | KeyState::Unspecified => Vec::new(),
     }
+}
+
+fn usage(key: &v1::Key) -> String {
+    let kind = match key.transit {
+        Some(transit) if transit.derived => " (derived transit key)",
+        Some(_) => " (transit key)",
+        None => "",
+    };
+    format!("{}{kind}", usage_name(key.usage()))
 }
 
 fn material(key: &v1::Key) -> String {
@@ -117,6 +129,12 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
         let is_primary = key.primary_version.as_ref() == Some(version);
         let role = if is_primary {
             Cell::badge(Tone::Good, "Primary")
+        } else if version.number < key.min_decryption_version {
+            Cell::badge(Tone::Warn, "Below minimum")
+        } else if version.number < key.min_encryption_version {
+            Cell::badge(Tone::Info, "Decrypt and verify")
+        } else if key.transit.is_some() {
+            Cell::badge(Tone::Info, "Usable")
         } else {
             Cell::badge(Tone::Info, "Decrypt only")
         };

@@ -152,6 +152,19 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
     form.run(r, action).await
 }
 
+fn min_version_fields(key: &v1::Key) -> [Field; 2] {
+    [
+        Field::new(Kind::Number, "min_decryption_version", "Minimum decryption version")
+            .hint("Older versions refuse every use until you lower it again.")
+            .nonzero(key.min_decryption_version)
+            .tracked(),
+        Field::new(Kind::Number, "min_encryption_version", "Minimum encryption version")
+            .hint("Older versions only decrypt and verify. Empty sets no further minimum.")
+            .nonzero(key.min_encryption_version)
+            .tracked(),
+    ]
+}
+
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
     let period = Field::new(Kind::Number, "period_days", "Rotation period in days")
@@ -162,6 +175,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             Field::tags(&key.tags),
         ])
         .with(is_rotatable(&key).then(|| period.nonzero(key.rotation_period_days).tracked()))
+        .with(min_version_fields(&key).into_iter().filter(|_| key.transit.is_some()))
         .with(
             [Field::check("protected", "Deletion protection", key.deletion_protection).tracked()],
         );
@@ -201,6 +215,16 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                     ..Default::default()
                 })
                 .await?;
+        }
+        let edited = |name| r.form.is_edited(name).then(|| r.form.count(name)).transpose();
+        let request = v1::SetMinKeyVersionsRequest {
+            key_id: id(),
+            min_decryption_version: edited("min_decryption_version")?,
+            min_encryption_version: edited("min_encryption_version")?,
+            ..Default::default()
+        };
+        if request.min_decryption_version.or(request.min_encryption_version).is_some() {
+            pending = r.client.set_min_key_versions(request).await?.pending_in;
         }
         if r.form.is_edited("protected") {
             r.client

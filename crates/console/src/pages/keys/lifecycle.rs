@@ -30,7 +30,7 @@ pub(crate) async fn rotate(r: &Request<'_>) -> Result<Reply> {
     };
     Form::new(
         "Rotate key",
-        "A new version encrypts from now on. Earlier versions still decrypt.",
+        "The new version is used from now on. Earlier versions still decrypt and verify.",
         &back,
     )
     .run(r, action)

@@ -68,6 +68,9 @@ fn state(key: &v1::Key) -> Cell {
 }
 
 fn is_rotatable(key: &v1::Key) -> bool {
+    if key.transit.is_some() {
+        return true;
+    }
     let is_generated = |version: &v1::KeyVersion| {
         matches!(version.origin(), v1::Origin::Software | v1::Origin::Hsm)
     };
