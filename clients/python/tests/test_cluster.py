@@ -96,6 +96,19 @@ def test_wrong_signature_or_mac_is_false(kms):
     assert [bool(result) for result in kms.verify_batch(items)] == [True, False, False]
 
 
+def test_secret_versions(kms):
+    kms.create_secret("kept", b"", without_value=True, settings=types.SecretSettings(cas_required=True))
+    assert kms.put_secret_value("kept", b"one", expected_number=0).version.number == 1
+    assert kms.delete_secret_versions("kept", current=True).versions[0].state == "DELETED"
+    with pytest.raises(errors.NotFound):
+        kms.get_secret_value("kept")
+    kms.undelete_secret_versions("kept", numbers=[1])
+    kms.update_secret("kept", custom_metadata={"owner": "a, b"})
+    read = kms.get_secret_value("kept", number=1)
+    assert (read.value, read.custom_metadata) == (b"one", {"owner": "a, b"})
+    assert kms.destroy_secret_versions("kept", version_ids=["v1"]).versions[0].state == "DESTROYED"
+
+
 def test_secret_lifecycle(kms):
     kms.create_secret("life", bytes(range(256)), binary=True, description="kept")
     with pytest.raises(errors.AlreadyExists):

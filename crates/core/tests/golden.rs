@@ -775,6 +775,7 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         more_vpcs: [name("partner")].into(),
         protected: true,
         mounts: Default::default(),
+        secret_defaults: Default::default(),
     };
     let edits = [
         InstanceEdit::Enable {
@@ -1164,13 +1165,15 @@ fn secrets_policies_and_credentials() {
             key: Some(key),
             tags: tags.clone(),
             untag: vec![name("u")],
+            metadata: None,
         },
         SecretEdit::ScheduleDeletion(7),
         SecretEdit::Restore,
         SecretEdit::ForceDelete,
         SecretEdit::DeleteDue,
     ];
-    let precondition = Precondition { current: Some(name("v1")), revision: Some(revision) };
+    let precondition =
+        Precondition { current: Some(name("v1")), revision: Some(revision), number: None };
     let mut commands = Vec::from(edits.map(|edit| {
         Command::from(SecretChange::Edit {
             instance,
@@ -1255,9 +1258,13 @@ fn secrets_policies_and_credentials() {
             binary: true,
             created_by: caller(),
             created_ms: 3,
+            number: None,
+            state: Default::default(),
+            deletion_ms: None,
         }],
         stages: [(Stage::current(), name("v1"))].into(),
         versions_added: 1,
+        metadata: Default::default(),
         created_by: caller(),
         created_ms: 3,
         updated_ms: 4,
@@ -1340,6 +1347,121 @@ fn default_instances_and_binding_changes() {
         ..Default::default()
     };
     check("binding-changes", &(commands, Binding { attached, ..binding() }));
+}
+
+#[test]
+fn secret_versions_and_settings_keep_their_encoding() {
+    use twinkeep_core::id::ValueId;
+    use twinkeep_core::instance::{InstanceChange, InstanceEdit, Properties};
+    use twinkeep_core::secret::{
+        History, Metadata, MetadataChange, NewSecret, Precondition, Secret, SecretEdit,
+        SecretSettings, Selection, SettingsChange, Version, VersionState,
+    };
+
+    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+        text.parse().unwrap()
+    }
+    let (instance, key) = (InstanceId::from_bytes([0x20; 16]), KeyId::from_bytes([0xa0; 16]));
+    let (origin, revision) = (ValueId::from_bytes([3; 16]), Revision::FIRST);
+    let change = SettingsChange {
+        max_versions: Some(20),
+        cas_required: Some(true),
+        delete_after_seconds: Some(60),
+    };
+    let (settings, custom) =
+        (SecretSettings::default().changed(change), [("k".to_owned(), "v".to_owned())]);
+    let metadata = Some(MetadataChange {
+        settings: change,
+        clear_custom: true,
+        custom: custom.clone().into(),
+    });
+    let new = NewSecret {
+        instance,
+        name: name("s"),
+        origin,
+        key,
+        description: Default::default(),
+        tags: Default::default(),
+        version: None,
+        metadata: metadata.clone(),
+    };
+    let selection = Selection { ids: vec![name("a")], numbers: vec![2], current: true };
+    let edits = [
+        (Some(0), SecretEdit::Restore),
+        (None, SecretEdit::SetState(selection.clone(), VersionState::Active)),
+        (None, SecretEdit::SetState(selection, VersionState::Deleted)),
+        (
+            None,
+            SecretEdit::Import(
+                History { number: 4, created_ms: Some(5), deletion_ms: Some(6) },
+                None,
+            ),
+        ),
+        (
+            None,
+            SecretEdit::Update {
+                description: None,
+                key: None,
+                tags: Default::default(),
+                untag: Vec::new(),
+                metadata,
+            },
+        ),
+    ];
+    let mut commands = Vec::from(edits.map(|(number, edit)| {
+        let precondition = Precondition { number, ..Default::default() };
+        Command::from(SecretChange::Edit {
+            instance,
+            name: name("s"),
+            expected: (origin, revision),
+            precondition,
+            edit,
+        })
+    }));
+    let properties =
+        Properties { secret_defaults: [(name("secret"), settings)].into(), ..Default::default() };
+    let edit = InstanceEdit::SetProperties(name("main"), properties);
+    commands.push(InstanceChange::Edit { instance, edit, expected: revision }.into());
+    commands.push(new.into_change(revision).into());
+    assert!(commands.iter().all(|command| command.min_version() == ClusterVersion::VAULT_API));
+    let version = Version {
+        id: name("a"),
+        value: origin,
+        key,
+        binary: false,
+        created_by: caller(),
+        created_ms: 5,
+        number: Some(4),
+        state: VersionState::Destroyed,
+        deletion_ms: Some(6),
+    };
+    let secret = Secret {
+        instance,
+        name: name("s"),
+        origin,
+        key,
+        description: Default::default(),
+        tags: Default::default(),
+        versions: vec![version],
+        stages: Default::default(),
+        versions_added: 4,
+        created_by: caller(),
+        created_ms: 1,
+        updated_ms: 2,
+        revision,
+        deletion_ms: None,
+        policy: None,
+        metadata: Metadata { settings, custom: custom.into() },
+    };
+    let refusals = [
+        SecretRefusal::NoValue(name("s")),
+        SecretRefusal::ChangedWithoutValue(name("s"), revision),
+        SecretRefusal::CasRequired(name("s")),
+        SecretRefusal::VersionDeleted(name("s"), name("a")),
+        SecretRefusal::VersionDestroyed(name("s"), name("a")),
+        SecretRefusal::NumberUsed(name("s"), 4),
+    ];
+    check("secret-versions", &(commands, secret, refusals));
 }
 
 #[test]

@@ -119,7 +119,9 @@ fn outside_batches_no_two_calls_share_a_permission() {
     let single = v1::method::ALL.iter().filter(|method| !method.name.ends_with("Batch"));
     let mut seen = std::collections::BTreeMap::new();
     // ReEncryptSecret has the permission of UpdateSecret, which existing policies name (ADR 47).
-    for method in single.filter(|method| method.name != "ReEncryptSecret") {
+    // The calls on a secret's versions share permissions for the same reason (ADR 73).
+    let shares = |name: &str| name == "ReEncryptSecret" || name.ends_with("SecretVersions");
+    for method in single.filter(|method| !shares(method.name)) {
         assert_eq!(seen.insert(method.permission as i32, method.name), None, "{}", method.name);
     }
 }

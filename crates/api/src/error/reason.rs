@@ -298,11 +298,16 @@ impl Coded for KeyState {
 impl Coded for SecretRefusal {
     fn reason(&self) -> R {
         match self {
-            Self::Missing(_) | Self::NoVersion(..) | Self::NoStage(..) => R::NotFound,
-            Self::Exists(_) | Self::VersionExists(..) => R::AlreadyExists,
+            Self::Missing(_)
+            | Self::NoVersion(..)
+            | Self::NoStage(..)
+            | Self::NoValue(_)
+            | Self::VersionDeleted(..)
+            | Self::VersionDestroyed(..) => R::NotFound,
+            Self::Exists(_) | Self::VersionExists(..) | Self::NumberUsed(..) => R::AlreadyExists,
             Self::PendingDeletion(_) => R::SecretPendingDeletion,
-            Self::Changed(..) => R::RevisionMismatch,
-            Self::NeedsCurrent => R::InvalidField,
+            Self::Changed(..) | Self::ChangedWithoutValue(..) => R::RevisionMismatch,
+            Self::NeedsCurrent | Self::CasRequired(_) => R::InvalidField,
         }
     }
 }

@@ -7,6 +7,7 @@ use twinkeep_core::lifecycle::{AliasName, Due, Task};
 use twinkeep_core::record::InstanceStatus;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Origin};
 use twinkeep_core::replication::{Durability, Mode};
+use twinkeep_core::secret::SecretSettings;
 use twinkeep_core::tag::Tags;
 use twinkeep_proto::v1;
 
@@ -84,6 +85,14 @@ pub(crate) fn tags(tags: &Tags) -> Vec<v1::Tag> {
         .collect()
 }
 
+pub(crate) fn secret_settings(settings: SecretSettings) -> v1::SecretSettings {
+    v1::SecretSettings {
+        max_versions: settings.max_versions.map(u32::from),
+        cas_required: settings.cas_required.then_some(true),
+        delete_versions_after_seconds: settings.delete_after_seconds.map(u32::from),
+    }
+}
+
 /// Returns an alias of a key, if the key has it.
 pub(crate) fn alias(key: &KeyRecord, name: &AliasName) -> Option<v1::Alias> {
     key.lifecycle.aliases.get(name).map(|times| v1::Alias {
@@ -128,6 +137,14 @@ pub(crate) fn instance(instance: &InstanceRecord, now_ms: u64) -> v1::Instance {
             .mounts
             .iter()
             .map(|(path, engine)| v1::Mount { path: path.to_string(), engine: engine.to_wire() })
+            .collect(),
+        secret_defaults: properties
+            .secret_defaults
+            .iter()
+            .map(|(mount, settings)| v1::SecretDefaults {
+                mount: mount.to_string(),
+                settings: Some(secret_settings(*settings)),
+            })
             .collect(),
         deletion_protection: properties.protected,
         xks_proxy_path: if instance.settings.serves_xks {

@@ -7,4 +7,5 @@ pub mod jwt;
 pub mod page_token;
 pub mod policy_document;
 pub(crate) mod reference;
+pub(crate) mod secret_metadata;
 pub(crate) mod wire;

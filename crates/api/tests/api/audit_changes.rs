@@ -132,6 +132,9 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "UpdateSecret" UpdateSecretRequest { name: "db", instance_id: "main", description: Some("text".to_owned()) } => format!("secret/db instance-name/main description/text {main}");
         "ReEncryptSecret" ReEncryptSecretRequest { name: "db", key_id: key.clone() } => format!("secret/db {key}/1 new-key/{key}");
         "UpdateSecretVersionStage" UpdateSecretVersionStageRequest { name: "db", stage: "next", remove: true } => "secret/db remove-stage/next";
+        "DeleteSecretVersions" DeleteSecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
+        "UndeleteSecretVersions" UndeleteSecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
+        "DestroySecretVersions" DestroySecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
         "DeleteSecret" DeleteSecretRequest { name: "db", recovery_window_days: 7_u32 } => "secret/db window-days/7";
         "RestoreSecret" RestoreSecretRequest { name: "db" } => "secret/db";
         "DeletePolicy" DeletePolicyRequest { target: target("almighty", "secret-admin") } => "caller/almighty policy/secret-admin resolved-policy/cluster/caller/almighty/secret-admin";

@@ -56,6 +56,7 @@ mod root_ceremony;
 mod rotation;
 mod scopes;
 mod secret_keys;
+mod secret_versions;
 mod secrets;
 mod shared_secrets;
 mod shedding;

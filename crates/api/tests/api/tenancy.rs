@@ -88,6 +88,7 @@ fn request(method: Method, fields: &Value) -> Value {
         "DeleteClientKey" => {
             Some(json!({"clientKeyId": "KAAP.00000000-0000-4000-8000-000000000000"}))
         }
+        name if name.ends_with("SecretVersions") => Some(json!({"numbers": [9]})),
         "UpdateSecretVersionStage" => Some(json!({"versionId": "v1"})),
         "PutJwtIssuer" => Some(
             json!({"issuer": {"name": "i", "issuer": "https://i.invalid", "audiences": ["a"], "rules": [{"caller": "i.{sub}"}]}}),

@@ -104,6 +104,10 @@ async fn writes_that_revoke_nothing_run_no_barrier() {
     ] {
         assert_eq!(barriers(&node, who, rpc, body).await, 0, "{rpc}");
     }
+    for (verb, expected) in [("Delete", 1), ("Undelete", 0), ("Destroy", 1)] {
+        let (rpc, body) = (format!("{verb}SecretVersions"), secret("db", json!({"numbers": [1]})));
+        assert_eq!(barriers(&node, "app", &rpc, body).await, expected, "{rpc}");
+    }
     assert_eq!(barriers(&node, "app", "DeleteSecret", secret("db", json!({}))).await, 1);
     assert_eq!(barriers(&node, "app", "RestoreSecret", secret("db", json!({}))).await, 0);
 }

@@ -93,6 +93,7 @@ named! {
     InstanceType "INSTANCE_TYPE_" "instance type";
     InstanceStatus "INSTANCE_STATUS_" "instance status";
     InstanceState "INSTANCE_STATE_" "instance state";
+    SecretVersionState "SECRET_VERSION_STATE_" "version state";
     Durability "DURABILITY_" "durability";
     ReplicationMode "REPLICATION_MODE_" "replication mode";
 }

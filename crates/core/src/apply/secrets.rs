@@ -13,9 +13,10 @@ use crate::policy::{PolicyLocation, Subject, Target};
 use crate::record::{
     ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record, shared_name,
 };
+use crate::rules::secrets::VersionContext;
 use crate::secret::{
-    Create, RECOVERY_DAYS, SECRETS_MAX, Secret, SecretChange, SecretCount, SecretDue, SecretEdit,
-    SecretInstances, SecretRefusal, Stage, Value,
+    Metadata, NewSecret, Precondition, RECOVERY_DAYS, SECRETS_MAX, Secret, SecretChange,
+    SecretCount, SecretDue, SecretEdit, SecretInstances, SecretName, SecretRefusal, Stage, Value,
 };
 use crate::state::{Fault, Write};
 use crate::tag::TAGS_MAX;
@@ -36,7 +37,11 @@ impl<S: Write> Apply<'_, S> {
         needs_version(cluster, change.min_version())?;
         let (keys_before, secret) = match change {
             SecretChange::Create(new) => {
-                (BTreeSet::new(), self.create_secret(new, actor.ok_or(Refusal::NoActor)?)?)
+                let expected = new.expected;
+                (BTreeSet::new(), self.create_secret(new.into(), expected, actor, cluster)?)
+            }
+            SecretChange::CreateWith(new, expected) => {
+                (BTreeSet::new(), self.create_secret(new, expected, actor, cluster)?)
             }
             SecretChange::Edit {
                 instance,
@@ -56,7 +61,14 @@ impl<S: Write> Apply<'_, S> {
                 }
                 check_revision(secret.revision, revision)?;
                 secret.check(&precondition)?;
-                (secret.keys(), self.edit_secret(secret, edit, actor)?)
+                let context = self.version_context(instance, &secret.name, cluster)?;
+                if matches!(edit, SecretEdit::Put(..))
+                    && precondition == Precondition::default()
+                    && secret.metadata.settings.with(context.defaults).cas_required
+                {
+                    return Err(SecretRefusal::CasRequired(secret.name).into());
+                }
+                (secret.keys(), self.edit_secret(secret, edit, actor, context)?)
             }
         };
         // A deletion returns the secret with the same keys, and has counted them down already.
@@ -68,8 +80,30 @@ impl<S: Write> Apply<'_, S> {
         Ok(Applied::Secret(Box::new(secret)))
     }
 
-    fn create_secret(&mut self, new: Create, created_by: CallerName) -> Result<Secret, Stop> {
-        let Create { instance, name, description, tags, version, expected } = new;
+    fn version_context(
+        &self,
+        instance: InstanceId,
+        name: &SecretName,
+        cluster: &ClusterRecord,
+    ) -> Result<VersionContext, Fault> {
+        let (now_ms, owner) = (now_ms(self.state)?, InstanceRecord::load(self.state, &instance)?);
+        Ok(VersionContext {
+            now_ms,
+            wall_ms: now_ms.max(self.signed_ms),
+            defaults: owner.map(|owner| owner.secret_defaults(name)).unwrap_or_default(),
+            stores_numbers: cluster.version >= ClusterVersion::VAULT_API,
+        })
+    }
+
+    fn create_secret(
+        &mut self,
+        new: NewSecret,
+        expected: Revision,
+        actor: Option<CallerName>,
+        cluster: &ClusterRecord,
+    ) -> Result<Secret, Stop> {
+        let NewSecret { instance, name, origin, key, description, tags, version, metadata } = new;
+        let created_by = actor.ok_or(Refusal::NoActor)?;
         let owner =
             InstanceRecord::load(self.state, &instance)?.ok_or(Refusal::NoInstance(instance))?;
         owner.check_active()?;
@@ -84,13 +118,14 @@ impl<S: Write> Apply<'_, S> {
             let what = "secrets in this instance, including those scheduled for deletion; an admin can raise the quota with `twinkeep instance upgrade --secrets`";
             return Err(Refusal::limit(what, max).into());
         }
-        self.check_secret_key(instance, version.key)?;
-        let now = now_ms(self.state)?;
+        self.check_secret_key(instance, key)?;
+        let context = self.version_context(instance, &name, cluster)?;
+        let now = context.now_ms;
         let mut secret = Secret {
             instance,
             name,
-            origin: version.value.id,
-            key: version.key,
+            origin,
+            key,
             description,
             tags,
             versions: Vec::new(),
@@ -102,9 +137,13 @@ impl<S: Write> Apply<'_, S> {
             revision: Revision::FIRST,
             deletion_ms: None,
             policy: None,
+            metadata: Metadata::default(),
         };
-        secret.add_version(&version, vec![Stage::current()], (created_by, now))?;
-        version.value.store(self.state);
+        secret.change_metadata(metadata.unwrap_or_default())?;
+        if let Some(version) = version {
+            secret.add_version(&version, vec![Stage::current()], created_by, context)?;
+            version.value.store(self.state);
+        }
         secret.store(self.state);
         SecretCount { secrets: count.secrets + 1, ..count }.store(self.state);
         self.index_secret(&secret, true)?;
@@ -116,8 +155,9 @@ impl<S: Write> Apply<'_, S> {
         mut secret: Secret,
         edit: SecretEdit,
         actor: Option<CallerName>,
+        context: VersionContext,
     ) -> Result<Secret, Stop> {
-        let (now, due_before) = (now_ms(self.state)?, SecretDue::of(&secret));
+        let (now, due_before) = (context.now_ms, SecretDue::of(&secret));
         let is_outdated = edit.is_outdated(&secret);
         (secret.revision, secret.updated_ms) = (next_revision(secret.revision)?, now);
         match edit {
@@ -142,23 +182,36 @@ impl<S: Write> Apply<'_, S> {
             }
             // The replicated clock can be behind, which must not shorten the window.
             SecretEdit::ScheduleDeletion(days) => {
-                secret.deletion_ms =
-                    Some(now.max(self.signed_ms).saturating_add(u64::from(days) * DAY_MS))
+                secret.deletion_ms = Some(context.wall_ms.saturating_add(u64::from(days) * DAY_MS))
             }
             SecretEdit::Put(_, stages) if stages.is_empty() => {
                 return Err(Refusal::Malformed.into());
             }
             SecretEdit::Put(version, stages) => {
                 self.check_secret_key(secret.instance, version.key)?;
-                if let Some(oldest) =
-                    secret.add_version(&version, stages, (actor.ok_or(Refusal::NoActor)?, now))?
-                {
-                    self.state.delete(Value::TABLE, &Value::row(&oldest.value));
+                let actor = actor.ok_or(Refusal::NoActor)?;
+                for pruned in secret.add_version(&version, stages, actor, context)? {
+                    self.state.delete(Value::TABLE, &Value::row(&pruned));
                 }
                 version.value.store(self.state);
             }
+            SecretEdit::Import(history, version) => {
+                version
+                    .iter()
+                    .try_for_each(|new| self.check_secret_key(secret.instance, new.key))?;
+                let actor = actor.ok_or(Refusal::NoActor)?;
+                secret.import_version(history, version.as_ref(), actor, context.wall_ms)?;
+                version.iter().for_each(|new| new.value.store(self.state));
+            }
+            SecretEdit::SetState(selection, state) => {
+                for destroyed in secret.set_state(&selection, state, context)? {
+                    self.state.delete(Value::TABLE, &Value::row(&destroyed));
+                    Erasure { index: self.index }.store(self.state);
+                }
+            }
             SecretEdit::Stage(stage, version) => secret.set_stage(stage, version)?,
-            SecretEdit::Update { description, key, tags, untag } => {
+            SecretEdit::Update { description, key, tags, untag, metadata } => {
+                secret.change_metadata(metadata.unwrap_or_default())?;
                 key.map_or(Ok(()), |key| self.check_secret_key(secret.instance, key))?;
                 let before = secret.clone();
                 secret.key = key.unwrap_or(secret.key);
@@ -220,7 +273,7 @@ impl<S: Write> Apply<'_, S> {
     }
 
     pub(super) fn delete_secret(&mut self, secret: &Secret) -> Result<(), Fault> {
-        for version in &secret.versions {
+        for version in secret.stored_versions() {
             self.state.delete(Value::TABLE, &Value::row(&version.value));
         }
         if let Some(due) = SecretDue::of(secret) {

@@ -34,7 +34,7 @@ use crate::record::{
 };
 use crate::replication::Mode;
 use crate::root::{Canceller, RootChange, Staged, Wrapped};
-use crate::secret::{SecretChange, SecretEdit};
+use crate::secret::{Precondition, SecretChange, SecretEdit};
 use crate::tenancy::BindingEdit;
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing};
@@ -129,6 +129,7 @@ by_variant! {
     SecretEdit {
         Put | Stage | Update | ScheduleDeletion | Restore | ForceDelete | DeleteDue => SECRETS,
         ReEncrypt => TENANTS,
+        SetState | Import => VAULT_API,
     }
 
     Canceller { Starter | Approver => ROOT_ROTATION, }
@@ -321,6 +322,7 @@ impl MinVersion for InstanceEdit {
         match self {
             Self::Enable { hsm, .. } => highest!(V::INSTANCES, hsm),
             Self::SetProperties(_, new) if new.mounts != Mounts::default() => V::VAULT_API,
+            Self::SetProperties(_, new) if !new.secret_defaults.is_empty() => V::VAULT_API,
             Self::SetTerms(_)
             | Self::SetProperties(..)
             | Self::ScheduleRelease(_)
@@ -394,6 +396,9 @@ impl MinVersion for SecretChange {
     fn min_version(&self) -> V {
         match self {
             Self::Create(_) => V::SECRETS,
+            Self::CreateWith(..)
+            | Self::Edit { precondition: Precondition { number: Some(_), .. }, .. }
+            | Self::Edit { edit: SecretEdit::Update { metadata: Some(_), .. }, .. } => V::VAULT_API,
             Self::Edit { edit, .. } => edit.min_version(),
         }
     }

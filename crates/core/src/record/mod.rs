@@ -24,6 +24,7 @@ mod reservation;
 mod restore;
 mod seal;
 mod sealed;
+pub(crate) mod secret_settings;
 pub(crate) mod settings;
 pub(crate) mod shared_name;
 mod token;

@@ -1,14 +1,15 @@
 //! The settings in an instance's record: placement, quotas, subscription and release.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::clock::UnixMs;
 use crate::id::{KeyId, Revision};
 use crate::name::{VpcName, VswitchName, ZoneName};
 use crate::record::hsm::Assignment;
-use crate::record::mount::Mounts;
+use crate::record::mount::{MountPath, Mounts};
 use crate::record::proxy::Proxy;
+use crate::record::secret_settings::SecretSettings;
 use crate::tag::Tags;
 
 /// The fields of an instance's record that are managed here. With the default, an instance serves
@@ -134,6 +135,9 @@ pub struct Properties {
     /// Its mounts in the Vault API.
     #[cbor(n(3), with = "crate::cbor::omit_default", has_nil)]
     pub mounts: Mounts,
+    /// The default settings of the secrets of each KV mount. Like those secrets, they outlive it.
+    #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
+    pub secret_defaults: BTreeMap<MountPath, SecretSettings>,
 }
 
 /// The stages of a release.

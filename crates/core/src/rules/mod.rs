@@ -12,7 +12,7 @@ mod instances;
 mod network;
 pub(crate) mod numbering;
 mod root;
-mod secrets;
+pub(crate) mod secrets;
 
 pub use self::addresses::moved;
 pub(crate) use self::addresses::reserved;

@@ -1,6 +1,9 @@
 //! Commands that change secrets, and their refusals.
 
-use super::{Secret, SecretName, Stage, Value, VersionId};
+use std::ops::Range;
+
+use super::{MetadataChange, Secret, SecretName, Selection, Stage, Value, VersionId, VersionState};
+use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
 use crate::name::Description;
 use crate::tag::{TagKey, Tags};
@@ -30,9 +33,84 @@ pub enum SecretChange {
         #[n(4)]
         edit: SecretEdit,
     },
+    /// Creates one without a value or with metadata, given the revision of [`Create::expected`].
+    /// Needs cluster version 20.
+    #[n(3)]
+    CreateWith(#[n(0)] NewSecret, #[n(1)] Revision),
 }
 
 /// A new secret.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct NewSecret {
+    /// Its instance.
+    #[n(0)]
+    pub instance: InstanceId,
+    /// Its name.
+    #[n(1)]
+    pub name: SecretName,
+    /// The id of its first value, or a random one.
+    #[n(2)]
+    pub origin: ValueId,
+    /// The key for its versions, including the first.
+    #[n(3)]
+    pub key: KeyId,
+    /// Its description.
+    #[n(4)]
+    pub description: Description,
+    /// Its tags.
+    #[n(5)]
+    pub tags: Tags,
+    /// Its first version.
+    #[n(6)]
+    pub version: Option<NewVersion>,
+    /// Its settings and custom metadata.
+    #[n(7)]
+    pub metadata: Option<MetadataChange>,
+}
+
+impl NewSecret {
+    /// Returns the oldest command that can create it.
+    #[must_use]
+    pub fn into_change(self, expected: Revision) -> SecretChange {
+        match self {
+            Self {
+                instance,
+                name,
+                description,
+                tags,
+                version: Some(version),
+                metadata: None,
+                ..
+            } => SecretChange::Create(Create {
+                instance,
+                name,
+                description,
+                tags,
+                version,
+                expected,
+            }),
+            new => SecretChange::CreateWith(new, expected),
+        }
+    }
+}
+
+impl From<Create> for NewSecret {
+    fn from(Create { instance, name, description, tags, version, .. }: Create) -> Self {
+        let (origin, key) = (version.value.id, version.key);
+        Self {
+            instance,
+            name,
+            origin,
+            key,
+            description,
+            tags,
+            version: Some(version),
+            metadata: None,
+        }
+    }
+}
+
+/// A new secret with a value and no metadata.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Create {
     /// Its instance.
@@ -72,6 +150,27 @@ pub struct NewVersion {
     pub value: Value,
 }
 
+/// The number and times of a version from another system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct History {
+    /// Its number.
+    #[n(0)]
+    pub number: u64,
+    /// When it was added.
+    #[n(1)]
+    pub created_ms: Option<UnixMs>,
+    /// When it was or will be deleted.
+    #[n(2)]
+    pub deletion_ms: Option<UnixMs>,
+}
+
+impl History {
+    /// The allowed numbers. Higher ones are reserved for the time after a restore.
+    pub const NUMBERS: Range<u64> = 1..1_000_000_000;
+    /// The start of the year 3000. Every client can format an earlier time.
+    pub const DELETION_MS_END: UnixMs = 32_503_680_000_000;
+}
+
 /// Compare-and-set: what a secret must be for a change to apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Precondition {
@@ -81,6 +180,9 @@ pub struct Precondition {
     /// Its revision.
     #[n(1)]
     pub revision: Option<Revision>,
+    /// The number of its current version, or 0 for none. Needs cluster version 20.
+    #[n(2)]
+    pub number: Option<u64>,
 }
 
 /// A change to an existing secret.
@@ -107,6 +209,9 @@ pub enum SecretEdit {
         /// Tags to remove.
         #[n(3)]
         untag: Vec<TagKey>,
+        /// New settings and custom metadata. Needs cluster version 20.
+        #[n(4)]
+        metadata: Option<MetadataChange>,
     },
     /// Schedules deletion after so many days.
     #[n(4)]
@@ -127,11 +232,18 @@ pub enum SecretEdit {
         /// The key of the new values.
         #[n(0)]
         key: KeyId,
-        /// For each version in order, its value and the replacement. A version whose key is
-        /// destroyed has no replacement.
+        /// For each version in order, its value and the replacement. A version has none if it or its
+        /// key is destroyed, or if another command re-encrypts it.
         #[n(1)]
         values: Vec<(ValueId, Option<Value>)>,
     },
+    /// Deletes, undeletes or destroys versions. Needs cluster version 20.
+    #[n(9)]
+    SetState(#[n(0)] Selection, #[n(1)] VersionState),
+    /// Adds a current version from another system; without a value, as destroyed. Needs cluster
+    /// version 20.
+    #[n(10)]
+    Import(#[n(0)] History, #[n(1)] Option<NewVersion>),
 }
 
 impl SecretEdit {
@@ -140,10 +252,12 @@ impl SecretEdit {
     #[must_use]
     pub fn is_outdated(&self, secret: &Secret) -> bool {
         match self {
-            Self::Put(version, _) => version.key != secret.key,
+            Self::Put(version, _) | Self::Import(_, Some(version)) => version.key != secret.key,
             Self::ReEncrypt { values, .. } => {
                 let stored = secret.versions.iter().map(|version| version.value);
+                let mut pairs = secret.versions.iter().zip(values);
                 !stored.eq(values.iter().map(|(old, _)| *old))
+                    || pairs.any(|(version, (_, new))| new.is_some() && !version.has_value())
             }
             _ => false,
         }
@@ -153,8 +267,9 @@ impl SecretEdit {
 impl SecretChange {
     pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
         match self {
-            Self::Create(new) => {
-                ("create a secret", Some(format!("{}/{}", new.instance, new.name)))
+            Self::Create(Create { instance, name, .. })
+            | Self::CreateWith(NewSecret { instance, name, .. }, _) => {
+                ("create a secret", Some(format!("{instance}/{name}")))
             }
             Self::Edit { instance, name, .. } => {
                 ("change a secret", Some(format!("{instance}/{name}")))
@@ -198,20 +313,53 @@ pub enum SecretRefusal {
     )]
     #[n(7)]
     Changed(#[n(0)] SecretName, #[n(1)] VersionId, #[n(2)] Revision),
-    /// A secret always has a current version.
+    /// A secret with versions always has a current version.
     #[error("stage: ACSCurrent cannot be removed; move it to another version")]
     #[n(8)]
     NeedsCurrent,
+    /// It has no version.
+    #[error("secret {0} has no value yet; add one with `twinkeep secret put`")]
+    #[n(9)]
+    NoValue(#[n(0)] SecretName),
+    /// A precondition does not hold, and it has no version.
+    #[error("secret {0} has no value yet, and its revision is {1}; read it again before writing")]
+    #[n(10)]
+    ChangedWithoutValue(#[n(0)] SecretName, #[n(1)] Revision),
+    /// Its settings require a precondition. Vault's clients know the first words.
+    #[error(
+        "check-and-set parameter required for this call: a write to secret {0} must name the version or revision that it expects"
+    )]
+    #[n(11)]
+    CasRequired(#[n(0)] SecretName),
+    /// The version is deleted.
+    #[error(
+        "version {1} of secret {0} is deleted; `twinkeep secret undelete-versions` restores it"
+    )]
+    #[n(12)]
+    VersionDeleted(#[n(0)] SecretName, #[n(1)] VersionId),
+    /// The version is destroyed.
+    #[error("version {1} of secret {0} is destroyed; see `twinkeep secret versions`")]
+    #[n(13)]
+    VersionDestroyed(#[n(0)] SecretName, #[n(1)] VersionId),
+    /// An imported number is too low.
+    #[error("secret {0} has used the version numbers up to {1}; import only higher ones")]
+    #[n(14)]
+    NumberUsed(#[n(0)] SecretName, #[n(1)] u64),
 }
 
 impl Secret {
     pub(crate) fn check(&self, precondition: &Precondition) -> Result<(), SecretRefusal> {
-        let current = &self.staged(&Stage::current())?.id;
-        if precondition.current.as_ref().is_none_or(|id| id == current)
+        let current = self.current().ok();
+        let number = || current.map_or(0, |current| self.number_of(current));
+        if precondition.current.as_ref().is_none_or(|id| current.is_some_and(|one| one.id == *id))
+            && precondition.number.is_none_or(|expected| expected == number())
             && precondition.revision.is_none_or(|revision| revision == self.revision)
         {
             return Ok(());
         }
-        Err(SecretRefusal::Changed(self.name.clone(), current.clone(), self.revision))
+        Err(match current {
+            Some(one) => SecretRefusal::Changed(self.name.clone(), one.id.clone(), self.revision),
+            None => SecretRefusal::ChangedWithoutValue(self.name.clone(), self.revision),
+        })
     }
 }

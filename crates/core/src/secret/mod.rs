@@ -3,25 +3,32 @@
 
 mod change;
 mod index;
+mod metadata;
+mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-pub use self::change::{Create, NewVersion, Precondition, SecretChange, SecretEdit, SecretRefusal};
+pub use self::change::{
+    Create, History, NewSecret, NewVersion, Precondition, SecretChange, SecretEdit, SecretRefusal,
+};
 pub use self::index::{KeySecretCount, SecretCount, SecretDue, SecretInstances};
+pub use self::metadata::{CUSTOM_METADATA_MAX, Metadata, MetadataChange};
+pub use self::version::{Selection, Version, VersionState};
 use crate::checked_text::checked_text;
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
 use crate::name::{CallerName, Description};
 use crate::record::policy::Policy;
+pub use crate::record::secret_settings::{
+    SecretSettings, SettingsChange, VERSIONS_DEFAULT, VERSIONS_MAX,
+};
 use crate::record::{Record, SealedBlob};
 use crate::state::{Fault, Read, Table};
 use crate::tag::Tags;
 
 /// Most bytes of a value.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
-/// Most versions of a secret. The oldest one without a stage is deleted to make room.
-pub const VERSIONS_MAX: usize = 10;
 /// Most stages of a secret besides the two built-in ones.
 pub const CUSTOM_STAGES_MAX: usize = 7;
 /// Most secrets of an instance, whatever its quota.
@@ -108,7 +115,8 @@ pub struct Secret {
     /// Its name.
     #[n(1)]
     pub name: SecretName,
-    /// The id of its first value, which tells it from an earlier secret with the same name.
+    /// The id of its first value, or a random one. It tells the secret from an earlier one with the
+    /// same name.
     #[n(2)]
     pub origin: ValueId,
     /// The key that encrypts new versions.
@@ -147,29 +155,9 @@ pub struct Secret {
     /// Its policy.
     #[n(14)]
     pub policy: Option<Box<Policy>>,
-}
-
-/// One version of a secret.
-#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Version {
-    /// Its id.
-    #[n(0)]
-    pub id: VersionId,
-    /// Where its value is.
-    #[n(1)]
-    pub value: ValueId,
-    /// The key that encrypts it.
-    #[n(2)]
-    pub key: KeyId,
-    /// Whether its writer marked it as binary.
-    #[n(3)]
-    pub binary: bool,
-    /// Who added it.
-    #[n(4)]
-    pub created_by: CallerName,
-    /// When it was added.
-    #[n(5)]
-    pub created_ms: UnixMs,
+    /// Its settings and custom metadata.
+    #[cbor(n(15), with = "crate::cbor::omit_default", has_nil)]
+    pub metadata: Metadata,
 }
 
 impl Secret {
@@ -236,7 +224,7 @@ impl Secret {
     /// Returns the keys that it uses: those of its versions, and the one for later versions.
     #[must_use]
     pub fn keys(&self) -> BTreeSet<KeyId> {
-        self.versions.iter().map(|version| version.key).chain([self.key]).collect()
+        self.stored_versions().map(|version| version.key).chain([self.key]).collect()
     }
 
     /// Fails if it is scheduled for deletion.

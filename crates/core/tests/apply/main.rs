@@ -22,6 +22,7 @@ mod rate_limits;
 mod recovery;
 mod replication;
 mod root;
+mod secret_versions;
 mod secrets;
 mod tags;
 mod tenancy;

@@ -1,11 +1,12 @@
 //! UpdateInstance, ReleaseInstance and CancelInstanceRelease.
 
-use twinkeep_core::instance::InstanceEdit;
+use twinkeep_core::instance::{InstanceEdit, Properties};
 use twinkeep_core::lifecycle::DELETION_DAYS;
-use twinkeep_core::mount::{MOUNTS_MAX, MountEngine, Mounts};
+use twinkeep_core::mount::{MOUNTS_MAX, MountEngine, MountPath, Mounts};
 use twinkeep_core::name::{InstanceName, VpcName};
 use twinkeep_core::network::{Network, VPCS_MAX};
 use twinkeep_core::record::InstanceRecord;
+use twinkeep_core::secret::SecretSettings;
 use twinkeep_core::tag::{TAGS_MAX, TagKey};
 use twinkeep_proto::v1;
 
@@ -13,9 +14,9 @@ use super::{Instances, as_cluster_admin};
 use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
 use crate::limits::check;
-use crate::parse::field;
 use crate::parse::reference::InstanceRef;
 use crate::parse::wire::Wire as _;
+use crate::parse::{field, secret_metadata};
 use crate::pipeline::change::Effect;
 use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
@@ -83,7 +84,29 @@ fn updated(
     properties.more_vpcs.extend(more.into_iter().filter(|vpc| Some(vpc) != own));
     properties.protected = request.deletion_protection.unwrap_or(properties.protected);
     update_mounts(&mut properties.mounts, request)?;
+    if let Some(defaults) = &request.secret_defaults {
+        update_secret_defaults(&mut properties, defaults)?;
+    }
     Ok(InstanceEdit::SetProperties(name, properties))
+}
+
+fn update_secret_defaults(
+    properties: &mut Properties,
+    new: &v1::SecretDefaults,
+) -> Result<(), CallError> {
+    let (field, all) = ("secret_defaults.mount", &mut properties.secret_defaults);
+    let path: MountPath = field::parse(field, &new.mount)?;
+    let old = all.remove(&path);
+    if old.is_none() && !properties.mounts.iter().any(|mount| mount == (&path, MountEngine::Kv)) {
+        let problem =
+            format!("the instance has no KV mount {path}; add it first, or give `secret`");
+        return Err(Invalid::Text { field, problem }.into());
+    }
+    let settings = old.unwrap_or_default().changed(secret_metadata::settings(new.settings)?);
+    if settings != SecretSettings::default() {
+        all.insert(path, settings);
+    }
+    Ok(check("secret_defaults", all.len(), 2 * MOUNTS_MAX, "reset those of removed mounts")?)
 }
 
 fn update_mounts(

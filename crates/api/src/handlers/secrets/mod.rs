@@ -1,11 +1,16 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
 mod password;
+mod put;
 mod re_encrypt;
 mod read;
+mod versions;
 mod write;
 
-use twinkeep_core::secret::{Secret, SecretName, Stage, Version};
+use std::sync::Arc;
+
+use twinkeep_core::clock::Clock;
+use twinkeep_core::secret::{Secret, SecretName, Stage, Version, VersionState};
 use twinkeep_proto::v1;
 
 use super::convert;
@@ -24,15 +29,41 @@ pub(crate) struct Secrets {
     changes: Changes,
     crypto: Crypto,
     keys: Keys,
+    clock: Arc<dyn Clock>,
 }
 
 impl Secrets {
     pub(crate) fn new(crypto: Crypto, ports: &Ports) -> Self {
-        Self { changes: Changes::new(ports), crypto, keys: Keys::new(ports) }
+        Self {
+            changes: Changes::new(ports),
+            crypto,
+            keys: Keys::new(ports),
+            clock: Arc::clone(&ports.clock),
+        }
+    }
+
+    fn shown_version(&self, secret: &Secret, version: &Version) -> v1::SecretVersion {
+        let state = match version.state_at(self.clock.unix_ms()) {
+            VersionState::Active => v1::SecretVersionState::Active,
+            VersionState::Deleted => v1::SecretVersionState::Deleted,
+            VersionState::Destroyed => v1::SecretVersionState::Destroyed,
+        };
+        v1::SecretVersion {
+            version_id: version.id.to_string(),
+            stages: secret.stages_of(&version.id).map(Stage::to_string).collect(),
+            key_id: if version.has_value() { version.key.to_string() } else { String::new() },
+            binary: version.binary,
+            created_by: version.created_by.to_string(),
+            created_unix_ms: version.created_ms,
+            number: secret.number_of(version),
+            state: state.into(),
+            deletion_unix_ms: version.deletion_ms.unwrap_or(0),
+        }
     }
 }
 
 /// How a request names a secret.
+#[derive(Clone)]
 struct Named {
     instance: Option<InstanceRef>,
     name: SecretName,
@@ -72,16 +103,12 @@ fn shown(secret: &Secret) -> v1::Secret {
         deletion_unix_ms: secret.deletion_ms.unwrap_or(0),
         revision: secret.revision.get(),
         has_policy: secret.policy.is_some(),
+        settings: Some(convert::secret_settings(secret.metadata.settings)),
+        custom_metadata: custom_metadata(secret),
     }
 }
 
-fn shown_version(secret: &Secret, version: &Version) -> v1::SecretVersion {
-    v1::SecretVersion {
-        version_id: version.id.to_string(),
-        stages: secret.stages_of(&version.id).map(Stage::to_string).collect(),
-        key_id: version.key.to_string(),
-        binary: version.binary,
-        created_by: version.created_by.to_string(),
-        created_unix_ms: version.created_ms,
-    }
+fn custom_metadata(secret: &Secret) -> Vec<v1::Tag> {
+    let entries = secret.metadata.custom.iter();
+    entries.map(|(key, value)| v1::Tag { key: key.clone(), value: value.clone() }).collect()
 }

@@ -1,10 +1,11 @@
-//! ReEncryptSecret. Every version gets a new data key, and one command replaces all values.
+//! ReEncryptSecret. Every version gets a new data key, and one command replaces as many values as
+//! fit into it.
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::command::Batch;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{ClusterVersion, Origin};
-use twinkeep_core::secret::{Precondition, SecretEdit, Stage, VALUE_BYTES_MAX, VERSIONS_MAX};
+use twinkeep_core::secret::{Precondition, SecretEdit, VALUE_BYTES_MAX, VERSIONS_DEFAULT, Value};
 use twinkeep_proto::v1;
 
 use super::write::{Write, chosen_key};
@@ -17,8 +18,11 @@ use crate::pipeline::operation as op;
 use crate::pipeline::propagation::Propagation;
 use crate::pipeline::{AdmittedCall, Handle};
 
-// The largest secret fits into one command, with half as much again for its data keys and ids.
-const _: () = assert!(VERSIONS_MAX * VALUE_BYTES_MAX * 3 / 2 <= Batch::BYTES_MAX);
+/// What a version adds to a command besides its value, generously: mostly an external data key.
+const OVERHEAD_BYTES: usize = 8 << 10;
+/// Most bytes of one command. A secret with the default number of versions always fits.
+const STEP_BYTES_MAX: usize = VERSIONS_DEFAULT * (VALUE_BYTES_MAX + OVERHEAD_BYTES);
+const _: () = assert!(STEP_BYTES_MAX * 4 / 3 <= Batch::BYTES_MAX);
 
 impl Handle<op::ReEncryptSecret> for Secrets {
     async fn handle(
@@ -37,7 +41,7 @@ impl Handle<op::ReEncryptSecret> for Secrets {
             self.write(call, &tokened, self.re_encrypt(call, named, key)).await?;
         let Propagation { effective_everywhere, pending_in, pending_node_ids } =
             self.propagate(call, &secret, reached, false).await?;
-        let lost = secret.versions.iter().filter(|version| version.key != secret.key);
+        let lost = secret.stored_versions().filter(|version| version.key != secret.key);
         Ok(v1::ReEncryptSecretResponse {
             lost_version_ids: lost.map(|version| version.id.to_string()).collect(),
             secret: Some(shown(&secret)),
@@ -71,13 +75,20 @@ impl Secrets {
         if matches!(origin, Some(Origin::External | Origin::KeyManager)) {
             authorized.also_require(Permission::GetSecretValue)?;
         }
-        let current = secret.staged(&Stage::current())?.value;
-        let mut values = Vec::new();
-        for version in &secret.versions {
+        let write = |values| {
+            let edit = SecretEdit::ReEncrypt { key: target.resource().id, values };
+            Write::Edit(named.clone(), Precondition::default(), edit)
+        };
+        let current = secret.current().ok().map(|version| version.value);
+        let mut values: Vec<_> =
+            secret.versions.iter().map(|version| (version.value, None::<Value>)).collect();
+        let mut step_bytes = 0;
+        for (index, version) in
+            secret.versions.iter().enumerate().filter(|(_, one)| one.has_value())
+        {
             let source = authorized.key(version.key)?;
-            // No call deletes a single version, so a lost one must not block the others.
-            if source.resource().state == KeyState::Destroyed && version.value != current {
-                values.push((version.value, None));
+            // A lost version must not block the others.
+            if source.resource().state == KeyState::Destroyed && Some(version.value) != current {
                 continue;
             }
             // A newer write may have deleted this value meanwhile.
@@ -87,9 +98,20 @@ impl Secrets {
                 .ok_or(CallError::ConcurrentChange)?;
             let plaintext = self.crypto.decrypt_secret(&source, &secret.name, &old).await?;
             let new = self.crypto.encrypt_secret(&target, &secret.name, &plaintext).await?;
-            values.push((version.value, Some(new)));
+            let bytes = plaintext.len() + OVERHEAD_BYTES;
+            if step_bytes + bytes > STEP_BYTES_MAX {
+                let after = values
+                    .iter()
+                    .map(|(old, new)| (new.as_ref().map_or(*old, |new| new.id), None))
+                    .collect();
+                let step = write(std::mem::replace(&mut values, after));
+                // Without the token, which stands for the finished call.
+                self.changes.propose_with_retries(call, None, &|| step.command(call)).await?;
+                step_bytes = 0;
+            }
+            step_bytes += bytes;
+            values[index].1 = Some(new);
         }
-        let edit = SecretEdit::ReEncrypt { key: target.resource().id, values };
-        Ok(Write::Edit(named, Precondition::default(), edit))
+        Ok(write(values))
     }
 }

@@ -7,10 +7,11 @@ use prost::Message as _;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Subject;
-use twinkeep_core::secret::{Secret, SecretName, SecretRefusal, Stage};
+use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
 use twinkeep_proto::v1;
 
-use super::{Named, Secrets, shown, shown_version};
+use super::{Named, Secrets, custom_metadata, shown};
 use crate::error::{CallError, Invalid};
 use crate::limits::check;
 use crate::parse::field;
@@ -53,35 +54,62 @@ impl Handle<op::GetSecretValue> for Secrets {
         let wanted = (
             field::optional("version_id", &request.version_id)?,
             field::optional("stage", &request.stage)?,
+            request.number,
         );
+        // Until then, the numbers of versions with other ids than `vN` can shift.
+        if request.number != 0 && call.records().cluster_version()? < ClusterVersion::VAULT_API {
+            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
+        }
         let authorized =
             self.find(call, &Named::parse(&request.name, &request.instance_id)?).await?;
         let secret = authorized.resource();
         secret.check_active()?;
+        let both = |one, other| Err(Invalid::Both { one, other, hint: "give one of them" }.into());
         let version = match wanted {
-            (Some(id), None) => secret.version(&id)?,
-            (None, stage) => secret.staged(&stage.unwrap_or_else(Stage::current))?,
-            (Some(_), Some(_)) => {
-                return Err(Invalid::Both {
-                    one: "version_id",
-                    other: "stage",
-                    hint: "give one of them",
-                }
-                .into());
+            (None, None, 0) => secret.current()?,
+            (Some(id), None, 0) => secret.version(&id)?,
+            (None, Some(stage), 0) => secret.staged(&stage)?,
+            (None, None, number) => secret.by_number(number)?,
+            (Some(_), Some(_), _) => return both("version_id", "stage"),
+            (Some(_), None, _) => return both("version_id", "number"),
+            (None, Some(_), _) => return both("stage", "number"),
+        };
+        let shown = self.shown_version(secret, version);
+        let instance = call
+            .records()
+            .instance(secret.instance)?
+            .ok_or_else(|| CallError::Missing(secret.instance.to_string()))?;
+        let value = match shown.state() {
+            v1::SecretVersionState::Active => {
+                // A newer write may have removed this version meanwhile.
+                let value = call
+                    .records()
+                    .secret_value(secret, version.value)?
+                    .ok_or(CallError::ConcurrentChange)?;
+                let key = authorized.key(version.key)?;
+                Bytes::from_owner(self.crypto.decrypt_secret(&key, &secret.name, &value).await?)
+            }
+            _ if request.allow_deleted => Bytes::new(),
+            _ => {
+                let refusal = if version.has_value() {
+                    SecretRefusal::VersionDeleted
+                } else {
+                    SecretRefusal::VersionDestroyed
+                };
+                return Err(refusal(secret.name.clone(), version.id.clone()).into());
             }
         };
-        // A newer write may have deleted this version meanwhile.
-        let value = call
-            .records()
-            .secret_value(secret, version.value)?
-            .ok_or(CallError::ConcurrentChange)?;
-        let value =
-            self.crypto.decrypt_secret(&authorized.key(version.key)?, &secret.name, &value).await?;
         Ok(v1::GetSecretValueResponse {
-            value: Bytes::from_owner(value),
+            value,
+            custom_metadata: custom_metadata(secret),
+            cas_required: secret
+                .metadata
+                .settings
+                .with(instance.secret_defaults(&secret.name))
+                .cas_required,
             name: secret.name.to_string(),
             instance_id: secret.instance.to_string(),
-            version: Some(shown_version(secret, version)),
+            version: Some(shown),
             revision: secret.revision.get(),
             state_age_ms: 0,
             state_index: 0,
@@ -103,7 +131,7 @@ impl Handle<op::DescribeSecret> for Secrets {
             versions: secret
                 .versions
                 .iter()
-                .map(|version| shown_version(secret, version))
+                .map(|version| self.shown_version(secret, version))
                 .collect(),
             state_index: 0,
         })

@@ -1,6 +1,5 @@
-//! The calls that change a secret.
+//! Proposes changes of secrets, and handles those of a secret's metadata, stages and deletion.
 
-use std::collections::BTreeSet;
 use std::future::ready;
 
 use twinkeep_core::command::Command;
@@ -9,18 +8,16 @@ use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, KeyRecord};
 use twinkeep_core::secret::{
-    CUSTOM_STAGES_MAX, Create, NewVersion, Precondition, RECOVERY_DAYS, Secret, SecretChange,
-    SecretCount, SecretEdit, SecretName, Stage, VALUE_BYTES_MAX,
+    NewSecret, Precondition, RECOVERY_DAYS, Secret, SecretChange, SecretCount, SecretEdit,
 };
-use twinkeep_core::tag::{TAGS_MAX, Tags};
+use twinkeep_core::tag::TAGS_MAX;
 use twinkeep_proto::v1;
 
 use super::{Named, Secrets, shown};
 use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::check;
-use crate::parse::field;
 use crate::parse::reference::KeyRef;
+use crate::parse::{field, secret_metadata};
 use crate::pipeline::change::{Effect, unexpected_outcome};
 use crate::pipeline::message::Tokened;
 use crate::pipeline::operation as op;
@@ -32,24 +29,11 @@ use crate::state::records::Cached;
 /// A secret as a change left it.
 type Written = (Box<Secret>, Reached);
 
-fn check_value(value: &[u8]) -> Result<(), CallError> {
-    if value.is_empty() {
-        return Err(
-            Invalid::Missing { field: "value", hint: "a secret has at least one byte" }.into()
-        );
-    }
-    Ok(check(
-        "value",
-        value.len(),
-        VALUE_BYTES_MAX,
-        "encrypt larger data with `twinkeep encrypt`, and store it elsewhere",
-    )?)
-}
-
-fn precondition(version_id: &str, revision: u64) -> Result<Precondition, Invalid> {
+pub(super) fn precondition(version_id: &str, revision: u64) -> Result<Precondition, Invalid> {
     Ok(Precondition {
         current: field::optional("expected_version_id", version_id)?,
         revision: field::revision(revision),
+        number: None,
     })
 }
 
@@ -78,30 +62,17 @@ pub(super) fn chosen_key(
 
 /// A change of a secret that is ready to propose: its value, if it has one, is encrypted.
 pub(super) enum Write {
-    Create {
-        instance: InstanceId,
-        name: SecretName,
-        description: Description,
-        tags: Tags,
-        version: NewVersion,
-    },
+    Create(NewSecret),
     Edit(Named, Precondition, SecretEdit),
 }
 
 impl Write {
     /// Builds the command for the current revision. An edit is authorized on that revision.
-    fn command(&self, call: &AdmittedCall) -> Result<Command, CallError> {
+    pub(super) fn command(&self, call: &AdmittedCall) -> Result<Command, CallError> {
         let change = match self {
-            Self::Create { instance, name, description, tags, version } => {
-                SecretChange::Create(Create {
-                    instance: *instance,
-                    name: name.clone(),
-                    description: description.clone(),
-                    tags: tags.clone(),
-                    version: version.clone(),
-                    expected: SecretCount::of(&*call.records().control().view(), *instance)?
-                        .revision,
-                })
+            Self::Create(new) => {
+                let count = SecretCount::of(&*call.records().control().view(), new.instance)?;
+                new.clone().into_change(count.revision)
             }
             Self::Edit(named, precondition, edit) => {
                 let secret = named.authorize(call)?.resource().clone();
@@ -178,98 +149,13 @@ impl Secrets {
 
 /// Tells whether a key of the secret must not be used on stale state.
 fn has_fail_closed_key(call: &AdmittedCall, secret: &Secret) -> Result<bool, CallError> {
-    let ids: BTreeSet<_> =
-        secret.versions.iter().map(|version| version.key).chain([secret.key]).collect();
-    for id in ids {
+    for id in secret.keys() {
         let Some(key) = call.records().key(id)? else { continue };
         if recheck::when_stale(&key, &*call.records().instance_of(&key)?).grace().is_zero() {
             return Ok(true);
         }
     }
     Ok(false)
-}
-
-impl Handle<op::CreateSecret> for Secrets {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::CreateSecretRequest,
-    ) -> Result<v1::CreateSecretResponse, CallError> {
-        let Named { instance, name } = Named::parse(&request.name, &request.instance_id)?;
-        check_value(&request.value)?;
-        let (id, key) = (
-            field::optional("version_id", &request.version_id)?,
-            field::optional("key_id", &request.key_id)?,
-        );
-        let (description, tags) = (
-            field::parse_with("description", &request.description, Description::parse)?,
-            field::tags(&request.tags)?,
-        );
-        let create = async move {
-            let owner = call.on_new_secret(instance, &name, &tags)?;
-            let instance = owner.resource().id;
-            let key = match key {
-                Some(key) => chosen_key(call, instance, key)?,
-                None => owner.default_key(self.keys.default_for_secrets(&owner).await?)?,
-            };
-            let value = self.crypto.encrypt_secret(&key, &name, &request.value).await?;
-            let version = NewVersion { id, key: key.resource().id, binary: request.binary, value };
-            Ok(Write::Create { instance, name, description, tags, version })
-        };
-        let (secret, reached) = self.write(call, request, create).await?;
-        Ok(v1::CreateSecretResponse {
-            secret: Some(shown(&secret)),
-            durability: durability(reached),
-            state_index: reached.index,
-        })
-    }
-}
-
-impl Handle<op::PutSecretValue> for Secrets {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::PutSecretValueRequest,
-    ) -> Result<v1::PutSecretValueResponse, CallError> {
-        let named = Named::parse(&request.name, &request.instance_id)?;
-        check_value(&request.value)?;
-        let (id, precondition) = (
-            field::optional("version_id", &request.version_id)?,
-            precondition(&request.expected_version_id, request.expected_revision)?,
-        );
-        let stages = Some(field::list("stages", &request.stages, CUSTOM_STAGES_MAX + 2)?)
-            .filter(|stages| !stages.is_empty());
-        let put = async move {
-            // Not by the name alone: another instance's admin could create that secret and be sent
-            // the value.
-            let instance = call.instance_for_secrets(named.instance)?.id;
-            let named = Named { instance: Some(instance.into()), name: named.name };
-            let authorized = named.authorize(call)?;
-            let secret = authorized.resource();
-            secret.check_active()?;
-            let value = self
-                .crypto
-                .encrypt_secret(&authorized.key(secret.key)?, &secret.name, &request.value)
-                .await?;
-            let edit = SecretEdit::Put(
-                NewVersion { id, key: secret.key, binary: request.binary, value },
-                stages.unwrap_or_else(|| vec![Stage::current()]),
-            );
-            Ok(Write::Edit(named, precondition, edit))
-        };
-        let (secret, reached) = self.write(call, request, put).await?;
-        let Propagation { effective_everywhere, pending_in, pending_node_ids } =
-            self.propagate(call, &secret, reached, false).await?;
-        Ok(v1::PutSecretValueResponse {
-            version_id: secret.versions.last().map(|new| new.id.to_string()).unwrap_or_default(),
-            secret: Some(shown(&secret)),
-            pending_node_ids,
-            effective_everywhere,
-            pending_in,
-            durability: durability(reached),
-            state_index: reached.index,
-        })
-    }
 }
 
 impl Handle<op::UpdateSecret> for Secrets {
@@ -289,6 +175,14 @@ impl Handle<op::UpdateSecret> for Secrets {
             field::list("remove_tag_keys", &request.remove_tag_keys, TAGS_MAX)?,
         );
         let key: Option<KeyRef> = field::optional("key_id", &request.key_id)?;
+        let metadata = secret_metadata::change(
+            request.settings,
+            &request.custom_metadata,
+            request.clear_custom_metadata,
+        )?;
+        if metadata.is_some() {
+            self.changes.cluster_from(ClusterVersion::VAULT_API)?;
+        }
         let changes_tags = !request.tags.is_empty() || !request.remove_tag_keys.is_empty();
         let update = async move {
             let instance = named.authorize(call)?.resource().instance;
@@ -296,7 +190,7 @@ impl Handle<op::UpdateSecret> for Secrets {
                 .map(|key| chosen_key(call, instance, key))
                 .transpose()?
                 .map(|key| key.resource().id);
-            let edit = SecretEdit::Update { description, key, tags, untag };
+            let edit = SecretEdit::Update { description, key, tags, untag, metadata };
             Ok(Write::Edit(named, Precondition::default(), edit))
         };
         let (secret, reached) = self.write(call, request, update).await?;

@@ -125,6 +125,10 @@ request!(UpdateInstanceRequest, |m, a| {
         .for_each(|on| a.detail("protection", if *on { "on" } else { "off" }));
     a.words("associate-vpc", &m.associate_vpcs);
     a.words("dissociate-vpc", &m.dissociate_vpcs);
+    if let Some(defaults) = &m.secret_defaults {
+        a.parsed::<twinkeep_core::mount::MountPath>("secret-defaults", &defaults.mount);
+        a.secret_settings(defaults.settings);
+    }
     a.mounts(&m.add_mounts, &m.remove_mounts);
     a.tags(&m.tags);
     a.tag_keys(&m.remove_tag_keys);

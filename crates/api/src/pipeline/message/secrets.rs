@@ -3,8 +3,10 @@
 
 use twinkeep_core::name::InstanceName;
 use twinkeep_core::secret::{SecretName, Stage, VersionId};
+use twinkeep_proto::v1;
 
 use super::{AuditFields, INSTANCE_NAME, ResponseMessage, SECRET, request, response};
+use crate::parse::secret_metadata;
 
 impl AuditFields {
     /// Adds an instance that is given by id or name.
@@ -19,27 +21,45 @@ impl AuditFields {
         self.parsed::<SecretName>(SECRET, name);
         self.instance_or_name(instance);
     }
+
+    pub(super) fn secret_settings(&mut self, settings: Option<v1::SecretSettings>) {
+        let Some(new) = settings else { return };
+        new.max_versions.iter().for_each(|max| self.detail("max-versions", max));
+        new.cas_required.iter().for_each(|is| self.detail("cas-required", is));
+        new.delete_versions_after_seconds
+            .iter()
+            .for_each(|s| self.detail("delete-after-seconds", s));
+    }
+
+    fn custom_metadata(&mut self, entries: &[v1::Tag]) {
+        let entries = secret_metadata::custom(entries).unwrap_or_default();
+        entries.keys().for_each(|key| self.detail("metadata-key", key));
+    }
+
+    fn secret_versions<'a>(&mut self, versions: impl IntoIterator<Item = &'a v1::SecretVersion>) {
+        versions.into_iter().for_each(|one| self.detail("secret-version", &one.version_id));
+    }
 }
 
 request!(CreateSecretRequest, |m, a| {
     a.secret(&m.name, &m.instance_id);
     a.key(&m.key_id);
     a.tags(&m.tags);
+    a.secret_settings(m.settings);
+    a.custom_metadata(&m.custom_metadata);
     a.input_bytes = m.value.len();
 });
-response!(CreateSecretResponse, |m, a| m
-    .secret
-    .iter()
-    .for_each(|new| a.detail("secret-version", &new.current_version_id)));
+response!(CreateSecretResponse, |m, a| a.secret_versions(&m.version));
 request!(PutSecretValueRequest, |m, a| {
     a.secret(&m.name, &m.instance_id);
+    m.imported.iter().for_each(|_| a.detail("action", "import"));
     m.stages.iter().take(16).for_each(|stage| a.parsed::<Stage>("stage", stage));
     a.input_bytes = m.value.len();
 });
 response!(PutSecretValueResponse, |m, a| a.detail("secret-version", &m.version_id));
 request!(GetSecretValueRequest, |m, a| a.secret(&m.name, &m.instance_id));
 
-impl ResponseMessage for twinkeep_proto::v1::GetSecretValueResponse {
+impl ResponseMessage for v1::GetSecretValueResponse {
     fn state_index(&mut self) -> &mut u64 {
         &mut self.state_index
     }
@@ -49,9 +69,7 @@ impl ResponseMessage for twinkeep_proto::v1::GetSecretValueResponse {
     }
 
     fn annotate(&self, fields: &mut AuditFields) {
-        self.version
-            .iter()
-            .for_each(|version| fields.detail("secret-version", &version.version_id));
+        fields.secret_versions(&self.version);
     }
 
     fn output_bytes(&self) -> usize {
@@ -69,6 +87,11 @@ request!(UpdateSecretRequest, |m, a| {
     a.key(&m.key_id);
     a.tags(&m.tags);
     a.tag_keys(&m.remove_tag_keys);
+    a.secret_settings(m.settings);
+    if m.clear_custom_metadata {
+        a.detail("action", "clear-metadata");
+    }
+    a.custom_metadata(&m.custom_metadata);
 });
 response!(UpdateSecretResponse);
 request!(ReEncryptSecretRequest, |m, a| {
@@ -85,6 +108,12 @@ request!(UpdateSecretVersionStageRequest, |m, a| {
     a.parsed::<VersionId>("secret-version", &m.version_id);
 });
 response!(UpdateSecretVersionStageResponse);
+request!(DeleteSecretVersionsRequest, |m, a| a.secret(&m.name, &m.instance_id));
+response!(DeleteSecretVersionsResponse, |m, a| a.secret_versions(&m.versions));
+request!(UndeleteSecretVersionsRequest, |m, a| a.secret(&m.name, &m.instance_id));
+response!(UndeleteSecretVersionsResponse, |m, a| a.secret_versions(&m.versions));
+request!(DestroySecretVersionsRequest, |m, a| a.secret(&m.name, &m.instance_id));
+response!(DestroySecretVersionsResponse, |m, a| a.secret_versions(&m.versions));
 request!(DeleteSecretRequest, |m, a| {
     a.secret(&m.name, &m.instance_id);
     if m.force {

@@ -1,14 +1,16 @@
 //! `twinkeep secret`.
 
 mod exec;
+mod settings;
 mod value;
 mod view;
 
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
 
+use self::settings::Settings;
 use self::value::{Password, Source};
-use self::view::{Changed, Described, Listed, NO_SECRET, Versions};
+use self::view::{Changed, Described, Listed, NO_SECRET, Version, Versions};
 use crate::context::Context;
 use crate::service::lookup;
 use crate::ui::effect::{Effect, effect};
@@ -33,6 +35,14 @@ pub(crate) enum Secret {
         /// A tag. Can be repeated.
         #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = tag)]
         tags: Vec<v1::Tag>,
+        /// Create it without a version, and read no value.
+        #[arg(long, conflicts_with_all = ["file", "random", "version_id"])]
+        no_value: bool,
+        /// A note for its readers, which policies ignore. Can be repeated.
+        #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
+        metadata: Vec<v1::Tag>,
+        #[command(flatten)]
+        settings: Settings,
     },
     /// Add a version to a secret.
     Put {
@@ -78,8 +88,8 @@ pub(crate) enum Secret {
     Describe(Which),
     /// List a secret's versions and their stages.
     Versions(Which),
-    /// Change a secret's description, key or tags.
-    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    /// Change a secret's description, key, tags, settings or custom metadata.
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(settings::ARGS))]
     Update {
         #[command(flatten)]
         which: Which,
@@ -95,7 +105,14 @@ pub(crate) enum Secret {
         /// Remove a tag. Can be repeated.
         #[arg(long, group = "change", value_name = "KEY")]
         untag: Vec<String>,
+        /// Set a note for its readers; an empty value removes it. Can be repeated.
+        #[arg(long, group = "change", value_name = "KEY=VALUE", value_parser = tag)]
+        metadata: Vec<v1::Tag>,
+        #[command(flatten)]
+        settings: Settings,
     },
+    /// Show or change the default settings of an instance's secrets.
+    Defaults(settings::Defaults),
     /// Re-encrypt all versions of a secret under another key. The values do not leave the server.
     ReEncrypt {
         #[command(flatten)]
@@ -120,6 +137,12 @@ pub(crate) enum Secret {
         #[command(flatten)]
         only_if: OnlyIf,
     },
+    /// Stop reads of versions, and keep their values.
+    DeleteVersions(WhichVersions),
+    /// Make deleted versions readable again.
+    UndeleteVersions(WhichVersions),
+    /// Erase the values of versions. They cannot be restored.
+    DestroyVersions(WhichVersions),
     /// Stop all reads of a secret now, and delete it after a recovery window.
     Delete {
         #[command(flatten)]
@@ -149,6 +172,16 @@ pub(crate) struct Which {
     instance: Option<String>,
 }
 
+/// Which versions of a secret.
+#[derive(Debug, clap::Args)]
+pub(crate) struct WhichVersions {
+    #[command(flatten)]
+    which: Which,
+    /// The versions, such as v1 v2.
+    #[arg(value_name = "VERSION_ID", required = true)]
+    version_ids: Vec<String>,
+}
+
 /// Compare-and-set.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OnlyIf {
@@ -167,12 +200,34 @@ macro_rules! about {
     };
 }
 
+/// Makes the output of a call that changed the state of versions.
+macro_rules! changed_versions {
+    ($response:expr) => {{
+        let response = $response;
+        Changed {
+            versions: response.versions.into_iter().map(Version::of).collect(),
+            effect: effect!(response),
+            ..Changed::of(response.secret, response.durability)?
+        }
+    }};
+}
+
 impl Secret {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let (client, format) = (context.client()?, context.format());
         let changed = match self {
-            Self::Create { which, source, key, description, tags } => {
-                let (value, binary, version_id) = source.read(&client).await?;
+            Self::Create {
+                which,
+                source,
+                key,
+                description,
+                tags,
+                no_value,
+                metadata,
+                settings,
+            } => {
+                let (value, binary, version_id) =
+                    if no_value { Default::default() } else { source.read(&client).await? };
                 let response = client
                     .create_secret(about!(
                         which,
@@ -183,6 +238,9 @@ impl Secret {
                             key_id: key.unwrap_or_default(),
                             description,
                             tags,
+                            without_value: no_value,
+                            custom_metadata: metadata,
+                            settings: settings.given(),
                         }
                     ))
                     .await?;
@@ -253,7 +311,7 @@ impl Secret {
                     ),
                 );
             }
-            Self::Update { which, description, key, tags, untag } => {
+            Self::Update { which, description, key, tags, untag, metadata, settings } => {
                 let response = client
                     .update_secret(about!(
                         which,
@@ -262,6 +320,8 @@ impl Secret {
                             key_id: key.unwrap_or_default(),
                             tags,
                             remove_tag_keys: untag,
+                            custom_metadata: metadata,
+                            settings: settings.given(),
                         }
                     ))
                     .await?;
@@ -298,6 +358,19 @@ impl Secret {
                     effect: effect!(response),
                     ..Changed::of(response.secret, response.durability)?
                 }
+            }
+            Self::Defaults(defaults) => return show(format, &defaults.run(&client).await?),
+            Self::DeleteVersions(WhichVersions { which, version_ids }) => {
+                let request = about!(which, DeleteSecretVersionsRequest { version_ids });
+                changed_versions!(client.delete_secret_versions(request).await?)
+            }
+            Self::UndeleteVersions(WhichVersions { which, version_ids }) => {
+                let request = about!(which, UndeleteSecretVersionsRequest { version_ids });
+                changed_versions!(client.undelete_secret_versions(request).await?)
+            }
+            Self::DestroyVersions(WhichVersions { which, version_ids }) => {
+                let request = about!(which, DestroySecretVersionsRequest { version_ids });
+                changed_versions!(client.destroy_secret_versions(request).await?)
             }
             Self::Delete { which, days, force } => {
                 let response = client

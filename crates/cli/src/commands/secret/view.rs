@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use super::settings::SettingsView;
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, plain, time};
@@ -27,6 +28,8 @@ pub(super) struct View {
     deletion: Option<String>,
     revision: u64,
     has_policy: bool,
+    settings: SettingsView,
+    custom_metadata: BTreeMap<String, String>,
 }
 
 impl View {
@@ -44,6 +47,12 @@ impl View {
             deletion: (secret.deletion_unix_ms != 0).then(|| time(secret.deletion_unix_ms)),
             revision: secret.revision,
             has_policy: secret.has_policy,
+            settings: SettingsView::of(secret.settings),
+            custom_metadata: secret
+                .custom_metadata
+                .into_iter()
+                .map(|one| (one.key, one.value))
+                .collect(),
         }
     }
 
@@ -54,6 +63,7 @@ impl View {
             ("key", self.key_id.clone()),
             ("description", self.description.clone()),
             ("current", self.current_version_id.clone()),
+            ("versions", self.settings.text()),
             ("revision", self.revision.to_string()),
             ("created", format!("{} by {}", self.created, self.created_by)),
             ("updated", self.updated.clone()),
@@ -64,6 +74,11 @@ impl View {
         lines
             .into_iter()
             .chain(tags)
+            .chain(
+                self.custom_metadata
+                    .iter()
+                    .map(|(key, value)| ("metadata", format!("{key}={value}"))),
+            )
             .filter(|(_, text)| !text.is_empty())
             .try_for_each(|(label, text)| writeln!(out, "{label:12} {}", plain(&text)))
     }
@@ -77,13 +92,34 @@ pub(super) struct Version {
     binary: bool,
     created_by: String,
     created: String,
+    number: u64,
+    state: &'static str,
+    deletion: Option<String>,
 }
 
 impl Version {
     pub(super) fn of(version: v1::SecretVersion) -> Self {
-        let v1::SecretVersion { version_id, stages, key_id, binary, created_by, created_unix_ms } =
-            version;
-        Self { version_id, stages, key_id, binary, created_by, created: time(created_unix_ms) }
+        Self {
+            state: match version.state {
+                0 => v1::SecretVersionState::Active.short(),
+                state => v1::SecretVersionState::name(state),
+            },
+            version_id: version.version_id,
+            number: version.number,
+            stages: version.stages,
+            key_id: version.key_id,
+            binary: version.binary,
+            created_by: version.created_by,
+            created: time(version.created_unix_ms),
+            deletion: (version.deletion_unix_ms != 0).then(|| time(version.deletion_unix_ms)),
+        }
+    }
+
+    fn state_text(&self) -> String {
+        match (self.state, &self.deletion) {
+            ("ACTIVE", Some(time)) => format!("ACTIVE until {time}"),
+            (state, _) => state.to_owned(),
+        }
     }
 }
 
@@ -96,6 +132,9 @@ pub(super) struct Changed {
     /// The versions that were not re-encrypted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) lost_version_ids: Vec<String>,
+    /// The versions that were deleted, undeleted or destroyed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) versions: Vec<Version>,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     pub(super) effect: Option<Effect>,
     pub(super) durability: &'static str,
@@ -107,6 +146,7 @@ impl Changed {
             secret: View::of(secret.context(NO_SECRET)?),
             version_id: None,
             lost_version_ids: Vec::new(),
+            versions: Vec::new(),
             effect: None,
             durability: v1::Durability::name(durability),
         })
@@ -119,6 +159,14 @@ impl Show for Changed {
         self.version_id.iter().try_for_each(|id| writeln!(out, "new version  {id}"))?;
         for id in &self.lost_version_ids {
             writeln!(out, "lost version {}: its key was destroyed", plain(id))?;
+        }
+        for version in &self.versions {
+            writeln!(
+                out,
+                "version      {} is {}",
+                plain(&version.version_id),
+                version.state_text()
+            )?;
         }
         self.effect.iter().try_for_each(|effect| effect.table(out))?;
         durable(out, Some(self.durability))
@@ -166,12 +214,13 @@ impl Show for Versions {
                 &version.created,
                 &version.created_by,
                 &version.key_id,
+                &version.state_text(),
             ]
             .map(String::clone)
         };
         columns(
             out,
-            ["VERSION", "STAGES", "CREATED", "BY", "KEY"],
+            ["VERSION", "STAGES", "CREATED", "BY", "KEY", "STATE"],
             &self.versions.iter().map(row).collect::<Vec<_>>(),
         )
     }

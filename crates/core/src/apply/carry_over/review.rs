@@ -9,7 +9,7 @@ use crate::access_point::{AccessPoint, Definition, NamedPolicy, NetworkRule};
 use crate::audit::Destination;
 use crate::key::KeyState::{Destroyed, PendingDeletion};
 use crate::record::{Binding, InstanceRecord, KeyRecord};
-use crate::secret::Secret;
+use crate::secret::{Secret, Version};
 use crate::state::{Fault, Read};
 
 pub(super) const LOST: &str = "lost: created after the point";
@@ -170,8 +170,16 @@ fn secret_differences(old: &Secret, new: &Secret) -> Vec<&'static str> {
         return vec![NOT_DELETED, "lost: a later secret with the same name"];
     }
     let has_other_versions = old.versions_added != new.versions_added || old.stages != new.stages;
+    let has_other_state = |version: &Version| {
+        new.version(&version.id).is_ok_and(|later| later.state != version.state)
+    };
     let details = [
         (has_other_versions, "its versions or stages changed after the point"),
+        (
+            old.versions.iter().any(has_other_state),
+            "deletion, undeletion or destruction of versions not repeated",
+        ),
+        (old.metadata != new.metadata, "its settings or custom metadata changed after the point"),
         (old.deletion_ms.is_none() && new.deletion_ms.is_some(), NOT_DELETED),
         (old.deletion_ms.is_some() && new.deletion_ms.is_none(), NOT_CANCELLED),
         (old.policy != new.policy, POLICY_CHANGED),

@@ -101,7 +101,7 @@ pub(super) async fn open_all(state: &dyn Read, keyring: &Keyring) -> anyhow::Res
     from.clear();
     while let Some(secrets) = next_page::<Secret>(state, Secret::PREFIX, &mut from)? {
         for secret in &secrets {
-            for version in &secret.versions {
+            for version in secret.stored_versions() {
                 let Secret { name, instance, .. } = secret;
                 let name = || format!("secret {name} version {} in {instance}", version.id);
                 findings.secrets.add(opener.secret(secret, version).await, name);
@@ -293,6 +293,9 @@ mod tests {
                 value: id,
                 key: key.id,
                 binary: false,
+                number: None,
+                state: Default::default(),
+                deletion_ms: None,
                 created_by: key.created_by.clone(),
                 created_ms: 0,
             };
@@ -306,6 +309,7 @@ mod tests {
                 versions: vec![version],
                 stages: Default::default(),
                 versions_added: 1,
+                metadata: Default::default(),
                 created_by: key.created_by.clone(),
                 created_ms: 0,
                 updated_ms: 0,
