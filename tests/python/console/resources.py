@@ -120,6 +120,19 @@ def secret_is_hidden_until_revealed(cluster, user):
     assert user.download("Download")[1] == bytes(range(256)) * 256
     user.follow("Make current")
     user.submit("Make current")
+    for link, button, values, state in [
+        ("Delete version", "Delete version", {}, "Deleted"),
+        ("Undelete", "Undelete version", {}, "Readable"),
+        ("Delete version", "Delete version", {}, "Deleted"),
+        ("Destroy", "Destroy version", {"Confirm": name}, "Destroyed"),
+    ]:
+        user.follow(link, user.row("v2"))
+        user.submit(button, values)
+        user.sees(state, user.row("v2"))
+    user.follow("Settings")
+    user.submit("Save settings", {"Versions to keep": "20", "Require compare-and-set": True})
+    settings = cluster.call("DescribeSecret", name=name)["secret"]["settings"]
+    assert settings == {"maxVersions": 20, "casRequired": True}
     user.follow("Edit")
     user.submit("Save secret", {"Tags": "env=prod"})
     user.follow("Change key")

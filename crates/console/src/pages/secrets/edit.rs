@@ -9,7 +9,7 @@ use crate::problem::Result;
 use crate::request::{Reply, Request, changed, done, revoked};
 use crate::view::{Action, Field, Form, Kind, url};
 
-async fn load(r: &Request<'_>) -> Result<(v1::Secret, Action)> {
+pub(super) async fn load(r: &Request<'_>) -> Result<(v1::Secret, Action)> {
     let secret = describe(r).await?.secret.unwrap_or_default();
     let back = Action::link(&secret.name, href("view", &secret, ""));
     Ok((secret, back))
@@ -97,7 +97,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
-    let (v1::Secret { name, instance_id, .. }, back) = load(r).await?;
+    let (v1::Secret { name, instance_id, current_version_id, .. }, back) = load(r).await?;
     let action = async {
         let (value, binary) = value(r).await?;
         let stored = r
@@ -107,6 +107,9 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
                 instance_id,
                 value,
                 binary,
+                // The version that the user saw. Some secrets require compare-and-set.
+                expected_version_id: r.query.text("version"),
+                expected_number: current_version_id.is_empty().then_some(0),
                 ..Default::default()
             })
             .await?;
@@ -115,7 +118,7 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
     };
     Form::new(
         "Store new value",
-        "The new version becomes the current one. A secret keeps ten versions.",
+        "The new version becomes the current one. A secret keeps ten versions by default.",
         &back,
     )
     .with(value_fields())

@@ -1,6 +1,7 @@
 //! Listing and reading secrets. A value is fetched only by a POST, never with a page.
 
 pub(super) mod edit;
+pub(super) mod versions;
 
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
@@ -131,11 +132,12 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     page.badge = Some(state(secret));
     page.actions = match secret.deletion_unix_ms {
         0 => vec![
-            action("Store new value", "put", "", P::PutSecretValue),
+            action("Store new value", "put", &secret.current_version_id, P::PutSecretValue),
             action("Delete", "delete", "", P::DeleteSecret).danger(),
         ],
         _ => vec![action("Restore", "restore", "", P::RestoreSecret).primary()],
     };
+    let current = described.versions.iter().find(|one| one.version_id == secret.current_version_id);
     let content = if secret.deletion_unix_ms > 0 {
         Card::bare([Block::note(
             Tone::Bad,
@@ -151,6 +153,11 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
             read("Download", "download", &version),
             Action::link("Hide", href("view", secret, "")),
         ])
+    } else if current.is_none() {
+        Card::new("Value", [Block::empty("No value yet", "Store the first value.")])
+    } else if !current.is_some_and(versions::is_readable) {
+        let hint = "Store a new value, or choose a version below.";
+        Card::new("Value", [Block::empty("The current version cannot be read", hint)])
     } else {
         Card::new(
             "Value",
@@ -166,26 +173,37 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         ("Created", time(secret.created_unix_ms)),
         ("Created by", &secret.created_by),
         ("Tags", Cell::Chips(tag_texts(&secret.tags))),
+        ("Custom metadata", Cell::Chips(tag_texts(&secret.custom_metadata))),
         ("Description", &secret.description),
     ];
     let line = |version: &v1::SecretVersion| {
         let id = &version.version_id;
         let promote = (*id != secret.current_version_id)
             .then(|| action("Make current", "make-current", id, P::UpdateSecretVersionStage));
-        let actions = [read("Reveal", "view", id)]
-            .into_iter()
-            .chain(promote)
-            .filter(|_| secret.deletion_unix_ms == 0);
+        let actions = match version.state() {
+            v1::SecretVersionState::Destroyed => Vec::new(),
+            v1::SecretVersionState::Deleted => vec![
+                action("Undelete", "undelete-version", id, P::UpdateSecretVersionStage),
+                action("Destroy", "destroy-version", id, P::DeleteSecret),
+            ],
+            _ => {
+                let delete =
+                    action("Delete version", "delete-version", id, P::UpdateSecretVersionStage);
+                [read("Reveal", "view", id)].into_iter().chain(promote).chain([delete]).collect()
+            }
+        };
+        let actions = actions.into_iter().filter(|_| secret.deletion_unix_ms == 0);
         row![
             id,
             Cell::Chips(version.stages.clone()),
+            versions::state(version),
             time(version.created_unix_ms),
             &version.created_by,
             Cell::Actions(actions.collect())
         ]
     };
     let versions = Block::table(
-        &["Version", "Stages", "Created", "By", "Actions"],
+        &["Version", "Stages", "State", "Created", "By", "Actions"],
         described.versions.iter().rev().map(line),
     );
     let target = v1::PolicyTarget {
@@ -200,7 +218,12 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
             action("Change key", "re-encrypt", "", P::UpdateSecret),
             action("Edit", "edit", "", P::UpdateSecret),
         ]),
-        Card::new("Versions", [versions]),
+        Card::new("Versions", [versions]).with([action(
+            "Settings",
+            "settings",
+            "",
+            P::UpdateSecret,
+        )]),
         policy,
     ];
     Ok(page.into())
