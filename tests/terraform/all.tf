@@ -144,6 +144,7 @@ resource "twinkeep_secret" "binary" {
   instance_id          = twinkeep_instance.software.id
   name                 = "seed"
   value_base64         = "/wD+"
+  max_versions         = var.changed ? 30 : 20
   key_id               = var.changed ? twinkeep_key.software.id : null
   recovery_window_days = 0
 }

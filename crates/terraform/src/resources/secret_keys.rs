@@ -132,7 +132,7 @@ fn destination(described: &v1::DescribeSecretResponse, key: &str) -> Option<Stri
     }
     let current = versions.iter().filter(|version| version.version_id == secret.current_version_id);
     let mut own = current.map(|version| version.key_id.as_str()).chain([secret.key_id.as_str()]);
-    Some(own.find(|other| *other != key).unwrap_or_default().to_owned())
+    Some(own.find(|other| *other != key && !other.is_empty()).unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]

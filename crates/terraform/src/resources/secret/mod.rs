@@ -50,6 +50,12 @@ impl Resource for Secret {
             fields::description(),
             fields::tags(),
             optional(
+                "max_versions",
+                Number(0..=256),
+                "How many versions it keeps; 0 for the default. If unset, it is not changed.",
+            )
+            .mode(Mode::Inherited),
+            optional(
                 "recovery_window_days",
                 Number(0..=30),
                 "The waiting period after a destroy: at least 7, or 0 for none.",
@@ -100,6 +106,7 @@ impl Resource for Secret {
             key_id: wanted["key_id"].string(),
             description: wanted["description"].string(),
             tags: fields::tags_to_api(&wanted["tags"]),
+            settings: settings(wanted).filter(|settings| settings.max_versions() != 0),
             ..Default::default()
         };
         created(&id, session.client.create_secret(request).await)?;
@@ -111,6 +118,13 @@ impl Resource for Secret {
         let Some(secret) = response.secret else { return Ok(None) };
         let current =
             response.versions.into_iter().find(|one| one.version_id == secret.current_version_id);
+        let is_deleted = current.as_ref().is_some_and(|one| {
+            matches!(
+                one.state(),
+                v1::SecretVersionState::Deleted | v1::SecretVersionState::Destroyed
+            )
+        });
+        let current = current.filter(|one| !one.key_id.is_empty());
         let mut observed = object! {
             id: format!("{}/{}", secret.instance_id, secret.name),
             instance_id: secret.instance_id,
@@ -118,12 +132,15 @@ impl Resource for Secret {
             key_id: current.map_or(secret.key_id, |version| version.key_id),
             description: secret.description,
             tags: fields::tags_from_api(secret.tags),
+            max_versions: secret.settings.unwrap_or_default().max_versions(),
             version_id: secret.current_version_id,
             created_at: time::format(secret.created_unix_ms),
             pending_deletion: secret.deletion_unix_ms != 0,
         };
         // A secret that was deleted and created again repeats the version ids.
-        if (Change { old: state, new: &observed }).affects(&["version_id", "created_at"]) {
+        if is_deleted
+            || (Change { old: state, new: &observed }).affects(&["version_id", "created_at"])
+        {
             CONTENT.iter().for_each(|name| observed.set(name, Value::Null));
         }
         Ok(Some(observed))
@@ -138,7 +155,7 @@ impl Resource for Secret {
         let has_new_value = change.affects(CONTENT) && has_content(wanted);
         let needs_version =
             change.affects(&["key_id"]) && !re_encrypt(session, wanted, has_new_value).await?;
-        if needs_version || change.affects(&["description", "tags"]) {
+        if needs_version || change.affects(&["description", "tags", "max_versions"]) {
             let (instance_id, name) = address(wanted)?;
             let request = v1::UpdateSecretRequest {
                 instance_id,
@@ -147,6 +164,7 @@ impl Resource for Secret {
                 key_id: if needs_version { wanted["key_id"].string() } else { String::new() },
                 tags: fields::tags_to_api(&wanted["tags"]),
                 remove_tag_keys: change.removed_keys("tags"),
+                settings: settings(wanted).filter(|_| change.affects(&["max_versions"])),
                 ..Default::default()
             };
             let response = session.client.update_secret(request).await?;
@@ -230,7 +248,10 @@ async fn put_value(
         }
         _ => (content(wanted)?, String::new()),
     };
+    // Some secrets require compare-and-set.
+    let described = describe(session, (instance_id.clone(), name.clone())).await?;
     let request = v1::PutSecretValueRequest {
+        expected_revision: described.secret.map_or(0, |secret| secret.revision),
         instance_id,
         name,
         value: value.into(),
@@ -241,6 +262,11 @@ async fn put_value(
     let response = session.client.put_secret_value(request).await?;
     session.warn_pending(&response.pending_in);
     Ok(())
+}
+
+fn settings(wanted: &Value) -> Option<v1::SecretSettings> {
+    let max_versions = Some(wanted["max_versions"].number()?);
+    Some(v1::SecretSettings { max_versions, ..Default::default() })
 }
 
 /// Whether Terraform manages the value. With `ignore_changes`, drift leaves these attributes null.
