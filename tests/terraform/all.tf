@@ -118,6 +118,15 @@ resource "twinkeep_key" "spare" {
   tags                = var.changed ? null : {}
 }
 
+resource "twinkeep_key" "transit" {
+  instance_id            = twinkeep_instance.software.id
+  spec                   = "ED25519"
+  transit                = true
+  derived                = true
+  rotation_period_days   = 90
+  min_encryption_version = var.changed ? 0 : 1
+}
+
 resource "twinkeep_key" "hardware" {
   instance_id = twinkeep_instance.hardware.id
 }

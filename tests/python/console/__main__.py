@@ -19,6 +19,7 @@ STEPS = [
     instances.external_instance_is_enabled_by_hand_and_from_a_file,
     resources.key_is_rotated_tried_and_deleted,
     resources.keys_are_searched_and_paged,
+    resources.transit_key_retires_a_version,
     resources.secret_is_hidden_until_revealed,
     resources.access_is_granted_checked_and_revoked,
     resources.actions_are_audited_and_exported,

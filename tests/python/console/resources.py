@@ -96,6 +96,17 @@ def keys_are_searched_and_paged(cluster, user):
     assert len(json.loads(listed)["keys"]) == 1
 
 
+def transit_key_retires_a_version(cluster, user):
+    created = cluster.call("CreateKey", instanceId="payments", spec="KEY_SPEC_EC_P256", setup={"transit": {}})
+    user.open(f"keys/view?key={created['key']['keyId']}")
+    user.follow("Rotate")
+    user.submit("Rotate key")
+    user.sees("Usable", user.row("Version 1"))
+    user.follow("Edit")
+    user.submit("Save key", {"Minimum decryption version": "2"})
+    user.sees("Below minimum", user.row("Version 1"))
+
+
 def secret_is_hidden_until_revealed(cluster, user):
     name, value = "=db/../password+1", f"\n hunter2{MARKUP}\n"
     user.open("secrets?instance=payments")
