@@ -82,7 +82,7 @@ pub(crate) fn from_protobuf(message: &MessageDescriptor, bytes: &[u8]) -> Option
 }
 
 /// Bounds nesting and the number of values before anything is allocated for them.
-fn check_shape(body: &[u8]) -> Result<(), String> {
+pub(crate) fn check_shape(body: &[u8]) -> Result<(), String> {
     let (mut depth, mut values, mut in_string, mut escaped) = (0_usize, 0, false, false);
     for &byte in body {
         match (in_string, byte) {

@@ -9,6 +9,7 @@
 //! | `server`, `drain`     | HTTP/1.1 and HTTP/2 on TLS connections                            |
 //! | `routes`, `error`     | the router, and the JSON API                                      |
 //! | [`alibaba`], `xks`    | other products' APIs                                              |
+//! | [`vault`]             | Vault's transit and KV APIs                                       |
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
@@ -24,6 +25,7 @@ pub mod limits;
 pub mod openapi;
 mod routes;
 mod server;
+pub mod vault;
 mod xks;
 
 pub use self::routes::{Readiness, router};
@@ -40,7 +42,7 @@ mod tests {
                 &["json", "http"],
                 &["client"],
                 &["openapi"],
-                &["alibaba", "xks"],
+                &["alibaba", "vault", "xks"],
                 &["routes", "error"],
                 &["server", "drain"],
             ],

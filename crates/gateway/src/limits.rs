@@ -23,5 +23,11 @@ pub const STREAMS_MAX: u32 = 128;
 /// How long a connection stays open without a new request, and then how long its requests have to
 /// finish.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Largest body under the Vault API's `auth/`, which is read before the sender is known.
+pub const VAULT_AUTH_BODY_BYTES_MAX: usize = 32 << 10;
+/// Most items of a transit `batch_input`. Each is a call of its own.
+pub const VAULT_BATCH_ITEMS_MAX: usize = 10_000;
+/// Most pages of 1,000 aliases that are read for a list of transit keys.
+pub const VAULT_ALIAS_PAGES_MAX: usize = 200;
 /// Largest body of an XKS request.
 pub const XKS_BODY_BYTES_MAX: usize = 32 << 10;

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::json::{self, PATH_PREFIX, TIMEOUT_HEADER};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
-use crate::{openapi, xks};
+use crate::{openapi, vault, xks};
 
 const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
 
@@ -46,6 +46,8 @@ impl Readiness {
 /// anonymous.
 pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     let node = Arc::clone(operations);
+    let (vault_api, is_ready) =
+        (Arc::new(vault::VaultApi::new(operations)), Arc::clone(&readiness.0));
     let ready = move || async move {
         match (readiness.0.load(Ordering::Relaxed), node.records_https()) {
             (true, true) => (StatusCode::OK, "ready\n"),
@@ -80,6 +82,9 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
         ),
     );
     let fallback = move |request: Request| async move {
+        if vault::is_call(&request) {
+            return vault_api.serve(request, is_ready.load(Ordering::Relaxed)).await;
+        }
         match request.uri().path().contains(ProxyPath::SUFFIX) {
             true => Box::pin(xks::serve(&node, request)).await,
             false => not_found().await.into_response(),

@@ -174,15 +174,18 @@ class Pair:
     def __init__(self, vault, twinkeep):
         self.clients, self.history = (vault, twinkeep), []
 
-    def send(self, method, path, body=None, ignore=()):
+    def send(self, method, path, body=None, ignore=(), bad_input_500=False):
         """Returns the status and both responses, Vault's first.
 
         `body` may be a function of the server's index, to send each server its own ciphertext.
+        `bad_input_500` accepts Twinkeep's 400 where Vault reports bad input with 500.
         """
         bodies = [body(side) if callable(body) else body for side in range(2)]
         replies = [send(client, method, path, bodies[side]) for side, client in enumerate(self.clients)]
         self.history.append(f"{method} {path} {json.dumps(bodies[1])}")
         expected, actual = ((status, shape(reply, ignore)) for status, reply in replies)
+        if bad_input_500 and expected[0] == 500:
+            expected = (400, expected[1])
         assert actual == expected, "\n".join(
             [*self.history[-10:], f"Vault:    {replies[0]}", f"Twinkeep: {replies[1]}"]
         )

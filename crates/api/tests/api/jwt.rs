@@ -27,14 +27,14 @@ fn encoded(value: &Value) -> String {
     URL_SAFE_NO_PAD.encode(value.to_string())
 }
 
-struct Signer(EcdsaKeyPair, &'static str);
+pub(crate) struct Signer(EcdsaKeyPair, &'static str);
 
 impl Signer {
-    fn new(id: &'static str) -> Self {
+    pub(crate) fn new(id: &'static str) -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap(), id)
     }
 
-    fn jwk(&self) -> Value {
+    pub(crate) fn jwk(&self) -> Value {
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
         json!({"kty": "EC", "crv": "P-256", "kid": self.1, "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y)})
     }
@@ -47,7 +47,7 @@ impl Signer {
         )
     }
 
-    fn bearer(&self, changes: Value) -> String {
+    pub(crate) fn bearer(&self, changes: Value) -> String {
         self.signed(&json!({"alg": "ES256", "kid": self.1}), &claims(changes))
     }
 }
@@ -68,7 +68,7 @@ fn issuer(keys: Value) -> Value {
     json!({"issuer": issuer})
 }
 
-fn with_keys(keys: Value) -> Value {
+pub(crate) fn with_keys(keys: Value) -> Value {
     issuer(json!({"jwks": json!({"keys": keys}).to_string()}))
 }
 

@@ -66,4 +66,5 @@ mod tag_changes;
 mod tenancy;
 mod times;
 mod transit_keys;
+mod vault;
 mod waits;

@@ -1,0 +1,331 @@
+//! The Vault API: routing, sign-in, mounts and isolation. `tests/python/vault` tests the engines
+//! with real clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use http::request::Builder;
+use http_body_util::{BodyExt as _, Full};
+use serde_json::{Value, json};
+use tower::ServiceExt as _;
+use twinkeep_api::Peer;
+use twinkeep_core::access::Role;
+use twinkeep_core::command::Command;
+use twinkeep_core::id::{InstanceId, KeyId, Revision};
+use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+
+use crate::jwt::{Signer, with_keys};
+use crate::node::{Json, MAIN, OTHER, TestNode, on_instance, principal};
+
+type Serve = Box<dyn Fn(http::Request<Full<Bytes>>) -> BoxFuture<'static, (u16, Value)>>;
+
+/// A Vault client.
+pub(crate) struct Vault {
+    serve: Serve,
+    token: String,
+}
+
+fn request(method: &str, path: &str) -> Builder {
+    http::Request::builder().method(method).uri(format!("/v1/{path}"))
+}
+
+impl Vault {
+    pub(crate) fn new(node: &TestNode, token: impl Into<String>) -> Self {
+        let router = twinkeep_gateway::router(&node.operations, Default::default());
+        let serve: Serve = Box::new(move |request| {
+            let responding = router.clone().oneshot(request);
+            Box::pin(async move {
+                let (head, body) = responding.await.unwrap().into_parts();
+                assert!(!head.headers.contains_key("access-control-allow-origin"));
+                let body = body.collect().await.unwrap().to_bytes();
+                let body = if body.is_empty() { &b"null"[..] } else { &body };
+                (head.status.as_u16(), serde_json::from_slice(body).unwrap())
+            })
+        });
+        Self { serve, token: token.into() }
+    }
+
+    pub(crate) async fn sign_in(node: &Json, caller: &str) -> Self {
+        let created = node.ok("admin", "CreateToken", json!({"caller": caller})).await;
+        Self::new(node, created["token"].as_str().unwrap())
+    }
+
+    async fn owner(node: &Json, caller: &str, instance: InstanceId) -> Self {
+        let roles = [Role::Admin, Role::KeyAdmin, Role::KeyUser];
+        node.bind(caller, &roles.map(|role| on_instance(role, instance)));
+        Self::sign_in(node, caller).await
+    }
+
+    pub(crate) async fn send(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
+        self.finish(request(method, path), body).await
+    }
+
+    async fn finish(&self, request: Builder, body: Value) -> (u16, Value) {
+        let request = match self.token.as_str() {
+            "" => request,
+            token => request.header("x-vault-token", token),
+        };
+        (self.serve)(request.body(Full::new(body.to_string().into())).unwrap()).await
+    }
+
+    async fn status(&self, method: &str, path: &str) -> u16 {
+        self.send(method, path, plaintext()).await.0
+    }
+
+    async fn data(&self, method: &str, path: &str, body: Value) -> Value {
+        let (status, response) = self.send(method, path, body).await;
+        assert!(status < 300, "{method} {path}: {status} {response}");
+        response["data"].clone()
+    }
+}
+
+fn plaintext() -> Value {
+    json!({"plaintext": "aGk="})
+}
+
+#[tokio::test]
+async fn a_client_certificate_authenticates_nothing() {
+    let node = Json::start().await;
+    let (ann, browser) = (Vault::owner(&node, "ann", MAIN).await, Vault::new(&node, ""));
+    let peer = Arc::new(Peer { principal: principal("ann"), ..Peer::default() });
+    let with_certificate = |method, path| request(method, path).extension(Arc::clone(&peer));
+    let before = node.recorded().len();
+    for (method, path) in [
+        ("POST", "transit/keys/k"),
+        ("GET", "sys/mounts"),
+        ("GET", "auth/token/lookup-self"),
+        ("POST", "auth/jwt/login"),
+    ] {
+        let form = with_certificate(method, path).header("content-type", "text/plain");
+        assert_eq!(browser.finish(form, json!({"jwt": "a.b.c"})).await.0, 403, "{path}");
+    }
+    assert_eq!(node.recorded()[before].outcome.as_str(), "UNAUTHENTICATED");
+    assert_eq!(browser.status("OPTIONS", "transit/keys/k").await, 405);
+    let wrong = Vault::new(&node, "wrong");
+    assert_eq!(wrong.finish(with_certificate("POST", "transit/keys/k"), json!({})).await.0, 403);
+    assert_eq!(ann.send("GET", "transit/keys/k", json!({})).await, (404, json!({"errors": []})));
+
+    // The JSON API keeps its guard and its errors.
+    assert_eq!(ann.finish(with_certificate("POST", "ListKeys"), json!({})).await.0, 415);
+    assert_eq!(browser.send("POST", "Nothing", json!({})).await.1["reason"], "UNIMPLEMENTED");
+}
+
+#[tokio::test]
+async fn tenants_share_neither_keys_nor_mounts() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    let eve = Vault::owner(&node, "eve", OTHER).await;
+    let sealed = ann.data("PUT", "transit/encrypt/k", plaintext()).await;
+    ann.data("PUT", "sys/mounts/pay", json!({"type": "transit"})).await;
+    for (method, path) in
+        [("GET", "transit/keys/k"), ("LIST", "transit/keys"), ("PUT", "pay/keys/k")]
+    {
+        assert_eq!(eve.status(method, path).await, 404, "{path}");
+    }
+    eve.data("PUT", "transit/keys/k", json!({})).await;
+    let (status, response) = eve.send("PUT", "transit/decrypt/k", sealed.clone()).await;
+    assert_eq!(status, 400, "{response}");
+
+    let within = |name: &str, path| request("GET", path).header("x-vault-namespace", name);
+    let unknown = eve.finish(within("none", "sys/mounts"), json!({})).await;
+    assert_eq!(unknown.0, 403);
+    let endpoint = |id| Arc::new(Peer { instance: Some(id), ..Peer::default() });
+    for path in ["sys/mounts", "pay/keys/k", "none/keys/k", "transit/keys/k"] {
+        assert_eq!(eve.finish(within("main", path), json!({})).await, unknown);
+        assert_eq!(
+            eve.finish(request("GET", path).extension(endpoint(MAIN)), json!({})).await,
+            unknown
+        );
+    }
+
+    // Eve's grant opens her instance to Ann, and does not redirect Ann's names.
+    node.ok(
+        "eve",
+        "PutPolicy",
+        json!({"target": {"caller": "ann", "instanceId": "other"}, "template": "key-user"}),
+    )
+    .await;
+    assert_eq!(ann.data("PUT", "transit/decrypt/k", sealed).await, plaintext());
+    assert_eq!(ann.finish(within("other/", "transit/keys/k"), json!({})).await.0, 200);
+    let elsewhere = within("other", "sys/mounts").extension(endpoint(MAIN));
+    assert_eq!(ann.finish(elsewhere, json!({})).await.0, 403);
+
+    let everywhere = Vault::sign_in(&node, "key-user").await;
+    let (status, response) = everywhere.send("PUT", "transit/encrypt/k", plaintext()).await;
+    assert!(status == 400 && response.to_string().contains("VAULT_NAMESPACE"), "{response}");
+}
+
+#[tokio::test]
+async fn a_mount_is_a_prefix_of_aliases() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    ann.data("PUT", "sys/mounts/team/pay/", json!({"type": "transit"})).await;
+    let sealed = ann.data("PUT", "team/pay/encrypt/db.v1", plaintext()).await;
+    assert_eq!(ann.data("LIST", "team/pay/keys/", json!({})).await["keys"], json!(["db.v1"]));
+    assert_eq!(ann.status("LIST", "transit/keys").await, 404);
+    assert_eq!(ann.status("GET", "transit/keys/team%2Fpay%2Fdb.v1").await, 404);
+    for path in ["team", "team/pay", "team/pay/x", "transit", "sys/x", "a%20b", "a//b", ""] {
+        let refused =
+            ann.send("PUT", &format!("sys/mounts/{path}"), json!({"type": "kv-v2"})).await;
+        assert_eq!(refused.0, 400, "{path}");
+    }
+    assert_eq!(ann.send("PUT", "sys/mounts/old", json!({"type": "kv"})).await.0, 400);
+    assert_eq!(ann.status("DELETE", "sys/mounts/secret").await, 400);
+
+    assert_eq!(ann.status("DELETE", "sys/mounts/team/pay").await, 204);
+    assert_eq!(ann.status("GET", "team/pay/keys/db.v1").await, 404);
+    let ciphertext = sealed["ciphertext"].as_str().unwrap().strip_prefix("vault:v1:");
+    let native = json!({"keyId": "alias/team/pay/db.v1", "ciphertext": ciphertext});
+    assert_eq!(node.ok("ann", "Decrypt", native).await["plaintext"], "aGk=");
+
+    let mount = |n| json!({"path": format!("m{n}"), "engine": "MOUNT_ENGINE_KV"});
+    let add = |mounts: Vec<Value>| json!({"instanceId": "main", "addMounts": mounts});
+    node.ok("ann", "UpdateInstance", add((0..64).map(mount).collect())).await;
+    node.fails("ann", "UpdateInstance", add(vec![mount(64)]), "INVALID_FIELD", "at most 64").await;
+}
+
+#[tokio::test]
+async fn a_use_needs_one_permission_and_leaves_one_audit_record() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    for (name, kind) in [("app.a", "aes256-gcm96"), ("app.s", "ecdsa-p384"), ("hidden", "ed25519")]
+    {
+        ann.data("PUT", &format!("transit/keys/{name}"), json!({"type": kind})).await;
+    }
+    let allow = json!([{"Effect": "Allow", "Action": ["kms:Encrypt", "kms:Sign"], "Resource": "alias/app.*"}]);
+    node.policy(json!({"caller": "app", "instanceId": "main"}), allow).await;
+    let app = Vault::sign_in(&node, "app").await;
+    let before = node.recorded().len();
+    let sealed = app.data("PUT", "transit/encrypt/app.a", plaintext()).await;
+    app.data("PUT", "transit/sign/app.s", json!({"input": "aGk="})).await;
+    let batch = json!({"batch_input": [sealed, sealed]});
+    assert_eq!(app.send("PUT", "transit/decrypt/app.a", batch).await.0, 403);
+    let records = node.recorded().split_off(before);
+    let calls: Vec<_> =
+        records.iter().map(|call| (call.operation.as_str(), call.outcome.as_str())).collect();
+    assert_eq!(calls, [("Encrypt", "OK"), ("Sign", "OK"), ("Decrypt", "PERMISSION_DENIED")]);
+    assert!(format!("{:?}", records[0].resources).contains("encrypt/:name"));
+
+    // Neither a key's existence nor its type shows.
+    let hidden = app.send("PUT", "transit/sign/hidden", json!({"prehashed": true})).await;
+    assert_eq!(hidden.0, 403, "{hidden:?}");
+    assert_eq!(app.send("PUT", "transit/sign/none", json!({"prehashed": true})).await, hidden);
+    assert_eq!(app.status("PUT", "transit/encrypt/app.new").await, 403);
+    assert_eq!(app.send("PUT", "sys/mounts/x", json!({"type": "transit"})).await.0, 403);
+    assert_eq!(
+        app.data("GET", "sys/internal/ui/mounts/secret/a", json!({})).await["path"],
+        "secret/"
+    );
+}
+
+#[tokio::test]
+async fn racing_encryptions_create_one_key_and_its_deletion_can_be_cancelled() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    let sealed = join_all((0..4).map(|_| ann.data("PUT", "transit/encrypt/k", plaintext()))).await;
+    assert_eq!(ann.status("DELETE", "transit/keys/k").await, 400);
+    ann.data("PUT", "transit/keys/k/config", json!({"deletion_allowed": "true"})).await;
+    assert_eq!(ann.status("DELETE", "transit/keys/k").await, 204);
+    assert_eq!(ann.status("GET", "transit/keys/k").await, 404);
+
+    let listed = node.ok("ann", "ListKeys", json!({"instanceId": "main"})).await;
+    let [key] = &listed["keys"].as_array().unwrap()[..] else { panic!("{listed}") };
+    assert_eq!(key["description"], "Vault transit key transit/k");
+    for rpc in ["CancelKeyDeletion", "EnableKey"] {
+        node.ok("ann", rpc, json!({"keyId": key["keyId"]})).await;
+    }
+    node.ok("ann", "CreateAlias", json!({"keyId": key["keyId"], "alias": "alias/k"})).await;
+    for sealed in sealed {
+        assert_eq!(ann.data("PUT", "transit/decrypt/k", sealed).await, plaintext());
+    }
+}
+
+#[tokio::test]
+async fn a_login_returns_the_jwt_and_stores_nothing() {
+    let (node, signer) = (Json::start().await, Signer::new("one"));
+    node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;
+    node.bind("oidc.pay.ann", &[on_instance(Role::KeyUser, MAIN)]);
+    let jwt = |signer: &Signer, claims| signer.bearer(claims).replace("Bearer ", "");
+    let valid = jwt(&signer, json!({}));
+    // Clients send their expired token with the next login.
+    let (stranger, applied) = (Vault::new(&node, "expired"), node.control.applied());
+    for path in ["auth/jwt/login", "auth/kubernetes/eu/login"] {
+        let (_, response) =
+            stranger.send("PUT", path, json!({"role": "r", "jwt": format!("{valid}\n")})).await;
+        assert_eq!(response["auth"]["client_token"], valid, "{response}");
+        assert!((1..=3000).contains(&response["auth"]["lease_duration"].as_u64().unwrap()));
+    }
+    let ann = Vault::new(&node, &valid);
+    for (jwt, status) in [
+        (jwt(&Signer::new("one"), json!({})), 403),
+        (jwt(&signer, json!({"aud": "vault"})), 403),
+        (String::new(), 400),
+        ("a".repeat(33 << 10), 413),
+    ] {
+        assert_eq!(ann.send("PUT", "auth/jwt/login", json!({"jwt": jwt})).await.0, status);
+    }
+    assert_eq!(
+        ann.data("GET", "auth/token/lookup-self", json!({})).await["display_name"],
+        "oidc.pay.ann"
+    );
+    assert_eq!(
+        ann.send("PUT", "auth/token/renew-self", json!({})).await.1["auth"]["renewable"],
+        false
+    );
+    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 204);
+    let bearer =
+        request("PUT", "transit/random").header("authorization", format!("Bearer {valid}"));
+    assert_eq!(Vault::new(&node, "").finish(bearer, json!({})).await.0, 200);
+    assert_eq!(node.control.applied(), applied);
+    node.clock.advance(Duration::from_secs(3001));
+    assert_eq!(ann.status("PUT", "transit/random").await, 403);
+}
+
+#[tokio::test]
+async fn what_cannot_be_honoured_is_refused() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    for header in ["x-vault-wrap-ttl", "x-vault-token"] {
+        let request = request("PUT", "transit/random").header(header, "60");
+        assert_eq!(ann.finish(request, json!({})).await.0, 400, "{header}");
+    }
+    let batch = json!({"batch_input": vec![plaintext(); 10_001]});
+    assert_eq!(ann.send("PUT", "transit/encrypt/k", batch).await.0, 400);
+    assert_eq!(ann.status("GET", "transit/encrypt/k").await, 405);
+    assert_eq!(ann.status("PUT", "auth/token/revoke-self").await, 400);
+    let token = ann.data("GET", "auth/token/lookup-self", json!({})).await;
+    node.ok("admin", "RevokeToken", json!({"tokenId": token["accessor"]})).await;
+    assert_eq!(ann.status("PUT", "transit/random").await, 403);
+
+    // This router was never told that the node is ready.
+    assert_eq!(ann.status("HEAD", "sys/health").await, 503);
+    assert_eq!(ann.status("GET", "sys/health?sealedcode=299").await, 299);
+}
+
+#[tokio::test]
+async fn the_api_mounts_and_dotted_aliases_need_cluster_version_20() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    let mounts =
+        json!({"instanceId": "main", "addMounts": [{"path": "a", "engine": "MOUNT_ENGINE_KV"}]});
+    for (version, status, reason) in [
+        (ClusterVersion::POST_QUANTUM, 501, "CLUSTER_VERSION_TOO_LOW"),
+        (ClusterVersion::VAULT_API, 200, "OK"),
+    ] {
+        node.control.write(|state| {
+            let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
+            ClusterRecord { version, ..cluster }.store(state);
+        });
+        assert_eq!(node.reason("ann", "UpdateInstance", mounts.clone()).await, reason);
+        assert_eq!(ann.status("PUT", "transit/encrypt/a.b").await, status);
+    }
+    let needed = ["alias/a-b", "alias/a.b"].map(|alias| {
+        let edit = LifecycleEdit::AddAlias(alias.parse().unwrap());
+        let key = KeyId::from_bytes([1; 16]);
+        Command::from(LifecycleChange::Edit { key, edit, expected: Revision::FIRST }).min_version()
+    });
+    assert_eq!(needed, [ClusterVersion::LIFECYCLE, ClusterVersion::VAULT_API]);
+}

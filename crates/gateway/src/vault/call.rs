@@ -1,0 +1,159 @@
+//! Routes, and the RPCs of one request.
+//!
+//! Vault's clients send no `min_state_index`. To let them read their own writes through any node,
+//! the node catches up with the leader as the route's [`Kind`] says.
+
+use std::time::{Duration, Instant};
+
+use axum::response::Response;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use prost::Message as _;
+use twinkeep_api::{Namespace, Rpc};
+use twinkeep_core::id::RequestId;
+use twinkeep_core::mount::MountPath;
+use twinkeep_proto::v1::ErrorReason;
+
+use super::error::Error;
+use super::params::Params;
+use super::reply::{Outcome, Reply};
+use super::target::Verb;
+use crate::client::{LocalClient, rpc_named};
+
+/// How long a use of a key is retried while its newest version is being replicated.
+const RETRY_FOR: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Decides when the node catches up with the leader. It also does so after each change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// After a refusal. The handler must be safe to repeat.
+    Use,
+    /// Before the handler.
+    Read,
+    /// Before the handler, which runs to its end even if the client disconnects.
+    Write,
+}
+
+/// A supported path.
+#[derive(Debug)]
+pub struct Route {
+    /// Its verb.
+    pub verb: Verb,
+    /// Its pattern within the mount: `:x` is a segment, `:x?` an optional one, and `*x` several.
+    pub path: &'static str,
+    /// The RPCs that it may call, with the main one first.
+    pub rpcs: &'static [&'static str],
+    /// The parameters that it reads, separated by spaces.
+    pub params: &'static str,
+    pub(super) kind: Kind,
+    pub(super) run: for<'a> fn(&'a Call<'a>) -> BoxFuture<'a, Outcome>,
+}
+
+/// A path of Vault that is not supported.
+#[derive(Debug)]
+pub struct Refused {
+    /// Its pattern, as in [`Route::path`].
+    pub path: &'static str,
+    /// Why, and what to use instead.
+    pub reason: &'static str,
+}
+
+/// One request, as its handler sees it.
+pub(super) struct Call<'a> {
+    pub(super) client: LocalClient<'a>,
+    pub(super) route: &'static Route,
+    pub(super) params: Params<'a>,
+    /// The JSON text of the parameters; may be empty.
+    pub(super) body: &'a [u8],
+    pub(super) token: &'a str,
+    pub(super) args: Vec<&'a str>,
+    /// `None` under `auth/`.
+    pub(super) namespace: Option<&'a Namespace>,
+    /// `None` under `auth/` and `sys/`.
+    pub(super) mount: Option<&'a MountPath>,
+    /// The id of the route's main RPC, or else of its first.
+    pub(super) request: Mutex<Option<RequestId>>,
+}
+
+impl<'a> Call<'a> {
+    /// Returns an argument of the route's pattern, or the empty string.
+    pub(super) fn arg(&self, index: usize) -> &'a str {
+        self.args.get(index).copied().unwrap_or_default()
+    }
+
+    pub(super) fn namespace(&self) -> &'a Namespace {
+        self.namespace.expect("the routes under auth/ use no instance")
+    }
+
+    pub(super) fn instance_id(&self) -> String {
+        self.namespace().id().to_string()
+    }
+
+    pub(super) fn mount(&self) -> &'a MountPath {
+        self.mount.expect("only an engine's routes use their mount")
+    }
+
+    /// Calls an RPC that uses a key or reads a secret, without encoding its messages.
+    pub(super) async fn fast<R: Rpc>(&self, request: R) -> Result<R::Response, Error> {
+        let (id, response) = Box::pin(self.client.clone().call(request)).await?;
+        *self.request.lock() = Some(id);
+        Ok(response)
+    }
+
+    /// Calls a management RPC, with retries during an election.
+    pub(super) async fn rpc<R: Rpc<Response: Default>>(
+        &self,
+        request: R,
+    ) -> Result<R::Response, Error> {
+        let name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
+        let response =
+            self.encoded(name.trim_end_matches("Request"), request.encode_to_vec()).await?;
+        R::Response::decode(response).map_err(|_| Error::internal("a response cannot be decoded"))
+    }
+
+    async fn encoded(&self, name: &str, request: Vec<u8>) -> Result<Bytes, Error> {
+        debug_assert!(self.route.rpcs.contains(&name), "{} lacks {name}", self.route.path);
+        let internal = || Error::internal(format!("{name} cannot be called"));
+        let rpc = rpc_named(name).ok_or_else(internal)?;
+        let is_write = !["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb));
+        let continues = self.request.lock().is_some();
+        let outcome = self.client.call_with_retries(rpc, request, is_write, continues).await;
+        let (id, response) = outcome.map_err(|_| internal())??;
+        if is_write {
+            self.client.operations().catch_up().await;
+        }
+        if !continues || self.route.rpcs.first() == Some(&name) {
+            *self.request.lock() = Some(id);
+        }
+        Ok(Bytes::from_owner(response))
+    }
+
+    pub(super) async fn respond(&self, mount_type: &str) -> Result<Response, Error> {
+        let reply = if self.route.kind == Kind::Use {
+            self.client.retry_after_catch_up(|| self.run_when_ready(), Error::may_be_stale).await?
+        } else {
+            (self.route.run)(self).await?
+        };
+        let warning = self.params.unknown(self.route.params);
+        let reply = warning.into_iter().fold(reply, Reply::with_warning);
+        Ok(reply.into_response(*self.request.lock(), mount_type))
+    }
+
+    async fn run_when_ready(&self) -> Outcome {
+        let mut first_failure = None;
+        loop {
+            match (self.route.run)(self).await {
+                Err(error)
+                    if (error.is(ErrorReason::KeyVersionNotReady)
+                        || error.is(ErrorReason::ConcurrentChange))
+                        && first_failure.get_or_insert_with(Instant::now).elapsed() < RETRY_FOR =>
+                {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Authenticates a request, and finds its instance, mount and route.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{HeaderName, StatusCode};
+use prost::Message as _;
+use twinkeep_api::{Namespace, NamespaceError, Operations, Peer, Principal};
+use twinkeep_core::external::ProxyPath;
+use twinkeep_core::mount::{MountEngine, MountPath};
+use twinkeep_core::record::ClusterVersion;
+use twinkeep_proto::v1;
+use zeroize::Zeroizing;
+
+use super::call::{Call, Kind, Refused, Route};
+use super::error::Error;
+use super::params::{Params, parse_body, wipe, without_bom};
+use super::target::{Target, Verb, arguments};
+use super::{auth, kv, status, sys, transit};
+use crate::client::{LocalClient, peer_as, rpc_named};
+use crate::http::{BodyError, check_repeated_headers, read_body};
+use crate::json::PATH_PREFIX;
+use crate::limits::{BODY_BYTES_MAX, VAULT_AUTH_BODY_BYTES_MAX};
+
+const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
+const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
+const WRAP_TTL: HeaderName = HeaderName::from_static("x-vault-wrap-ttl");
+const TRACE: HeaderName = HeaderName::from_static("traceparent");
+
+/// The paths of one engine, or of `auth/` or `sys/`.
+#[derive(Debug)]
+pub struct Section {
+    /// The first segment of its paths; for an engine, its default mount.
+    pub prefix: &'static str,
+    /// The supported paths. The first that matches is used.
+    pub routes: &'static [Route],
+    /// The paths that are refused with a reason.
+    pub refused: &'static [Refused],
+    mount_type: &'static str,
+}
+
+const TRANSIT: Section = Section {
+    prefix: "transit",
+    routes: transit::ROUTES,
+    refused: transit::REFUSED,
+    mount_type: "transit",
+};
+const KV: Section =
+    Section { prefix: "secret", routes: kv::ROUTES, refused: kv::REFUSED, mount_type: "kv" };
+const AUTH: Section =
+    Section { prefix: "auth", routes: auth::ROUTES, refused: auth::REFUSED, mount_type: "token" };
+const SYS: Section =
+    Section { prefix: "sys", routes: sys::ROUTES, refused: sys::REFUSED, mount_type: "system" };
+
+/// All paths that need a token.
+pub const SECTIONS: [Section; 4] = [TRANSIT, KV, AUTH, SYS];
+
+impl Section {
+    pub(super) fn find<'a>(
+        &self,
+        verb: Verb,
+        path: &'a str,
+    ) -> Result<(&'static Route, Vec<&'a str>), Error> {
+        let mut routes = self.routes.iter().filter(|route| route.verb == verb);
+        if let Some(found) = routes.find_map(|route| Some((route, arguments(route.path, path)?))) {
+            return Ok(found);
+        }
+        let matches = |pattern| arguments(pattern, path).is_some();
+        Err(if let Some(refused) = self.refused.iter().find(|refused| matches(refused.path)) {
+            Error::invalid(format!("this path is not supported: {}", refused.reason))
+        } else if self.routes.iter().any(|route| matches(route.path)) {
+            Error::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "unsupported operation: this path takes another HTTP method",
+            )
+        } else {
+            Error::new(StatusCode::NOT_FOUND, "unsupported path; see docs/reference/vault-paths.md")
+        })
+    }
+}
+
+/// Tells whether a request that matches no other route is for the Vault API. The JSON API's paths
+/// have a single segment after `/v1/`.
+pub(crate) fn is_call(request: &Request) -> bool {
+    let path = request.uri().path();
+    path.strip_prefix(PATH_PREFIX).is_some_and(|rest| {
+        request.headers().contains_key(TOKEN)
+            || rest.trim_end_matches('/').contains('/') && !path.contains(ProxyPath::SUFFIX)
+    })
+}
+
+/// The Vault API of one node.
+pub(crate) struct VaultApi {
+    operations: Arc<Operations>,
+    is_enabled: AtomicBool,
+}
+
+impl VaultApi {
+    pub(crate) fn new(operations: &Arc<Operations>) -> Self {
+        Self { operations: Arc::clone(operations), is_enabled: AtomicBool::new(false) }
+    }
+
+    pub(crate) async fn serve(&self, request: Request, is_ready: bool) -> Response {
+        self.respond(request, is_ready).await.unwrap_or_else(Error::into_response)
+    }
+
+    async fn respond(&self, request: Request, is_ready: bool) -> Result<Response, Error> {
+        let (operations, (head, body)) = (&self.operations, request.into_parts());
+        self.check_version()?;
+        let target = Target::parse(&head.method, &head.uri)?;
+        if let Some(response) = status::respond(operations, &target, is_ready) {
+            return response;
+        }
+        check_repeated_headers(
+            &head.headers,
+            &["authorization", "x-vault-token", "x-vault-namespace", "x-vault-wrap-ttl"],
+        )
+        .map_err(Error::invalid)?;
+        if !matches!(header(&head, &WRAP_TTL), "" | "0") {
+            return Err(Error::invalid(
+                "response wrapping is not supported; omit X-Vault-Wrap-TTL",
+            ));
+        }
+        let mut request = Incoming::new(head, target);
+        if request.target.path.starts_with("auth/") {
+            request.read(body, VAULT_AUTH_BODY_BYTES_MAX).await?;
+            if request.locate()?.route.path == auth::LOGIN {
+                request.token = auth::jwt(Params(&request.target.params))?;
+                request.peer = sender(&request.head, &request.token);
+            }
+            // Before the handler, whose refusal would make the node catch up for a stranger.
+            if !operations.accepts(&request.peer).await {
+                return Err(
+                    Box::pin(request.refuse(operations, "GetCallerIdentity", Vec::new())).await
+                );
+            }
+            return request.run(operations).await;
+        }
+        // Before the body is read, so that a stranger's body gets no memory.
+        let kind = request.enter(operations).await?;
+        request.read(body, BODY_BYTES_MAX).await?;
+        if kind != Kind::Write {
+            return request.run(operations).await;
+        }
+        // In its own task, so that a disconnect cannot stop it between two RPCs.
+        let operations = Arc::clone(operations);
+        let task = tokio::spawn(async move { request.run(&operations).await });
+        task.await.unwrap_or_else(|_| Err(Error::internal("the service failed")))
+    }
+
+    fn check_version(&self) -> Result<(), Error> {
+        if !self.is_enabled.load(Ordering::Relaxed) {
+            if self.operations.cluster_version() < Some(ClusterVersion::VAULT_API) {
+                let message = "the Vault API needs cluster version 20; upgrade all nodes, then run `twinkeep cluster raise-version`";
+                return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
+            }
+            self.is_enabled.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// A request on its way to a handler.
+struct Incoming {
+    head: Parts,
+    target: Target,
+    body: Bytes,
+    token: Zeroizing<String>,
+    peer: Arc<Peer>,
+    namespace: Option<Namespace>,
+}
+
+/// The route of a request.
+struct Located<'a> {
+    mount: Option<&'a MountPath>,
+    mount_type: &'static str,
+    route: &'static Route,
+    args: Vec<&'a str>,
+}
+
+impl Incoming {
+    fn new(head: Parts, target: Target) -> Self {
+        let token = match (header(&head, &TOKEN), header(&head, &AUTHORIZATION).split_once(' ')) {
+            ("", Some((scheme, token))) if scheme.eq_ignore_ascii_case("bearer") => token,
+            (token, _) => token,
+        };
+        let (peer, token) = (sender(&head, token), Zeroizing::new(token.to_owned()));
+        Self { head, target, body: Bytes::new(), token, peer, namespace: None }
+    }
+
+    /// Finds the instance and the route. Unless that is a use of a key or secret, or the token is
+    /// not accepted, the node first catches up with the leader.
+    async fn enter(&mut self, operations: &Operations) -> Result<Kind, Error> {
+        let named =
+            Some(header(&self.head, &NAMESPACE).trim_matches('/')).filter(|name| !name.is_empty());
+        self.namespace = operations.namespace(&self.peer, named).await.ok();
+        if self.namespace.is_some()
+            && self.locate().is_ok_and(|found| found.route.kind == Kind::Use)
+        {
+            return Ok(Kind::Use);
+        }
+        if operations.accepts(&self.peer).await {
+            operations.catch_up().await;
+        }
+        match operations.namespace(&self.peer, named).await {
+            Ok(namespace) => self.namespace = Some(namespace),
+            Err(NamespaceError::Denied) => {
+                let instance_id = named.unwrap_or_default().to_owned();
+                let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
+                return Err(Box::pin(self.refuse(
+                    operations,
+                    "DescribeInstance",
+                    request.encode_to_vec(),
+                ))
+                .await);
+            }
+            Err(NamespaceError::Ambiguous) => {
+                return Err(Error::invalid(
+                    "the caller has several instances; set VAULT_NAMESPACE to one, or run `twinkeep access set-default-instances`",
+                ));
+            }
+            Err(NamespaceError::Unavailable) => {
+                let message = "this node cannot read its state; call another node";
+                return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, message));
+            }
+        }
+        Ok(self.locate()?.route.kind)
+    }
+
+    /// Makes a call that will fail, so that a refused request has an audit record.
+    async fn refuse(&self, operations: &Operations, rpc: &str, request: Vec<u8>) -> Error {
+        let denied = Error::new(
+            StatusCode::FORBIDDEN,
+            "permission denied: the caller has no access to the instance, or it does not exist; check VAULT_NAMESPACE and the caller's roles",
+        );
+        let Some(rpc) = rpc_named(rpc) else { return denied };
+        let client =
+            self.client(operations, self.locate().map_or("unknown", |found| found.route.path));
+        let Ok(Err(failure)) = client.call_encoded(rpc, request.into()).await else {
+            return denied;
+        };
+        match failure.reason {
+            v1::ErrorReason::PermissionDenied
+            | v1::ErrorReason::NotFound
+            | v1::ErrorReason::InvalidField => Error { request: Some(failure.request), ..denied },
+            _ => failure.into(),
+        }
+    }
+
+    fn locate(&self) -> Result<Located<'_>, Error> {
+        let path = self.target.path.as_str();
+        let (section, mount, rest) = match path.split_once('/') {
+            Some(("auth", rest)) => (&AUTH, None, rest),
+            Some(("sys", rest)) => (&SYS, None, rest),
+            _ => {
+                match self.namespace.as_ref().and_then(|namespace| namespace.mounts().find(path)) {
+                    Some((mount, MountEngine::Transit, rest)) => (&TRANSIT, Some(mount), rest),
+                    Some((mount, MountEngine::Kv, rest)) => (&KV, Some(mount), rest),
+                    None => {
+                        let message = "no handler for route: the instance has no such mount; add it with `twinkeep instance mount`";
+                        return Err(Error::new(StatusCode::NOT_FOUND, message));
+                    }
+                }
+            }
+        };
+        let (route, args) = section.find(self.target.verb, rest)?;
+        Ok(Located { mount, mount_type: section.mount_type, route, args })
+    }
+
+    /// Reads the body of a verb that has one. Its parameters replace those of the query.
+    async fn read(&mut self, body: Body, bytes_max: usize) -> Result<(), Error> {
+        if !self.target.verb.has_body() {
+            return Ok(());
+        }
+        self.body = read_body(body, bytes_max).await.map_err(|error| match error {
+            BodyError::TooLarge => Error::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("the body is over the limit of {bytes_max} bytes; split the request"),
+            ),
+            BodyError::Incomplete => Error::invalid("the body is incomplete"),
+            BodyError::TimedOut => {
+                Error::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")
+            }
+        })?;
+        self.target.params = parse_body(&self.body)?;
+        Ok(())
+    }
+
+    fn client<'a>(&self, operations: &'a Operations, pattern: &str) -> LocalClient<'a> {
+        LocalClient::new(operations, Arc::clone(&self.peer))
+            .with_trace(self.head.headers.get(TRACE).and_then(|value| value.to_str().ok()))
+            .with_details([("vault-path", pattern.to_owned())])
+    }
+
+    async fn run(&self, operations: &Operations) -> Result<Response, Error> {
+        let Located { mount, mount_type, route, args } = self.locate()?;
+        let call = Call {
+            client: self.client(operations, route.path),
+            route,
+            params: Params(&self.target.params),
+            body: without_bom(&self.body),
+            token: &self.token,
+            args,
+            namespace: self.namespace.as_ref(),
+            mount,
+            request: Default::default(),
+        };
+        call.respond(mount_type).await
+    }
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.target.params.values_mut().for_each(wipe);
+    }
+}
+
+/// Returns a header's value, or the empty string. A value that is not ASCII must not count as
+/// absent, and becomes one that is never valid.
+fn header<'a>(head: &'a Parts, name: &HeaderName) -> &'a str {
+    head.headers.get(name).map_or("", |value| value.to_str().unwrap_or("?"))
+}
+
+fn sender(head: &Parts, token: &str) -> Arc<Peer> {
+    if token.is_empty() {
+        let why = "missing client token; send a Twinkeep token or a JWT in X-Vault-Token";
+        return Arc::new(peer_as(Principal::Rejected(why), head));
+    }
+    let header = Zeroizing::new(["Bearer ", token].concat());
+    let peer = peer_as(Principal::Anonymous, head);
+    Arc::new(peer.with_authorization(Some(header.as_bytes()), head.extensions.get()))
+}

@@ -1,0 +1,175 @@
+//! A request's parameters. As in Vault, types are loose: `"1"` is a number and `"true"` a boolean.
+//! Errors name the parameter, and never repeat its value.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::StatusCode;
+use serde_json::{Map, Value};
+use twinkeep_pki::json::check_unique_keys;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use super::error::Error;
+use crate::json::check_shape;
+
+pub(super) fn without_bom(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+}
+
+/// Parses a JSON object. An empty body and `null` have no parameters.
+pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
+    let body = without_bom(body);
+    if body.trim_ascii().is_empty() {
+        return Ok(Map::new());
+    }
+    check_shape(body).map_err(Error::invalid)?;
+    let at = |problem: &str, error: serde_json::Error| {
+        let (line, column) = (error.line(), error.column());
+        Error::invalid(format!(
+            "failed to parse JSON input at line {line}, column {column}: {problem}"
+        ))
+    };
+    let object: Option<_> =
+        serde_json::from_slice(body).map_err(|error| at("send one object, in UTF-8", error))?;
+    check_unique_keys(body, str::to_owned).map_err(|error| at("give each field once", error))?;
+    Ok(object.unwrap_or_default())
+}
+
+/// Overwrites the strings of a value, which may be plaintexts.
+pub(super) fn wipe(value: &mut Value) {
+    match value {
+        Value::String(text) => text.zeroize(),
+        Value::Array(items) => items.iter_mut().for_each(wipe),
+        Value::Object(fields) => fields.values_mut().for_each(wipe),
+        _ => {}
+    }
+}
+
+/// Decodes base64. Line breaks are skipped, because the `base64` command writes them.
+pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    let joined = || STANDARD.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes());
+    STANDARD.decode(text).or_else(|_| joined()).ok()
+}
+
+/// The parameters of a request, or of a batch item.
+#[derive(Clone, Copy)]
+pub(super) struct Params<'a>(pub(super) &'a Map<String, Value>);
+
+impl<'a> Params<'a> {
+    /// Returns a parameter, unless it is absent or null.
+    pub(super) fn get(self, name: &str) -> Option<&'a Value> {
+        self.0.get(name).filter(|value| !value.is_null())
+    }
+
+    fn read<T>(
+        self,
+        name: &str,
+        expected: &str,
+        read: impl FnOnce(&'a Value) -> Option<T>,
+    ) -> Result<Option<T>, Error> {
+        let invalid = || Error::invalid(format!("{name} must be {expected}"));
+        self.get(name).map(|value| read(value).ok_or_else(invalid)).transpose()
+    }
+
+    pub(super) fn text(self, name: &str) -> Result<Option<Cow<'a, str>>, Error> {
+        self.read(name, "a string", text)
+    }
+
+    pub(super) fn flag(self, name: &str) -> Result<Option<bool>, Error> {
+        self.read(name, "true or false", |value| match &*text(value)?.to_ascii_lowercase() {
+            "true" | "t" | "1" => Some(true),
+            "false" | "f" | "0" | "" => Some(false),
+            _ => None,
+        })
+    }
+
+    pub(super) fn number(self, name: &str) -> Result<Option<u32>, Error> {
+        self.read(name, "an integer from 0 to 4294967295", number)
+    }
+
+    /// Reads a list of numbers, a string of them with commas, or a single one.
+    pub(super) fn numbers(self, name: &str) -> Result<Vec<u32>, Error> {
+        let numbers =
+            self.read(name, "a list of integers that are not negative", |value| match value {
+                Value::Array(items) => items.iter().map(number).collect(),
+                _ => text(value)?
+                    .split_terminator(',')
+                    .map(|item| item.trim().parse().ok())
+                    .collect(),
+            });
+        Ok(numbers?.unwrap_or_default())
+    }
+
+    /// Reads the HTTP status that the client wants instead of `default`.
+    pub(super) fn status(self, name: &str, default: StatusCode) -> Result<StatusCode, Error> {
+        let status = self.read(name, "an HTTP status from 200 to 599", |value| {
+            let code = number(value).filter(|code| (200..600).contains(code))?;
+            StatusCode::from_u16(code as u16).ok()
+        });
+        Ok(status?.unwrap_or(default))
+    }
+
+    /// Reads a duration, in whole seconds.
+    pub(super) fn seconds(self, name: &str) -> Result<Option<u64>, Error> {
+        self.read(name, "a number of seconds, or a duration such as `24h`", |value| {
+            match &*text(value)? {
+                "" => Some(0),
+                // No real duration is this long, and the parser's sums stay far from overflow.
+                long if long.len() > 20 => None,
+                text => text
+                    .parse()
+                    .ok()
+                    .or_else(|| Some(humantime::parse_duration(text).ok()?.as_secs())),
+            }
+        })
+    }
+
+    pub(super) fn base64(self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.read(name, "base64 with padding", |value| {
+            Some(Bytes::from_owner(Zeroizing::new(decode_base64(&text(value)?)?)))
+        })
+    }
+
+    pub(super) fn object(self, name: &str) -> Result<Option<Self>, Error> {
+        self.read(name, "a JSON object", |value| value.as_object().map(Self))
+    }
+
+    /// Refuses a parameter that Vault honours and Twinkeep cannot, unless it is empty or off.
+    pub(super) fn refuse(self, name: &str, reason: &str) -> Result<(), Error> {
+        match self.flag(name) {
+            Ok(None | Some(false)) => Ok(()),
+            _ => Err(Error::invalid(format!("{name} is not supported: {reason}"))),
+        }
+    }
+
+    /// Returns Vault's warning about parameters that are not among the `known` ones.
+    pub(super) fn unknown(self, known: &str) -> Option<String> {
+        let is_name = |name: &str| {
+            name.len() <= 32 && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+        };
+        let unknown = self.0.keys().filter(|name| !known.split(' ').any(|known| known == *name));
+        let shown: Vec<_> =
+            unknown.take(16).map(|name| if is_name(name) { name.as_str() } else { "?" }).collect();
+        (!shown.is_empty()).then(|| {
+            format!("Endpoint ignored these unrecognized parameters: [{}]", shown.join(" "))
+        })
+    }
+}
+
+fn text(value: &Value) -> Option<Cow<'_, str>> {
+    match value {
+        Value::String(text) => Some(text.into()),
+        Value::Number(number) => Some(number.to_string().into()),
+        Value::Bool(flag) => Some(if *flag { "1" } else { "0" }.into()),
+        _ => None,
+    }
+}
+
+fn number(value: &Value) -> Option<u32> {
+    match &*text(value)? {
+        "" => Some(0),
+        digits => digits.parse().ok(),
+    }
+}

@@ -1,0 +1,93 @@
+//! Responses in Vault's envelope.
+
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use twinkeep_core::id::RequestId;
+use zeroize::Zeroizing;
+
+use super::error::Error;
+use crate::http::json_response;
+
+pub(super) type Outcome = Result<Reply, Error>;
+
+pub(super) struct Reply {
+    status: StatusCode,
+    /// The start of the envelope, ending after a member's comma. Empty for no content.
+    body: Zeroizing<Vec<u8>>,
+    warnings: Vec<String>,
+}
+
+impl Reply {
+    pub(super) fn empty() -> Self {
+        Self { status: StatusCode::NO_CONTENT, body: Zeroizing::default(), warnings: Vec::new() }
+    }
+
+    pub(super) fn data(data: &(impl Serialize + ?Sized)) -> Self {
+        Self::open().member("data", data).member("auth", &())
+    }
+
+    /// Also repeats the members of `data` at the top level, as the older `sys/` paths do.
+    pub(super) fn data_twice(data: &Value) -> Self {
+        let members = data.as_object().into_iter().flatten();
+        members.fold(Self::data(data), |reply, (name, value)| reply.member(name, value))
+    }
+
+    pub(super) fn auth(auth: &Value) -> Self {
+        Self::open().member("data", &()).member("auth", auth)
+    }
+
+    pub(super) fn with_status(self, status: StatusCode) -> Self {
+        Self { status, ..self }
+    }
+
+    /// Adds a warning. A response without content drops it.
+    pub(super) fn with_warning(mut self, warning: impl Into<String>) -> Self {
+        self.warnings.push(warning.into());
+        self
+    }
+
+    fn open() -> Self {
+        let mut body = Zeroizing::new(Vec::with_capacity(512));
+        body.push(b'{');
+        Self { status: StatusCode::OK, body, warnings: Vec::new() }
+    }
+
+    fn member(mut self, name: &str, value: &(impl Serialize + ?Sized)) -> Self {
+        serde_json::to_writer(&mut *self.body, name).expect("a string serializes");
+        self.body.push(b':');
+        serde_json::to_writer(&mut *self.body, value).expect("our responses have string keys");
+        self.body.push(b',');
+        self
+    }
+
+    pub(super) fn into_response(
+        mut self,
+        request: Option<RequestId>,
+        mount_type: &str,
+    ) -> Response {
+        if self.body.is_empty() {
+            return self.status.into_response();
+        }
+        let warnings = Some(std::mem::take(&mut self.warnings)).filter(|all| !all.is_empty());
+        let Self { status, mut body, .. } = self
+            .member("request_id", &request.map(|id| id.to_string()).unwrap_or_default())
+            .member("warnings", &warnings)
+            .member("mount_type", mount_type);
+        body.extend_from_slice(
+            br#""lease_id":"","renewable":false,"lease_duration":0,"wrap_info":null}"#,
+        );
+        body.push(b'\n');
+        json_response(status, Bytes::from_owner(body))
+    }
+}
+
+/// Writes a time as RFC 3339, in UTC.
+pub(super) fn time(unix_ms: u64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ms) * 1_000_000).ok();
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+}

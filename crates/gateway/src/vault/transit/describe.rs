@@ -1,0 +1,160 @@
+//! Keys as Vault shows them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use twinkeep_api::limits::PAGE_SIZE_MAX;
+use twinkeep_pki::pem;
+use twinkeep_proto::v1::{self, ErrorReason, KeySpec, KeyUsage, TransitCipher};
+
+use super::key::Key;
+use crate::limits::VAULT_ALIAS_PAGES_MAX;
+use crate::vault::call::Call;
+use crate::vault::error::Error;
+use crate::vault::reply::{Outcome, Reply, time};
+
+pub(super) const DAY_S: u64 = 86_400;
+
+/// Vault's key types. The first is its default.
+pub(super) const TYPES: [(&str, KeySpec, TransitCipher); 11] = [
+    ("aes256-gcm96", KeySpec::Aes256, TransitCipher::Unspecified),
+    ("aes128-gcm96", KeySpec::Aes256, TransitCipher::Aes128Gcm),
+    ("chacha20-poly1305", KeySpec::Aes256, TransitCipher::Chacha20Poly1305),
+    ("ecdsa-p256", KeySpec::EcP256, TransitCipher::Unspecified),
+    ("ecdsa-p384", KeySpec::EcP384, TransitCipher::Unspecified),
+    ("ecdsa-p521", KeySpec::EcP521, TransitCipher::Unspecified),
+    ("ed25519", KeySpec::Ed25519, TransitCipher::Unspecified),
+    ("rsa-2048", KeySpec::Rsa2048, TransitCipher::Unspecified),
+    ("rsa-3072", KeySpec::Rsa3072, TransitCipher::Unspecified),
+    ("rsa-4096", KeySpec::Rsa4096, TransitCipher::Unspecified),
+    ("hmac", KeySpec::Hmac256, TransitCipher::Unspecified),
+];
+
+pub(super) async fn list(call: &Call<'_>) -> Outcome {
+    let (prefix, page_size) = (call.mount().alias_prefix(), PAGE_SIZE_MAX as u32);
+    let (mut names, mut page_token) = (Vec::new(), String::new());
+    for _ in 0..VAULT_ALIAS_PAGES_MAX {
+        let page = rpc!(
+            call,
+            ListAliasesRequest { instance_id: call.instance_id(), page_size, page_token }
+        )?;
+        for entry in page.aliases {
+            let name = entry.alias.strip_prefix(&prefix);
+            names.extend(
+                name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned),
+            );
+        }
+        page_token = page.next_page_token;
+        match (page_token.is_empty(), names.is_empty()) {
+            (true, true) => return Err(Error::not_found()),
+            (true, false) => return Ok(Reply::data(&json!({ "keys": names }))),
+            (false, _) => {}
+        }
+    }
+    Err(Error::invalid("the instance has too many aliases; use `twinkeep alias list`"))
+}
+
+pub(super) async fn read(call: &Call<'_>) -> Outcome {
+    match show(&Key::of(call, 0)?).await {
+        Err(error) if error.is(ErrorReason::NotFound) => {
+            Err(Error { request: error.request, ..Error::not_found() })
+        }
+        outcome => outcome,
+    }
+}
+
+pub(super) async fn show(key: &Key<'_>) -> Outcome {
+    let context = key.call.params.base64("context")?.unwrap_or_default();
+    let described = rpc!(key, DescribeKeyRequest { key_id: key.id() })?;
+    let native = described.key.unwrap_or_default();
+    let (kind, mut data) = (type_name(&native), properties(key.name, &native));
+    let is_pair = native.usage() == KeyUsage::SignVerify || kind.starts_with("rsa");
+    let lacks_context = context.is_empty() && native.transit.is_some_and(|transit| transit.derived);
+    let (mut versions, mut is_withheld) = (Map::new(), false);
+    for version in described.versions {
+        if version.number < native.min_decryption_version {
+            continue;
+        }
+        let mut public = None;
+        if is_pair && !lacks_context && !is_withheld {
+            public = public_key(key.call, native.key_id.clone(), version.number, context.clone())
+                .await?;
+            is_withheld = public.is_none();
+        }
+        let shown = match is_pair {
+            true => json!({
+                "name": kind.replace("ecdsa-p", "P-"), "public_key": public.unwrap_or_default(),
+                "creation_time": time(version.created_unix_ms), "certificate_chain": "",
+                "hybrid_public_key": "",
+            }),
+            false => (version.created_unix_ms / 1000).into(),
+        };
+        versions.insert(version.number.to_string(), shown);
+    }
+    match native.spec() {
+        KeySpec::Hmac256 => data["key_size"] = 32.into(),
+        _ => data["keys"] = versions.into(),
+    }
+    let warning = is_withheld.then_some("public keys need GetPublicKey on an enabled key");
+    Ok(warning.into_iter().fold(Reply::data(&data), Reply::with_warning))
+}
+
+/// Returns Vault's name of a key's type, or the spec of a key that Vault could not have.
+fn type_name(key: &v1::Key) -> String {
+    let own = (key.spec(), key.transit.unwrap_or_default().cipher());
+    match TYPES.iter().find(|(_, spec, cipher)| (*spec, *cipher) == own) {
+        Some((name, ..)) => (*name).to_owned(),
+        None => {
+            own.0.as_str_name().trim_start_matches("KEY_SPEC_").to_lowercase().replace('_', "-")
+        }
+    }
+}
+
+fn properties(name: &str, key: &v1::Key) -> Value {
+    let (kind, derived) = (type_name(key), key.transit.is_some_and(|transit| transit.derived));
+    let does_both = key.transit.is_some() && kind.starts_with("rsa");
+    let encrypts = does_both || key.usage() == KeyUsage::EncryptDecrypt;
+    let primary = key.primary_version.clone().unwrap_or_default();
+    let mut data = json!({
+        "name": name,
+        "type": kind,
+        "derived": derived,
+        "latest_version": primary.number,
+        "min_available_version": 0,
+        "min_decryption_version": key.min_decryption_version.max(1),
+        "min_encryption_version": key.min_encryption_version,
+        "auto_rotate_period": u64::from(key.rotation_period_days) * DAY_S,
+        "deletion_allowed": !key.deletion_protection,
+        "exportable": false,
+        "allow_plaintext_backup": false,
+        "imported_key": primary.origin() == v1::Origin::External,
+        "supports_encryption": encrypts,
+        "supports_decryption": encrypts,
+        "supports_signing": does_both || key.usage() == KeyUsage::SignVerify,
+        "supports_derivation": key.transit.is_some() && matches!(key.spec(), KeySpec::Aes256 | KeySpec::Ed25519),
+    });
+    if derived {
+        data["kdf"] = "hkdf_sha256".into();
+        data["convergent_encryption"] = false.into();
+    }
+    data
+}
+
+/// Returns a public key as PEM, or for Ed25519 as base64. Returns `None` if the caller may not read
+/// it, or the key is not enabled.
+pub(super) async fn public_key(
+    call: &Call<'_>,
+    key_id: String,
+    key_version: u32,
+    derivation_context: Bytes,
+) -> Result<Option<String>, Error> {
+    match rpc!(call, GetPublicKeyRequest { key_id, key_version, derivation_context }) {
+        Ok(found) if found.spec() == KeySpec::Ed25519 => {
+            Ok(found.public_key_der.last_chunk::<32>().map(|point| STANDARD.encode(point)))
+        }
+        Ok(found) => Ok(Some(pem::public_key(&found.public_key_der))),
+        Err(error) if matches!(error.status.as_u16(), 400 | 403) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

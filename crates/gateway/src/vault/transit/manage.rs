@@ -1,0 +1,196 @@
+//! Creates, configures, rotates and deletes keys.
+
+use twinkeep_core::access::Permission;
+use twinkeep_core::lifecycle::ROTATION_DAYS;
+use twinkeep_proto::v1::{self, ErrorReason, KeySpec};
+
+use super::batch;
+use super::describe::{DAY_S, TYPES, show};
+use super::key::Key;
+use crate::vault::call::Call;
+use crate::vault::error::Error;
+use crate::vault::params::Params;
+use crate::vault::reply::{Outcome, Reply};
+
+pub(super) const NO_EXPORT: &str = "keys never leave Twinkeep";
+pub(super) const NO_CONVERGENCE: &str =
+    "every encryption takes a random nonce; use `hmac` for a value that can be searched";
+/// For how long a deleted key can be recovered.
+const DELETION_DAYS: u32 = 30;
+
+fn refuse_export(params: Params<'_>) -> Result<(), Error> {
+    params.refuse("exportable", NO_EXPORT)?;
+    params.refuse("allow_plaintext_backup", NO_EXPORT)
+}
+
+fn rotation_days(params: Params<'_>) -> Result<Option<u32>, Error> {
+    let Some(seconds) = params.seconds("auto_rotate_period")? else { return Ok(None) };
+    match u32::try_from(seconds / DAY_S) {
+        Ok(days) if seconds % DAY_S == 0 && (days == 0 || ROTATION_DAYS.contains(&days)) => {
+            Ok(Some(days))
+        }
+        _ => Err(Error::invalid(format!(
+            "auto_rotate_period must be 0, or {} to {} whole days, such as `720h`",
+            ROTATION_DAYS.start(),
+            ROTATION_DAYS.end()
+        ))),
+    }
+}
+
+fn key_type(params: Params<'_>, derived: bool) -> Result<(KeySpec, v1::Transit), Error> {
+    let wanted = params.text("type")?.unwrap_or_default();
+    match TYPES.iter().find(|(name, ..)| wanted.is_empty() || *name == wanted) {
+        Some((_, spec, cipher)) => Ok((*spec, v1::Transit { derived, cipher: (*cipher).into() })),
+        None => Err(Error::invalid(format!(
+            "type must be one of {}",
+            TYPES.map(|(name, ..)| name).join(", ")
+        ))),
+    }
+}
+
+pub(super) async fn create(call: &Call<'_>) -> Outcome {
+    let (key, params) = (Key::of(call, 0)?, call.params);
+    refuse_export(params)?;
+    params.refuse("convergent_encryption", NO_CONVERGENCE)?;
+    let (spec, transit) = key_type(params, params.flag("derived")?.unwrap_or(false))?;
+    if !matches!(
+        (params.number("key_size")?, spec),
+        (None | Some(0), _) | (Some(32), KeySpec::Hmac256)
+    ) {
+        return Err(Error::invalid("key_size must be 32, and applies only to the type `hmac`"));
+    }
+    let days = rotation_days(params)?.unwrap_or(0);
+    let is_new = create_if_missing(&key, spec, transit, days).await?;
+    let reply = show_changed(&key).await;
+    Ok(if is_new { reply } else { reply.with_warning(format!("key {} already existed", key.name)) })
+}
+
+/// Creates the key that `encrypt` did not find. It is derived if the request has a context.
+pub(super) async fn create_for_encrypt(key: &Key<'_>) -> Result<(), Error> {
+    let params = key.call.params;
+    let first = batch::items(params)?.and_then(|items| items.first().copied()).unwrap_or(params);
+    let derived = first.get("context").is_some_and(|context| context != "");
+    match key_type(params, derived)? {
+        (
+            spec @ (KeySpec::Aes256 | KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096),
+            transit,
+        ) => create_if_missing(key, spec, transit, 0).await.map(drop),
+        _ => Err(Error::invalid("type must be one that supports encryption")),
+    }
+}
+
+/// Tells whether the key was created.
+async fn create_if_missing(
+    key: &Key<'_>,
+    spec: KeySpec,
+    transit: v1::Transit,
+    rotation_period_days: u32,
+) -> Result<bool, Error> {
+    let call = key.call;
+    // Applications create their keys at each start. That must not fail on a full quota.
+    let operations = call.client.operations();
+    if operations.inspect_key(call.namespace(), &key.alias, Permission::CreateKey, |_| ()).is_some()
+    {
+        return Ok(false);
+    }
+    // Other instances have no transit keys. A request that needs one gets the RPC's refusal.
+    let is_transit = call.namespace().is_software() || transit != v1::Transit::default();
+    let usage = match spec {
+        KeySpec::Rsa2048 | KeySpec::Rsa3072 | KeySpec::Rsa4096 if !is_transit => {
+            v1::KeyUsage::SignVerify
+        }
+        _ => v1::KeyUsage::Unspecified,
+    };
+    let request = v1::CreateKeyRequest {
+        instance_id: call.instance_id(),
+        spec: spec.into(),
+        usage: usage.into(),
+        // Identifies the key after a deletion has removed its alias.
+        description: format!("Vault transit key {}/{}", call.mount(), key.name),
+        setup: Some(v1::KeySetup {
+            alias: key.alias.to_string(),
+            deletion_protection: true,
+            rotation_period_days,
+            transit: is_transit.then_some(transit),
+        }),
+        ..Default::default()
+    };
+    match call.rpc(request).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is(ErrorReason::AlreadyExists) => {
+            operations.catch_up().await;
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Shows a key after a change. The change has succeeded even if the key cannot be read, and a
+/// client must not repeat it.
+async fn show_changed(key: &Key<'_>) -> Reply {
+    show(key).await.unwrap_or_else(|_| Reply::empty())
+}
+
+pub(super) async fn configure(call: &Call<'_>) -> Outcome {
+    let (key, params) = (Key::of(call, 0)?, call.params);
+    refuse_export(params)?;
+    let (days, deletion_allowed) = (rotation_days(params)?, params.flag("deletion_allowed")?);
+    let mut min_decryption_version = params.number("min_decryption_version")?.map(|n| n.max(1));
+    let mut min_encryption_version = params.number("min_encryption_version")?;
+    // Clients send every setting. Only those that change need their permission and a write.
+    let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
+    min_decryption_version.take_if(|new| *new == now.min_decryption_version.max(1));
+    min_encryption_version.take_if(|new| *new == now.min_encryption_version);
+    let id = || now.key_id.clone();
+    let mut warning = None;
+    if min_decryption_version.or(min_encryption_version).is_some() {
+        let done = rpc!(
+            key,
+            SetMinKeyVersionsRequest {
+                key_id: id(),
+                min_decryption_version,
+                min_encryption_version
+            }
+        )?;
+        warning = (!done.effective_everywhere)
+            .then_some("an unreachable node may still use the older versions");
+    }
+    if let Some(period_days) = days.filter(|days| *days != now.rotation_period_days) {
+        rpc!(key, UpdateRotationPolicyRequest { key_id: id(), period_days })?;
+    }
+    if deletion_allowed == Some(now.deletion_protection) {
+        rpc!(
+            key,
+            SetDeletionProtectionRequest { key_id: id(), enabled: !now.deletion_protection }
+        )?;
+    }
+    Ok(warning.into_iter().fold(show_changed(&key).await, Reply::with_warning))
+}
+
+pub(super) async fn rotate(call: &Call<'_>) -> Outcome {
+    let key = Key::of(call, 0)?;
+    rpc!(key, RotateKeyRequest { key_id: key.id() })?;
+    Ok(show_changed(&key).await)
+}
+
+/// Schedules the deletion and frees the name. Repeating it finishes an interrupted attempt.
+pub(super) async fn delete(call: &Call<'_>) -> Outcome {
+    let key = Key::of(call, 0)?;
+    let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
+    if now.state() != v1::KeyState::PendingDeletion {
+        let scheduled = rpc!(
+            key,
+            ScheduleKeyDeletionRequest { key_id: now.key_id, pending_window_days: DELETION_DAYS }
+        );
+        scheduled.map_err(|mut error| {
+            if error.is(ErrorReason::DeletionProtected) {
+                error.message =
+                    "deletion is not allowed for this key; set deletion_allowed in its config"
+                        .to_owned();
+            }
+            error
+        })?;
+    }
+    rpc!(key, DeleteAliasRequest { alias: key.id() })?;
+    Ok(Reply::empty())
+}
