@@ -70,7 +70,7 @@ cells! {
     "ml-dsa" "ML-DSA-65 signatures on the stream, beside the bare library" stream::ml_dsa;
     "library" "Encrypt through the client library" library::run;
     "peers" "other key management on the same core" peers::run;
-    "vault" "Encrypt, transit encrypt and KV read beside Vault" vault::run;
+    "vault" "Encrypt beside Vault's transit engine, with and without its file audit" vault::run;
     "createkey" "CreateKey on five nodes beside etcd's put on three" control::run;
     "overload" "three times the capacity, in an open loop" overload::run;
     "fairness" "Encrypt beside a caller who signs with RSA-4096" fairness::run;

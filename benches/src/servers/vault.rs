@@ -1,4 +1,4 @@
-//! Vault over TLS and HTTP/2 as a baseline, and calls to any server of its API.
+//! Vault's transit engine over TLS and HTTP/2, as a baseline for Encrypt.
 //!
 //! It runs in development mode, with its storage in memory and a root token: both in its favor.
 
@@ -6,17 +6,15 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::Request;
 use serde_json::{Value, json};
 
 use super::{Server, certificates, pid};
-use crate::load::closed::{Call, Heads};
+use crate::load::closed::Call;
 use crate::system::cores;
 
 const TOKEN: &str = "bench";
@@ -74,50 +72,29 @@ impl Vault {
 
         let started = Instant::now();
         while let Err(error) =
-            post(&vault.server, "/v1/sys/mounts/transit", json!({"type": "transit"})).await
+            vault.post("/v1/sys/mounts/transit", json!({"type": "transit"})).await
         {
             if started.elapsed() > START_MAX {
                 return Err(error.context(std::fs::read_to_string(home.join("log"))?));
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        create_key(&vault.server).await?;
+        vault.post("/v1/transit/keys/bench", json!({"type": "aes256-gcm96"})).await?;
         if has_audit {
             let device = json!({"type": "file", "options": {"file_path": home.join("audit.log")}});
-            post(&vault.server, "/v1/sys/audit/file", device).await?;
+            vault.post("/v1/sys/audit/file", device).await?;
         }
         Ok(vault)
     }
-}
 
-async fn post(server: &Server, path: &str, body: Value) -> anyhow::Result<()> {
-    let request = server.connect(1).await?[0].prepare(path)?;
-    let response = request.call(body.to_string().into()).await;
-    response.map(drop).with_context(|| format!("{} refused {path}", server.name))
-}
-
-/// Creates the key of [`encrypt`].
-pub(crate) async fn create_key(server: &Server) -> anyhow::Result<()> {
-    post(server, "/v1/transit/keys/bench", json!({"type": "aes256-gcm96"})).await
-}
-
-#[derive(Debug)]
-struct Get(Request<()>);
-
-impl Heads for Get {
-    fn next(&self) -> anyhow::Result<Request<()>> {
-        Ok(self.0.clone())
+    async fn post(&self, path: &str, body: Value) -> anyhow::Result<()> {
+        let request = self.server.connect(1).await?[0].prepare(path)?;
+        request
+            .call(body.to_string().into())
+            .await
+            .map(drop)
+            .with_context(|| format!("Vault refused {path}"))
     }
-}
-
-/// Stores a KV secret with a value of this length, and returns the call that reads it.
-pub(crate) async fn read_secret(server: &Server, bytes: usize) -> anyhow::Result<Call> {
-    const PATH: &str = "/v1/secret/data/kv-bench";
-    post(server, PATH, json!({"data": {"value": "z".repeat(bytes)}})).await?;
-    let head = Request::get(format!("https://{}{PATH}", server.address))
-        .header("authorization", server.authorization.clone().context("no token")?)
-        .body(())?;
-    Ok(Call { heads: Some(Arc::new(Get(head))), ..Call::same(PATH, Default::default()) })
 }
 
 impl Drop for Vault {
