@@ -243,7 +243,12 @@ def differential(pair, rng):
     keys = [Requests(pair, rng, name) for name in KEYS]
     for key in keys:
         key.recreate()
-    actions = ["recreate", "manage", "generate", "batch", "hmac"] + ["encrypt", "decrypt", "sign", "verify"] * 2
+    actions = ["recreate", "manage", "generate", "batch", "hmac"] + [
+        "encrypt",
+        "decrypt",
+        "sign",
+        "verify",
+    ] * 2
     for _ in range(800):
         getattr(rng.choice(keys), rng.choice(actions))()
     assert any(key.sealed for key in keys) and any(key.signed for key in keys)
