@@ -12,6 +12,7 @@ pub(crate) mod loss;
 pub(crate) mod process;
 mod removed;
 pub(crate) mod up;
+mod vault;
 pub(crate) mod verify;
 mod view;
 
@@ -96,6 +97,7 @@ impl Dev {
                 if sdk_credentials {
                     alibaba::write_credentials(&layout).await?;
                     aws::write_credentials(&layout).await?;
+                    vault::write_credentials(&layout).await?;
                 }
                 return show(format, &Ready::of(&layout, started.elapsed()));
             }

@@ -143,9 +143,14 @@ impl Show for Ready {
         if sdk_env.exists() {
             writeln!(out, "\nCredentials for the programs in examples/: {}", sdk_env.display())?;
         }
-        let aws_env = home.join(super::aws::ENV_FILE);
-        if aws_env.exists() {
-            writeln!(out, "Credentials for AWS's SDKs and tools: {}", aws_env.display())?;
+        for (clients, file) in [
+            ("AWS's SDKs and tools", super::aws::ENV_FILE),
+            ("Vault's clients", super::vault::ENV_FILE),
+        ] {
+            let path = home.join(file);
+            if path.exists() {
+                writeln!(out, "Credentials for {clients}: {}", path.display())?;
+            }
         }
         writeln!(
             out,
