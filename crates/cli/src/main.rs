@@ -60,7 +60,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::{
     access, alias, audit, cluster, console, crypto, dev, drill, file, heal, init, instance, key,
-    network, offline, recover, seal, secret, testbed,
+    migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
 use crate::ui::exit;
@@ -106,6 +106,9 @@ enum Command {
     /// Manage access points and client keys for Alibaba Cloud's instance API.
     #[command(subcommand)]
     AccessPoint(access::AccessPoint),
+    /// Copy keys and secrets from another key service.
+    #[command(subcommand)]
+    Migrate(migrate::Migrate),
     /// Inspect and manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
@@ -175,6 +178,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Instance(command) => command.run(context).await?,
         Command::Access(command) => command.run(context).await?,
         Command::AccessPoint(command) => command.run(context).await?,
+        Command::Migrate(command) => return Box::pin(command.run(context)).await,
         Command::Cluster(command) => return command.run(context).await,
         Command::Zone(command) => command.run(context).await?,
         Command::Console(command) => command.run(context).await?,

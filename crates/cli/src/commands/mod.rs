@@ -23,6 +23,7 @@ pub(crate) mod heal;
 pub(crate) mod init;
 pub(crate) mod instance;
 pub(crate) mod key;
+pub(crate) mod migrate;
 pub(crate) mod network;
 pub(crate) mod offline;
 pub(crate) mod recover;

@@ -1,0 +1,267 @@
+//! Copies a transit key. One ImportKey call creates the key, its versions and its alias.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use anyhow::{Context as _, anyhow};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::Value;
+use twinkeep_client::v1::{self, KeySpec, TransitCipher};
+use twinkeep_core::lifecycle::ROTATION_DAYS;
+use twinkeep_core::transit::{IMPORTED_NUMBER_MAX, imported_versions_max};
+use twinkeep_crypto::PublicKey;
+use twinkeep_crypto::import::{TransportKey, WrappingKey};
+use twinkeep_pki::credential::private_key_from_pem;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use super::Migration;
+use super::mounts::Mount;
+use super::report::{Outcome, Status};
+use super::vault::unix_ms;
+use crate::ui::names::Named as _;
+
+const DAY_S: u64 = 24 * 60 * 60;
+/// The bytes before an Ed25519 seed in PKCS#8 (RFC 8410, 7).
+const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// A key's metadata in Vault.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct VaultKey {
+    r#type: String,
+    pub(super) derived: bool,
+    kdf: String,
+    convergent_encryption: bool,
+    exportable: bool,
+    deletion_allowed: bool,
+    /// In seconds.
+    auto_rotate_period: u64,
+    pub(super) latest_version: u32,
+    min_available_version: u32,
+    pub(super) min_decryption_version: u32,
+    pub(super) min_encryption_version: u32,
+    pub(super) supports_encryption: bool,
+    pub(super) supports_signing: bool,
+    /// For each version a Unix time, or an object with `creation_time`. Absent for HMAC keys.
+    keys: BTreeMap<u32, Value>,
+}
+
+/// The material of each version, in base64 or PEM.
+#[derive(Deserialize)]
+struct Export {
+    keys: BTreeMap<u32, String>,
+}
+
+pub(super) async fn copy(
+    migration: &Migration,
+    mount: &Mount,
+    name: &str,
+) -> anyhow::Result<Outcome> {
+    let (options, path) = (&migration.options, mount.join(&format!("keys/{name}")));
+    let key: VaultKey = migration.vault.read(&path).await?;
+    let (spec, cipher) = match key.native_type() {
+        Ok(native) => native,
+        Err(reason) => return Ok(Status::Unsupported.because(reason)),
+    };
+    let changes = key.needed_changes(&path, options.skip_hidden_versions);
+    if !changes.is_empty() {
+        return Ok(Status::NeedsChange.with(changes));
+    }
+    // A new version of any other key would change the public key or the MACs that others expect.
+    let rotate = spec == KeySpec::Aes256 && !options.no_rotate;
+    if options.dry_run {
+        return Ok(Status::WillCopy.with(key.notes(rotate)));
+    }
+
+    let transport = TransportKey::generate()?;
+    let versions = wrap_versions(migration, mount, name, &key, spec, &transport).await?;
+    let instance_id = migration.instance_id();
+    let request = v1::BeginImportRequest { instance_id, ..Default::default() };
+    let begun = migration.client.begin_import(request).await?;
+    let public_key = PublicKey::from_der(&begun.wrapping_key_der[..]);
+    let wrapping_key = WrappingKey { public_key, sha1: begun.oaep_sha1 };
+    let request = v1::ImportKeyRequest {
+        instance_id: migration.instance_id(),
+        import_id: begun.import_id,
+        spec: spec.into(),
+        description: "Copied from Vault".to_owned(),
+        wrapped_transport_key: transport.encrypt_to(&wrapping_key)?.into(),
+        setup: Some(v1::KeySetup {
+            alias: mount.native_name(name)?,
+            deletion_protection: !key.deletion_allowed,
+            rotation_period_days: key.rotation_period_days(),
+            transit: Some(v1::Transit { derived: key.derived, cipher: cipher.into() }),
+        }),
+        history: Some(v1::ImportedVersions {
+            versions,
+            rotate,
+            min_decryption_version: key.min_decryption_version,
+            min_encryption_version: key.min_encryption_version,
+        }),
+        ..Default::default()
+    };
+    migration.client.import_key(request).await?;
+    Ok(Status::Copied.with(key.notes(rotate)))
+}
+
+async fn wrap_versions(
+    migration: &Migration,
+    mount: &Mount,
+    name: &str,
+    key: &VaultKey,
+    spec: KeySpec,
+    transport: &TransportKey,
+) -> anyhow::Result<Vec<v1::ImportedVersion>> {
+    let export = async |kind: &str| {
+        migration.vault.read::<Export>(&mount.join(&format!("export/{kind}/{name}"))).await
+    };
+    let hmac_keys = export("hmac-key").await?;
+    let material = match spec {
+        KeySpec::Hmac256 => None,
+        KeySpec::Aes256 => Some(export("encryption-key").await?),
+        _ => Some(export("signing-key").await?),
+    };
+    let version = |number| {
+        let wrap =
+            |export: &Export, spec| anyhow::Ok(transport.wrap(&export.decode(number, spec)?)?);
+        let material = material.as_ref().map(|export| wrap(export, spec)).transpose()?;
+        Ok(v1::ImportedVersion {
+            number,
+            created_unix_ms: key.created_unix_ms(number)?,
+            wrapped_material: material.unwrap_or_default().into(),
+            wrapped_hmac_key: wrap(&hmac_keys, KeySpec::Hmac256)?.into(),
+        })
+    };
+    key.versions().map(version).collect()
+}
+
+/// Names a range of versions in a message.
+pub(super) fn versions_text(range: &RangeInclusive<u32>) -> String {
+    match (range.start(), range.end()) {
+        (first, last) if first == last => format!("version {first}"),
+        (first, last) => format!("versions {first} to {last}"),
+    }
+}
+
+impl VaultKey {
+    /// Returns the versions that Vault exports.
+    pub(super) fn versions(&self) -> RangeInclusive<u32> {
+        self.min_decryption_version.max(1)..=self.latest_version
+    }
+
+    fn hidden_versions(&self) -> RangeInclusive<u32> {
+        self.min_available_version.max(1)..=self.min_decryption_version.saturating_sub(1)
+    }
+
+    /// Returns the key's type in Twinkeep, or the reason why it cannot be copied.
+    fn native_type(&self) -> Result<(KeySpec, TransitCipher), String> {
+        let plain = |spec| (spec, TransitCipher::Unspecified);
+        let (spec, cipher) = match self.r#type.as_str() {
+            "aes256-gcm96" => plain(KeySpec::Aes256),
+            "aes128-gcm96" => (KeySpec::Aes256, TransitCipher::Aes128Gcm),
+            "chacha20-poly1305" => (KeySpec::Aes256, TransitCipher::Chacha20Poly1305),
+            "ecdsa-p256" => plain(KeySpec::EcP256),
+            "ecdsa-p384" => plain(KeySpec::EcP384),
+            "ecdsa-p521" => plain(KeySpec::EcP521),
+            "ed25519" => plain(KeySpec::Ed25519),
+            "rsa-2048" => plain(KeySpec::Rsa2048),
+            "rsa-3072" => plain(KeySpec::Rsa3072),
+            "rsa-4096" => plain(KeySpec::Rsa4096),
+            "hmac" => plain(KeySpec::Hmac256),
+            other => return Err(format!("Twinkeep has no transit keys of type {other}")),
+        };
+        if self.convergent_encryption {
+            return Err("Twinkeep has no convergent encryption".to_owned());
+        }
+        if self.derived && self.kdf != "hkdf_sha256" {
+            return Err(format!("Twinkeep derives keys with hkdf_sha256, not {}", self.kdf));
+        }
+        let max = spec.short().parse().map_or(0, imported_versions_max);
+        if self.latest_version > IMPORTED_NUMBER_MAX || self.versions().count() > max {
+            return Err(format!(
+                "it has {}; the limit is {max} versions, numbered up to {IMPORTED_NUMBER_MAX}",
+                versions_text(&self.versions())
+            ));
+        }
+        Ok((spec, cipher))
+    }
+
+    fn needed_changes(&self, path: &str, skip_hidden_versions: bool) -> Vec<String> {
+        let (mut changes, hidden) = (Vec::new(), self.hidden_versions());
+        if !self.exportable {
+            changes.push(format!(
+                "run `vault write {path}/config exportable=true`. Warning: Vault cannot undo this"
+            ));
+        }
+        if !hidden.is_empty() && !skip_hidden_versions {
+            changes.push(format!(
+                "Vault hides {}: run `vault write {path}/config min_decryption_version={}`, or \
+                 pass --skip-hidden-versions",
+                versions_text(&hidden),
+                hidden.start()
+            ));
+        }
+        changes
+    }
+
+    fn notes(&self, rotate: bool) -> Vec<String> {
+        let mut notes = vec![format!("{}, {}", self.r#type, versions_text(&self.versions()))];
+        if rotate {
+            notes[0] +=
+                &format!("; new ciphertexts and HMACs use version {}", self.latest_version + 1);
+        }
+        if !self.hidden_versions().is_empty() {
+            notes.push(format!("without {}", versions_text(&self.hidden_versions())));
+        }
+        if self.auto_rotate_period > 0 {
+            notes.push(format!(
+                "Twinkeep rotates it every {}d. After the copy, set auto_rotate_period=0 in Vault: \
+                 Vault's later versions cannot be added",
+                self.rotation_period_days()
+            ));
+        }
+        notes
+    }
+
+    fn rotation_period_days(&self) -> u32 {
+        let days = u32::try_from(self.auto_rotate_period.div_ceil(DAY_S)).unwrap_or(u32::MAX);
+        days.min(*ROTATION_DAYS.end())
+    }
+
+    fn created_unix_ms(&self, number: u32) -> anyhow::Result<u64> {
+        let version = self.keys.get(&number).unwrap_or(&Value::Null);
+        match version.as_u64() {
+            Some(seconds) => Ok(seconds.saturating_mul(1000)),
+            None => unix_ms(version["creation_time"].as_str().unwrap_or_default()),
+        }
+    }
+}
+
+impl Export {
+    /// Returns a version in the form that ImportKey takes.
+    fn decode(&self, number: u32, spec: KeySpec) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+        let text = self.keys.get(&number).filter(|text| !text.is_empty());
+        let text = text.with_context(|| format!("Vault exports no secret for version {number}"))?;
+        let invalid = || anyhow!("Vault exports version {number} in an unknown format");
+        let raw = || STANDARD.decode(text).map(Zeroizing::new).map_err(|_| invalid());
+        match spec {
+            KeySpec::Aes256 | KeySpec::Hmac256 => raw(),
+            // Vault exports the seed followed by the public key.
+            KeySpec::Ed25519 => {
+                Ok([ED25519_PKCS8, raw()?.get(..32).ok_or_else(invalid)?].concat().into())
+            }
+            _ => {
+                let key = private_key_from_pem(text.as_bytes()).map_err(|_| invalid())?;
+                Ok(key.secret_der().to_vec().into())
+            }
+        }
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        self.keys.values_mut().for_each(|text| text.zeroize());
+    }
+}

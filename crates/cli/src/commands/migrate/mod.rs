@@ -1,0 +1,183 @@
+//! `twinkeep migrate vault`: copies transit keys and KV secrets, and then compares both systems.
+//!
+//! The command changes nothing in Vault, only adds to Twinkeep, and writes no file. It resumes from
+//! what the instance already contains (ADR 0075).
+
+mod key_check;
+mod keys;
+mod mounts;
+mod report;
+mod secrets;
+mod selection;
+mod vault;
+
+use std::process::ExitCode;
+
+use anyhow::{Context as _, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use twinkeep_client::{Client, Error, v1};
+
+use self::mounts::{Engine, Mount};
+use self::report::{Outcome, Report, Status};
+use self::selection::Selection;
+use self::vault::Vault;
+use crate::context::Context;
+use crate::service::deadline::slow_client;
+use crate::service::lookup;
+use crate::ui::exit::Usage;
+use crate::ui::output::show;
+
+/// Keys or secrets that are in progress at once.
+const CONCURRENCY: usize = 4;
+const WRITTEN_MEANWHILE: &str =
+    "it was written in Vault during the migration; run the command again";
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Migrate {
+    Vault(Options),
+}
+
+/// Copy transit keys and KV version 2 secrets, with their versions, from a running Vault.
+///
+/// Ends by checking each key and secret against both systems. Changes nothing in Vault, and
+/// overwrites nothing in Twinkeep. Run it again to resume. Exits with 1 if a selected key or
+/// secret cannot be copied or differs.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    selection: Selection,
+    /// The instance to copy into, by name or id.
+    #[arg(long)]
+    instance: String,
+    /// Report what will be copied, what cannot be, and what must change in Vault first.
+    #[arg(long)]
+    dry_run: bool,
+    /// Copy keys without their versions below `min_decryption_version`, and soft-deleted versions of secrets as destroyed. Vault reveals neither, and they cannot be added later.
+    #[arg(long)]
+    skip_hidden_versions: bool,
+    /// Do not add a new primary version to AES and ChaCha20 keys. Use this if applications rely on these keys' HMACs staying the same.
+    #[arg(long)]
+    no_rotate: bool,
+    #[command(flatten)]
+    connection: vault::Connection,
+}
+
+/// Both systems, and the user's choices.
+struct Migration {
+    vault: Vault,
+    client: Client,
+    instance: v1::Instance,
+    options: Options,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Copy,
+    Check,
+}
+
+impl Migrate {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+        let Self::Vault(options) = self;
+        // A core dump would write key material to the disk.
+        twinkeep_sysmem::process::harden()?;
+        let vault = options.connection.open()?;
+        let client = slow_client(context, &context.client()?);
+        let instance_id = lookup::instance_id(&client, &options.instance).await?;
+        let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
+        let instance = client.describe_instance(request).await?.instance;
+        let instance = instance.context("the response has no instance")?;
+        let report = Migration { vault, client, instance, options }.run().await?;
+        show(context.format(), &report)?;
+        Ok(if report.is_complete() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+impl Migration {
+    async fn run(&self) -> anyhow::Result<Report> {
+        let mut report = Report::new(self.options.dry_run);
+        let mounts = mounts::discover(self, &mut report).await?;
+        let mut listed = Vec::new();
+        for mount in &mounts {
+            listed.push((mount, mount.list_vault(self, &mut report).await?));
+        }
+        let found = listed.iter().flat_map(|(mount, names)| {
+            names.iter().map(String::as_str).chain([""]).map(|name| mount.join(name))
+        });
+        let unmatched = self.options.selection.unmatched(&found.collect::<Vec<_>>(), &report);
+        ensure!(
+            unmatched.is_empty(),
+            Usage(format!(
+                "Vault has nothing at {}; write paths as MOUNT or MOUNT/NAME, without `keys/` or `data/`",
+                unmatched.join(", ")
+            ))
+        );
+
+        let mut prepared = Vec::new();
+        for (mount, names) in listed {
+            report.add(mount.join(""), mount.prepare(self).await.or_else(failure)?);
+            if !report.status(&mount.join("")).is_some_and(Status::is_problem) {
+                self.pass(Pass::Copy, mount, names, &mut report).await?;
+                prepared.push(mount);
+            }
+        }
+        for mount in prepared {
+            // A second listing finds what applications have created in the meantime.
+            let mut names = mount.list_vault(self, &mut report).await?;
+            names.retain(|name| {
+                report.status(&mount.join(name)).map_or(!self.options.dry_run, Status::is_copied)
+            });
+            self.pass(Pass::Check, mount, names, &mut report).await?;
+        }
+        Ok(report)
+    }
+
+    async fn pass(
+        &self,
+        pass: Pass,
+        mount: &Mount,
+        names: Vec<String>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let verb = if pass == Pass::Copy && !self.options.dry_run { "copying" } else { "checking" };
+        eprintln!("twinkeep: {verb} {} in {}", names.len(), mount.join(""));
+        // Listed, because describing a missing name is PERMISSION_DENIED for most callers.
+        let existing = mount.list_native(self).await?;
+        let steps = names.iter().map(async |name| {
+            let outcome = match (pass, mount.engine, existing.contains(name)) {
+                (Pass::Copy, Engine::Transit, false) => keys::copy(self, mount, name).await,
+                (Pass::Copy, Engine::Transit, true) => Ok(Status::UpToDate.with(Vec::new())),
+                (Pass::Copy, Engine::Kv, exists) => secrets::copy(self, mount, name, exists).await,
+                (Pass::Check, Engine::Transit, true) => key_check::check(self, mount, name).await,
+                (Pass::Check, Engine::Kv, true) => secrets::check(self, mount, name).await,
+                (Pass::Check, _, false) => Ok(Status::Failed.because(WRITTEN_MEANWHILE)),
+            };
+            anyhow::Ok((name, outcome.or_else(failure)?))
+        });
+        let mut outcomes = stream::iter(steps).buffer_unordered(CONCURRENCY);
+        while let Some((name, outcome)) = outcomes.try_next().await? {
+            report.add(mount.join(name), outcome);
+        }
+        Ok(())
+    }
+
+    fn instance_id(&self) -> String {
+        self.instance.instance_id.clone()
+    }
+}
+
+/// Turns an error into the outcome of one item, unless every other item would fail too.
+fn failure(error: anyhow::Error) -> anyhow::Result<Outcome> {
+    let is_general = |error: &Error| {
+        error.is_retryable()
+            || matches!(error, Error::Unauthenticated(_))
+            || error.reason() == Some(v1::ErrorReason::ClusterVersionTooLow)
+    };
+    if error.is::<vault::Unavailable>() || error.downcast_ref().is_some_and(is_general) {
+        return Err(error.context("the migration stopped; run the same command again to resume"));
+    }
+    Ok(Status::Failed.because(format!("{error:#}")))
+}

@@ -1,0 +1,115 @@
+//! The result of a migration, for each mount, key and secret.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use serde::Serialize;
+
+use crate::ui::output::{Show, plain};
+
+/// In the order of the table, which ends with the items that need attention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(super) enum Status {
+    UpToDate,
+    Copied,
+    WillCopy,
+    OtherEngine,
+    NeedsChange,
+    Unsupported,
+    Failed,
+}
+
+impl Status {
+    pub(super) fn with(self, notes: Vec<String>) -> Outcome {
+        Outcome { status: self, notes }
+    }
+
+    pub(super) fn because(self, note: impl Into<String>) -> Outcome {
+        self.with(vec![note.into()])
+    }
+
+    pub(super) fn is_copied(self) -> bool {
+        matches!(self, Self::UpToDate | Self::Copied)
+    }
+
+    pub(super) fn is_problem(self) -> bool {
+        matches!(self, Self::NeedsChange | Self::Unsupported | Self::Failed)
+    }
+
+    fn heading(self) -> &'static str {
+        match self {
+            Self::UpToDate => "Up to date",
+            Self::Copied => "Copied and checked",
+            Self::WillCopy => "Will be copied",
+            Self::OtherEngine => "Stays in Vault",
+            Self::NeedsChange => "Needs a change in Vault first",
+            Self::Unsupported => "Cannot be copied",
+            Self::Failed => "Failed",
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Outcome {
+    status: Status,
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    dry_run: bool,
+    /// By path in Vault. Mounts and folders end with `/`.
+    items: BTreeMap<String, Outcome>,
+}
+
+impl Report {
+    pub(super) fn new(dry_run: bool) -> Self {
+        Self { dry_run, items: BTreeMap::new() }
+    }
+
+    /// Records an outcome. A path keeps the highest of its statuses, and all its notes.
+    pub(super) fn add(&mut self, path: String, mut outcome: Outcome) {
+        let item = self.items.entry(path).or_insert(outcome.status.with(Vec::new()));
+        item.status = item.status.max(outcome.status);
+        outcome.notes.retain(|note| !item.notes.contains(note));
+        item.notes.extend(outcome.notes);
+    }
+
+    pub(super) fn status(&self, path: &str) -> Option<Status> {
+        self.items.get(path).map(|item| item.status)
+    }
+
+    pub(super) fn paths(&self) -> impl Iterator<Item = &String> {
+        self.items.keys()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        !self.items.values().any(|item| item.status.is_problem())
+    }
+}
+
+impl Show for Report {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (path, item) in &self.items {
+            groups.entry(item.status).or_default().push((path, &item.notes));
+        }
+        for (status, items) in groups {
+            writeln!(out, "{} ({}):", status.heading(), items.len())?;
+            for (path, notes) in items {
+                writeln!(out, "  {}", plain(path))?;
+                notes.iter().try_for_each(|note| writeln!(out, "      {}", plain(note)))?;
+            }
+            writeln!(out)?;
+        }
+        let summary = match (self.dry_run, self.is_complete()) {
+            (true, _) => "This was a dry run: nothing was changed.",
+            (false, true) => "The selected keys and secrets are in Twinkeep.",
+            (false, false) => {
+                "The migration is incomplete. Fix or --exclude these paths, and run it again."
+            }
+        };
+        writeln!(out, "{summary}")
+    }
+}
