@@ -126,6 +126,12 @@ def tenant():
     return client
 
 
+def guide_example(language):
+    """Returns the first code block in this language of the Vault guide."""
+    guide = (Path(__file__).resolve().parents[3] / "docs/guides/vault.md").read_text()
+    return re.search(f"```{language}\n(.*?)```", guide, re.S)[1]
+
+
 def free_address():
     with socket.create_server(("127.0.0.1", 0)) as server:
         return f"127.0.0.1:{server.getsockname()[1]}"

@@ -43,4 +43,5 @@ mod threads;
 mod topologies;
 mod traces;
 mod transit_keys;
+mod vault;
 mod versions;
