@@ -31,8 +31,8 @@ pub use error::failure::{Failure, name as code_name};
 pub use error::{CallError, Invalid, Unauthenticated};
 pub use grpc::{arrival, health, reflection, routes};
 pub use handlers::{
-    ClientKeyError, EncodedRpc, ListKind, ListSummary, Namespace, NamespaceError, Operations, Rpc,
-    XksStatus,
+    ClientKeyError, EncodedRpc, Home, ListKind, ListSummary, Namespace, NamespaceError, Operations,
+    Rpc, XksStatus,
 };
 pub use limits::OverLimit;
 pub use pipeline::trace::{StreamSpans, trace_streams};

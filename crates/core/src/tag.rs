@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 /// The tags of one resource.
 pub type Tags = BTreeMap<TagKey, TagValue>;
 
-/// Most tags of one resource.
+/// Most tags of an instance or secret, and of a key before cluster version 19.
 pub const TAGS_MAX: usize = 20;
+/// Most tags of a key, as in AWS KMS.
+pub const KEY_TAGS_MAX: usize = 50;
 
 /// Why a text is not a tag key or value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -70,6 +70,15 @@ fn mounts_keep_their_bytes() {
     check("instance-mounts", &properties);
 }
 
+#[test]
+fn values_of_the_aws_api() {
+    let policy = twinkeep_core::policy::Policy::new(Vec::new()).with_source("{}".to_owned());
+    check(
+        "aws-values",
+        &(policy, twinkeep_core::lifecycle::LifecycleEdit::CancelDeletionAndDisable),
+    );
+}
+
 fn caller() -> CallerName {
     CallerName::parse("app-1").unwrap()
 }

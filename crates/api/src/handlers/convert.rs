@@ -1,6 +1,7 @@
 //! Records as callers see them.
 
 use twinkeep_core::access as core_access;
+use twinkeep_core::arn::Account;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::instance::{Release, Settings};
 use twinkeep_core::lifecycle::{AliasName, Due, Task};
@@ -35,6 +36,7 @@ pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
     v1::Key {
         key_id: key.id.to_string(),
         instance_id: key.instance.to_string(),
+        aws_arn: Account::of(key.instance).key_arn(key.id),
         spec: key.spec.to_wire(),
         usage: key.usage.to_wire(),
         state: key.state.to_wire(),

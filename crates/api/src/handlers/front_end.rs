@@ -40,6 +40,9 @@ impl Operations {
     /// Returns the cluster's region, or `None` if the store cannot be read.
     #[must_use]
     pub fn region(&self) -> Option<String> {
-        Some(Network::current(&*self.ports.control.view()).ok()?.region().to_owned())
+        Some(match self.caches.records.network().ok()? {
+            Some(stored) => stored.region().to_owned(),
+            None => Network::current(&*self.ports.control.view()).ok()?.region().to_owned(),
+        })
     }
 }

@@ -1,5 +1,6 @@
 //! Ids and sealed records for new key material.
 
+use twinkeep_core::arn::KeyUuid;
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, SealedRecord};
@@ -11,8 +12,9 @@ use crate::ports::Ports;
 
 /// Describes the first version of a key with new random ids.
 pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate, CallError> {
-    let (key_id, version_id) =
-        (KeyId::from_bytes(random_id()?), KeyVersionId::from_random(random_id()?));
+    // With the bits of a UUID, so that the key is found by its ARN without a scan.
+    let key_id = KeyUuid::of(KeyId::from_bytes(random_id()?)).to_key_id();
+    let version_id = KeyVersionId::from_random(random_id()?);
     Ok(KeyTemplate { key_id, version: KeyVersionNumber::FIRST, version_id, spec, usage })
 }
 

@@ -3,6 +3,7 @@
 mod access;
 mod access_keys;
 mod access_points;
+mod accounts;
 mod audit;
 mod backup_chain;
 mod bucket;
@@ -28,6 +29,7 @@ mod secrets;
 pub(crate) use self::operations::EncodedStreamRpc;
 pub use self::operations::{EncodedRpc, Operations, Rpc};
 pub use access_points::ClientKeyError;
+pub use accounts::Home;
 pub use external::XksStatus;
 pub use list_summary::{ListKind, ListSummary};
 pub use mounts::{Namespace, NamespaceError};

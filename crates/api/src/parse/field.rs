@@ -55,7 +55,11 @@ pub(crate) fn list<T: FromStr<Err: std::fmt::Display>>(
 
 /// Reads tags. No key may occur twice.
 pub(crate) fn tags(wire: &[v1::Tag]) -> Result<Tags, CallError> {
-    check("tags", wire.len(), TAGS_MAX, "a resource cannot have more")?;
+    tags_up_to(wire, TAGS_MAX)
+}
+
+pub(crate) fn tags_up_to(wire: &[v1::Tag], max: usize) -> Result<Tags, CallError> {
+    check("tags", wire.len(), max, "a resource cannot have more")?;
     let mut tags = Tags::new();
     for tag in wire {
         if tags.insert(parse("tags.key", &tag.key)?, parse("tags.value", &tag.value)?).is_some() {

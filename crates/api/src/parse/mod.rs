@@ -1,6 +1,7 @@
 //! Parses and validates input: request fields, page tokens, JWTs and policy documents. Nothing here
 //! does I/O.
 
+pub mod aws_policy;
 pub(crate) mod checksum;
 pub(crate) mod field;
 pub mod jwt;

@@ -32,9 +32,9 @@ const GRANTEES_MAX: usize = 64;
 /// Most bytes of one such value.
 const VALUE_BYTES_MAX: usize = 300;
 
-const TAG: &str = "kms:tag/";
-const CONTEXT: &str = "kms:EncryptionContext:";
-const SOURCE: &str = "acs:SourceIp";
+pub(super) const TAG: &str = "kms:tag/";
+pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
+pub(super) const SOURCE: &str = "acs:SourceIp";
 
 /// The ready-made policies and their actions.
 pub const TEMPLATES: [(&str, &[Permission]); 6] = {
@@ -99,22 +99,22 @@ struct Document {
     rename_all = "PascalCase",
     expecting = "a statement with Effect and Action"
 )]
-struct Written {
+pub(super) struct Written {
     #[serde(default)]
-    sid: String,
-    effect: String,
+    pub(super) sid: String,
+    pub(super) effect: String,
     #[serde(default)]
-    principal: List,
-    action: List,
+    pub(super) principal: List,
+    pub(super) action: List,
     #[serde(default)]
-    resource: List,
+    pub(super) resource: List,
     #[serde(default)]
-    condition: Pairs<Pairs<List>>,
+    pub(super) condition: Pairs<Pairs<List>>,
 }
 
 /// One string, or a list that is not empty.
 #[derive(Default)]
-struct List(Vec<String>);
+pub(super) struct List(pub(super) Vec<String>);
 
 impl<'de> Deserialize<'de> for List {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -145,7 +145,7 @@ impl<'de> Deserialize<'de> for List {
 
 /// An object in which no name occurs twice.
 #[derive(Default)]
-struct Pairs<V>(Vec<(String, V)>);
+pub(super) struct Pairs<V>(pub(super) Vec<(String, V)>);
 
 impl<'de, V: Deserialize<'de>> Deserialize<'de> for Pairs<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -230,11 +230,11 @@ pub fn template(
     policy(vec![statement], kind).map_err(printable)
 }
 
-fn printable(problem: String) -> String {
+pub(super) fn printable(problem: String) -> String {
     plain(&problem.chars().take(600).collect::<String>())
 }
 
-fn policy(statements: Vec<Written>, kind: Kind) -> Result<Policy, String> {
+pub(super) fn policy(statements: Vec<Written>, kind: Kind) -> Result<Policy, String> {
     if !(1..=STATEMENTS_MAX).contains(&statements.len()) {
         return Err(format!("Statement: a policy has 1 to {STATEMENTS_MAX} statements"));
     }
@@ -285,6 +285,11 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
         .iter()
         .find(|known| known.as_str().eq_ignore_ascii_case(&effect))
         .ok_or("Effect: write Allow or Deny")?;
+    // Only the translation of an AWS key policy has such statements. They match no call.
+    if action.0.is_empty() {
+        let (principals, actions, resources, conditions) = Default::default();
+        return Ok(Statement { sid, effect, principals, actions, resources, conditions });
+    }
     let principals =
         principals(principal.0, effect, kind).map_err(|problem| format!("Principal: {problem}"))?;
     let resources =

@@ -42,7 +42,7 @@ pub(crate) use attempt::{Actor, Attempt};
 pub(crate) use authenticate::Proof;
 pub(crate) use call::{AdmittedCall, Authorized};
 pub(crate) use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
-pub(crate) use names::unreleased;
+pub(crate) use names::{home_instance, unreleased};
 pub(crate) use permits::CallerPermits;
 pub(crate) use refusals::WINDOW as REFUSAL_WINDOW;
 pub(crate) use session::{CallOptions, Session};

@@ -84,6 +84,21 @@ pub(crate) fn unreleased(
     Ok(kept)
 }
 
+/// Returns the instance in which a caller's unqualified key names resolve, if there is only one.
+pub(crate) fn home_instance(
+    records: &Records,
+    peer: &Peer,
+    caller: &Caller,
+) -> Result<Option<InstanceId>, Fault> {
+    Ok(match NameScope::of(records, peer, caller, Permission::DescribeKey)? {
+        NameScope::All => {
+            let all = records.instances()?;
+            all.unreleased().first().copied().filter(|_| all.unreleased().len() == 1)
+        }
+        scope => scope.only(),
+    })
+}
+
 impl AdmittedCall {
     pub(super) fn name_scope(&self) -> Result<NameScope<'_>, Fault> {
         NameScope::of(self.records(), &self.audit_record.peer, &self.caller, self.permission())

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::InstanceName;
 use twinkeep_core::record::{InstanceRecord, Record as _};
@@ -110,6 +111,12 @@ impl InstanceSet {
 
     pub(crate) fn named(&self, name: &InstanceName) -> Option<InstanceId> {
         self.by_name.get(name).copied()
+    }
+
+    /// Two ids can have one account number. It then stays with the older instance.
+    pub(crate) fn with_account(&self, account: Account) -> Option<InstanceId> {
+        let candidates = self.by_id.range(account.instances());
+        candidates.min_by_key(|(_, instance)| instance.created_ms).map(|(id, _)| *id)
     }
 
     pub(crate) const fn unreleased(&self) -> &BTreeSet<InstanceId> {

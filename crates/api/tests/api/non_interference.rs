@@ -127,6 +127,7 @@ impl Eve {
         let choices = match (field.name(), field.kind()) {
             ("min_state_index" | "expected_revision", _) => return None,
             ("rsa_2048", _) => json!([true]),
+            ("wrapping_key_spec", _) => json!([0]),
             ("idempotency_token", _) => json!([base64([7; 16]), "", "", "", "", ""]),
             ("caller" | "principals" | "access_point", Kind::String) => json!(CALLERS),
             ("instance_id" | "instance_ids", _) => {

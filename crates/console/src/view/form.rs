@@ -103,8 +103,8 @@ impl Field {
     }
 
     pub(crate) fn tags(tags: &[v1::Tag]) -> Self {
-        let field =
-            Self::new(Kind::Area, "tags", "Tags").hint("One key=value on each line, at most 20.");
+        let field = Self::new(Kind::Area, "tags", "Tags")
+            .hint("One key=value on each line, at most 20, or 50 on a key.");
         field.value(tag_texts(tags).join("\n")).tracked()
     }
 

@@ -13,7 +13,7 @@ use crate::policy::Subject;
 use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record};
 use crate::secret::KeySecretCount;
 use crate::state::{Fault, Write};
-use crate::tag::TAGS_MAX;
+use crate::tag::{KEY_TAGS_MAX, TAGS_MAX};
 
 impl From<LifecycleRefusal> for Stop {
     fn from(refusal: LifecycleRefusal) -> Self {
@@ -39,7 +39,9 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         LifecycleEdit::DeleteMaterial
         | LifecycleEdit::ExpireMaterial
         | LifecycleEdit::RemoveAlias(_) => &[Enabled, Disabled, PendingImport, PendingDeletion],
-        LifecycleEdit::CancelDeletion | LifecycleEdit::Destroy => &[PendingDeletion],
+        LifecycleEdit::CancelDeletion
+        | LifecycleEdit::CancelDeletionAndDisable
+        | LifecycleEdit::Destroy => &[PendingDeletion],
         LifecycleEdit::HsmObjectsDestroyed => &[Destroyed],
     }
 }
@@ -57,7 +59,7 @@ impl<S: Write> Apply<'_, S> {
                 if matches!(edit, LifecycleEdit::ForceDeletion(_)) {
                     needs_version(cluster, ClusterVersion::TENANTS)?;
                 }
-                return self.edit(key, edit, expected, actor.as_ref());
+                return self.edit(key, edit, expected, actor.as_ref(), cluster.version);
             }
             LifecycleChange::ImportKey { new, fingerprint, expires_ms } => {
                 return self.import_key(*new, &fingerprint, expires_ms, actor, cluster);
@@ -85,6 +87,7 @@ impl<S: Write> Apply<'_, S> {
         edit: LifecycleEdit,
         expected: Revision,
         actor: Option<&CallerName>,
+        version: ClusterVersion,
     ) -> Result<Applied, Stop> {
         let mut key = KeyRecord::load(self.state, &id)?.ok_or(Refusal::NoKey(id))?;
         check_revision(key.revision, expected)?;
@@ -118,7 +121,9 @@ impl<S: Write> Apply<'_, S> {
                 key.lifecycle.deletion_ms = key.lifecycle.deletion_ms.max(held_ms);
                 key.lifecycle.deletion_held = false;
             }
-            LifecycleEdit::CancelDeletion => {
+            LifecycleEdit::CancelDeletion | LifecycleEdit::CancelDeletionAndDisable => {
+                key.lifecycle.was_disabled |= edit == LifecycleEdit::CancelDeletionAndDisable
+                    && !key.lifecycle.material_deleted;
                 (key.lifecycle.deletion_ms, key.lifecycle.deletion_held) = (None, false);
                 key.state = key.lifecycle.idle_state();
             }
@@ -141,9 +146,10 @@ impl<S: Write> Apply<'_, S> {
             }
             LifecycleEdit::Tag(tags) => {
                 key.lifecycle.tags.extend(tags);
-                if key.lifecycle.tags.len() > TAGS_MAX {
+                let max = if version < ClusterVersion::AWS_API { TAGS_MAX } else { KEY_TAGS_MAX };
+                if key.lifecycle.tags.len() > max {
                     let what = "tags on a key".to_owned();
-                    return Err(Refusal::LimitReached { what, max: TAGS_MAX as u64 }.into());
+                    return Err(Refusal::LimitReached { what, max: max as u64 }.into());
                 }
             }
             LifecycleEdit::Untag(names) => {

@@ -298,6 +298,7 @@ impl MinVersion for LifecycleEdit {
             Self::AddAlias(name) | Self::MoveAlias(name) | Self::RemoveAlias(name) => {
                 if name.as_str().contains('.') { V::VAULT_API } else { V::LIFECYCLE }
             }
+            Self::CancelDeletionAndDisable => V::AWS_API,
             Self::ForceDeletion(_) => V::TENANTS,
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
             Self::SetMinVersions(_) => V::VAULT_API,
@@ -412,7 +413,7 @@ impl MinVersion for PolicyChange {
 
 impl MinVersion for Policy {
     fn min_version(&self) -> V {
-        self.statements().min_version()
+        highest!(self.statements(), self.source().map(|_| V::AWS_API))
     }
 }
 

@@ -112,6 +112,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         LifecycleEdit::SetRotation(_)
         | LifecycleEdit::ScheduleDeletion(_)
         | LifecycleEdit::CancelDeletion
+        | LifecycleEdit::CancelDeletionAndDisable
         | LifecycleEdit::Protect(_)
         | LifecycleEdit::Destroy
         | LifecycleEdit::HsmObjectsDestroyed

@@ -133,6 +133,9 @@ pub enum LifecycleEdit {
     /// them. Needs cluster version 15.
     #[n(16)]
     ForceDeletion(#[n(0)] u32),
+    /// Cancels deletion, and disables the key if it has material. Needs cluster version 19.
+    #[n(17)]
+    CancelDeletionAndDisable,
     /// Sets the oldest usable versions of a transit key. Needs cluster version 20.
     #[n(20)]
     SetMinVersions(#[n(0)] MinVersions),
@@ -157,7 +160,7 @@ impl LifecycleEdit {
         match self {
             Self::SetRotation(_) => "set a rotation period",
             Self::ScheduleDeletion(_) | Self::ForceDeletion(_) => "schedule a deletion",
-            Self::CancelDeletion => "cancel a deletion",
+            Self::CancelDeletion | Self::CancelDeletionAndDisable => "cancel a deletion",
             Self::Protect(_) => "set deletion protection",
             Self::Destroy => "destroy a key",
             Self::HsmObjectsDestroyed => "record destroyed HSM objects",

@@ -24,6 +24,6 @@ pub use crate::record::lifecycle::{AliasTimes, Lifecycle, Rotation};
 /// Allowed waiting periods of a deletion.
 pub const DELETION_DAYS: RangeInclusive<u32> = 7..=366;
 /// Allowed rotation periods.
-pub const ROTATION_DAYS: RangeInclusive<u32> = 1..=730;
+pub const ROTATION_DAYS: RangeInclusive<u32> = 1..=2560;
 /// Most aliases of one key.
 pub const ALIASES_MAX: usize = 50;

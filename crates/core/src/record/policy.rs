@@ -23,6 +23,9 @@ closed_set! {
 pub struct Policy {
     #[n(0)]
     statements: Vec<Statement>,
+    /// The AWS key policy that the statements were translated from. Needs cluster version 19.
+    #[n(1)]
+    source: Option<String>,
     /// The actions of each statement.
     #[cbor(skip)]
     compiled: OnceLock<Vec<PermissionSet>>,
@@ -30,7 +33,7 @@ pub struct Policy {
 
 impl PartialEq for Policy {
     fn eq(&self, other: &Self) -> bool {
-        self.statements == other.statements
+        self.statements == other.statements && self.source == other.source
     }
 }
 
@@ -40,7 +43,19 @@ impl Policy {
     /// Creates a policy.
     #[must_use]
     pub const fn new(statements: Vec<Statement>) -> Self {
-        Self { statements, compiled: OnceLock::new() }
+        Self { statements, source: None, compiled: OnceLock::new() }
+    }
+
+    /// Adds the text that it was translated from.
+    #[must_use]
+    pub fn with_source(self, text: String) -> Self {
+        Self { source: Some(text), ..self }
+    }
+
+    /// Returns the text that it was translated from.
+    #[must_use]
+    pub fn source(&self) -> Option<&str> {
+        self.source.as_deref()
     }
 
     /// Returns its statements.

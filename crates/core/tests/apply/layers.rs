@@ -7,6 +7,7 @@ fn imports_point_to_lower_layers() {
     let ids_and_names = [
         "access",
         "approval",
+        "arn",
         "cbor",
         "checked_text",
         "cidr",

@@ -75,7 +75,7 @@ pub(super) fn description() -> Attribute {
 }
 
 pub(super) fn tags() -> Attribute {
-    optional("tags", Map, "At most 20 tags.")
+    optional("tags", Map, "At most 20 tags, or 50 on a key.")
 }
 
 pub(super) fn tags_to_api(tags: &Value) -> Vec<v1::Tag> {

@@ -59,12 +59,13 @@ impl Resource for Key {
             fields::stale_grace(),
             fields::description(),
             optional("enabled", Bool, "Whether the key can be used.").default(true),
-            optional("rotation_period_days", Number(0..=730), "0 turns automatic rotation off.")
+            optional("rotation_period_days", Number(0..=2560), "0 turns automatic rotation off.")
                 .default(0),
             fields::tags(),
             fields::deletion_protection(),
             fields::pending_window_days(),
             output("id", Text, "The key id."),
+            output("aws_arn", Text, "Its name in the AWS KMS API."),
             output("state", Text, "The key's state.")
                 .mode(Mode::Output(&["enabled", "pending_deletion"])),
             output("created_at", Text, "When it was created."),
@@ -226,6 +227,7 @@ fn attributes(key: v1::Key) -> Value {
         min_decryption_version: key.transit.map(|_| key.min_decryption_version),
         min_encryption_version: key.transit.map(|_| key.min_encryption_version),
         id: key.key_id,
+        aws_arn: key.aws_arn,
         instance_id: key.instance_id,
         external_key_id: key.external_key_id,
         stale_grace_seconds: fields::stale_grace_from_api(key.when_stale),

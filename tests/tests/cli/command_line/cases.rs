@@ -72,7 +72,7 @@ pub(crate) const CASES: &[Case] = &[
     one("crypto random", "100000 -o {folder}/random --force").refuses("0", 2, "--help"),
     one("key rotate", "{key}").refuses("{no-key}", 4, KEYS),
     one("key versions", "{key}").refuses("{no-key}", 4, KEYS),
-    one("key set-rotation", "{key} --days 90").refuses("{key} --days 731", 2, "730"),
+    one("key set-rotation", "{key} --days 90").refuses("{key} --days 2561", 2, "2560"),
     one("key protect", "{spare-key}").refuses("{no-key}", 4, KEYS),
     one("key unprotect", "{spare-key}").refuses("{no-key}", 4, KEYS),
     one("key schedule-deletion", "{spare-key} --days 7").refuses("{spare-key} --days 6", 2, "366"),

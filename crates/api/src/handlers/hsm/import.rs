@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use twinkeep_core::hsm::HsmRefusal;
 use twinkeep_core::id::{KeyId, KeyVersionId};
+use twinkeep_core::key::KeySpec;
 use twinkeep_core::record::{InstanceKind, Origin, Record as _, Reservation};
 use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::Wrapped;
@@ -23,6 +24,7 @@ use crate::handlers::material::random_id;
 use crate::handlers::objects::{ObjectFactory, WORK_MAX};
 use crate::limits::check;
 use crate::parse::field;
+use crate::parse::wire::Wire as _;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Attempt, Handle};
 use crate::ports::Reached;
@@ -37,6 +39,22 @@ fn refuse_external(kind: InstanceKind) -> Result<(), Invalid> {
     Err(Invalid::Text { field: "instance_id", problem: problem.to_owned() })
 }
 
+/// Returns the wrapping key's spec if the request chooses one, with the field that does.
+fn wrapping_spec(
+    request: &v1::BeginImportRequest,
+) -> Result<(&'static str, Option<KeySpec>), Invalid> {
+    use KeySpec::{Rsa2048, Rsa3072, Rsa4096};
+    let field = "wrapping_key_spec";
+    match (KeySpec::optional(field, request.wrapping_key_spec)?, request.rsa_2048) {
+        (None, true) => Ok(("rsa_2048", Some(Rsa2048))),
+        (Some(_), true) => Err(Invalid::Both { one: field, other: "rsa_2048", hint: "give one" }),
+        (spec @ (None | Some(Rsa2048 | Rsa3072 | Rsa4096)), false) => Ok((field, spec)),
+        _ => {
+            Err(Invalid::Text { field, problem: "give RSA_2048, RSA_3072 or RSA_4096".to_owned() })
+        }
+    }
+}
+
 impl Handle<op::BeginImport> for Hardware {
     async fn handle(
         &self,
@@ -46,12 +64,13 @@ impl Handle<op::BeginImport> for Hardware {
         let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
         call.check_serving(instance.resource())?;
         refuse_external(instance.resource().kind)?;
+        let (field, spec) = wrapping_spec(request)?;
         if instance.resource().kind == InstanceKind::Software {
-            return self.keys.begin_import(&instance, request.rsa_2048).await;
+            return self.keys.begin_import(&instance, spec).await;
         }
-        if request.rsa_2048 {
+        if spec.is_some() {
             let problem = "a hardware instance wraps with RSA-4096 only; use `twinkeep key import`";
-            return Err(Invalid::Text { field: "rsa_2048", problem: problem.to_owned() }.into());
+            return Err(Invalid::Text { field, problem: problem.to_owned() }.into());
         }
         let factory = ObjectFactory::for_caller(&self.ports, &instance).await?;
         let object = Object {

@@ -40,11 +40,10 @@ impl Keys {
     pub(crate) async fn begin_import(
         &self,
         instance: &Instance<'_>,
-        rsa_2048: bool,
+        spec: Option<KeySpec>,
     ) -> Result<v1::BeginImportResponse, CallError> {
         let call = instance.call();
         self.changes.cluster_from(ClusterVersion::LIFECYCLE)?;
-        let spec = rsa_2048.then_some(KeySpec::Rsa2048);
         let template = wrapping_template(spec)?;
         let limit = Call::until(call.deadline()).of(call.share());
         let Generated { material, public_key } =

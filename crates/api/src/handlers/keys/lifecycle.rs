@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::lifecycle::{DELETION_DAYS, LifecycleChange, LifecycleEdit, ROTATION_DAYS};
 use twinkeep_core::record::{ClusterVersion, KeyRecord, Token};
-use twinkeep_core::tag::TAGS_MAX;
+use twinkeep_core::tag::KEY_TAGS_MAX;
 use twinkeep_core::transit::MinVersions;
 use twinkeep_proto::v1;
 
@@ -95,14 +95,14 @@ edits! {
     UpdateRotationPolicy: |call, request: UpdateRotationPolicyRequest| -> UpdateRotationPolicyResponse {
         let days = Some(request.period_days).filter(|days| *days != 0);
         if let Some(days) = days {
-            check_days("period_days", days, &ROTATION_DAYS, "give 1 to 730, or 0 to turn automatic rotation off")?;
+            check_days("period_days", days, &ROTATION_DAYS, "give 1 to 2560, or 0 to turn automatic rotation off")?;
             let key = call.on_key(field::key("key_id", &request.key_id)?)?;
             check_rotatable(key.resource(), &*call.records().primary(key.resource())?)?;
         }
         LifecycleEdit::SetRotation(days)
     }
     CancelKeyDeletion: |call, request: CancelKeyDeletionRequest| -> CancelKeyDeletionResponse {
-        LifecycleEdit::CancelDeletion
+        if request.disable { LifecycleEdit::CancelDeletionAndDisable } else { LifecycleEdit::CancelDeletion }
     }
     SetDeletionProtection: |call, request: SetDeletionProtectionRequest| -> SetDeletionProtectionResponse {
         LifecycleEdit::Protect(request.enabled)
@@ -134,11 +134,11 @@ macro_rules! tag_edits {
 tag_edits! {
     TagKey: |call, request: TagKeyRequest| -> TagKeyResponse {
         check_some("tags", &request.tags)?;
-        LifecycleEdit::Tag(field::tags(&request.tags)?)
+        LifecycleEdit::Tag(field::tags_up_to(&request.tags, KEY_TAGS_MAX)?)
     }
     UntagKey: |call, request: UntagKeyRequest| -> UntagKeyResponse {
         check_some("tag_keys", &request.tag_keys)?;
-        check("tag_keys", request.tag_keys.len(), TAGS_MAX, "a key cannot have more")?;
+        check("tag_keys", request.tag_keys.len(), KEY_TAGS_MAX, "a key cannot have more")?;
         LifecycleEdit::Untag(request.tag_keys.iter().map(|key| field::parse("tag_keys", key)).collect::<Result<_, _>>()?)
     }
 }

@@ -3,6 +3,7 @@
 mod explain;
 mod list;
 
+use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::PolicyName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
@@ -12,9 +13,9 @@ use twinkeep_proto::v1;
 
 use super::convert::durability;
 use crate::error::{CallError, Invalid};
-use crate::parse::field;
 use crate::parse::policy_document::{self, Kind};
 use crate::parse::reference::InstanceRef;
+use crate::parse::{aws_policy, field};
 use crate::pipeline::change::Changes;
 use crate::pipeline::operation as op;
 use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
@@ -146,7 +147,8 @@ pub(super) fn shown_target(place: &PolicyLocation) -> v1::PolicyTarget {
 }
 
 fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
-    v1::Policy { target: Some(shown_target(place)), document: policy_document::render(policy) }
+    let document = policy.source().map_or_else(|| policy_document::render(policy), str::to_owned);
+    v1::Policy { target: Some(shown_target(place)), document }
 }
 
 impl Handle<op::PutPolicy> for Policies {
@@ -166,9 +168,10 @@ impl Handle<op::PutPolicy> for Policies {
             document.is_empty(),
             template.is_empty() && resources.is_empty() && principals.is_empty(),
         ) {
-            (false, true) => {
-                field::parse_with("document", document, |text| policy_document::parse(text, kind))?
-            }
+            (false, true) => field::parse_with("document", document, |text| match place.target {
+                Target::Key(key) => aws_policy::parse(text, Account::of(place.scope), Some(key)),
+                _ => policy_document::parse(text, kind),
+            })?,
             (true, false) => field::parse_with("template", template, |name| {
                 policy_document::template(name, resources, principals, kind)
             })?,

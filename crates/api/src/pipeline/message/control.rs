@@ -46,7 +46,12 @@ request!(ScheduleKeyDeletionRequest, |m, a| {
     }
 });
 response!(ScheduleKeyDeletionResponse);
-request!(CancelKeyDeletionRequest, |m, a| a.key(&m.key_id));
+request!(CancelKeyDeletionRequest, |m, a| {
+    a.key(&m.key_id);
+    if m.disable {
+        a.detail("disable", true);
+    }
+});
 response!(CancelKeyDeletionResponse);
 request!(SetDeletionProtectionRequest, |m, a| {
     a.key(&m.key_id);

@@ -13,7 +13,7 @@ use twinkeep_core::mount::{MOUNTS_MAX, MountPath};
 use twinkeep_core::name::{CallerName, Description, InstanceName, ZoneName};
 use twinkeep_core::network::{CIDRS_MAX, Cidr, VPCS_MAX};
 use twinkeep_core::record::Binding;
-use twinkeep_core::tag::{TAGS_MAX, TagKey};
+use twinkeep_core::tag::{KEY_TAGS_MAX, TagKey};
 use twinkeep_pki::{Facts, pem};
 use twinkeep_proto::v1;
 
@@ -138,13 +138,13 @@ impl AuditFields {
     }
 
     pub(super) fn tags(&mut self, tags: &[v1::Tag]) {
-        for (key, value) in field::tags(tags).unwrap_or_default() {
+        for (key, value) in field::tags_up_to(tags, KEY_TAGS_MAX).unwrap_or_default() {
             self.detail("tag", format!("{}={}", key.as_str(), value.as_str()));
         }
     }
 
     pub(super) fn tag_keys(&mut self, keys: &[String]) {
-        for key in keys.iter().take(TAGS_MAX).filter_map(|key| key.parse::<TagKey>().ok()) {
+        for key in keys.iter().take(KEY_TAGS_MAX).filter_map(|key| key.parse::<TagKey>().ok()) {
             self.detail("tag", key.as_str());
         }
     }

@@ -19,8 +19,8 @@ pub(crate) enum Lifecycle {
     SetRotation {
         /// The key's id or alias.
         key: String,
-        /// Days between rotations, 1 to 730, counted from the creation of the primary version.
-        #[arg(long, group = "policy", value_parser = clap::value_parser!(u32).range(1..=730))]
+        /// Days between rotations, 1 to 2560, counted from the creation of the primary version.
+        #[arg(long, group = "policy", value_parser = clap::value_parser!(u32).range(1..=2560))]
         days: Option<u32>,
         /// Turn automatic rotation off.
         #[arg(long, group = "policy")]
@@ -55,7 +55,13 @@ pub(crate) enum Lifecycle {
         yes: bool,
     },
     /// Cancel a scheduled deletion. The key returns to its earlier state.
-    CancelDeletion(Which),
+    CancelDeletion {
+        #[command(flatten)]
+        which: Which,
+        /// Leave the key disabled.
+        #[arg(long)]
+        disable: bool,
+    },
     /// Turn deletion protection on.
     Protect(Which),
     /// Turn deletion protection off.
@@ -129,8 +135,11 @@ impl Lifecycle {
                     .used_by(response.secrets);
                 Ok(key.revoked(response.effective_everywhere, response.pending_in))
             }
-            Self::CancelDeletion(Which { key }) => {
-                change!(cancel_key_deletion, CancelKeyDeletionRequest { key_id: key })
+            Self::CancelDeletion { which: Which { key }, disable } => {
+                change!(
+                    cancel_key_deletion,
+                    CancelKeyDeletionRequest { key_id: key, disable: disable }
+                )
             }
             Self::Protect(Which { key }) => change!(
                 set_deletion_protection,

@@ -78,6 +78,8 @@ pub(super) struct KeyView {
     material_expires: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     external_key_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    aws_arn: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -158,6 +160,7 @@ impl KeyView {
             }),
             deletion_protection: key.deletion_protection,
             deletion: optional_time(key.deletion_unix_ms),
+            aws_arn: Some(key.aws_arn.clone()).filter(|arn| !arn.is_empty()),
             deletion_held: key.deletion_held,
             material_expires: optional_time(key.material_expires_unix_ms),
             external_key_id: Some(key.external_key_id.clone()).filter(|id| !id.is_empty()),
@@ -235,6 +238,7 @@ impl Show for Described {
         let aliases = key.aliases.iter().map(|alias| ("alias", alias.clone()));
         let tags = key.tags.iter().map(|(name, value)| ("tag", format!("{name}={value}")));
         let optional = [
+            ("AWS ARN", key.aws_arn.clone()),
             ("last used", self.last_used_unix_ms.map(last_used)),
             ("transit", key.transit.as_ref().map(TransitView::text)),
             ("rotation", key.rotation_period_days.map(rotation)),

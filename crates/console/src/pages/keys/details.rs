@@ -38,6 +38,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let directory = Directory::load(r).await?;
     let facts = facts![
         ("Key ID", Cell::Id(key.key_id.clone())),
+        ("AWS ARN", Cell::Id(key.aws_arn.clone())),
         (
             "Instance",
             Cell::name(

@@ -168,7 +168,7 @@ fn min_version_fields(key: &v1::Key) -> [Field; 2] {
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
     let period = Field::new(Kind::Number, "period_days", "Rotation period in days")
-        .hint("1 to 730. Empty turns automatic rotation off.");
+        .hint("1 to 2560. Empty turns automatic rotation off.");
     let form = Form::new("Save key", "Each setting is saved by itself, from top to bottom.", &back)
         .with([
             Field::new(Kind::Area, "description", "Description").value(&key.description).tracked(),

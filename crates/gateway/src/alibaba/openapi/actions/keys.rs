@@ -31,7 +31,7 @@ fn rotation_days(params: &Params<'_>) -> Result<u32, Error> {
         .filter(|seconds| seconds % DAY_S == 0)
         .and_then(|seconds| u32::try_from(seconds / DAY_S).ok())
         .filter(|days| ROTATION_DAYS.contains(days))
-        .ok_or_else(|| invalid("RotationInterval", "1 to 730 whole days, such as 7d or 604800s"))
+        .ok_or_else(|| invalid("RotationInterval", "1 to 2560 whole days, such as 7d or 604800s"))
 }
 
 /// The instance decides where a key is stored, so these parameters can only be checked.

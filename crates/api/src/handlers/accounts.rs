@@ -1,0 +1,76 @@
+//! Lookups for the AWS KMS API, which names instances by account and keys by UUID.
+//!
+//! Nothing here is authorized or audited. A front end uses the results to build an RPC's request,
+//! and to translate its response. If the store fails, nothing is found, and the RPC fails too.
+
+use twinkeep_core::access::{Permission, Resource};
+use twinkeep_core::arn::{Account, KeyUuid};
+use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{KeyRecord, Record as _};
+
+use super::Operations;
+use crate::parse::reference::KeyRef;
+use crate::pipeline::{Peer, home_instance};
+
+/// Far more keys than share the first 48 bits of their random ids.
+const SAME_PREFIX_MAX: usize = 16;
+
+/// The one instance in which a caller's unqualified names resolve.
+#[derive(Clone, Copy, Debug)]
+pub struct Home {
+    /// The instance.
+    pub instance: InstanceId,
+    /// Whether a role allows DescribeKey on all its keys, so that the caller can tell which exist.
+    pub describes_keys: bool,
+    /// Whether a role allows PutPolicy on all its keys.
+    pub puts_policies: bool,
+}
+
+impl Operations {
+    /// Returns the instance of an authenticated caller, if it has exactly one.
+    #[must_use]
+    pub fn home_of(&self, peer: &Peer, caller: &CallerName) -> Option<Home> {
+        let caller = self.caches.records.caller(caller).ok()?;
+        let instance = home_instance(&self.caches.records, peer, &caller).ok()??;
+        let allows = |permission| caller.rights.allow(permission, Resource::Instance(instance));
+        Some(Home {
+            instance,
+            describes_keys: allows(Permission::DescribeKey),
+            puts_policies: allows(Permission::PutPolicy),
+        })
+    }
+
+    /// Finds the instance with an account number.
+    #[must_use]
+    pub fn instance_of_account(&self, account: Account) -> Option<InstanceId> {
+        self.caches.records.instances().ok()?.with_account(account)
+    }
+
+    /// Finds the key with a UUID.
+    #[must_use]
+    pub fn key_of_uuid(&self, uuid: KeyUuid) -> Option<(InstanceId, KeyId)> {
+        let found =
+            |key: &KeyRecord| (KeyUuid::of(key.id) == uuid).then_some((key.instance, key.id));
+        if let Some(key) = self.caches.records.key(uuid.to_key_id()).ok()? {
+            return found(&key);
+        }
+        let view = self.ports.control.view();
+        KeyRecord::list(&*view, uuid.id_prefix(), &[], SAME_PREFIX_MAX).ok()?.iter().find_map(found)
+    }
+
+    /// Finds a key by its id or alias. An unqualified alias is looked up in `home`.
+    #[must_use]
+    pub fn locate_key(&self, key: &str, home: Option<InstanceId>) -> Option<(InstanceId, KeyId)> {
+        let records = &self.caches.records;
+        match key.parse().ok()? {
+            KeyRef::Id(id) => Some((records.key(id).ok()??.instance, id)),
+            KeyRef::Alias(alias) => {
+                let (within, mut found) =
+                    (alias.instance.is_none().then_some(home.as_slice()), None);
+                records.alias_targets(&alias, within, |id, key| found = Some((id, key))).ok()?;
+                found
+            }
+        }
+    }
+}
