@@ -30,6 +30,7 @@ struct Signable<'a> {
     headers: Vec<(&'a str, &'a str)>,
     body: &'a [u8],
     region: &'a str,
+    service: &'a str,
     time: SystemTime,
 }
 
@@ -41,7 +42,7 @@ impl Signable<'_> {
         let params = SigningParams::builder()
             .identity(&identity)
             .region(self.region)
-            .name(SERVICE)
+            .name(self.service)
             .time(self.time)
             .settings(settings);
         // Only its hash, since the library can be made to log bodies.
@@ -77,6 +78,7 @@ pub(crate) fn sign(
         headers,
         body: request.body(),
         region: REGION,
+        service: SERVICE,
         time: at(unix_ms),
     };
     signable.sign(id, secret)?.0.apply_to_request_http1x(request);
@@ -88,21 +90,54 @@ pub(crate) fn sign(
 pub struct Claim<'a> {
     /// The AccessKey that is said to have signed.
     pub access_key_id: AccessKeyId,
+    /// The region of the credential's scope.
+    pub region: &'a str,
+    service: &'a str,
     head: &'a Parts,
-    region: &'a str,
     signed_headers: Vec<&'a str>,
     signature: &'a str,
     time: SystemTime,
 }
 
+/// Why a claim is not accepted, whatever the secret is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    /// A header is missing or malformed.
+    Malformed(&'static str),
+    /// No AccessKey can have this id.
+    AccessKeyId(&'static str),
+    /// The scope names another service.
+    Service,
+    /// The scope names another day than `x-amz-date`.
+    Day,
+    /// `x-amz-date` is too far from now.
+    Expired,
+}
+
 impl<'a> Claim<'a> {
-    /// Reads the claim of a request that was signed within five minutes of now, for any region.
+    /// As [`Self::for_service`], for an XKS request.
     ///
     /// # Errors
     /// What is wrong, for the sender.
     pub fn of(head: &'a Parts, now_unix_ms: u64) -> Result<Self, &'static str> {
-        const MALFORMED: &str =
-            "the request needs an AWS Signature Version 4 in its Authorization header";
+        Self::for_service(head, SERVICE, now_unix_ms).map_err(|rejection| match rejection {
+            Rejection::Malformed(why) | Rejection::AccessKeyId(why) => why,
+            Rejection::Service => "the signature must be for the service kms-xks-proxy",
+            Rejection::Day => "x-amz-date must be on the day that the credential names",
+            Rejection::Expired => {
+                "x-amz-date is more than 5 minutes from this node's time; check both clocks"
+            }
+        })
+    }
+
+    /// Reads the claim of a request that was signed within five minutes of now, for any region.
+    ///
+    /// # Errors
+    /// [`Rejection`].
+    pub fn for_service(head: &'a Parts, wanted: &str, now_unix_ms: u64) -> Result<Self, Rejection> {
+        const MALFORMED: Rejection = Rejection::Malformed(
+            "the request needs an AWS Signature Version 4 in its Authorization header",
+        );
         let header = |name: &str| head.headers.get(name)?.to_str().ok();
         let fields = header(AUTHORIZATION.as_str())
             .and_then(|value| value.strip_prefix("AWS4-HMAC-SHA256 "))
@@ -115,8 +150,8 @@ impl<'a> Claim<'a> {
         else {
             return Err(MALFORMED);
         };
-        if service != SERVICE {
-            return Err("the signature must be for the service kms-xks-proxy");
+        if service != wanted {
+            return Err(Rejection::Service);
         }
         let mut signed_headers: Vec<_> =
             field("SignedHeaders=")?.split(';').take(SIGNED_HEADERS_MAX + 1).collect();
@@ -126,33 +161,42 @@ impl<'a> Claim<'a> {
             || !signed_headers.contains(&"host")
             || !signed_headers.contains(&DATE)
         {
-            return Err(
+            return Err(Rejection::Malformed(
                 "the signature must cover host and x-amz-date, and at most 32 different headers",
-            );
+            ));
         }
-        let date = header(DATE).filter(|date| date.get(..8) == Some(day));
-        let date = date.and_then(|date| {
+        let date = header(DATE).and_then(|date| {
             PrimitiveDateTime::parse(
                 date,
                 format_description!("[year][month][day]T[hour][minute][second]Z"),
             )
             .ok()
         });
-        let time = SystemTime::from(date.ok_or("x-amz-date must be a time such as 20260131T120000Z, on the day that the credential names")?.assume_utc());
+        let date =
+            date.ok_or(Rejection::Malformed("x-amz-date must be a time such as 20260131T120000Z"))?;
+        if header(DATE).and_then(|text| text.get(..8)) != Some(day) {
+            return Err(Rejection::Day);
+        }
+        let time = SystemTime::from(date.assume_utc());
         if at(now_unix_ms).duration_since(time).unwrap_or_else(|ahead| ahead.duration()) > SKEW_MAX
         {
-            return Err(
-                "x-amz-date is more than 5 minutes from this node's time; check both clocks",
-            );
+            return Err(Rejection::Expired);
         }
         Ok(Self {
-            access_key_id: id.parse()?,
+            access_key_id: id.parse().map_err(Rejection::AccessKeyId)?,
+            service,
             head,
             region,
             signed_headers,
             signature: field("Signature=")?,
             time,
         })
+    }
+
+    /// Tells whether the signature covers a header, named in lower case.
+    #[must_use]
+    pub fn covers(&self, header: &str) -> bool {
+        self.signed_headers.contains(&header)
     }
 
     /// Tells whether the request was signed with this secret.
@@ -183,6 +227,7 @@ impl<'a> Claim<'a> {
             headers,
             body,
             region: self.region,
+            service: self.service,
             time: self.time,
         };
         Some(signable.sign(&self.access_key_id, std::str::from_utf8(secret).ok()?)?.1)
