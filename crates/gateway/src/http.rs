@@ -48,12 +48,18 @@ pub(crate) enum BodyError {
     TimedOut,
 }
 
+impl BodyError {
+    /// Classifies an error of a [`Limited`] body.
+    pub(crate) fn of(error: axum::BoxError) -> Self {
+        if error.is::<LengthLimitError>() { Self::TooLarge } else { Self::Incomplete }
+    }
+}
+
 /// Reads a whole body of at most `bytes_max` bytes, within [`BODY_TIMEOUT`].
 pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, BodyError> {
     match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(whole)) => Ok(whole.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(BodyError::TooLarge),
-        Ok(Err(_)) => Err(BodyError::Incomplete),
+        Ok(Err(error)) => Err(BodyError::of(error)),
         Err(_) => Err(BodyError::TimedOut),
     }
 }

@@ -9,13 +9,16 @@
 //! | `server`, `drain`     | HTTP/1.1 and HTTP/2 on TLS connections                            |
 //! | `routes`, `error`     | the router, and the JSON API                                      |
 //! | [`alibaba`], `xks`    | other products' APIs                                              |
+//! | [`aws`]               | the AWS KMS API                                                   |
 //! | [`vault`]             | Vault's transit and KV APIs                                       |
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
+//! | `signed_body`         | reads a body before its signature can be checked                  |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
 //! | [`limits`]            | sizes and timeouts                                                |
 
 pub mod alibaba;
+pub mod aws;
 mod client;
 mod drain;
 mod error;
@@ -25,6 +28,7 @@ pub mod limits;
 pub mod openapi;
 mod routes;
 mod server;
+mod signed_body;
 pub mod vault;
 mod xks;
 
@@ -40,9 +44,9 @@ mod tests {
             &[
                 &["limits"],
                 &["json", "http"],
-                &["client"],
+                &["client", "signed_body"],
                 &["openapi"],
-                &["alibaba", "vault", "xks"],
+                &["alibaba", "aws", "vault", "xks"],
                 &["routes", "error"],
                 &["server", "drain"],
             ],

@@ -23,6 +23,11 @@ pub const STREAMS_MAX: u32 = 128;
 /// How long a connection stays open without a new request, and then how long its requests have to
 /// finish.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a signed request extends the time limit of a connection that has no client certificate.
+pub const KEEP_SIGNED_CONNECTION: Duration = IDLE_TIMEOUT.saturating_mul(2);
+/// Largest body of an AWS or Alibaba OpenAPI request. It fits the largest secret in base64 with
+/// every character escaped.
+pub const SIGNED_BODY_BYTES_MAX: usize = 320 << 10;
 /// Largest body under the Vault API's `auth/`, which is read before the sender is known.
 pub const VAULT_AUTH_BODY_BYTES_MAX: usize = 32 << 10;
 /// Most items of a transit `batch_input`. Each is a call of its own.

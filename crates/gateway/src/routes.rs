@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -19,6 +19,8 @@ use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 use zeroize::Zeroizing;
 
+use crate::alibaba::Alibaba;
+use crate::aws::{self, Aws};
 use crate::client::LocalClient;
 use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
@@ -58,7 +60,14 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))
         .route("/openapi.json", get(async || json_response(StatusCode::OK, OPENAPI.as_str())));
-    router = router.route("/", crate::alibaba::route(operations));
+    let (aws, alibaba) = (Aws::new(operations), Alibaba::new(operations));
+    let root = move |request: Request| async move {
+        match aws::is_call(request.headers()) {
+            true => aws.serve(request).await,
+            false => alibaba.serve(request).await,
+        }
+    };
+    router = router.route("/", any(root));
     for rpc in EncodedRpc::all() {
         let descriptor = json::descriptor(rpc.method);
         let route = Arc::new(Route {

@@ -7,7 +7,7 @@ use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::arn::{Account, KeyUuid};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_core::record::{KeyRecord, Origin, Record as _};
 
 use super::Operations;
 use crate::parse::reference::KeyRef;
@@ -57,6 +57,13 @@ impl Operations {
         }
         let view = self.ports.control.view();
         KeyRecord::list(&*view, uuid.id_prefix(), &[], SAME_PREFIX_MAX).ok()?.iter().find_map(found)
+    }
+
+    /// Tells whether a key's material was imported.
+    #[must_use]
+    pub fn is_imported(&self, key_id: &str) -> Option<bool> {
+        let key = self.caches.records.key(key_id.parse().ok()?).ok()??;
+        Some(self.caches.records.primary(&key).ok()?.origin == Some(Origin::External))
     }
 
     /// Finds a key by its id or alias. An unqualified alias is looked up in `home`.

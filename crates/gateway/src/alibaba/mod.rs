@@ -7,15 +7,25 @@ pub mod openapi;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::routing::{MethodRouter, any};
+use axum::response::Response;
 use twinkeep_api::Operations;
 
-pub(crate) fn route(operations: &Arc<Operations>) -> MethodRouter {
-    let (operations, openapi) = (Arc::clone(operations), Arc::new(openapi::OpenApi::new()));
-    any(move |request: Request| async move {
+/// Both APIs of one node.
+#[derive(Clone)]
+pub(crate) struct Alibaba {
+    operations: Arc<Operations>,
+    openapi: Arc<openapi::OpenApi>,
+}
+
+impl Alibaba {
+    pub(crate) fn new(operations: &Arc<Operations>) -> Self {
+        Self { operations: Arc::clone(operations), openapi: Arc::new(openapi::OpenApi::new()) }
+    }
+
+    pub(crate) async fn serve(self, request: Request) -> Response {
         match instance::is_call(request.headers()) {
-            true => instance::serve(&operations, request).await,
-            false => openapi.serve(&operations, request).await,
+            true => instance::serve(&self.operations, request).await,
+            false => self.openapi.serve(&self.operations, request).await,
         }
-    })
+    }
 }

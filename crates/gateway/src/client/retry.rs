@@ -16,10 +16,10 @@ const RETRY_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Appends an idempotency token to an encoded request, and tells whether it now has one.
-fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>) -> bool {
-    let mut token = vec![0; 16];
+fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -> bool {
+    let mut token = given.unwrap_or_default().to_vec();
     match descriptor(rpc.method).input().get_field_by_name("idempotency_token") {
-        Some(field) if twinkeep_crypto::random::fill(&mut token).is_ok() => {
+        Some(field) if given.is_some() || twinkeep_crypto::random::fill(&mut token).is_ok() => {
             prost::encoding::bytes::encode(field.number(), &token, request);
             true
         }
@@ -35,12 +35,24 @@ impl LocalClient<'_> {
     pub(crate) async fn call_with_retries(
         &self,
         rpc: &EncodedRpc,
+        request: Vec<u8>,
+        is_write: bool,
+        continues_action: bool,
+    ) -> Result<Outcome<Encoded>, DecodeError> {
+        self.call_with_token(rpc, request, None, is_write, continues_action).await
+    }
+
+    /// As [`Self::call_with_retries`], with this idempotency token instead of a random one.
+    pub(crate) async fn call_with_token(
+        &self,
+        rpc: &EncodedRpc,
         mut request: Vec<u8>,
+        token: Option<[u8; 16]>,
         is_write: bool,
         continues_action: bool,
     ) -> Result<Outcome<Encoded>, DecodeError> {
         use ErrorReason as R;
-        let is_repeatable = !is_write || add_token(rpc, &mut request);
+        let is_repeatable = !is_write || add_token(rpc, &mut request, token);
         let (request, started) = (Bytes::from_owner(Zeroizing::new(request)), Instant::now());
         let may_retry = |failure: &Failure| {
             let is_transient = matches!(

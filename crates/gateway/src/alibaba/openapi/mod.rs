@@ -14,7 +14,6 @@ macro_rules! rpc {
 }
 
 mod actions;
-mod body;
 mod cursors;
 mod error;
 mod listing;
@@ -27,7 +26,6 @@ mod values;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -39,7 +37,6 @@ use twinkeep_pki::ConnectInfo;
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, UNSUPPORTED};
-use self::body::BodyReader;
 use self::cursors::Cursors;
 use self::error::{Code, Refusal, Reply};
 use self::nonces::{CLOCK_SKEW_MAX_S, Nonces};
@@ -48,13 +45,12 @@ pub use self::session::Action;
 use self::session::Session;
 use self::signature::Claim;
 use crate::client::peer_as;
-use crate::http::{check_repeated_headers, json_response};
-use crate::limits::IDLE_TIMEOUT;
+use crate::http::{BodyError, check_repeated_headers, json_response};
+use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
+use crate::signed_body::BodyReader;
 
 const VERSION: &str = "2016-01-20";
 const NONCES_MAX: usize = 1_000_000;
-/// How long a signed request extends the time limit of a connection that has no client certificate.
-const KEEP_CONNECTION: Duration = IDLE_TIMEOUT.saturating_mul(2);
 
 /// Tells whether a request is well-formed and signed with this secret, whatever its time and nonce
 /// are.
@@ -92,7 +88,15 @@ impl OpenApi {
         let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
         let body = match self.bodies.read(body, source).await {
             Ok(body) => body,
-            Err(error) => return error.into_response(),
+            Err(BodyError::TimedOut) => {
+                return Code::UNAVAILABLE.with("the body did not arrive in time").into_response();
+            }
+            Err(BodyError::TooLarge | BodyError::Incomplete) => {
+                let problem = format!(
+                    "the body is incomplete or over the limit of {SIGNED_BODY_BYTES_MAX} bytes"
+                );
+                return Code::INVALID.with(problem).into_response();
+            }
         };
         // In its own task, so that a disconnect cannot stop an action between two RPCs.
         let operations = Arc::clone(operations);
@@ -129,7 +133,7 @@ impl OpenApi {
             Err(refusal) => return Err(session.refuse(refusal).await),
         }
         if let Some(connection) = head.extensions.get::<ConnectInfo>() {
-            connection.keep_for(KEEP_CONNECTION);
+            connection.keep_for(KEEP_SIGNED_CONNECTION);
         }
         if signature::common(head, &params, "x-acs-version", "Version")? != VERSION {
             return Err(Code::VERSION.with(format!("Version must be {VERSION}")));

@@ -1,0 +1,116 @@
+//! Reads a key, and writes it as `KeyMetadata`.
+
+use serde_json::{Value, json};
+use twinkeep_core::arn::{Account, KeyUuid};
+use twinkeep_proto::v1::{self, KeySpec, KeyState, KeyUsage, Origin};
+
+use super::values::{self, LEGACY_SPECS, SPECS, USAGES, material_id, name_of, time};
+use super::{Code, Error, Session};
+
+/// Describes a key. As at AWS, a destroyed key does not exist.
+pub(super) async fn load(
+    session: &Session<'_>,
+    key_id: String,
+) -> Result<(v1::Key, v1::DescribeKeyResponse), Error> {
+    let mut out = rpc!(session, DescribeKeyRequest { key_id })?;
+    let key = out.key.take().filter(|key| key.state() != KeyState::Destroyed);
+    Ok((key.ok_or_else(|| Code::NOT_FOUND.with("the key was deleted"))?, out))
+}
+
+/// For changes that the RPC accepts in this state, and AWS does not.
+pub(super) fn refuse_pending_deletion(key: &v1::Key) -> Result<(), Error> {
+    match key.state() {
+        KeyState::PendingDeletion => Err(Code::STATE.with(Error::PENDING_DELETION)),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn uuid(key_id: &str) -> String {
+    key_id.parse().map(|id| KeyUuid::of(id).to_string()).unwrap_or_default()
+}
+
+pub(super) fn account(instance_id: &str) -> Account {
+    Account::of(instance_id.parse().expect("responses have valid ids"))
+}
+
+pub(super) fn origin(key: &v1::Key) -> Origin {
+    key.primary_version.as_ref().map_or(Origin::Unspecified, v1::KeyVersion::origin)
+}
+
+fn origin_name(key: &v1::Key) -> &'static str {
+    match origin(key) {
+        Origin::External => "EXTERNAL",
+        Origin::KeyManager => "EXTERNAL_KEY_STORE",
+        _ => "AWS_KMS",
+    }
+}
+
+/// Tells whether AWS would call the spec `SYMMETRIC_DEFAULT`.
+pub(super) fn is_symmetric(spec: KeySpec) -> bool {
+    matches!(spec, KeySpec::Aes128 | KeySpec::Aes192 | KeySpec::Aes256)
+}
+
+pub(super) fn current_material(key: &v1::Key) -> Option<String> {
+    let version = key.primary_version.as_ref().filter(|_| is_symmetric(key.spec()))?;
+    Some(material_id(&version.version_id))
+}
+
+pub(super) fn expiration_model(key: &v1::Key) -> Option<&'static str> {
+    let model = match key.material_expires_unix_ms {
+        0 => "KEY_MATERIAL_DOES_NOT_EXPIRE",
+        _ => "KEY_MATERIAL_EXPIRES",
+    };
+    (origin(key) == Origin::External && key.state() != KeyState::PendingImport).then_some(model)
+}
+
+/// Adds a key's spec, usage and algorithms, as far as AWS has names for them.
+pub(super) fn with_capabilities(
+    mut reply: Value,
+    spec: KeySpec,
+    usage: KeyUsage,
+    algorithms: &[i32],
+) -> Value {
+    let spec = i32::from(if is_symmetric(spec) { KeySpec::Aes256 } else { spec });
+    reply["KeySpec"] = name_of(SPECS, spec).into();
+    reply["CustomerMasterKeySpec"] = name_of(LEGACY_SPECS, spec).into();
+    reply["KeyUsage"] = name_of(USAGES, usage.into()).into();
+    let (member, names) = match usage {
+        KeyUsage::SignVerify => ("SigningAlgorithms", values::SIGNING),
+        KeyUsage::GenerateVerifyMac => ("MacAlgorithms", values::MAC),
+        KeyUsage::KeyAgreement => ("KeyAgreementAlgorithms", values::AGREEMENT),
+        KeyUsage::EncapsulateDecapsulate => ("EncapsulationAlgorithms", values::ENCAPSULATION),
+        _ => ("EncryptionAlgorithms", values::ENCRYPTION),
+    };
+    let offered = names.iter().filter(|(_, algorithm)| algorithms.contains(&i32::from(*algorithm)));
+    reply[member] = offered.map(|(name, _)| *name).collect();
+    reply
+}
+
+pub(super) fn key_metadata(key: &v1::Key) -> Value {
+    let state = match key.state() {
+        KeyState::Enabled => "Enabled",
+        KeyState::Disabled => "Disabled",
+        KeyState::PendingDeletion => "PendingDeletion",
+        KeyState::PendingImport => "PendingImport",
+        KeyState::Destroyed | KeyState::Unspecified => "Unavailable",
+    };
+    let external = (!key.external_key_id.is_empty()).then(|| json!({"Id": key.external_key_id}));
+    let metadata = json!({
+        "AWSAccountId": account(&key.instance_id).to_string(),
+        "KeyId": uuid(&key.key_id),
+        "Arn": key.aws_arn,
+        "CreationDate": time(key.created_unix_ms),
+        "Enabled": key.state() == KeyState::Enabled,
+        "Description": key.description,
+        "KeyState": state,
+        "DeletionDate": time(key.deletion_unix_ms),
+        "ValidTo": time(key.material_expires_unix_ms),
+        "Origin": origin_name(key),
+        "ExpirationModel": expiration_model(key),
+        "KeyManager": "CUSTOMER",
+        "MultiRegion": false,
+        "XksKeyConfiguration": external,
+        "CurrentKeyMaterialId": current_material(key).filter(|_| state != "PendingImport"),
+    });
+    json!({"KeyMetadata": with_capabilities(metadata, key.spec(), key.usage(), &key.algorithms)})
+}

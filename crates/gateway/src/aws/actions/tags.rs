@@ -1,0 +1,25 @@
+//! Tags of keys.
+
+use serde_json::json;
+use twinkeep_proto::v1;
+
+use super::metadata::load;
+use super::values::page_of;
+use super::{Params, Reply, Session};
+
+pub(super) async fn tag(session: &Session<'_>, params: &Params) -> Reply {
+    rpc!(session, TagKeyRequest { key_id: session.key("KeyId")?, tags: params.tags()? })?;
+    Ok(json!({}))
+}
+
+pub(super) async fn untag(session: &Session<'_>, params: &Params) -> Reply {
+    let tag_keys = params.texts("TagKeys")?.into_iter().map(str::to_owned).collect();
+    rpc!(session, UntagKeyRequest { key_id: session.key("KeyId")?, tag_keys })?;
+    Ok(json!({}))
+}
+
+pub(super) async fn list(session: &Session<'_>, params: &Params) -> Reply {
+    let (key, _) = load(session, session.key("KeyId")?).await?;
+    let entry = |tag: &v1::Tag| json!({"TagKey": tag.key, "TagValue": tag.value});
+    page_of(params, "Tags", key.tags.iter().map(entry))
+}

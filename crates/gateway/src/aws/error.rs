@@ -1,0 +1,135 @@
+//! AWS's error types, and the one for each `ErrorReason`.
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, StatusCode};
+use serde_json::{Value, json};
+use twinkeep_api::Failure;
+use twinkeep_core::id::RequestId;
+use twinkeep_proto::v1::ErrorReason;
+use zeroize::Zeroizing;
+
+use crate::http::json_response;
+
+pub(super) const JSON: &str = "application/x-amz-json-1.1";
+
+/// The response of an action. Members that are null are not sent.
+pub(super) type Reply = Result<Value, Error>;
+
+/// An HTTP status and the `__type` of the response. SDKs retry throttling and statuses from 500.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Code(pub(super) u16, pub(super) &'static str);
+
+impl Code {
+    pub(super) const UNSIGNED: Self = Self(400, "MissingAuthenticationTokenException");
+    pub(super) const INCOMPLETE_SIGNATURE: Self = Self(400, "IncompleteSignatureException");
+    pub(super) const SIGNATURE: Self = Self(400, "InvalidSignatureException");
+    pub(super) const UNKNOWN_CLIENT: Self = Self(400, "UnrecognizedClientException");
+    pub(super) const UNKNOWN_ACTION: Self = Self(400, "UnknownOperationException");
+    pub(super) const SERIALIZATION: Self = Self(400, "SerializationException");
+    pub(super) const VALIDATION: Self = Self(400, "ValidationException");
+    pub(super) const UNSUPPORTED: Self = Self(400, "UnsupportedOperationException");
+    pub(super) const DENIED: Self = Self(400, "AccessDeniedException");
+    pub(super) const NOT_FOUND: Self = Self(400, "NotFoundException");
+    pub(super) const DISABLED: Self = Self(400, "DisabledException");
+    pub(super) const STATE: Self = Self(400, "KMSInvalidStateException");
+    pub(super) const USAGE: Self = Self(400, "InvalidKeyUsageException");
+    pub(super) const CIPHERTEXT: Self = Self(400, "InvalidCiphertextException");
+    pub(super) const INCORRECT_KEY: Self = Self(400, "IncorrectKeyException");
+    pub(super) const MATERIAL: Self = Self(400, "IncorrectKeyMaterialException");
+    pub(super) const IMPORT_TOKEN: Self = Self(400, "InvalidImportTokenException");
+    pub(super) const MARKER: Self = Self(400, "InvalidMarkerException");
+    pub(super) const POLICY: Self = Self(400, "MalformedPolicyDocumentException");
+    pub(super) const TAG: Self = Self(400, "TagException");
+    pub(super) const LIMIT: Self = Self(400, "LimitExceededException");
+    pub(super) const THROTTLED: Self = Self(400, "ThrottlingException");
+    pub(super) const INTERNAL: Self = Self(500, "KMSInternalException");
+    pub(super) const UNAVAILABLE: Self = Self(503, "KMSInternalException");
+
+    pub(super) fn with(self, message: impl Into<String>) -> Error {
+        Error { code: self, message: message.into(), request: None }
+    }
+
+    /// Returns the code for a failure of the RPC with this name.
+    fn of(reason: ErrorReason, rpc: &str) -> Self {
+        use ErrorReason as R;
+        use tonic::Code as Grpc;
+        match (reason, rpc) {
+            (R::KeyDisabled, "CancelKeyDeletion") => Self::STATE,
+            (R::KeyDisabled, _) => Self::DISABLED,
+            (R::KeyDestroyed, _) => Self::NOT_FOUND,
+            (R::WrongKeyUsage, "UpdateAlias") | (R::RequestTooLarge, _) => Self::VALIDATION,
+            (R::WrongKeyUsage, "CreateKey" | "DeleteKeyMaterial" | "ImportKey")
+            | (R::InvalidField, "GetPublicKey")
+            | (R::KeyNotRotatable | R::ClusterVersionTooLow | R::Unimplemented, _) => {
+                Self::UNSUPPORTED
+            }
+            (R::WrongKeyUsage, _) => Self::USAGE,
+            (R::InvalidCiphertext | R::KeyVersionLost, _)
+            | (R::InvalidField, "ImportKey" | "Decapsulate") => Self::CIPHERTEXT,
+            (R::InvalidField, "PutPolicy") => Self::POLICY,
+            (R::InvalidField, "TagKey" | "UntagKey") => Self::TAG,
+            (R::InvalidPageToken, _) => Self::MARKER,
+            (R::IncorrectKeyMaterial, _) => Self::MATERIAL,
+            (R::ImportFailed, _) => Self::IMPORT_TOKEN,
+            (R::InstanceNotEnabled | R::InstanceExpired | R::InstanceReleased, _) => Self::DENIED,
+            (R::Throttled | R::RateLimited, _) => Self::THROTTLED,
+            _ => match Failure::code_of(reason) {
+                Grpc::InvalidArgument => Self::VALIDATION,
+                Grpc::ResourceExhausted => Self::LIMIT,
+                Grpc::NotFound => Self::NOT_FOUND,
+                Grpc::AlreadyExists => Self(400, "AlreadyExistsException"),
+                Grpc::Unauthenticated => Self::UNKNOWN_CLIENT,
+                Grpc::PermissionDenied => Self::DENIED,
+                Grpc::FailedPrecondition => Self::STATE,
+                Grpc::Unavailable | Grpc::DeadlineExceeded | Grpc::Aborted => Self::UNAVAILABLE,
+                _ => Self::INTERNAL,
+            },
+        }
+    }
+}
+
+/// A failed action. Its message never repeats a plaintext or other secret.
+#[derive(Debug)]
+pub(super) struct Error {
+    pub(super) code: Code,
+    pub(super) message: String,
+    /// Set if there is an audit record.
+    pub(super) request: Option<RequestId>,
+}
+
+impl Error {
+    /// Terraform's AWS provider looks for these words.
+    pub(super) const PENDING_DELETION: &str =
+        "the key is pending deletion; cancel the deletion first";
+
+    pub(super) fn of(failure: Failure, rpc: &str) -> Self {
+        let message = match failure.reason {
+            ErrorReason::KeyPendingDeletion => Self::PENDING_DELETION.to_owned(),
+            _ => failure.message,
+        };
+        Self { code: Code::of(failure.reason, rpc), message, request: Some(failure.request) }
+    }
+
+    pub(super) fn into_response(self) -> Response {
+        let body = json!({"__type": self.code.1, "message": self.message});
+        response(self.code.0, JSON, self.request, body.to_string().into_bytes())
+    }
+}
+
+pub(super) fn response(
+    status: u16,
+    content_type: &'static str,
+    request: Option<RequestId>,
+    body: Vec<u8>,
+) -> Response {
+    let status = StatusCode::from_u16(status).expect("each code has a valid status");
+    let mut response = json_response(status, Bytes::from_owner(Zeroizing::new(body)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    if let Some(id) = request {
+        headers.insert("x-amzn-requestid", id.to_string().try_into().expect("an id is ASCII"));
+    }
+    response
+}

@@ -1,0 +1,147 @@
+//! The AWS KMS API (JSON 1.1) and STS GetCallerIdentity, signed with an AccessKey.
+//!
+//! Each action becomes one or more RPCs of the caller that owns the AccessKey. [`ACTIONS`] lists
+//! them.
+
+/// Calls the RPC of a request, whose other fields have their defaults.
+macro_rules! rpc {
+    ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        $session
+            .call(stringify!($request), v1::$request { $($field $(: $value)?,)* ..Default::default() })
+            .await
+    };
+}
+
+mod actions;
+mod error;
+mod key_name;
+mod params;
+mod session;
+mod signature;
+mod sts;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{HeaderMap, Method};
+use twinkeep_api::{Operations, Peer};
+use twinkeep_core::record::ClusterVersion;
+
+use self::actions::table;
+pub use self::actions::table::{ACTIONS, REFUSED};
+use self::error::{Code, Error};
+use self::key_name::KeyName;
+use self::params::Params;
+pub use self::session::Action;
+use self::session::{Kind, Session};
+use crate::http::{BodyError, check_repeated_headers};
+use crate::limits::SIGNED_BODY_BYTES_MAX;
+use crate::signed_body::BodyReader;
+
+const TARGET: &str = "x-amz-target";
+
+/// Tells an AWS client's request from the others on the path `/`.
+pub(crate) fn is_call(headers: &HeaderMap) -> bool {
+    headers.contains_key(TARGET)
+        || headers.get(AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"AWS4-"))
+}
+
+/// Parses a body, reads each of an action's parameters as every type, and returns the error
+/// messages. For property tests and fuzzing.
+#[doc(hidden)]
+#[must_use]
+pub fn parse_errors(action: &Action, body: &[u8]) -> Vec<String> {
+    let params = match Params::parse(body, action.params) {
+        Ok(params) => params,
+        Err(error) => return vec![error.message],
+    };
+    let errors = action.params.split(' ').flat_map(|name| {
+        [
+            params.text(name).map(|text| text.map(KeyName::parse)).err(),
+            params.blob(name, 4096).err(),
+            params.number(name, 1..=1024).err(),
+            params.time(name).err(),
+            params.flag(name).err(),
+            params.texts(name).err(),
+            params.context(name).err(),
+            params.tags().err(),
+        ]
+    });
+    errors.flatten().map(|error| error.message).collect()
+}
+
+/// The AWS APIs of one node.
+pub(crate) struct Aws {
+    operations: Arc<Operations>,
+    bodies: BodyReader,
+    is_enabled: AtomicBool,
+}
+
+impl Aws {
+    pub(crate) fn new(operations: &Arc<Operations>) -> Arc<Self> {
+        let (operations, bodies) = (Arc::clone(operations), BodyReader::new());
+        Arc::new(Self { operations, bodies, is_enabled: AtomicBool::new(false) })
+    }
+
+    pub(crate) async fn serve(self: Arc<Self>, request: Request) -> Response {
+        if request.headers().contains_key(TARGET) {
+            return self.serve_kms(request).await.unwrap_or_else(Error::into_response);
+        }
+        let outcome = match self.read(request).await {
+            Ok((head, body)) => sts::call(&self.operations, &head, &body).await,
+            Err(error) => Err(error),
+        };
+        outcome.unwrap_or_else(|error| sts::error_response(&error))
+    }
+
+    async fn serve_kms(self: Arc<Self>, request: Request) -> Result<Response, Error> {
+        if request.method() != Method::POST {
+            return Err(Code::UNKNOWN_ACTION.with("use POST"));
+        }
+        let action = table::find(request.headers()[TARGET].to_str().unwrap_or_default())?;
+        let (head, body) = self.read(request).await?;
+        let running = async move {
+            let asked = (action.name, action.rpcs[0]);
+            let signed = signature::verify(&self.operations, &head, &body, "kms", asked).await?;
+            Session::new(signed, action, &head, &body)?.run().await
+        };
+        if action.kind != Kind::Write {
+            return running.await;
+        }
+        // In its own task, so that a disconnect cannot stop an action between two RPCs.
+        tokio::spawn(running).await.map_err(|_| Code::INTERNAL.with("the service failed"))?
+    }
+
+    async fn read(&self, request: Request) -> Result<(Parts, Bytes), Error> {
+        if !self.is_enabled.load(Ordering::Relaxed) {
+            if self.operations.cluster_version() < Some(ClusterVersion::AWS_API) {
+                return Err(Code::UNSUPPORTED.with(
+                    "the AWS API needs cluster version 19; run `twinkeep cluster raise-version`",
+                ));
+            }
+            self.is_enabled.store(true, Ordering::Relaxed);
+        }
+        let (head, body) = request.into_parts();
+        check_repeated_headers(&head.headers, &["authorization", "x-amz-", "amz-"])
+            .map_err(|problem| Code::VALIDATION.with(problem))?;
+        let source = head.extensions.get::<Arc<Peer>>().and_then(|peer| Some(peer.remote?.ip()));
+        match self.bodies.read(body, source).await {
+            Ok(body) => Ok((head, body)),
+            Err(BodyError::TimedOut) => {
+                Err(Code::UNAVAILABLE.with("the body did not arrive in time"))
+            }
+            Err(BodyError::TooLarge | BodyError::Incomplete) => {
+                Err(Code::VALIDATION.with(format!(
+                    "the body is incomplete or over the limit of {SIGNED_BODY_BYTES_MAX} bytes"
+                )))
+            }
+        }
+    }
+}

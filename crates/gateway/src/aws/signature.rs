@@ -1,0 +1,118 @@
+//! Authenticates a request by its Signature Version 4.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use twinkeep_api::{Home, Operations, Principal};
+use twinkeep_core::arn::REGION;
+use twinkeep_core::name::CallerName;
+use twinkeep_pki::ConnectInfo;
+use twinkeep_xks::sigv4::{Claim, Rejection};
+
+use super::TARGET;
+use super::error::{Code, Error};
+use crate::client::{LocalClient, peer_as, rpc_named};
+use crate::limits::KEEP_SIGNED_CONNECTION;
+
+type Refusal = (Code, &'static str);
+
+const UNKNOWN: Refusal = (Code::UNKNOWN_CLIENT, "the AccessKey does not exist or is revoked");
+
+/// A caller whose signature is valid.
+pub(super) struct Signer<'a> {
+    pub(super) client: LocalClient<'a>,
+    pub(super) name: CallerName,
+}
+
+impl Signer<'_> {
+    /// Returns the instance that is the caller's account.
+    pub(super) fn home(&self) -> Option<Home> {
+        self.client.operations().home_of(self.client.peer(), &self.name)
+    }
+}
+
+/// Verifies a request for an action. A refusal is audited as a call of `rpc`.
+pub(super) async fn verify<'a>(
+    operations: &'a Operations,
+    head: &Parts,
+    body: &[u8],
+    service: &str,
+    (action, rpc): (&str, &str),
+) -> Result<Signer<'a>, Error> {
+    let client = |principal| {
+        LocalClient::new(operations, Arc::new(peer_as(principal, head)))
+            .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
+            .with_details([("aws-action", action.to_owned())])
+    };
+    match authenticate(operations, head, body, service) {
+        Ok((name, principal)) => {
+            if let Some(connection) = head.extensions.get::<ConnectInfo>() {
+                connection.keep_for(KEEP_SIGNED_CONNECTION);
+            }
+            Ok(Signer { client: client(principal), name })
+        }
+        Err((Code::UNAVAILABLE, why)) => Err(Code::UNAVAILABLE.with(why)),
+        Err((code, why)) => {
+            let rpc = rpc_named(rpc).expect("actions name existing RPCs");
+            let client =
+                client(Principal::Rejected(why)).with_details([("aws-error", code.1.to_owned())]);
+            let failure = client.call_encoded(rpc, Bytes::new()).await.ok().and_then(Result::err);
+            Err(Error { request: failure.map(|failure| failure.request), ..code.with(why) })
+        }
+    }
+}
+
+fn authenticate(
+    operations: &Operations,
+    head: &Parts,
+    body: &[u8],
+    service: &str,
+) -> Result<(CallerName, Principal), Refusal> {
+    if !head.headers.contains_key(AUTHORIZATION) {
+        return Err((Code::UNSIGNED, "sign the request with an AccessKey"));
+    }
+    let claim = Claim::for_service(head, service, operations.unix_ms()).map_err(refusal)?;
+    if head.headers.contains_key(TARGET) && !claim.covers(TARGET) {
+        return Err((Code::INCOMPLETE_SIGNATURE, "the signature must cover x-amz-target"));
+    }
+    if claim.region != REGION && operations.region().as_deref() != Some(claim.region) {
+        return Err((
+            Code::SIGNATURE,
+            "Credential should be scoped to a valid region: us-east-1, or the cluster's region",
+        ));
+    }
+    let mut exists = false;
+    let principal = operations.authenticate(&claim.access_key_id, |secret| {
+        exists = true;
+        claim.is_signed_with(secret, body)
+    });
+    match principal {
+        Some(Principal::AccessKey(signed)) => {
+            Ok((signed.caller().clone(), Principal::AccessKey(signed)))
+        }
+        Some(_) if exists => Err((
+            Code::SIGNATURE,
+            "the signature does not match; check the secret, and that no proxy changes the request",
+        )),
+        Some(_) => Err(UNKNOWN),
+        None => Err((Code::UNAVAILABLE, "this node is sealed or has no leader; call another node")),
+    }
+}
+
+fn refusal(rejection: Rejection) -> Refusal {
+    let invalid = |why| (Code::SIGNATURE, why);
+    match rejection {
+        Rejection::Malformed(why) => (Code::INCOMPLETE_SIGNATURE, why),
+        Rejection::AccessKeyId(_) => UNKNOWN,
+        Rejection::Service => {
+            invalid("Credential should be scoped to the correct service: kms, or sts for STS")
+        }
+        Rejection::Day => invalid("Credential should be scoped to the day of x-amz-date"),
+        // SDKs that correct their clock look for the first two words.
+        Rejection::Expired => invalid(
+            "Signature expired: x-amz-date is more than 5 minutes from this node's time; check both clocks",
+        ),
+    }
+}

@@ -1,0 +1,33 @@
+//! AWS KMS requests: a byte that selects the action, then an `Authorization` header and a body on
+//! separate lines. The body is also read as a key policy.
+
+#![no_main]
+
+use twinkeep_api::parse::aws_policy;
+use twinkeep_core::arn::Account;
+use twinkeep_gateway::aws::{ACTIONS, parse_errors};
+use twinkeep_xks::sigv4::Claim;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let Some((action, rest)) = bytes.split_first() else { return };
+    let mut lines = rest.splitn(2, |byte| *byte == b'\n');
+    let [authorization, body] = [(); 2].map(|()| lines.next().unwrap_or_default());
+    for message in parse_errors(&ACTIONS[usize::from(*action) % ACTIONS.len()], body) {
+        assert!(!message.contains(char::is_control));
+    }
+    let account = Account::parse("100000000000").unwrap();
+    if let Ok(policy) = aws_policy::parse(&String::from_utf8_lossy(body), account, None)
+        && let Some(source) = policy.source()
+    {
+        assert_eq!(aws_policy::parse(source, account, None).as_ref(), Ok(&policy));
+    }
+    let request = http::Request::post("/")
+        .header("host", "a")
+        .header("x-amz-date", "19700101T000000Z")
+        .header("authorization", authorization);
+    if let Ok(request) = request.body(())
+        && let Ok(claim) = Claim::for_service(&request.into_parts().0, "kms", 0)
+    {
+        assert!(!claim.is_signed_with(b"secret", body));
+    }
+});
