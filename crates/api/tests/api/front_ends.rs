@@ -21,14 +21,14 @@ use twinkeep_proto::v1::KeySpec;
 use crate::node::{Json, MAIN, OTHER, on_instance, principal};
 
 /// A node, and an AccessKey of one caller.
-struct Site {
-    node: Json,
+pub(crate) struct Site {
+    pub(crate) node: Json,
     access_key_id: String,
     secret: String,
 }
 
 impl Site {
-    async fn start(caller: &str) -> Self {
+    pub(crate) async fn start(caller: &str) -> Self {
         let node = Json::start().await;
         node.ok("admin", "SetXksProxy", json!({"instanceId": "main", "enabled": true})).await;
         let created = node.ok("admin", "CreateAccessKey", json!({"caller": caller})).await;
@@ -60,30 +60,35 @@ impl Site {
 
     /// Calls the XKS proxy of the main instance, and returns the response or the error.
     async fn xks(&self, path: &str, mut body: Value) -> Value {
-        const DATE: &str = "20270115T080000Z";
-        const SCOPE: &str = "20270115/us-east-1/kms-xks-proxy/aws4_request";
         body["requestMetadata"] = json!({"kmsOperation": "Test", "kmsRequestId": "1"});
-        let (path, body) = (format!("/{MAIN}/kms/xks/v1/{path}"), body.to_string());
+        let request = Request::post(format!("/{MAIN}/kms/xks/v1/{path}"));
+        self.send_sigv4(request, "us-east-1/kms-xks-proxy", &body).await
+    }
+
+    /// Signs a POST with all its headers for `REGION/SERVICE`, and returns the response's body.
+    pub(crate) async fn send_sigv4(&self, request: Builder, scope: &str, body: &Value) -> Value {
+        const DATE: &str = "20270115T080000Z";
+        let (scope, body) = (format!("20270115/{scope}/aws4_request"), body.to_string());
+        let request = request.header("host", "kms").header("x-amz-date", DATE);
+        let (path, headers) = (request.uri_ref().unwrap(), request.headers_ref().unwrap());
+        let mut names: Vec<_> = headers.keys().map(|name| name.as_str()).collect();
+        names.sort_unstable();
+        let line = |name: &&str| format!("{name}:{}\n", headers[*name].to_str().unwrap());
+        let (lines, names) = (names.iter().map(line).collect::<String>(), names.join(";"));
         let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-        let canonical = format!(
-            "POST\n{path}\n\nhost:kms\nx-amz-date:{DATE}\n\nhost;x-amz-date\n{}",
-            hash(&body)
-        );
-        let to_sign = format!("AWS4-HMAC-SHA256\n{DATE}\n{SCOPE}\n{}", hash(&canonical));
+        let canonical = format!("POST\n{path}\n\n{lines}\n{names}\n{}", hash(&body));
+        let to_sign = format!("AWS4-HMAC-SHA256\n{DATE}\n{scope}\n{}", hash(&canonical));
         let mut signature = format!("AWS4{}", self.secret).into_bytes();
-        for part in SCOPE.split('/').chain([to_sign.as_str()]) {
+        for part in scope.split('/').chain([to_sign.as_str()]) {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &signature);
             signature = hmac::sign(&key, part.as_bytes()).as_ref().to_vec();
         }
         let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={}/{SCOPE}, SignedHeaders=host;x-amz-date, Signature={}",
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={}",
             self.access_key_id,
             hex(&signature)
         );
-        let request = Request::post(path)
-            .header("host", "kms")
-            .header("x-amz-date", DATE)
-            .header("authorization", authorization);
+        let request = request.header("authorization", authorization);
         serde_json::from_str(&self.send(request, &body).await.1).unwrap()
     }
 }

@@ -20,6 +20,7 @@ mod audit_changes;
 mod audit_decisions;
 mod audit_keys;
 mod audit_replay;
+mod aws;
 mod batch;
 mod bucket_urls;
 mod caches;
