@@ -7,6 +7,7 @@ mod alibaba_instance;
 mod alibaba_openapi;
 mod audit;
 mod auto_unseal;
+mod aws;
 mod backups;
 mod cas;
 mod ceremony;

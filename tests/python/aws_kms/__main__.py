@@ -1,0 +1,30 @@
+"""Runs the `check_` functions in order: all of them, or those whose names match the argument."""
+
+import re
+import sys
+import time
+import traceback
+
+import access
+import bad_requests
+import crypto_actions
+import key_actions
+import key_states
+import retries
+from harness import succeeded
+from model import MODEL, REFUSED
+
+pattern, failed = "".join(sys.argv[1:]), []
+for module in [key_actions, crypto_actions, key_states, bad_requests, access, retries]:
+    for name, check in vars(module).items():
+        if name.startswith("check_") and re.search(pattern, name):
+            started = time.monotonic()
+            try:
+                check()
+            except Exception:
+                traceback.print_exc()
+                failed.append(name)
+            print(f"{time.monotonic() - started:5.1f} s {name}", flush=True)
+assert not failed, failed
+assert pattern or succeeded == set(MODEL.operation_names) - REFUSED, set(MODEL.operation_names) - succeeded
+print(f"{len(succeeded)} of {len(MODEL.operation_names)} actions succeeded")
