@@ -2,6 +2,7 @@
 
 pub(crate) mod alibaba_openapi;
 mod audit;
+mod aws;
 mod batch;
 mod console;
 mod control;
@@ -64,6 +65,8 @@ cells! {
     "front-ends" "Encrypt by alias and as JSON, beside gRPC by key id" front_ends::run;
     "instance-api" "Encrypt over Alibaba Cloud's instance API, beside RSA verification and an empty HTTPS call" instance_api::run;
     "openapi" "Encrypt over Alibaba's OpenAPI, beside unary gRPC" alibaba_openapi::run;
+    "compat-aws" "Encrypt over the AWS KMS API, beside unary gRPC" aws::run;
+    "compat-vault" "transit encrypt and KV read over the Vault API, beside Vault with file audit" vault::same_api;
     "stream" "one bidirectional stream" stream::run;
     "batch" "batches of 100 × 32 B beside the bare envelope" batch::run;
     "sign" "signatures and data keys, beside the bare library" sign::run;

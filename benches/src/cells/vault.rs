@@ -1,5 +1,8 @@
-//! Unary Encrypt beside Vault's transit engine, with and without its file audit device.
+//! Twinkeep beside Vault: over gRPC, and over Vault's own API.
 
+use std::path::PathBuf;
+
+use anyhow::Context as _;
 use twinkeep_report::Target;
 use twinkeep_tests::{is_in_private_network, tools};
 
@@ -8,12 +11,19 @@ use crate::bench::{Bench, Effort};
 use crate::servers::vault::{self, Vault};
 use crate::subject::Subject;
 
-pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+/// Returns Vault's path, or reports a skip.
+fn program() -> anyhow::Result<Option<PathBuf>> {
     let program = tools()?.join("bin/vault");
     if !program.exists() || !is_in_private_network() {
         println!("skipped: needs Vault (scripts/setup bench), and root for a network namespace");
-        return Ok(());
+        return Ok(None);
     }
+    Ok(Some(program))
+}
+
+/// Compares unary gRPC with Vault's transit engine, with and without its file audit device.
+pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let Some(program) = program()? else { return Ok(()) };
     let folder = bench.folder.path();
     let vaults =
         [Vault::start(&program, folder, true).await?, Vault::start(&program, folder, false).await?];
@@ -31,5 +41,36 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     );
     bench.show("Encrypt 1 KiB × 64, to Vault without audit", ours.rate / plain.rate, "×");
     bench.show("Vault with file audit, Encrypt 1 KiB", audited.rate, "/s");
+    Ok(())
+}
+
+/// Sends the same requests to a node and to Vault with its file audit device.
+pub(super) async fn same_api(bench: &mut Bench) -> anyhow::Result<()> {
+    let Some(program) = program()? else { return Ok(()) };
+    let vault = Vault::start(&program, bench.folder.path(), true).await?;
+    let Subject { server: mut node, load, .. } = gate_pair(bench).await?.ours;
+    let cluster = bench.nodes.cluster();
+    cluster.succeeds(
+        "admin='twinkeep --as admin access'
+         for role in KEY_ADMIN KEY_USER; do $admin grant load --role $role --instance main; done
+         $admin put-policy --caller load --instance main --template secret-admin
+         $admin create-token load --ttl 1h -o load.token",
+    )?;
+    cluster.until_caught_up().await?;
+    let token = std::fs::read_to_string(cluster.path("load.token"))?;
+    node.authorization = Some(format!("Bearer {}", token.trim()).parse()?);
+    node.address = bench.follower.https_address.context("the node has no HTTPS listener")?;
+    vault::seed(&node).await?;
+
+    for (what, target, ours, theirs) in [
+        ("transit encrypt 1 KiB", 10.0, vault::encrypt(1024), vault::encrypt(1024)),
+        ("KV read", 5.0, vault::read_secret(&node)?, vault::read_secret(&vault.server)?),
+    ] {
+        let ours = Subject::alone(node.clone(), ours, load);
+        let theirs = Subject::alone(vault.server.clone(), theirs, load);
+        let [ours, theirs] = bench.compare(what, Effort::Gate, [&ours, &theirs]).await?;
+        let name = format!("{what} by the Vault API, to Vault with file audit");
+        bench.report.add(name, ours.rate / theirs.rate, "×", Target::AtLeast(target));
+    }
     Ok(())
 }

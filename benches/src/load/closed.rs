@@ -20,6 +20,12 @@ pub(crate) trait Heads: std::fmt::Debug + Send + Sync {
     fn next(&self) -> anyhow::Result<http::Request<()>>;
 }
 
+impl Heads for http::Request<()> {
+    fn next(&self) -> anyhow::Result<Self> {
+        Ok(self.clone())
+    }
+}
+
 /// A call that is sent again and again.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {

@@ -181,8 +181,11 @@ pub(crate) struct Opened<'a> {
 impl Opened<'_> {
     /// Sends the framed message and returns the framed answer.
     pub(crate) async fn finish(mut self, frame: Bytes) -> Result<Bytes, CallError> {
-        let (response, mut send) = self.requests.send_request(self.head.clone(), false)?;
-        send.send_data(frame, true)?;
+        let is_get = self.head.method() == Method::GET;
+        let (response, mut send) = self.requests.send_request(self.head.clone(), is_get)?;
+        if !is_get {
+            send.send_data(frame, true)?;
+        }
         let response = response.await?;
         refuse(response.headers())?;
         if !response.status().is_success() {

@@ -1,4 +1,4 @@
-//! Vault's transit engine over TLS and HTTP/2, as a baseline for Encrypt.
+//! Vault's transit and KV engines over TLS and HTTP/2, as baselines.
 //!
 //! It runs in development mode, with its storage in memory and a root token: both in its favor.
 
@@ -6,11 +6,13 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{Server, certificates, pid};
@@ -18,6 +20,7 @@ use crate::load::closed::Call;
 use crate::system::cores;
 
 const TOKEN: &str = "bench";
+const SECRET: &str = "/v1/secret/data/load";
 const START_MAX: Duration = Duration::from_secs(60);
 
 /// A running Vault, which is killed when this is dropped.
@@ -27,15 +30,14 @@ pub(crate) struct Vault {
 }
 
 impl Vault {
-    /// Starts Vault with one AES key. `folder` has the files of [`certificates::make`].
+    /// Starts Vault with one AES key and one secret. `folder` has the files of [`certificates::make`].
     pub(crate) async fn start(
         program: &Path,
         folder: &Path,
         has_audit: bool,
     ) -> anyhow::Result<Self> {
         let name = if has_audit { "vault, audit" } else { "vault" };
-        let home = folder.join(name);
-        std::fs::create_dir(&home)?;
+        let home = tempfile::tempdir_in(folder)?.keep();
         let free_address = || TcpListener::bind("127.0.0.1:0")?.local_addr();
         let address = free_address()?;
         let listener = json!({
@@ -70,30 +72,15 @@ impl Vault {
             process,
         };
 
-        let started = Instant::now();
-        while let Err(error) =
-            vault.post("/v1/sys/mounts/transit", json!({"type": "transit"})).await
-        {
-            if started.elapsed() > START_MAX {
-                return Err(error.context(std::fs::read_to_string(home.join("log"))?));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        vault.post("/v1/transit/keys/bench", json!({"type": "aes256-gcm96"})).await?;
+        let mount = || post(&vault.server, "/v1/sys/mounts/transit", json!({"type": "transit"}));
+        while_starting(&home, mount).await?;
+        // Development mode mounts `secret` after it begins to serve.
+        while_starting(&home, || seed(&vault.server)).await?;
         if has_audit {
             let device = json!({"type": "file", "options": {"file_path": home.join("audit.log")}});
-            vault.post("/v1/sys/audit/file", device).await?;
+            post(&vault.server, "/v1/sys/audit/file", device).await?;
         }
         Ok(vault)
-    }
-
-    async fn post(&self, path: &str, body: Value) -> anyhow::Result<()> {
-        let request = self.server.connect(1).await?[0].prepare(path)?;
-        request
-            .call(body.to_string().into())
-            .await
-            .map(drop)
-            .with_context(|| format!("Vault refused {path}"))
     }
 }
 
@@ -104,8 +91,43 @@ impl Drop for Vault {
     }
 }
 
+/// Retries a call until Vault accepts it.
+async fn while_starting(
+    home: &Path,
+    call: impl AsyncFn() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let started = Instant::now();
+    while let Err(error) = call().await {
+        if started.elapsed() > START_MAX {
+            return Err(error.context(std::fs::read_to_string(home.join("log"))?));
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    Ok(())
+}
+
 /// Encrypts a plaintext of this length.
 pub(crate) fn encrypt(bytes: usize) -> Call {
     let body = json!({"plaintext": STANDARD.encode(vec![0x5a; bytes])});
-    Call::same("/v1/transit/encrypt/bench", body.to_string().into())
+    Call::same("/v1/transit/encrypt/load", body.to_string().into())
+}
+
+/// Reads the secret that [`seed`] stores.
+pub(crate) fn read_secret(server: &Server) -> anyhow::Result<Call> {
+    let head = http::Request::get(format!("https://{}{SECRET}", server.address))
+        .header(http::header::AUTHORIZATION, server.authorization.as_ref().context("no token")?)
+        .body(())?;
+    Ok(Call { heads: Some(Arc::new(head)), ..Call::same(SECRET, Bytes::new()) })
+}
+
+/// Creates an AES key and a secret in a server of Vault's API.
+pub(crate) async fn seed(server: &Server) -> anyhow::Result<()> {
+    post(server, "/v1/transit/keys/load", json!({"type": "aes256-gcm96"})).await?;
+    post(server, SECRET, json!({"data": {"password": "x".repeat(32)}})).await
+}
+
+async fn post(server: &Server, path: &str, body: Value) -> anyhow::Result<()> {
+    let request = server.connect(1).await?[0].prepare(path)?;
+    let response = request.call(body.to_string().into()).await;
+    response.map(drop).with_context(|| format!("{} refused {path}", server.name))
 }
