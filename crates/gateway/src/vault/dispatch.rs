@@ -52,7 +52,7 @@ const TRANSIT: Section = Section {
     mount_type: "transit",
 };
 const KV: Section =
-    Section { prefix: "secret", routes: kv::ROUTES, refused: kv::REFUSED, mount_type: "kv" };
+    Section { prefix: "secret", routes: kv::ROUTES, refused: &[], mount_type: "kv" };
 const AUTH: Section =
     Section { prefix: "auth", routes: auth::ROUTES, refused: auth::REFUSED, mount_type: "token" };
 const SYS: Section =

@@ -56,7 +56,7 @@ pub use self::target::Verb;
 #[doc(hidden)]
 #[must_use]
 pub fn parse_errors(uri: &http::Uri, body: &[u8]) -> Vec<String> {
-    let mut errors = Vec::new();
+    let mut errors = Vec::from_iter(kv::document::parse_all(body).err());
     let mut objects = vec![params::parse_body(body)];
     match target::Target::parse(&http::Method::GET, uri) {
         Ok(target) => {
@@ -72,7 +72,6 @@ pub fn parse_errors(uri: &http::Uri, body: &[u8]) -> Vec<String> {
             let object = [("field".to_owned(), value)].into_iter().collect();
             let params = params::Params(&object);
             errors.extend(params.flag("field").err());
-            errors.extend(params.numbers("field").err());
             errors.extend(params.seconds("field").err());
             errors.extend(params.base64("field").err());
             errors.extend(transit::encoding::read(params, "field").err());

@@ -63,6 +63,11 @@ impl<'a> Params<'a> {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
+    /// Tells whether a parameter is given as null.
+    pub(super) fn is_null(self, name: &str) -> bool {
+        self.0.get(name).is_some_and(Value::is_null)
+    }
+
     fn read<T>(
         self,
         name: &str,
@@ -87,19 +92,6 @@ impl<'a> Params<'a> {
 
     pub(super) fn number(self, name: &str) -> Result<Option<u32>, Error> {
         self.read(name, "an integer from 0 to 4294967295", number)
-    }
-
-    /// Reads a list of numbers, a string of them with commas, or a single one.
-    pub(super) fn numbers(self, name: &str) -> Result<Vec<u32>, Error> {
-        let numbers =
-            self.read(name, "a list of integers that are not negative", |value| match value {
-                Value::Array(items) => items.iter().map(number).collect(),
-                _ => text(value)?
-                    .split_terminator(',')
-                    .map(|item| item.trim().parse().ok())
-                    .collect(),
-            });
-        Ok(numbers?.unwrap_or_default())
     }
 
     /// Reads the HTTP status that the client wants instead of `default`.

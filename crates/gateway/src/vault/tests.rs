@@ -42,15 +42,13 @@ fn patterns_capture_whole_segments() {
 
 #[test]
 fn types_are_as_loose_as_in_vault() {
-    let body =
-        json!({"n": "7", "f": "True", "d": "1h30m0s", "l": "1, 2", "b": "aG\r\nk=\n", "z": null});
+    let body = json!({"n": "7", "f": "True", "d": "1h30m0s", "b": "aG\r\nk=\n", "z": null});
     let object = parse_body(format!("\u{feff}{body}\r\n").as_bytes()).unwrap();
     let params = Params(&object);
     assert_eq!(params.number("n").unwrap(), Some(7));
     assert_eq!(params.number("z").unwrap(), None);
     assert_eq!(params.flag("f").unwrap(), Some(true));
     assert_eq!(params.seconds("d").unwrap(), Some(5400));
-    assert_eq!(params.numbers("l").unwrap(), [1, 2]);
     assert_eq!(params.base64("b").unwrap().unwrap(), "hi");
     assert!(params.number("f").unwrap_err().message.starts_with("f must be an integer"));
     assert!(parse_body(br#"{"a":1,"a":2}"#).unwrap_err().message.ends_with("each field once"));

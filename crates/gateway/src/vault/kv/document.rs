@@ -1,0 +1,147 @@
+//! Converts between a secret's bytes and KV's JSON object. The text is kept, so no number is rounded.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use crate::vault::error::Error;
+
+/// The parser's own message could quote the secret.
+fn malformed(_: serde_json::Error) -> Error {
+    Error::invalid("data: the JSON is nested too deeply, or has an invalid number or escape")
+}
+
+fn is_object(json: &RawValue) -> bool {
+    json.get().starts_with('{')
+}
+
+/// Returns the members of an object, and none for any other JSON.
+fn members(json: &RawValue) -> Result<BTreeMap<String, &RawValue>, Error> {
+    if is_object(json) {
+        serde_json::from_str(json.get()).map_err(malformed)
+    } else {
+        Ok(BTreeMap::new())
+    }
+}
+
+/// Returns the object `data` of a request's body.
+pub(super) fn of_request(body: &[u8]) -> Result<&RawValue, Error> {
+    let body = serde_json::from_slice(body).unwrap_or(RawValue::NULL);
+    match members(body)?.remove("data") {
+        Some(data) if is_object(data) => Ok(data),
+        Some(data) if data.get() == "null" => serde_json::from_str("{}").map_err(malformed),
+        Some(_) => Err(Error::invalid("data: give a JSON object")),
+        None => {
+            Err(Error::invalid("no data provided: put the secret's fields in the object `data`"))
+        }
+    }
+}
+
+pub(super) fn to_value(data: &RawValue) -> Bytes {
+    Bytes::from_owner(Zeroizing::new(data.get().as_bytes().to_vec()))
+}
+
+/// Returns a value as an object. Another API may have stored any bytes.
+pub(super) fn of_value(value: &[u8], is_binary: bool) -> Result<Cow<'_, RawValue>, Error> {
+    let wrapped = match str::from_utf8(value) {
+        Ok(text) if !is_binary => {
+            match serde_json::from_str::<&RawValue>(text.trim_start_matches('\u{feff}')) {
+                Ok(json) if is_object(json) => return Ok(Cow::Borrowed(json)),
+                _ => json!({ "value": text }),
+            }
+        }
+        _ => json!({ "value_base64": BASE64_STANDARD.encode(value) }),
+    };
+    to_raw_value(&wrapped).map(Cow::Owned).map_err(malformed)
+}
+
+/// Applies a JSON merge patch (RFC 7396). It recurses only as deep as the patch, which a request's
+/// limit on nesting bounds.
+pub(super) fn merge(target: &RawValue, patch: &RawValue) -> Result<Box<RawValue>, Error> {
+    if !is_object(patch) {
+        return Ok(patch.to_owned());
+    }
+    let mut merged: BTreeMap<_, _> =
+        members(target)?.into_iter().map(|(name, json)| (name, Cow::Borrowed(json))).collect();
+    for (name, change) in members(patch)? {
+        let old = merged.remove(&name).unwrap_or(Cow::Borrowed(RawValue::NULL));
+        if change.get() != "null" {
+            merged.insert(name, Cow::Owned(merge(&old, change)?));
+        }
+    }
+    to_raw_value(&merged).map_err(malformed)
+}
+
+/// Returns the names in an object down to a depth, with `null` for every value.
+pub(super) fn subkeys(data: &RawValue, depth: u32) -> Result<Value, Error> {
+    let mut object = serde_json::from_str(data.get()).map_err(malformed)?;
+    remove_values(&mut object, depth);
+    Ok(object)
+}
+
+fn remove_values(object: &mut Value, depth: u32) {
+    for member in object.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
+        if depth > 1 && member.as_object().is_some_and(|inner| !inner.is_empty()) {
+            remove_values(member, depth - 1);
+        } else {
+            *member = Value::Null;
+        }
+    }
+}
+
+/// Reads the input as a stored value, and as a request that patches it. For fuzzing.
+pub(in crate::vault) fn parse_all(input: &[u8]) -> Result<(), Error> {
+    let data = of_value(input, false).expect("every value can be shown");
+    // This also limits the depth of the patch.
+    subkeys(&data, u32::MAX)?;
+    merge(&data, of_request(input)?).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn merged(target: &str, patch: &str) -> Result<String, Error> {
+        let [target, patch] =
+            [target, patch].map(|text| serde_json::from_str::<&RawValue>(text).unwrap());
+        merge(target, patch).map(|json| json.get().to_owned())
+    }
+
+    #[test]
+    fn patch_merges_objects_replaces_the_rest_and_rounds_no_number() {
+        for (target, patch, expected) in [
+            (r#"{"a":{"b":1,"c":2}}"#, r#"{"a": {"b": null }}"#, r#"{"a":{"c":2}}"#),
+            (r#"{"a":[1],"n":null}"#, r#"{"a":[null]}"#, r#"{"a":[null],"n":null}"#),
+            (r#"{"a":1}"#, r#"{"a":{"b":{"c":null}}}"#, r#"{"a":{"b":{}}}"#),
+            (r#"{"a":18446744073709551617}"#, "{}", r#"{"a":18446744073709551617}"#),
+        ] {
+            assert_eq!(merged(target, patch).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn deeply_nested_native_value_does_not_exhaust_the_stack() {
+        let deep = [r#"{"a":"#.repeat(10_000), "1".to_owned(), "}".repeat(10_000)].concat();
+        assert_eq!(merged(&deep, "{}").unwrap(), deep);
+        assert!(subkeys(&of_value(deep.as_bytes(), false).unwrap(), 1).is_err());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn any_text_is_shown_as_an_object_without_loss(text in r#"(\{"data":|"é"|null|[\[\]{}, 1\\]){0,6}"#) {
+            drop(parse_all(text.as_bytes()));
+            let shown: Value = serde_json::from_str(of_value(text.as_bytes(), false).unwrap().get()).unwrap();
+            let object = serde_json::from_str(&text).ok().filter(Value::is_object);
+            prop_assert_eq!(shown, object.unwrap_or_else(|| json!({ "value": text })));
+        }
+    }
+}
