@@ -1,7 +1,6 @@
 //! Translates an AWS key policy into statements, and keeps its text.
 //!
-//! The result never allows more than the policy would at AWS. Whatever has no translation is
-//! refused.
+//! Whatever has no translation is refused. `docs/reference/policies.md` lists the differences.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -11,7 +10,9 @@ use twinkeep_core::policy::{Glob, Policy};
 use twinkeep_pki::input::without_bom;
 use twinkeep_pki::json::check_unique_keys;
 
-use super::policy_document::{self, BYTES_MAX, CONTEXT, Kind, List, Pairs, SOURCE, TAG, Written};
+use super::policy_document::{
+    self, BYTES_MAX, CONTEXT, Kind, List, Pairs, SOURCE, TAG, VALUES_MAX, Written,
+};
 
 const VERSIONS: [&str; 2] = ["2012-10-17", "2008-10-17"];
 
@@ -112,6 +113,9 @@ fn translate(
     }
     let document: Document =
         serde_path_to_error::deserialize(json).map_err(|error| error.to_string())?;
+    if document.statement.iter().map(|one| one.action.0.len()).sum::<usize>() > VALUES_MAX {
+        return Err(format!("a policy has at most {VALUES_MAX} values; combine actions with `*`"));
+    }
     let (mut statements, mut defers_to_roles) = (Vec::new(), false);
     for (index, statement) in document.statement.into_iter().enumerate() {
         let (written, allows_account) = self::statement(statement, account, key)
@@ -189,15 +193,22 @@ fn principals(principal: &Value, account: Account) -> Result<(Vec<String>, bool)
 /// Expands patterns over AWS's actions, so that they never allow an action that only Twinkeep has.
 fn actions(texts: &[String], effect: Effect) -> Result<Vec<String>, String> {
     let known = || SAME_ACTIONS.split(' ').map(|name| (name, name, None)).chain(OTHER_ACTIONS);
-    let matches = |text: &str, action: &str| {
-        Glob::new(text.to_ascii_lowercase()).matches(&format!("kms:{action}").to_ascii_lowercase())
-    };
-    if let Some(text) = texts.iter().find(|text| !known().any(|(name, ..)| matches(text, name))) {
-        return Err(format!(
-            "Action: `{text}` matches no action that a key policy controls here; remove it"
-        ));
+    let written = |action: &str| format!("kms:{action}").to_ascii_lowercase();
+    let names: Vec<_> = known().map(|(name, ..)| written(name)).collect();
+    let mut patterns = Vec::new();
+    for text in texts {
+        let pattern = Glob::new(text.to_ascii_lowercase());
+        if !names.iter().any(|name| pattern.matches(name)) {
+            return Err(format!(
+                "Action: `{text}` matches no action that a key policy controls here; remove it"
+            ));
+        }
+        patterns.push(pattern);
     }
-    let is_named = |action: &str| texts.iter().any(|text| matches(text, action));
+    let is_named = |action: &str| {
+        let name = written(action);
+        patterns.iter().any(|pattern| pattern.matches(&name))
+    };
     let mut permissions = Vec::new();
     for (name, permission, partner) in known().filter(|(name, ..)| is_named(name)) {
         if let Some(partner) = partner.filter(|partner| !is_named(partner)) {

@@ -45,9 +45,10 @@ pub(super) fn key_bytes(key: &KeyRecord) -> usize {
         + lifecycle.policy.as_deref().map_or(0, policy_bytes)
 }
 
-/// A policy consists of short strings and lists, each with its own block.
+/// Statements consist of short strings and lists, each with its own block.
 fn policy_bytes(policy: &Policy) -> usize {
-    minicbor::to_vec(policy).map_or(0, |encoded| 16 * encoded.len())
+    let source = policy.source().map_or(0, str::len);
+    minicbor::to_vec(policy).map_or(0, |encoded| 16 * (encoded.len() - source) + source)
 }
 
 pub(super) fn version_bytes(version: &KeyVersionRecord) -> usize {

@@ -75,6 +75,11 @@ async fn key_of_an_earlier_release_keeps_one_valid_arn_when_the_region_is_rename
     }
     let native = site.node.ok("app", "DescribeKey", json!({"keyId": id.to_string()})).await;
     assert_eq!(native["key"]["awsArn"], arn);
+    let search = json!({"instanceId": "main", "search": ACCOUNT.key_arn(new)});
+    assert_eq!(
+        site.node.ok("admin", "ListKeys", search).await["keys"][0]["keyId"],
+        new.to_string()
+    );
 }
 
 #[tokio::test]
@@ -180,6 +185,8 @@ fn policy_without_a_translation_is_refused_at_its_place() {
             aws_policy::parse(&policy_with(&json!({element: value})), ACCOUNT, None).unwrap_err();
         assert!(error.starts_with(&format!("Statement[1].{element}")), "{error}");
     }
+    let many = policy_with(&json!({"Action": vec!["kms:Sign"; 1000]}));
+    assert!(aws_policy::parse(&many, ACCOUNT, None).unwrap_err().contains("1000 values"));
     let valid = policy_with(&json!({}));
     assert!(
         aws_policy::parse(&format!("\u{feff}{}", valid.replace('\n', "\r\n")), ACCOUNT, None)

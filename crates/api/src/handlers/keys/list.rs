@@ -1,5 +1,6 @@
 //! ListKeys.
 
+use twinkeep_core::arn::KeyUuid;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
 use twinkeep_core::lifecycle::keys_of;
@@ -46,6 +47,7 @@ impl Filter {
         let has = |text: &str| text.to_lowercase().contains(&self.search);
         has(key.description.as_str())
             || has(&key.id.to_string())
+            || self.search.contains(&KeyUuid::of(key.id).to_string())
             || key.lifecycle.aliases.keys().any(|alias| has(&alias.to_string()))
     }
 

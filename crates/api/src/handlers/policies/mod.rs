@@ -42,7 +42,7 @@ impl Policies {
         call.audit_record().describe_change(|fields| {
             fields.resolved_policy(place);
             if let Some(policy) = policy {
-                fields.document(&policy_document::render(policy));
+                fields.document(&shown(place, policy).document);
             }
         });
         self.changes.cluster_from(ClusterVersion::SECRETS)?;

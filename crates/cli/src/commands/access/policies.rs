@@ -273,7 +273,10 @@ impl Policy {
     }
 
     fn statements(&self) -> &[Value] {
-        self.document["Statement"].as_array().map_or(&[], Vec::as_slice)
+        match &self.document["Statement"] {
+            single if single.is_object() => std::slice::from_ref(single),
+            list => list.as_array().map_or(&[], Vec::as_slice),
+        }
     }
 }
 

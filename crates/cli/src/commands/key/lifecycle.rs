@@ -136,10 +136,16 @@ impl Lifecycle {
                 Ok(key.revoked(response.effective_everywhere, response.pending_in))
             }
             Self::CancelDeletion { which: Which { key }, disable } => {
-                change!(
-                    cancel_key_deletion,
-                    CancelKeyDeletionRequest { key_id: key, disable: disable }
-                )
+                let request =
+                    v1::CancelKeyDeletionRequest { key_id: key, disable, ..Default::default() };
+                let response = client.cancel_key_deletion(request).await?;
+                let is_enabled =
+                    response.key.as_ref().is_some_and(|key| key.state() == v1::KeyState::Enabled);
+                anyhow::ensure!(
+                    !(disable && is_enabled),
+                    "a node with older software ignored --disable; run `twinkeep key disable`"
+                );
+                Described::changed(response.key, response.durability)
             }
             Self::Protect(Which { key }) => change!(
                 set_deletion_protection,
