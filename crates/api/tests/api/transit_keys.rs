@@ -352,3 +352,14 @@ async fn cut_off_node_does_not_deny_that_a_newer_version_exists() {
         assert_eq!(user(node, "Verify", body).await["reason"], "KEY_VERSION_NOT_READY");
     }
 }
+
+#[tokio::test]
+async fn only_envelopes_use_the_previous_version_until_a_rotation_is_durable() {
+    let node = &start("AES_256", false).await;
+    node.control.mark_durable(node.control.applied());
+    admin(node, "RotateKey", json!({})).await;
+    assert_eq!(user(node, "Encrypt", json!({})).await["keyVersion"], 1);
+    assert_eq!(user(node, "GenerateMac", json!({})).await["reason"], "KEY_VERSION_NOT_READY");
+    admin(node, "SetMinKeyVersions", json!({"minEncryptionVersion": 2})).await;
+    assert_eq!(user(node, "Encrypt", json!({})).await["reason"], "KEY_VERSION_NOT_READY");
+}

@@ -129,7 +129,12 @@ impl Crypto {
             return Err(CallError::WrongUsage { key: key.id, usage: key.usage, wanted });
         };
         let algorithm = Algorithm::optional("algorithm", key_request.algorithm)?.unwrap_or(default);
-        let version = self.usable_version(call, key, key_request.version).await?;
+        let is_envelope = default == Algorithm::SymmetricDefault;
+        let version = match key_request.version {
+            Version::Primary if is_envelope => Version::NewestUsable,
+            version => version,
+        };
+        let version = self.usable_version(call, key, version).await?;
         // The MACs of a transit key do not use its key pair.
         let spec = if wanted == KeyUsage::GenerateVerifyMac { KeySpec::Hmac256 } else { key.spec };
         call.charge(cost(spec, key_request.work))?;

@@ -20,6 +20,8 @@ use crate::state::records::Cached;
 #[derive(Clone, Copy)]
 pub(super) enum Version<'a> {
     Primary,
+    /// For a new envelope. Unlike a MAC, it names its version, so the choice may vary between nodes.
+    NewestUsable,
     /// As on the wire; empty takes the primary one.
     Id(&'a str),
     /// As a ciphertext names it.
@@ -123,7 +125,7 @@ fn unseen(call: &AdmittedCall, key: &KeyRecord, wanted: Version<'_>) -> Option<K
             let is_unknown = matches!(version(call, key, wanted), Err(CallError::NotFound { .. }));
             key.primary.next().filter(|_| is_unknown)
         }
-        Version::Id(_) | Version::Primary => None,
+        Version::Id(_) | Version::Primary | Version::NewestUsable => None,
     }
 }
 
@@ -166,7 +168,8 @@ fn version(
     wanted: Version<'_>,
 ) -> Result<Cached<KeyVersionRecord>, CallError> {
     match wanted {
-        Version::Primary | Version::Id("") => newest_usable(call, key),
+        Version::Primary | Version::Id("") => call.records().primary(key),
+        Version::NewestUsable => newest_usable(call, key),
         Version::Id(text) => version_by_id(call, key, field::parse("key_version_id", text)?),
         Version::Number(number) | Version::ForOutput(number) => {
             call.records().version(key, number)?.ok_or_else(|| {
@@ -189,23 +192,26 @@ fn newest_usable(
     key: &KeyRecord,
 ) -> Result<Cached<KeyVersionRecord>, CallError> {
     let primary = call.records().primary(key)?;
-    // Its MACs and signatures do not name their version, so the choice must not vary between nodes.
-    if key.lifecycle.transit.is_some() {
-        return Ok(primary);
-    }
     let before = match KeyVersionNumber::new(key.primary.get() - 1) {
         Ok(before) if primary.created_index > call.records().control().usable_up_to() => before,
         _ => return Ok(primary),
     };
+    let may_replace = |version: &Cached<KeyVersionRecord>| {
+        // Imported versions become durable together with the primary one.
+        key.lifecycle.transit.is_none_or(|transit| {
+            version.number >= transit.oldest_encrypting()
+                && version.created_index < primary.created_index
+        })
+    };
     if let Some(version) = call.records().version(key, before)? {
-        return Ok(version);
+        return Ok(if may_replace(&version) { version } else { primary });
     }
     // The first rotation after a restore skips numbers.
     let numbers = call.records().versions(key.id)?.into_iter().map(|version| version.number);
     let Some(before) = numbers.filter(|number| *number < key.primary).max() else {
         return Ok(primary);
     };
-    Ok(call.records().version(key, before)?.unwrap_or(primary))
+    Ok(call.records().version(key, before)?.filter(may_replace).unwrap_or(primary))
 }
 
 /// A rotating key may have a version that only other nodes know so far, and a valid ciphertext must

@@ -18,7 +18,7 @@ use crate::error::CallError;
 use crate::handlers::convert;
 use crate::handlers::material::{generate_software, random_id, seal_generated};
 use crate::handlers::objects::{ObjectFactory, Pending, next_version};
-use crate::limits::KEY_VERSIONS_MAX;
+use crate::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
 use crate::parse::field;
 use crate::pipeline::change::Done;
 use crate::pipeline::{Actor, AdmittedCall, Handle, operation as op};
@@ -58,6 +58,11 @@ impl Handle<op::RotateKey> for Keys {
             }
         };
         let key = create::key(applied)?;
+        if key.lifecycle.transit.is_some() {
+            // Vault's clients expect their next ciphertext to have the new version.
+            let index = call.records().primary(&key)?.created_index;
+            self.ports.control.wait_usable(index, call.wait_deadline(DURABLE_WAIT_MAX)).await;
+        }
         call.audit_record().annotate(|fields| fields.version(key.id, key.primary));
         let (key, durability) = (Some(shown(call, &key)?), convert::durability(reached));
         Ok(v1::RotateKeyResponse { key, durability, state_index: reached.index })
