@@ -212,7 +212,7 @@ class Requests:
         self.send("PUT", path, self.some(bytes=[1, "9"], format=["hex", "base64", "other"]))
 
     def sign(self):
-        hash_name = self.rng.choice(["256", "384", "512"])
+        hash_name = "256" if self.name.startswith("ed") else self.rng.choice(["256", "384", "512"])
         body = self.options() | {"input": self.text(), "hash_algorithm": f"sha2-{hash_name}"}
         body |= self.some(signature_algorithm=["pss", "pkcs1v15"], salt_length=["auto", "hash", 20])
         body |= self.some(marshaling_algorithm=["asn1", "jws", "other"], prehashed=[True])

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -13,6 +13,10 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::Error;
 use crate::json::check_shape;
+
+/// Like Vault, it ignores the unused bits of the last character.
+static BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 pub(super) fn without_bom(body: &[u8]) -> &[u8] {
     body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
@@ -49,8 +53,8 @@ pub(super) fn wipe(value: &mut Value) {
 
 /// Decodes base64. Line breaks are skipped, because the `base64` command writes them.
 pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let joined = || STANDARD.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes());
-    STANDARD.decode(text).or_else(|_| joined()).ok()
+    let joined = || BASE64.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes());
+    BASE64.decode(text).or_else(|_| joined()).ok()
 }
 
 /// The parameters of a request, or of a batch item.

@@ -73,6 +73,8 @@ impl Reply {
         if self.body.is_empty() {
             return self.status.into_response();
         }
+        // Vault names the engine only with this status.
+        let mount_type = if self.status == StatusCode::OK { mount_type } else { "" };
         let warnings = Some(std::mem::take(&mut self.warnings)).filter(|all| !all.is_empty());
         let Self { status, mut body, .. } = self
             .member("request_id", &request.map(|id| id.to_string()).unwrap_or_default())
