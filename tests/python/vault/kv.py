@@ -29,7 +29,7 @@ def check_versions(client):
     has(read(client, "app/db", version=1), data=data)
     kv.destroy_secret_versions("app/db", [1, 9])
     kv.undelete_secret_versions("app/db", [1, 2])
-    has(has(read(client, "app/db", version=1), data=None)["metadata"], destroyed=True)
+    assert '"destroyed":true' in fails(InvalidPath, read, client, "app/db", version=1)
     has(read(client, "app/db")["data"], more="x")
     has(kv.list_secrets("app")["data"], keys=["db"])
     kv.delete_metadata_and_all_versions("app/db")
@@ -67,6 +67,19 @@ def check_mounts_stay_apart(client):
     fails(InvalidPath, read, client, "@team/kv/same")
     fails(InvalidRequest, kv.delete_metadata_and_all_versions, "@team/kv/same")
     assert json.loads(native(client, "get @team/kv/same")["value"]) == {"in": "team"}
+
+
+def check_removed_mount_configures_no_other(client):
+    def mount(path):
+        client.sys.enable_secrets_engine("kv", path, options={"version": "2"})
+
+    mount("old/db")
+    client.secrets.kv.v2.configure(max_versions=1, mount_point="old/db")
+    client.sys.disable_secrets_engine("old/db")
+    for path in ["old", "old/db/inner"]:
+        assert "secret defaults" in fails(InvalidRequest, mount, path)
+    native(client, f"defaults {client.name} --mount old/db --max-versions 0")
+    mount("old")
 
 
 def check_native_secrets(client):

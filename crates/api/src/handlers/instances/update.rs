@@ -87,7 +87,23 @@ fn updated(
     if let Some(defaults) = &request.secret_defaults {
         update_secret_defaults(&mut properties, defaults)?;
     }
+    check_no_foreign_defaults(&properties)?;
     Ok(InstanceEdit::SetProperties(name, properties))
+}
+
+/// The defaults of a removed mount must not apply to the secrets of a mount with another path.
+fn check_no_foreign_defaults(properties: &Properties) -> Result<(), Invalid> {
+    let is_inside = |a: &MountPath, b: &MountPath| a != b && b.strip_from(a.as_str()).is_some();
+    for (path, _) in properties.mounts.iter().filter(|(_, engine)| *engine == MountEngine::Kv) {
+        let mut configured = properties.secret_defaults.keys();
+        if let Some(old) = configured.find(|old| is_inside(old, path) || is_inside(path, old)) {
+            let problem = format!(
+                "{path} overlaps the removed mount {old}, which has default settings; reset them with `twinkeep secret defaults --mount {old}`, or choose another path"
+            );
+            return Err(Invalid::Text { field: "add_mounts", problem });
+        }
+    }
+    Ok(())
 }
 
 fn update_secret_defaults(

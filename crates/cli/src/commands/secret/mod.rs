@@ -8,7 +8,7 @@ mod view;
 use anyhow::Context as _;
 use twinkeep_client::{Client, v1};
 
-use self::settings::Settings;
+use self::settings::{Settings, check_applied};
 use self::value::{Password, Source};
 use self::view::{Changed, Described, Listed, NO_SECRET, Version, Versions};
 use crate::context::Context;
@@ -244,6 +244,7 @@ impl Secret {
                         }
                     ))
                     .await?;
+                check_applied(has_metadata, response.secret.as_ref())?;
                 Changed::of(response.secret, response.durability)?
             }
             Self::Put { which, source, stages, only_if } => {
@@ -312,6 +313,7 @@ impl Secret {
                 );
             }
             Self::Update { which, description, key, tags, untag, metadata, settings } => {
+                let has_metadata = settings.given().is_some() || !metadata.is_empty();
                 let response = client
                     .update_secret(about!(
                         which,
@@ -325,6 +327,7 @@ impl Secret {
                         }
                     ))
                     .await?;
+                check_applied(has_metadata, response.secret.as_ref())?;
                 Changed {
                     effect: effect!(response),
                     ..Changed::of(response.secret, response.durability)?
