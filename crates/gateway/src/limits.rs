@@ -32,6 +32,8 @@ pub const SIGNED_BODY_BYTES_MAX: usize = 320 << 10;
 pub const VAULT_AUTH_BODY_BYTES_MAX: usize = 32 << 10;
 /// Most items of a transit `batch_input`. Each is a call of its own.
 pub const VAULT_BATCH_ITEMS_MAX: usize = 10_000;
+/// For how long such a batch waits for its instance's QPS quota. hvac gives up after 30 s.
+pub const VAULT_BATCH_WAIT_MAX: Duration = Duration::from_secs(25);
 /// Most pages of 1,000 aliases that are read for a list of transit keys.
 pub const VAULT_ALIAS_PAGES_MAX: usize = 200;
 /// Largest body of an XKS request.

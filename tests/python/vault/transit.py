@@ -72,6 +72,15 @@ def check_batches_keep_their_order(client):
     assert status == 400 and "ciphertext" in failed["error"] and opened == items
 
 
+def check_a_batch_above_the_quota_finishes(client):
+    client.secrets.transit.create_key("bulk")
+    cli(f"--as admin instance upgrade {client.name} --qps 100")
+    body = {"batch_input": [{"plaintext": TEXT}] * 200}
+    status, reply = send(client, "PUT", "transit/encrypt/bulk", body)
+    cli(f"--as admin instance upgrade {client.name} --qps unlimited")
+    assert status == 200 and len(reply["data"]["batch_results"]) == 200, reply
+
+
 def check_signatures_verify_elsewhere(client):
     transit, sha256 = client.secrets.transit, hashes.SHA256()
     longest_salt = padding.PSS(padding.MGF1(sha256), 222)

@@ -244,6 +244,23 @@ async fn racing_encryptions_create_one_key_and_its_deletion_can_be_cancelled() {
 }
 
 #[tokio::test]
+async fn a_repeated_minimum_version_is_enforced_again() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    ann.data("PUT", "transit/keys/k", json!({})).await;
+    ann.data("PUT", "transit/keys/k/rotate", json!({})).await;
+    for (minimum, is_sent) in [(1, false), (2, true), (2, true), (1, true)] {
+        let before = node.recorded().len();
+        ann.data("PUT", "transit/keys/k/config", json!({"min_decryption_version": minimum})).await;
+        let calls = node.recorded().split_off(before);
+        assert_eq!(
+            calls.iter().any(|call| call.operation.as_str() == "SetMinKeyVersions"),
+            is_sent
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_login_returns_the_jwt_and_stores_nothing() {
     let (node, signer) = (Json::start().await, Signer::new("one"));
     node.ok("admin", "PutJwtIssuer", with_keys(json!([signer.jwk()]))).await;

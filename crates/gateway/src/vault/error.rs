@@ -47,10 +47,12 @@ impl Error {
         self.reason == Some(reason)
     }
 
-    /// Tells whether a node with newer state might not fail. A key version that this node lacks is
-    /// an invalid request.
+    /// Tells whether a node with newer state might not fail. RPCs catch up by themselves for a key
+    /// version that this node lacks.
     pub(super) fn may_be_stale(&self) -> bool {
+        use ErrorReason::{InvalidCiphertext, InvalidField, RequestTooLarge};
         matches!((self.status.as_u16(), self.reason), (403 | 404, _) | (400, Some(_)))
+            && !matches!(self.reason, Some(InvalidCiphertext | InvalidField | RequestTooLarge))
     }
 
     pub(super) fn into_response(self) -> Response {

@@ -40,7 +40,8 @@ impl Handle<op::UpdateInstance> for Instances {
                 updated(instance, &Network::current(&*self.changes.control().view())?, request)
             })
             .await?;
-        let Effect { effective_everywhere, pending_in } = match request.dissociate_vpcs.is_empty() {
+        let keeps_access = request.dissociate_vpcs.is_empty() && request.remove_mounts.is_empty();
+        let Effect { effective_everywhere, pending_in } = match keeps_access {
             true => Effect::EVERYWHERE,
             false => self.changes.everywhere_for_all_keys(call, reached).await?,
         };

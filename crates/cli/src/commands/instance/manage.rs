@@ -168,7 +168,9 @@ impl Manage {
                 described
             }
             Self::Unmount { instance, path } => {
-                update!(instance_id: instance, remove_mounts: vec![path]).0
+                let (described, response) =
+                    update!(instance_id: instance, remove_mounts: vec![path]);
+                described.revoked(response.effective_everywhere, response.pending_in)
             }
             Self::Protect { instance } => {
                 update!(instance_id: instance, deletion_protection: Some(true)).0

@@ -1,13 +1,15 @@
 //! Runs an operation on a request's parameters, or on each item of its `batch_input`.
 
+use std::time::Instant;
+
 use futures::future::join_all;
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
-use twinkeep_api::limits::BATCH_PARALLEL;
+use twinkeep_api::limits::{BATCH_PARALLEL, BUSY_RETRY};
 use twinkeep_proto::v1::ErrorReason;
 
-use crate::limits::VAULT_BATCH_ITEMS_MAX;
+use crate::limits::{VAULT_BATCH_ITEMS_MAX, VAULT_BATCH_WAIT_MAX};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::params::{Params, wipe};
@@ -44,15 +46,29 @@ pub(super) async fn run<'a, T: Serialize, F: Future<Output = Result<T, Error>>>(
     };
     let partial = call.params.status("partial_failure_response_code", StatusCode::BAD_REQUEST)?;
     let operations = call.client.operations();
-    let index = operations.state_index();
+    let (index, started) = (operations.state_index(), Instant::now());
     let mut results = Vec::with_capacity(items.len());
     while results.len() < items.len() {
         // The first item runs alone, so that a denied batch leaves one audit record.
         let count = if results.is_empty() { 1 } else { BATCH_PARALLEL };
         let chunk: Vec<_> =
             items[results.len()..].iter().copied().take(count).map(&operation).collect();
-        for result in join_all(chunk).await {
-            results.push(of_item(result)?);
+        let done: Vec<_> = join_all(chunk).await.into_iter().map(of_item).collect();
+        for mut result in done {
+            // A client's retry would start again, so a batch above the quota could never finish.
+            while let Err(error) = &mut result
+                && error.is(ErrorReason::Throttled)
+                && !results.is_empty()
+            {
+                let pause = error.retry_after.unwrap_or_default().max(BUSY_RETRY);
+                if started.elapsed() + pause > VAULT_BATCH_WAIT_MAX {
+                    error.message += "; send smaller batches";
+                    break;
+                }
+                tokio::time::sleep(pause).await;
+                result = of_item(operation(items[results.len()]).await);
+            }
+            results.push(result?);
         }
         tokio::task::yield_now().await;
     }

@@ -139,8 +139,9 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
     let mut min_encryption_version = params.number("min_encryption_version")?;
     // Clients send every setting. Only those that change need their permission and a write.
     let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
-    min_decryption_version.take_if(|new| *new == now.min_decryption_version.max(1));
-    min_encryption_version.take_if(|new| *new == now.min_encryption_version);
+    // A restriction is always sent, because an earlier attempt may not have reached every node.
+    min_decryption_version.take_if(|new| *new == 1 && now.min_decryption_version <= 1);
+    min_encryption_version.take_if(|new| *new == 0 && now.min_encryption_version == 0);
     let id = || now.key_id.clone();
     let mut warning = None;
     if min_decryption_version.or(min_encryption_version).is_some() {
