@@ -174,7 +174,7 @@ def request_id(response):
 
 
 def essence(record):
-    keys = {str(item) for item in record["resources"] if "key-" in str(item)}
+    keys = {item["key"] for item in record["resources"] if "key" in item}
     return [
         record["principal"]["name"],
         keys,

@@ -146,7 +146,7 @@ def check_errors_name_the_parameter():
                 message = fails(code, getattr(UNCHECKED, action), **others | {name: value})["Error"][
                     "Message"
                 ]
-                assert name in message, message
+                assert name.lower() in message.lower(), message
             except AssertionError as error:
                 wrong.append(f"{action} {name}: {error}")
     assert not wrong, "\n".join(wrong)

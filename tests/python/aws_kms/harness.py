@@ -72,7 +72,7 @@ class Kms:
     def __init__(self, key_id=None, secret=None, **config):
         self.credential = {"aws_access_key_id": key_id, "aws_secret_access_key": secret}
         self.config = Config(**config)
-        self.clients = itertools.cycle(self.client("kms", endpoint) for endpoint in ENDPOINTS)
+        self.clients = itertools.cycle([self.client("kms", endpoint) for endpoint in ENDPOINTS])
 
     def client(self, service, endpoint=None):
         client = boto3.client(service, endpoint_url=endpoint, config=self.config, **self.credential)

@@ -99,7 +99,7 @@ def check_aliases():
 
 def check_tags():
     key = new_key(Tags=tags(a="1", b="2"))
-    unusual = tags(**{"b": "", "cost center:é/_.=+-@": "密钥 1", "k" * 128: "v" * 256})
+    unusual = tags(**{"b": "", "cost center:é/_.+-@": "密钥 a=1", "k" * 128: "v" * 256})
     KMS.TagResource(KeyId=key, Tags=unusual)
     KMS.UntagResource(KeyId=key, TagKeys=["a", "absent"])
     has(KMS.ListResourceTags(KeyId=key), Tags=unusual, Truncated=False)

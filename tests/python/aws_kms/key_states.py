@@ -6,6 +6,7 @@ Terraform provider expects.
 """
 
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 from botocore.exceptions import ClientError
 from harness import (
@@ -110,7 +111,11 @@ def symmetric_requests(key):
 
 
 def import_requests(key):
-    return {"ImportKeyMaterial": import_request(key, MATERIAL), "GetParametersForImport": WRAPPING}
+    return {
+        "GetParametersForImport": WRAPPING,
+        "ImportKeyMaterial": import_request(key, MATERIAL),
+        "DeleteImportedKeyMaterial": {},
+    }
 
 
 def mac_requests(key):
@@ -145,7 +150,7 @@ def imported_key(*kind):
 
 
 def cases(state):
-    """Yields enabled keys, each with requests that are valid for it."""
+    """Yields keys, each with requests that are valid while it is enabled."""
     create = imported_key if state == "PendingImport" else new_key
     groups = [
         (create(), symmetric_requests),
@@ -159,8 +164,8 @@ def cases(state):
             (new_key("ML_KEM_768", "ENCAPSULATE_DECAPSULATE"), encapsulation_requests),
         ]
     yield from ((key, requests(key)) for key, requests in groups)
-    yield from ((create(), {action: {}}) for action in CHANGE_STATE)
-    yield imported_key(), {"DeleteImportedKeyMaterial": {}}
+    origin = "EXTERNAL" if state == "PendingImport" else "AWS_KMS"
+    yield from ((new_key(Origin=origin), {action: {}}) for action in CHANGE_STATE)
 
 
 def run_cell(row, state, key, params):
@@ -178,20 +183,31 @@ def run_cell(row, state, key, params):
     assert expected == UNSUPPORTED or words in message, message
 
 
+def enter(state, key):
+    if metadata(key)["KeyState"] != state:
+        changes = [KMS.EnableKey, KMS.DisableKey, KMS.ScheduleKeyDeletion, KMS.DeleteImportedKeyMaterial]
+        changes[STATES.index(state)](KeyId=key)
+        has(metadata(key), KeyState=state, Enabled=state == "Enabled")
+
+
+def run_column(state):
+    """Returns the cells that differ from the table."""
+    rows, wrong = set(), []
+    for key, requests in cases(state):
+        for row, params in requests.items():
+            enter(state, key)
+            rows.add(row)
+            try:
+                run_cell(row, state, key, params)
+            except (AssertionError, ClientError) as error:
+                wrong.append(f"{row}, {state}: {error}")
+    assert len(TABLE) - len(rows) == (6 if state == "PendingImport" else 0), "only key pairs skip a state"
+    return wrong
+
+
 def check_key_state_table():
     others = {"CreateKey", "GenerateRandom", "ListKeys"} | REFUSED
     assert {row.split()[0] for row in TABLE} == set(MODEL.operation_names) - others
-    changes = [KMS.EnableKey, KMS.DisableKey, KMS.ScheduleKeyDeletion, KMS.DeleteImportedKeyMaterial]
-    cells, wrong = set(), []
-    for state, change in zip(STATES, changes, strict=True):
-        for key, requests in cases(state):
-            change(KeyId=key)
-            has(metadata(key), KeyState=state, Enabled=state == "Enabled")
-            for row, params in requests.items():
-                cells.add((row, state))
-                try:
-                    run_cell(row, state, key, params)
-                except (AssertionError, ClientError) as error:
-                    wrong.append(f"{row}, {state}: {error}")
+    with ThreadPoolExecutor() as pool:
+        wrong = [cell for column in pool.map(run_column, STATES) for cell in column]
     assert not wrong, "\n".join(wrong)
-    assert len(cells) == len(TABLE) * len(STATES) - 6, "only key pairs' six actions skip a state"

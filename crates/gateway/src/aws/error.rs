@@ -39,6 +39,7 @@ impl Code {
     pub(super) const INCORRECT_KEY: Self = Self(400, "IncorrectKeyException");
     pub(super) const MATERIAL: Self = Self(400, "IncorrectKeyMaterialException");
     pub(super) const IMPORT_TOKEN: Self = Self(400, "InvalidImportTokenException");
+    pub(super) const MAC: Self = Self(400, "KMSInvalidMacException");
     pub(super) const MARKER: Self = Self(400, "InvalidMarkerException");
     pub(super) const POLICY: Self = Self(400, "MalformedPolicyDocumentException");
     pub(super) const TAG: Self = Self(400, "TagException");
@@ -58,6 +59,7 @@ impl Code {
         match (reason, rpc) {
             (R::KeyDisabled, "CancelKeyDeletion") => Self::STATE,
             (R::KeyDisabled, _) => Self::DISABLED,
+            (R::RequestTooLarge, "VerifyMac") => Self::MAC,
             (R::KeyDestroyed, _) => Self::NOT_FOUND,
             (R::WrongKeyUsage, "UpdateAlias") | (R::RequestTooLarge, _) => Self::VALIDATION,
             (R::WrongKeyUsage, "CreateKey" | "DeleteKeyMaterial" | "ImportKey")
@@ -70,7 +72,9 @@ impl Code {
             | (R::InvalidField, "ImportKey" | "Decapsulate") => Self::CIPHERTEXT,
             (R::InvalidField, "PutPolicy") => Self::POLICY,
             (R::InvalidField, "TagKey" | "UntagKey") => Self::TAG,
-            (R::InvalidPageToken, _) => Self::MARKER,
+            (R::InvalidPageToken, _) | (R::InvalidField, "ListKeys" | "ListAliases") => {
+                Self::MARKER
+            }
             (R::IncorrectKeyMaterial, _) => Self::MATERIAL,
             (R::ImportFailed, _) => Self::IMPORT_TOKEN,
             (R::InstanceNotEnabled | R::InstanceExpired | R::InstanceReleased, _) => Self::DENIED,
@@ -105,11 +109,20 @@ impl Error {
         "the key is pending deletion; cancel the deletion first";
 
     pub(super) fn of(failure: Failure, rpc: &str) -> Self {
+        let code = Code::of(failure.reason, rpc);
+        // AWS documents the words for each key state.
         let message = match failure.reason {
             ErrorReason::KeyPendingDeletion => Self::PENDING_DELETION.to_owned(),
+            _ if code == Code::STATE && rpc == "CancelKeyDeletion" => {
+                format!("the key is not pending deletion: {}", failure.message)
+            }
+            ErrorReason::KeyDisabled => failure.message.replace("DISABLED", "disabled"),
+            ErrorReason::KeyPendingImport => {
+                failure.message.replace("PENDING_IMPORT", "pending import")
+            }
             _ => failure.message,
         };
-        Self { code: Code::of(failure.reason, rpc), message, request: Some(failure.request) }
+        Self { code, message, request: Some(failure.request) }
     }
 
     pub(super) fn into_response(self) -> Response {

@@ -121,7 +121,10 @@ impl Aws {
 
     async fn read(&self, request: Request) -> Result<(Parts, Bytes), Error> {
         if !self.is_enabled.load(Ordering::Relaxed) {
-            if self.operations.cluster_version() < Some(ClusterVersion::AWS_API) {
+            let version = self.operations.cluster_version().ok_or_else(|| {
+                Code::UNAVAILABLE.with("this node is not ready; call another node")
+            })?;
+            if version < ClusterVersion::AWS_API {
                 return Err(Code::UNSUPPORTED.with(
                     "the AWS API needs cluster version 19; run `twinkeep cluster raise-version`",
                 ));

@@ -22,13 +22,13 @@ pub(super) const NO_KEY_STORES: &str =
 pub(super) const NO_REGIONS: &str =
     "there are no multi-Region keys; every key is in both zones of its cluster";
 
-/// AWS's parameters that no action accepts, with the reason.
-const REFUSED: [(&str, &str); 5] = [
-    ("CustomKeyStoreId", NO_KEY_STORES),
-    ("XksKeyId", NO_KEY_STORES),
-    ("Recipient", "attestation documents cannot be verified"),
-    ("DryRunModifiers", "a dry run needs a valid ciphertext"),
-    ("KeyMaterialDescription", "describe the key instead"),
+/// AWS's parameters that no action accepts, with an error type that their actions declare, and the reason.
+const REFUSED: [(&str, Code, &str); 5] = [
+    ("CustomKeyStoreId", Code::UNSUPPORTED, NO_KEY_STORES),
+    ("XksKeyId", Code::UNSUPPORTED, NO_KEY_STORES),
+    ("Recipient", Code::VALIDATION, "attestation documents cannot be verified"),
+    ("DryRunModifiers", Code::VALIDATION, "a dry run needs a valid ciphertext"),
+    ("KeyMaterialDescription", Code::UNSUPPORTED, "describe the key instead"),
 ];
 
 pub(super) fn invalid(name: &str, expected: impl Display) -> Error {
@@ -53,8 +53,8 @@ impl Params {
             })?);
         params.0.retain(|_, value| !value.is_null());
         if let Some(name) = params.0.keys().find(|name| !known.split(' ').any(|own| own == *name)) {
-            return Err(match REFUSED.iter().find(|(refused, _)| refused == name) {
-                Some((_, why)) => Code::UNSUPPORTED.with(format!("{name} is not supported: {why}")),
+            return Err(match REFUSED.iter().find(|(refused, ..)| refused == name) {
+                Some((_, code, why)) => code.with(format!("{name} is not supported: {why}")),
                 None => Code::VALIDATION.with(format!(
                     "{} is unknown; the parameters are: {known}",
                     printable(name, 64)
@@ -62,7 +62,9 @@ impl Params {
             });
         }
         if !params.texts("GrantTokens")?.is_empty() {
-            return Err(Code(400, "InvalidGrantTokenException").with(NO_GRANTS));
+            return Err(
+                Code(400, "InvalidGrantTokenException").with(format!("GrantTokens: {NO_GRANTS}"))
+            );
         }
         Ok(params)
     }

@@ -19,12 +19,13 @@ use twinkeep_core::id::RequestId;
 
 use super::error::{Code, Error, JSON, Reply, response};
 use super::key_name::{KeyName, Target};
-use super::params::{Params, wipe};
+use super::params::{Params, invalid, wipe};
 use super::signature::Signer;
 use crate::client::rpc_named;
 
 /// SDKs send the same random value with every attempt of a call.
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
+const KEY_NAME_BYTES_MAX: usize = 2048;
 
 /// Decides when the node catches up with the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,7 +166,11 @@ impl<'a> Session<'a> {
     }
 
     fn key_name(&self, param: &str) -> Result<KeyName, Error> {
-        KeyName::parse(self.params.required(param)?).ok_or_else(|| {
+        let text = self.params.required(param)?;
+        if !(1..=KEY_NAME_BYTES_MAX).contains(&text.len()) {
+            return Err(invalid(param, format!("1 to {KEY_NAME_BYTES_MAX} bytes long")));
+        }
+        KeyName::parse(text).ok_or_else(|| {
             Code::NOT_FOUND.with(format!(
                 "{param} names no key; give a UUID, alias/NAME, or an ARN in {REGION} as DescribeKey returns it"
             ))

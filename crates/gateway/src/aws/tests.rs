@@ -55,7 +55,7 @@ fn no_parameter_is_ignored() {
         ("", None),
         ("\u{feff}{\"KeyId\": \"a\", \"Recipient\": null, \"GrantTokens\": []}\r\n", None),
         (r#"{"keyId": "a"}"#, Some("ValidationException")),
-        (r#"{"Recipient": {}}"#, Some("UnsupportedOperationException")),
+        (r#"{"XksKeyId": "a"}"#, Some("UnsupportedOperationException")),
         (r#"{"GrantTokens": ["a"]}"#, Some("InvalidGrantTokenException")),
         ("[]", Some("SerializationException")),
         (&deep, Some("SerializationException")),

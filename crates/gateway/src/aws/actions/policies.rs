@@ -39,8 +39,6 @@ pub(super) async fn for_new_key<'a>(
     let document = document(params)?;
     if let Some(home) = session.signer.home() {
         let account = Account::of(home.instance);
-        aws_policy::parse(document, account, None)
-            .map_err(|problem| Code::POLICY.with(format!("Policy: {problem}")))?;
         if !home.puts_policies {
             if serde_json::from_str::<Value>(document).ok() == Some(default_document(account)) {
                 return Ok(None);
@@ -48,6 +46,8 @@ pub(super) async fn for_new_key<'a>(
             // The RPC refuses this, and audits the attempt.
             set(session, NO_KEY.to_string(), document).await?;
         }
+        aws_policy::parse(document, account, None)
+            .map_err(|problem| Code::POLICY.with(format!("Policy: {problem}")))?;
     }
     Ok(Some(document))
 }

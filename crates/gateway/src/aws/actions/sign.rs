@@ -69,7 +69,7 @@ pub(super) async fn verify_mac(session: &Session<'_>, params: &Params) -> Reply 
     let key_id = session.key_or_alias("KeyId")?;
     let out = rpc!(session, VerifyMacRequest { key_id, message, mac, algorithm })?;
     if !out.valid {
-        return Err(Code(400, "KMSInvalidMacException").with("the MAC is not valid"));
+        return Err(Code::MAC.with("the MAC is not valid"));
     }
     Ok(json!({
         "KeyId": session.arn(&out.key_id)?,
