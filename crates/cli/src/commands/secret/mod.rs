@@ -226,6 +226,7 @@ impl Secret {
                 metadata,
                 settings,
             } => {
+                let has_metadata = settings.given().is_some() || !metadata.is_empty();
                 let (value, binary, version_id) =
                     if no_value { Default::default() } else { source.read(&client).await? };
                 let response = client
