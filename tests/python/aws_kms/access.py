@@ -158,6 +158,7 @@ def check_second_tenant():
     KMS.EnableKey(KeyId=ours)
 
     admin(f"access grant rival --role KEY_USER --key main/{alias}")
+    assert "ARN" in fails("Validation", rival.Encrypt, KeyId=alias, Plaintext=b"x")["Error"]["Message"]
     admin("access set-default-instances rival --instance rival")
     has(rival.Decrypt(CiphertextBlob=blob), KeyId=ours)
     has(rival.Encrypt(KeyId=f"arn:aws:kms:us-east-1:{ACCOUNT}:{alias}", Plaintext=b"x"), KeyId=ours)

@@ -130,7 +130,7 @@ def check_rotation():
 
     old = encrypt(key)
     has(KMS.ListKeyRotations(KeyId=key), Rotations=[])
-    KMS.RotateKeyOnDemand(KeyId=key)
+    has(KMS.RotateKeyOnDemand(KeyId=key[-36:]), KeyId=key[-36:])
     [rotation] = KMS.ListKeyRotations(KeyId=key)["Rotations"]
     assert days_until(rotation["RotationDate"]) == 0
     listed = KMS.ListKeyRotations(KeyId=key, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]

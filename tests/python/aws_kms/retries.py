@@ -7,8 +7,10 @@ from harness import (
     ENDPOINTS,
     KEY,
     KMS,
+    Kms,
     cli,
     encrypt,
+    eventually,
     fails,
     has,
     import_request,
@@ -74,8 +76,14 @@ def check_late_retry_does_not_undo_a_revocation():
     has(metadata(key), KeyState="Disabled")
 
 
-def check_retry_after_a_zone_dies():
+def check_loss_of_a_zone_and_then_of_the_quorum():
     blob, survivor = encrypt(KEY), KMS.client("kms", ENDPOINTS[1])
     key = retried("CreateKey", lambda: cli("dev kill-zone a"))["KeyMetadata"]["Arn"]
     has(survivor.decrypt(CiphertextBlob=blob), Plaintext=b"dawn")
     has(survivor.encrypt(KeyId=key, Plaintext=b"x"), KeyId=key)
+
+    # Without a leader, the node cannot know that a key does not exist.
+    isolated = Kms(retries={"total_max_attempts": 1}).client("kms", ENDPOINTS[1])
+    cli("dev kill-node w")
+    eventually(lambda: fails("KMSInternal", isolated.describe_key, KeyId="alias/created-elsewhere"))
+    has(isolated.encrypt(KeyId=KEY, Plaintext=b"x"), KeyId=KEY)

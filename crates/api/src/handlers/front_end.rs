@@ -31,6 +31,12 @@ impl Operations {
         }
     }
 
+    /// Tells whether this node has heard from a leader within its freshness lease.
+    #[must_use]
+    pub fn is_fresh(&self) -> bool {
+        self.ports.control.freshness() == Freshness::Fresh
+    }
+
     /// Returns the cluster version, or `None` if the store cannot be read.
     #[must_use]
     pub fn cluster_version(&self) -> Option<ClusterVersion> {

@@ -120,6 +120,8 @@ impl Error {
             ErrorReason::KeyPendingImport => {
                 failure.message.replace("PENDING_IMPORT", "pending import")
             }
+            ErrorReason::AmbiguousName => "the caller has several accounts; give an ARN, connect to \
+                the instance's DNS name, or have an admin run `twinkeep access set-default-instances`".to_owned(),
             _ => failure.message,
         };
         Self { code, message, request: Some(failure.request) }

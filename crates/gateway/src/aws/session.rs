@@ -140,6 +140,10 @@ impl<'a> Session<'a> {
         };
         let mut texts = params.iter().filter_map(|param| self.params.text(param).ok()?);
         match texts.find(|text| KeyName::parse(text).as_ref().is_some_and(is_missing)) {
+            // Terraform would conclude that the key is deleted, and create another.
+            Some(text) if !self.operations().is_fresh() => Code::UNAVAILABLE.with(format!(
+                "this node has lost contact with the leader and does not know {text}; call another node"
+            )),
             Some(text) => Code::NOT_FOUND.with(format!("{text} does not exist in this account")),
             None => error,
         }

@@ -42,10 +42,10 @@ pub(super) async fn disable(session: &Session<'_>, _: &Params) -> Reply {
     Ok(json!({}))
 }
 
-pub(super) async fn rotate(session: &Session<'_>, _: &Params) -> Reply {
-    let v1::Key { key_id, aws_arn, .. } = rotatable(session).await?;
+pub(super) async fn rotate(session: &Session<'_>, params: &Params) -> Reply {
+    let key_id = rotatable(session).await?.key_id;
     rpc!(session, RotateKeyRequest { key_id })?;
-    Ok(json!({"KeyId": aws_arn}))
+    Ok(json!({"KeyId": params.required("KeyId")?}))
 }
 
 pub(super) async fn status(session: &Session<'_>, _: &Params) -> Reply {
