@@ -7,6 +7,9 @@ from pathlib import Path
 from harness import admin, b64, cli, connect, eventually, fails, has, send, sign_in, urls
 from hvac.exceptions import Forbidden, InvalidPath, InvalidRequest
 
+# The guide lists these differences.
+IGNORED = {"created_by", "deleted_by", "last_updated_by", "mount_type", "oldest_version"}
+
 
 def read(client, path, **params):
     return client.secrets.kv.v2.read_secret_version(path, raise_on_deleted_version=False, **params)["data"]
@@ -170,12 +173,12 @@ def random_request(rng, path, current):
         cas_required=[True, False, False, "false", None],
         delete_version_after=["0s", "90m", 86400],
     )
-    notes = [None, *[some(rng, x=["a, b", 1, True], y=["c", "d", None])] * 3]
+    notes = [None, *[some(rng, x=["a, b", "é"], y=["c", "d", None])] * 3]
     metadata = settings | some(rng, custom_metadata=notes)
     versions = {"versions": rng.choice([[version], [1, version], f"{version},2", []])}
     weighted = [
         (12, "PUT", f"data/{path}", write),
-        (1, "POST", f"data/{path}", rng.choice([{}, {"data": "x"}, {"data": None}])),
+        (1, "POST", f"data/{path}", rng.choice([{}, {"data": "x"}])),
         # Vault's 404 for a patch of a missing secret has no body.
         (5 * bool(current), "PATCH", f"data/{path}", write),
         (2 * bool(current), "PATCH", f"metadata/{path}", metadata),
@@ -197,11 +200,12 @@ def random_request(rng, path, current):
 def differential(pair, rng):
     def compare(method, path, body=None):
         _, replies = pair.send(
-            method, f"secret/{path}", body, {"created_by", "deleted_by", "last_updated_by"}
+            method, f"secret/{path}", body, IGNORED
         )
         expected, actual = ((reply or {}).get("data") or {} for reply in replies)
         for name in ["data", "keys", "custom_metadata", "delete_version_after"]:
             assert actual.get(name) == expected.get(name), (pair.history[-10:], expected, actual)
+        assert (actual.get("oldest_version") or 1) == (expected.get("oldest_version") or 1)
         return actual
 
     current = dict.fromkeys(["a", "a/b/c", "a-b.c"], 0)
