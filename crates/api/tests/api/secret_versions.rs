@@ -90,10 +90,10 @@ async fn deleted_version_can_be_undeleted_and_a_destroyed_one_cannot() {
 
 #[tokio::test]
 async fn version_counts_as_deleted_after_its_time() {
-    let node = start(json!({"deleteVersionsAfterSeconds": 3600})).await;
+    let node = start(json!({"deleteVersionsAfterSeconds": 600})).await;
     put_many(&node, 1).await;
     ok(&node, "GetSecretValue", json!({})).await;
-    node.clock.advance(Duration::from_secs(7200));
+    node.clock.advance(Duration::from_secs(900));
     node.fails("app", "GetSecretValue", db(json!({})), "NOT_FOUND", "is deleted").await;
     ok(&node, "UpdateSecret", json!({"settings": {"deleteVersionsAfterSeconds": 0}})).await;
     assert_eq!(versions(&node).await, "1:DELETED");
