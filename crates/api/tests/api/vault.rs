@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use twinkeep_api::Peer;
+use twinkeep_api::ports::Freshness;
 use twinkeep_core::access::Role;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{InstanceId, KeyId, Revision};
@@ -145,11 +146,13 @@ async fn tenants_share_neither_keys_nor_mounts() {
     node.ok(
         "eve",
         "PutPolicy",
-        json!({"target": {"caller": "ann", "instanceId": "other"}, "template": "key-user"}),
+        json!({"target": {"caller": "ann", "instanceId": "other"}, "template": "encrypt-only"}),
     )
     .await;
     assert_eq!(ann.data("PUT", "transit/decrypt/k", sealed).await, plaintext());
-    assert_eq!(ann.finish(within("other/", "transit/keys/k"), json!({})).await.0, 200);
+    let shared = request("PUT", "transit/encrypt/k").header("x-vault-namespace", "other/");
+    let (_, response) = ann.finish(shared, plaintext()).await;
+    assert_eq!(eve.data("PUT", "transit/decrypt/k", response["data"].clone()).await, plaintext());
     let elsewhere = within("other", "sys/mounts").extension(endpoint(MAIN));
     assert_eq!(ann.finish(elsewhere, json!({})).await.0, 403);
 
@@ -257,6 +260,23 @@ async fn a_repeated_minimum_version_is_enforced_again() {
             calls.iter().any(|call| call.operation.as_str() == "SetMinKeyVersions"),
             is_sent
         );
+    }
+}
+
+#[tokio::test]
+async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    ann.data("PUT", "transit/keys/k", json!({})).await;
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(30)) });
+    ann.data("PUT", "transit/encrypt/k", plaintext()).await;
+    for (method, path) in [
+        ("GET", "transit/keys/new"),
+        ("PUT", "transit/encrypt/new"),
+        ("GET", "secret/metadata/new"),
+        ("GET", "new/keys/k"),
+    ] {
+        assert_eq!(ann.status(method, path).await, 503, "{path}");
     }
 }
 

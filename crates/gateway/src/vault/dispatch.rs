@@ -33,6 +33,9 @@ const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
 const WRAP_TTL: HeaderName = HeaderName::from_static("x-vault-wrap-ttl");
 const TRACE: HeaderName = HeaderName::from_static("traceparent");
 
+const STALE: &str =
+    "this node does not know the path and has not heard from a leader; call another node";
+
 /// The paths of one engine, or of `auth/` or `sys/`.
 #[derive(Debug)]
 pub struct Section {
@@ -107,7 +110,16 @@ impl VaultApi {
     }
 
     pub(crate) async fn serve(&self, request: Request, is_ready: bool) -> Response {
-        self.respond(request, is_ready).await.unwrap_or_else(Error::into_response)
+        self.respond(request, is_ready).await.unwrap_or_else(|mut error| {
+            // It may have been created since. Clients take "not found" as final.
+            let is_missing =
+                error.status == StatusCode::NOT_FOUND || error.is(v1::ErrorReason::NotFound);
+            if is_missing && !self.operations.is_fresh() {
+                error.status = StatusCode::SERVICE_UNAVAILABLE;
+                error.message = STALE.to_owned();
+            }
+            error.into_response()
+        })
     }
 
     async fn respond(&self, request: Request, is_ready: bool) -> Result<Response, Error> {

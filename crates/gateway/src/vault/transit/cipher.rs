@@ -85,7 +85,7 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Outcome {
         })
     };
     match run().await {
-        Err(error) if error.is(ErrorReason::NotFound) => {
+        Err(error) if error.is(ErrorReason::NotFound) && call.client.operations().is_fresh() => {
             Box::pin(manage::create_for_encrypt(key)).await?;
             run().await
         }
