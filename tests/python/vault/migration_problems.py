@@ -15,6 +15,10 @@ def expect(report, path, status, words=""):
     assert report[path].startswith(status) and words in report[path], (path, report)
 
 
+def follow_remedy(text):
+    cli(text.split("`")[1].removeprefix("twinkeep "))
+
+
 def value(client, path):
     return client.read(f"secret/data/{path}")["data"]["data"]
 
@@ -69,7 +73,7 @@ def check_report_names_each_obstacle_and_its_remedy(client):
         assert migrate(vault, client, code=1) == report
         assert client.list("transit/keys") is None and client.list("secret/metadata") is None
         has(vault.read("transit/keys/locked")["data"], exportable=False)
-        print(run(command(client), env_of(vault), code=1).stdout)
+        assert "Cannot be copied (3):\n  secret/large\n" in run(command(client), env_of(vault), code=1).stdout
 
         for path in ["old/", "transit/locked", "transit/restored", "secret/restored"]:
             run(report[path].split("`")[1], env_of(vault))
@@ -84,6 +88,18 @@ def check_report_names_each_obstacle_and_its_remedy(client):
         macs = [write(side, "transit/hmac/lost", input=MESSAGE) for side in [vault, client]]
         assert macs[0] == macs[1]
         assert value(client, "restored") == {"n": 1} and client.read("secret/data/lost") is None
+
+        write(vault, "transit/keys/restored/config", min_decryption_version=2)
+        follow_remedy(migrate(vault, client, "transit/restored", code=1)["transit/restored"])
+        has(client.read("transit/keys/restored")["data"], min_decryption_version=2)
+        vault.delete("secret/metadata/restored")
+        report = migrate(vault, client, excluded)
+        assert paths(report, "ONLY_IN_TWINKEEP") == {"secret/restored"}
+
+        vault.sys.disable_secrets_engine("transit")
+        vault.sys.enable_secrets_engine("transit", path="transit/eu")
+        report = migrate(vault, client, "transit/eu --dry-run", code=1)
+        expect(report, "transit/eu/", "NEEDS_CHANGE", "vault secrets move")
 
 
 def check_interrupted_migration_resumes(_):
@@ -153,10 +169,11 @@ def check_differences_are_reported_and_nothing_is_overwritten(_):
             "secret/taken": "another secret",
         }.items():
             expect(report, path, "FAILED", words)
+        assert "--force" not in report["secret/newer"] + report["secret/taken"]
         assert all(value(client, name) == {"by": "twinkeep"} for name in ["taken", "diverged", "newer"])
 
         for path in ["transit/rotated", "secret/diverged"]:
-            cli(report[path].split("`")[1].removeprefix("twinkeep "))
+            follow_remedy(report[path])
             expect(migrate(vault, client, path), path, "COPIED")
         write(vault, "secret/config", delete_version_after="1h")
         expect(migrate(vault, client, "secret", code=1), "secret/", "FAILED", "other settings")
@@ -167,6 +184,7 @@ def check_mistakes_in_the_connection_are_explained(client):
         Path("empty").write_text("")
         for arguments, variables, code, words in [
             ("secret/data/shop", {}, 2, "Vault has nothing at secret/data/shop"),
+            ("--exclude transit/keys/root", {}, 2, "Vault has nothing at transit/keys/root"),
             ("", {"VAULT_TOKEN": ""}, 2, "vault login"),
             ("", {"VAULT_TOKEN": "wrong"}, 1, "check the token"),
             ("--vault-addr 127.0.0.1:8200", {}, 2, "https://"),

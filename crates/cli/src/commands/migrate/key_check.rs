@@ -38,10 +38,6 @@ pub(super) async fn check(
     }
 
     let mut notes = Vec::new();
-    let minimums = (key.min_decryption_version, key.min_encryption_version);
-    if minimums != (source.min_decryption_version, source.min_encryption_version) {
-        notes.push("its minimum versions differ between Vault and Twinkeep".to_owned());
-    }
     let oldest = *source.versions().start();
     let first = oldest.max(source.min_encryption_version).max(key.min_decryption_version);
     if first > oldest {
@@ -55,7 +51,22 @@ pub(super) async fn check(
             && (!source.supports_signing || version.verifies_signature().await?);
         ensure!(agrees, "version {number} differs between Vault and Twinkeep. {remedy}");
     }
+    check_minimums(&source, &key)?;
     Ok(Status::UpToDate.with(notes))
+}
+
+/// Fails if Twinkeep accepts a version that Vault has retired.
+fn check_minimums(source: &VaultKey, key: &v1::Key) -> anyhow::Result<()> {
+    let decryption = source.min_decryption_version.max(key.min_decryption_version);
+    let current_encryption = key.min_encryption_version.max(key.min_decryption_version);
+    let encryption = source.min_encryption_version.max(current_encryption).max(decryption);
+    ensure!(
+        (decryption, encryption) == (key.min_decryption_version, current_encryption),
+        "Vault has retired more versions; run `twinkeep key set-min-versions {} --decryption \
+         {decryption} --encryption {encryption}`",
+        key.key_id
+    );
+    Ok(())
 }
 
 /// One version of a key in both systems.

@@ -197,8 +197,8 @@ impl VaultKey {
         }
         if !hidden.is_empty() && !skip_hidden_versions {
             changes.push(format!(
-                "Vault hides {}: run `vault write {path}/config min_decryption_version={}`, or \
-                 pass --skip-hidden-versions",
+                "Vault hides {}: run `vault write {path}/config min_decryption_version={}`, which \
+                 lets its clients use them again, or pass --skip-hidden-versions",
                 versions_text(&hidden),
                 hidden.start()
             ));

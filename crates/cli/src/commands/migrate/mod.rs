@@ -11,6 +11,7 @@ mod secrets;
 mod selection;
 mod vault;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
@@ -117,26 +118,38 @@ impl Migration {
         for (mount, names) in listed {
             report.add(mount.join(""), mount.prepare(self).await.or_else(failure)?);
             if !report.status(&mount.join("")).is_some_and(Status::is_problem) {
-                self.pass(Pass::Copy, mount, names, &mut report).await?;
+                let existing = mount.list_native(self).await?;
+                self.pass(Pass::Copy, mount, &names, &existing, &mut report).await?;
                 prepared.push(mount);
             }
         }
         for mount in prepared {
-            // A second listing finds what applications have created in the meantime.
-            let mut names = mount.list_vault(self, &mut report).await?;
-            names.retain(|name| {
-                report.status(&mount.join(name)).map_or(!self.options.dry_run, Status::is_copied)
-            });
-            self.pass(Pass::Check, mount, names, &mut report).await?;
+            self.check(mount, &mut report).await?;
         }
         Ok(report)
+    }
+
+    /// Compares a mount. It is listed again, to find what applications have created in the meantime.
+    async fn check(&self, mount: &Mount, report: &mut Report) -> anyhow::Result<()> {
+        let mut names = mount.list_vault(self, report).await?;
+        let existing = mount.list_native(self).await?;
+        for path in existing.difference(&names).map(|name| mount.join(name)) {
+            if self.options.selection.includes(&path) && !report.is_unlisted(&path) {
+                report.add(path, Status::OnlyInTwinkeep.with(Vec::new()));
+            }
+        }
+        names.retain(|name| {
+            report.status(&mount.join(name)).map_or(!self.options.dry_run, Status::is_copied)
+        });
+        self.pass(Pass::Check, mount, &names, &existing, report).await
     }
 
     async fn pass(
         &self,
         pass: Pass,
         mount: &Mount,
-        names: Vec<String>,
+        names: &BTreeSet<String>,
+        existing: &BTreeSet<String>,
         report: &mut Report,
     ) -> anyhow::Result<()> {
         if names.is_empty() {
@@ -144,8 +157,6 @@ impl Migration {
         }
         let verb = if pass == Pass::Copy && !self.options.dry_run { "copying" } else { "checking" };
         eprintln!("twinkeep: {verb} {} in {}", names.len(), mount.join(""));
-        // Listed, because describing a missing name is PERMISSION_DENIED for most callers.
-        let existing = mount.list_native(self).await?;
         let steps = names.iter().map(async |name| {
             let outcome = match (pass, mount.engine, existing.contains(name)) {
                 (Pass::Copy, Engine::Transit, false) => keys::copy(self, mount, name).await,

@@ -7,12 +7,15 @@ use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_client::v1;
 pub(super) use twinkeep_core::mount::MountEngine as Engine;
-use twinkeep_core::mount::MountPath;
+use twinkeep_core::mount::{MountPath, Mounts};
 
 use super::report::{Outcome, Report, Status};
 use super::secrets::{Settings, same_settings};
 use super::{Migration, failure};
 use crate::ui::exit::Usage;
+
+/// The engines that every Vault has, which the report leaves out.
+const BUILT_IN: [&str; 4] = ["system", "identity", "cubbyhole", "agent_registry"];
 
 pub(super) struct Mount {
     pub(super) path: MountPath,
@@ -31,20 +34,27 @@ pub(super) async fn discover(
     migration: &Migration,
     report: &mut Report,
 ) -> anyhow::Result<Vec<Mount>> {
-    let mut listed: BTreeMap<String, Listed> = migration.vault.read("sys/mounts").await?;
+    let listed: BTreeMap<String, Listed> = migration.vault.read("sys/mounts").await?;
     // Twinkeep does not list `sys/`. Comparing it with itself would prove nothing.
     ensure!(
         listed.contains_key("sys/"),
         Usage("VAULT_ADDR is a Twinkeep cluster; pass Vault's address as --vault-addr".to_owned())
     );
-    listed.retain(|path, mount| {
-        let built_in = ["system", "identity", "cubbyhole", "agent_registry"];
-        migration.options.selection.includes(path)
-            && !built_in.contains(&mount.r#type.trim_start_matches("ns_"))
-    });
+    let mut planned = Mounts::default();
+    for mount in &migration.instance.mounts {
+        let engine =
+            if mount.engine() == v1::MountEngine::Kv { Engine::Kv } else { Engine::Transit };
+        let path = mount.path.parse::<MountPath>().map_err(anyhow::Error::msg)?;
+        planned.add(path, engine).map_err(anyhow::Error::msg)?;
+    }
     let mut mounts = Vec::new();
     for (path, listed) in listed {
-        match Mount::new(&path, &listed, &migration.instance) {
+        let is_built_in = BUILT_IN.contains(&listed.r#type.trim_start_matches("ns_"));
+        if is_built_in || !migration.options.selection.includes(&path) {
+            report.unselected.insert(path);
+            continue;
+        }
+        match Mount::plan(&path, &listed, &migration.instance, &mut planned) {
             Ok(mount) => mounts.push(mount),
             Err(outcome) => report.add(path, outcome),
         }
@@ -53,7 +63,13 @@ pub(super) async fn discover(
 }
 
 impl Mount {
-    fn new(path: &str, listed: &Listed, instance: &v1::Instance) -> Result<Self, Outcome> {
+    /// Adds a mount of Vault to `planned`, or returns why it cannot be copied.
+    fn plan(
+        path: &str,
+        listed: &Listed,
+        instance: &v1::Instance,
+        planned: &mut Mounts,
+    ) -> Result<Self, Outcome> {
         let engine = match listed.r#type.as_str() {
             "transit" if instance.r#type() == v1::InstanceType::Software => Engine::Transit,
             "transit" => {
@@ -64,9 +80,12 @@ impl Mount {
                 return Err(Status::OtherEngine.because(format!("Twinkeep has no {other} engine")));
             }
         };
-        let parsed = path.trim_end_matches('/').parse().map_err(|rule| {
-            Status::NeedsChange.because(format!("{rule}; rename it with `vault secrets move`"))
-        })?;
+        let refused = |rule: &str| {
+            let hint = "`vault secrets move` renames a mount";
+            Status::NeedsChange.because(format!("Twinkeep cannot add this mount: {rule}. {hint}"))
+        };
+        let parsed = path.trim_end_matches('/').parse::<MountPath>().map_err(refused)?;
+        planned.add(parsed.clone(), engine).map_err(|rule| refused(&rule))?;
         if engine == Engine::Kv && listed.options["version"] != "2" {
             return Err(Status::NeedsChange.because(format!(
                 "this is KV version 1. `vault kv enable-versioning {path}` upgrades it, which \
@@ -95,9 +114,9 @@ impl Mount {
         &self,
         migration: &Migration,
         report: &mut Report,
-    ) -> anyhow::Result<Vec<String>> {
+    ) -> anyhow::Result<BTreeSet<String>> {
         let root = self.join(if self.engine == Engine::Transit { "keys/" } else { "metadata/" });
-        let (mut names, mut folders) = (Vec::new(), vec![String::new()]);
+        let (mut names, mut folders) = (BTreeSet::new(), vec![String::new()]);
         while let Some(folder) = folders.pop() {
             let entries = match migration.vault.list(&format!("{root}{folder}")).await {
                 Ok(entries) => entries,
@@ -111,10 +130,14 @@ impl Mount {
                 let path = self.join(&name);
                 // The limit on a name's length also limits the depth.
                 match self.native_name(name.strip_suffix('/').unwrap_or(&name)) {
-                    _ if !migration.options.selection.includes(&path) => {}
+                    _ if !migration.options.selection.includes(&path) => {
+                        report.unselected.insert(path);
+                    }
                     Err(rule) => report.add(path, Status::Unsupported.because(rule.to_string())),
                     Ok(_) if entry.ends_with('/') => folders.push(name),
-                    Ok(_) => names.push(name),
+                    Ok(_) => {
+                        names.insert(name);
+                    }
                 }
             }
         }
@@ -129,11 +152,8 @@ impl Mount {
             Engine::Kv => (v1::MountEngine::Kv, self.new_defaults(migration, &mut notes).await?),
         };
         let mount = v1::Mount { path: self.path.as_str().to_owned(), engine: engine.into() };
-        if let Some(existing) = migration.instance.mounts.iter().find(|m| m.path == mount.path) {
-            ensure!(*existing == mount, "the instance has another engine at this path");
-            if secret_defaults.is_none() {
-                return Ok(Status::UpToDate.with(notes));
-            }
+        if migration.instance.mounts.contains(&mount) && secret_defaults.is_none() {
+            return Ok(Status::UpToDate.with(notes));
         }
         if migration.options.dry_run {
             return Ok(Status::WillCopy.with(notes));
@@ -170,6 +190,8 @@ impl Mount {
     }
 
     /// Returns the keys or secrets that the instance has in this mount, by their names in Vault's API.
+    ///
+    /// Describing each name would not do: most callers get PERMISSION_DENIED for a missing one.
     pub(super) async fn list_native(
         &self,
         migration: &Migration,

@@ -1,6 +1,6 @@
 //! The result of a migration, for each mount, key and secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use serde::Serialize;
@@ -15,6 +15,7 @@ pub(super) enum Status {
     Copied,
     WillCopy,
     OtherEngine,
+    OnlyInTwinkeep,
     NeedsChange,
     Unsupported,
     Failed,
@@ -43,6 +44,7 @@ impl Status {
             Self::Copied => "Copied and checked",
             Self::WillCopy => "Will be copied",
             Self::OtherEngine => "Stays in Vault",
+            Self::OnlyInTwinkeep => "Only in Twinkeep",
             Self::NeedsChange => "Needs a change in Vault first",
             Self::Unsupported => "Cannot be copied",
             Self::Failed => "Failed",
@@ -61,11 +63,14 @@ pub(super) struct Report {
     dry_run: bool,
     /// By path in Vault. Mounts and folders end with `/`.
     items: BTreeMap<String, Outcome>,
+    /// Paths that Vault lists and that are not selected.
+    #[serde(skip)]
+    pub(super) unselected: BTreeSet<String>,
 }
 
 impl Report {
     pub(super) fn new(dry_run: bool) -> Self {
-        Self { dry_run, items: BTreeMap::new() }
+        Self { dry_run, items: BTreeMap::new(), unselected: BTreeSet::new() }
     }
 
     /// Records an outcome. A path keeps the highest of its statuses, and all its notes.
@@ -81,7 +86,12 @@ impl Report {
     }
 
     pub(super) fn paths(&self) -> impl Iterator<Item = &String> {
-        self.items.keys()
+        self.items.keys().chain(&self.unselected)
+    }
+
+    /// Tells whether a path is in a mount or folder that could not be listed.
+    pub(super) fn is_unlisted(&self, path: &str) -> bool {
+        path.match_indices('/').any(|(end, _)| self.status(&path[..=end]) == Some(Status::Failed))
     }
 
     pub(super) fn is_complete(&self) -> bool {

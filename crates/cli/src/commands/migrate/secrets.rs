@@ -66,6 +66,12 @@ pub(super) async fn copy(
         return Ok(Status::UpToDate.with(Vec::new()));
     }
     secret.compare().await?;
+    let copied = secret.target.as_ref().map_or(0, |target| target.versions.len());
+    ensure!(
+        copied + secret.missing().count() <= VERSIONS_MAX,
+        "the copy would have more than {VERSIONS_MAX} versions. {}",
+        secret.remedy()
+    );
 
     // All values are read first: a copy that stopped at a problem would serve an old value as the current one.
     let (mut requests, mut hidden, mut notes) = (Vec::new(), Vec::new(), Vec::new());
@@ -88,7 +94,7 @@ pub(super) async fn copy(
         (hidden, false) => {
             return Ok(Status::NeedsChange.because(format!(
                 "Vault hides soft-deleted versions: run `vault kv undelete -versions={hidden} {}`, \
-                 or pass --skip-hidden-versions",
+                 which lets its clients read them again, or pass --skip-hidden-versions",
                 mount.join(path)
             )));
         }
@@ -153,23 +159,28 @@ impl<'a> Secret<'a> {
         self.source.versions.range(self.newest_copied() + 1..)
     }
 
+    fn remedy(&self) -> String {
+        format!(
+            "If no application uses it in Twinkeep yet, erase that copy with `twinkeep secret \
+             delete {} --instance {} --force` and migrate again",
+            self.name, self.migration.instance.name
+        )
+    }
+
     /// Fails unless Twinkeep's secret equals Vault's, apart from versions that are still missing.
     async fn compare(&self) -> anyhow::Result<()> {
         let Some(target) = self.target.as_ref().and_then(|target| target.secret.as_ref()) else {
             return Ok(());
         };
-        let remedy = format!(
-            "To replace Twinkeep's secret, run `twinkeep secret delete {} --instance {} --force` and migrate again",
-            self.name, self.migration.instance.name
-        );
+        let remedy = self.remedy();
         let (expected, newest) = (self.create_request(&mut Vec::new())?, self.newest_copied());
         ensure!(
             target.description == expected.description,
-            "Twinkeep has another secret of this name. {remedy}"
+            "Twinkeep has another secret of this name; rename one of them, or pass --exclude"
         );
         ensure!(
             newest <= self.source.versions.keys().copied().max().unwrap_or_default(),
-            "version {newest} exists only in Twinkeep. {remedy}"
+            "version {newest} exists only in Twinkeep; pass --exclude if its writers have switched"
         );
         ensure!(
             target.custom_metadata == expected.custom_metadata

@@ -26,7 +26,8 @@ impl Selection {
             found.iter().any(|path| contains(wanted, path))
                 || report.paths().any(|path| contains(wanted, path) || leads_to(path, wanted))
         };
-        self.paths.iter().map(String::as_str).filter(|wanted| !matches(wanted)).collect()
+        let arguments = self.paths.iter().chain(&self.exclude);
+        arguments.map(String::as_str).filter(|wanted| !matches(wanted)).collect()
     }
 }
 

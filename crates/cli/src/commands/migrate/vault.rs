@@ -83,7 +83,9 @@ impl Connection {
                 .and_then(|home| input::secret(home.join(".vault-token")).ok())
                 .unwrap_or_default(),
         };
-        let token = HeaderValue::from_str(token.trim()).ok().filter(|token| !token.is_empty());
+        let token = HeaderValue::from_str(input::without_bom(&token).trim())
+            .ok()
+            .filter(|token| !token.is_empty());
         let mut token = token.ok_or_else(|| {
             let remedy = "run `vault login`, set VAULT_TOKEN, or pass --vault-token-file";
             Usage(format!("expected one line with a token for Vault: {remedy}"))
