@@ -71,6 +71,7 @@ fn request(method: Method, fields: &Value) -> Value {
         }
         "ExplainAccess" => body.remove("instanceId").map(|_| json!({})),
         "BeginImport" | "ImportKey" => body.remove("keyId").map(|_| json!({})),
+        "SetMinKeyVersions" => Some(json!({"minDecryptionVersion": 1})),
         "CreateInstance" => Some(json!({"type": "INSTANCE_TYPE_SOFTWARE"})),
         "ConnectHsm" => Some(
             json!({"password": "x", "user": "kmsuser", "zones": [{"zone": "a", "endpoints": ["x"]}, {"zone": "b", "endpoints": ["y"]}]}),
