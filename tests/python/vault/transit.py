@@ -122,7 +122,7 @@ def check_hmac_and_random(client):
 def check_native_keys_work_by_alias(client):
     transit = client.secrets.transit
     for spec, usage in ("AES_256", "ENCRYPT_DECRYPT"), ("RSA_2048", "SIGN_VERIFY"):
-        headers = {"Authorization": f"Bearer {client.token}"}
+        headers = {"Authorization": f"Bearer {client.token}", "X-Twinkeep-Timeout-Ms": "60000"}
         key = {"spec": f"KEY_SPEC_{spec}", "usage": f"KEY_USAGE_{usage}", "setup": {"alias": f"alias/{spec}"}}
         client.session.post(f"{client.url}/v1/CreateKey", json=key, headers=headers).raise_for_status()
     ciphertext = transit.encrypt_data("AES_256", TEXT)["data"]["ciphertext"]
@@ -172,7 +172,7 @@ class Requests:
     def send(self, method, path, body=None):
         """Returns both servers' data, or nothing after an error."""
         path = "transit/" + path.format(self.name)
-        status, replies = self.pair.send(method, path, body, ignore={"warnings"}, bad_input_500=True)
+        status, replies = self.pair.send(method, path, body, {"warnings", "request_id"}, bad_input_500=True)
         return [reply["data"] for reply in replies] if status == 200 else []
 
     def some(self, **choices):

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message as _;
+use twinkeep_api::limits::DEADLINE_MAX;
 use twinkeep_api::{Namespace, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_core::mount::MountPath;
@@ -97,9 +98,10 @@ impl<'a> Call<'a> {
 
     /// Calls an RPC that uses a key or reads a secret, without encoding its messages.
     pub(super) async fn fast<R: Rpc>(&self, request: R) -> Result<R::Response, Error> {
-        let (id, response) = Box::pin(self.client.clone().call(request)).await?;
-        *self.request.lock() = Some(id);
-        Ok(response)
+        let outcome = Box::pin(self.client.clone().call(request)).await;
+        *self.request.lock() =
+            Some(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
+        Ok(outcome?.1)
     }
 
     /// Calls a management RPC, with retries during an election.
@@ -119,7 +121,10 @@ impl<'a> Call<'a> {
         let rpc = rpc_named(name).ok_or_else(internal)?;
         let is_write = !["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb));
         let continues = self.request.lock().is_some();
-        let outcome = self.client.call_with_retries(rpc, request, is_write, continues).await;
+        // An RSA key can take long to generate, and Vault's clients cannot ask for more time.
+        let timeout = matches!(name, "CreateKey" | "RotateKey").then_some(DEADLINE_MAX);
+        let client = self.client.clone().with_timeout(timeout);
+        let outcome = client.call_with_retries(rpc, request, is_write, continues).await;
         let (id, response) = outcome.map_err(|_| internal())??;
         if is_write {
             self.client.operations().catch_up().await;
