@@ -56,7 +56,9 @@ def software_instance_is_enabled_upgraded_and_renewed(cluster, user):
     user.submit("Enable instance", {"VPC": home})
     status(user, "Enabled")
     user.follow("Edit")
-    user.submit("Save instance", {"partner": True, "Tags": "team=payments"})
+    changes = {"partner": True, "Tags": "team=payments", "Vault KV mounts": "secret, team/kv"}
+    user.submit("Save instance", changes)
+    user.sees("team/kv", user.fact("Vault mounts"))
     user.follow("Upgrade")
     user.refused(
         "Upgrade instance", {"Keys": "2000", "Associated VPCs": "1"}, "Associated VPCs", "already uses 2"
