@@ -19,17 +19,11 @@ use twinkeep_report::Target;
 
 use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
-use crate::load::closed::{Call, Heads};
+use crate::load::closed::Call;
 use crate::servers::bare::Bare;
 use crate::subject::Subject;
 
 const PASSWORD: &str = "Benchmark";
-
-impl Heads for Request<()> {
-    fn next(&self) -> anyhow::Result<Self> {
-        Ok(self.clone())
-    }
-}
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let mut subject = gate_pair(bench).await?.ours;
