@@ -137,7 +137,7 @@ async fn tags_filter_lists_and_a_refused_change_keeps_them() {
     assert_eq!(set(&one, vec![tag("team", "billing"), tag("env", "prod")]).await, "OK");
     assert_eq!(set(&two, vec![tag("team", "search")]).await, "OK");
     assert_eq!(
-        set(&one, (0..19).map(|n| tag(&n.to_string(), "")).collect()).await,
+        set(&one, (0..49).map(|n| tag(&n.to_string(), "")).collect()).await,
         "QUOTA_EXCEEDED"
     );
     assert_eq!(set(&one, vec![tag("line\nbreak", "")]).await, "INVALID_FIELD");
