@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_client::v1::{self, KeySpec, TransitCipher};
+use twinkeep_client::{Client, Error};
 use twinkeep_core::lifecycle::ROTATION_DAYS;
 use twinkeep_core::transit::{IMPORTED_NUMBER_MAX, imported_versions_max};
 use twinkeep_crypto::PublicKey;
@@ -22,6 +23,7 @@ use super::report::{Outcome, Status};
 use super::vault::unix_ms;
 use crate::ui::names::Named as _;
 
+const IMPORT_RETRIES_MAX: usize = 2;
 const DAY_S: u64 = 24 * 60 * 60;
 /// The bytes before an Ed25519 seed in PKCS#8 (RFC 8410, 7).
 const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -77,17 +79,10 @@ pub(super) async fn copy(
 
     let transport = TransportKey::generate()?;
     let versions = wrap_versions(migration, mount, name, &key, spec, &transport).await?;
-    let instance_id = migration.instance_id();
-    let request = v1::BeginImportRequest { instance_id, ..Default::default() };
-    let begun = migration.client.begin_import(request).await?;
-    let public_key = PublicKey::from_der(&begun.wrapping_key_der[..]);
-    let wrapping_key = WrappingKey { public_key, sha1: begun.oaep_sha1 };
     let request = v1::ImportKeyRequest {
         instance_id: migration.instance_id(),
-        import_id: begun.import_id,
         spec: spec.into(),
         description: "Copied from Vault".to_owned(),
-        wrapped_transport_key: transport.encrypt_to(&wrapping_key)?.into(),
         setup: Some(v1::KeySetup {
             alias: mount.native_name(name)?,
             deletion_protection: !key.deletion_allowed,
@@ -102,8 +97,34 @@ pub(super) async fn copy(
         }),
         ..Default::default()
     };
-    migration.client.import_key(request).await?;
+    // The client library never retries an import. Here the alias prevents a second key.
+    let mut retries = 0..IMPORT_RETRIES_MAX;
+    while let Err(error) = import(&migration.client, request.clone(), &transport).await {
+        match error.downcast_ref::<Error>() {
+            // The final check shows whether this is the same key.
+            Some(Error::Exists(_)) => break,
+            Some(cause) if cause.is_retryable() && retries.next().is_some() => {}
+            _ => return Err(error),
+        }
+    }
     Ok(Status::Copied.with(key.notes(rotate)))
+}
+
+async fn import(
+    client: &Client,
+    mut request: v1::ImportKeyRequest,
+    transport: &TransportKey,
+) -> anyhow::Result<()> {
+    // The wrapping key is used once, inside TLS. RSA-4096 would cost the leader seconds for each key.
+    let instance_id = request.instance_id.clone();
+    let begin = v1::BeginImportRequest { instance_id, rsa_2048: true, ..Default::default() };
+    let begun = client.begin_import(begin).await?;
+    let public_key = PublicKey::from_der(&begun.wrapping_key_der[..]);
+    let wrapping_key = WrappingKey { public_key, sha1: begun.oaep_sha1 };
+    request.import_id = begun.import_id;
+    request.wrapped_transport_key = transport.encrypt_to(&wrapping_key)?.into();
+    client.import_key(request).await?;
+    Ok(())
 }
 
 async fn wrap_versions(
