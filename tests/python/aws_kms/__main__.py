@@ -1,5 +1,6 @@
 """Runs the `check_` functions in order: all of them, or those whose names match the argument."""
 
+import logging
 import re
 import sys
 import time
@@ -14,6 +15,8 @@ import retries
 from harness import succeeded
 from model import MODEL, REFUSED
 
+# The Encryption SDK logs each expected failure with a traceback.
+logging.disable()
 pattern, failed = "".join(sys.argv[1:]), []
 for module in [key_actions, crypto_actions, key_states, bad_requests, access, retries]:
     for name, check in vars(module).items():
