@@ -199,9 +199,7 @@ def random_request(rng, path, current):
 
 def differential(pair, rng):
     def compare(method, path, body=None):
-        _, replies = pair.send(
-            method, f"secret/{path}", body, IGNORED
-        )
+        _, replies = pair.send(method, f"secret/{path}", body, IGNORED)
         expected, actual = ((reply or {}).get("data") or {} for reply in replies)
         for name in ["data", "keys", "custom_metadata", "delete_version_after"]:
             assert actual.get(name) == expected.get(name), (pair.history[-10:], expected, actual)
