@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import permutations
 from pathlib import Path
 
 from interfaces import REQUIRES, Skipped, json_api, python_client, terraform
@@ -21,6 +22,7 @@ ROOT = Path(__file__).resolve().parent.parent
 # The protocol between a node and its HSM agent is not stored, and both ship together.
 NOT_STORED = ("crates/pkcs11/",)
 
+ALTERNATIVES = re.compile(rf"({REQUIRES}.*: )(--\S+) or (--\S+)")
 TYPE = re.compile(r"^\s*(?:pub(?:\(\w+\))? )?(?:struct|enum) (\w+)|^\s*(\w+), \"[^\"]+\", \{", re.M)
 NUMBERED = re.compile(
     r"#\[(?:cbor\()?[nb]\((?P<number>\d+)\)[^\]]*\]\s*(?:#\[[^\]]*\]\s*)*"
@@ -45,6 +47,9 @@ def command_facts(programs: Path, words: list[str]) -> Iterator[str]:
             required = re.sub(r"\[[^\]]*\]", "", usage[1])
             for flag in re.findall(r"--[\w-]+", required):
                 yield f"{REQUIRES}{command}: {flag}"
+            for choice in re.findall(r"<(--(?:[^<>]|<[^<>]*>)*)>", required):
+                for one, other in permutations(re.findall(r"--[\w-]+", choice), 2):
+                    yield f"{REQUIRES}{command}: {one} or {other}"
         elif heading := re.fullmatch(r"(\w[\w ]*):", line):
             section = heading[1]
         elif section == "Commands":
@@ -127,7 +132,11 @@ def breaks(released: set[str], current: set[str]) -> Iterator[str]:
     for fact in sorted(released - current):
         if not fact.startswith(REQUIRES):
             yield f"removed or changed: {fact}"
-    for fact in sorted(current - released):
+    # A new alternative to a flag that was already required breaks nothing.
+    pairs = [pair for fact in current if (pair := ALTERNATIVES.fullmatch(fact))]
+    harmless = {pair[0] for pair in pairs}
+    harmless |= {pair[1] + pair[2] for pair in pairs if pair[1] + pair[3] in released}
+    for fact in sorted(current - released - harmless):
         owner = fact.removeprefix(REQUIRES).split(":")[0]
         if fact.startswith(REQUIRES) and released & {owner, f"command {owner}"}:
             yield f"newly {fact}"
