@@ -417,6 +417,14 @@ impl MemoryControl {
         if self.epoch()? != epoch {
             return Err(ControlError::EpochChanged);
         }
+        // As a real node does before it proposes.
+        let present = ClusterRecord::load(&**self.state.lock(), &())?.unwrap().version;
+        let needed = proposal.min_version();
+        if present < needed {
+            let outcome = Outcome::Refused(Refusal::VersionTooLow { present, needed });
+            let reached = Reached { index: self.applied(), durability: None };
+            return Ok(Committed { outcome, reached });
+        }
         match self.commit(proposal) {
             Committed { outcome: Outcome::Refused(Refusal::EpochChanged), .. } => {
                 Err(ControlError::EpochChanged)
