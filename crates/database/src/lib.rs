@@ -1,0 +1,1 @@
+//! Sets and tests the passwords of PostgreSQL and MariaDB accounts.
