@@ -356,6 +356,7 @@ impl Unsealer {
 
     pub(crate) fn status(&self) -> SealStatus {
         let needs = self.is_sealed().then(|| self.state.view(|state| needs(state))).flatten();
+        let UnsealProgress { shares_given, shares_needed, .. } = self.progress();
         let seal = self.seal.lock();
         let methods = self.files.iter().flat_map(|files| &files.methods);
         SealStatus {
@@ -363,6 +364,8 @@ impl Unsealer {
             auto_unseal: methods.map(ToString::to_string).collect(),
             problem: seal.problem.clone(),
             needs: needs.unwrap_or_default(),
+            shares_given,
+            shares_needed,
         }
     }
 
@@ -406,7 +409,7 @@ impl Unsealer {
         UnsealProgress {
             sealed,
             shares_given: shares.as_ref().map_or(0, |(_, shares)| shares.collected().into()),
-            shares_needed: threshold().filter(|_| sealed).unwrap_or(0),
+            shares_needed: sealed.then(threshold).flatten().unwrap_or(0),
         }
     }
 }
