@@ -9,6 +9,7 @@ const FOCUSABLE = "a, button, summary, [tabindex]";
 
 const one = (selector, root = document) => root.querySelector(selector);
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+const message = (name) => document.body.dataset[name];
 const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 const isHtml = (response) => response.headers.get("content-type")?.startsWith("text/html");
 
@@ -19,6 +20,12 @@ function switchTheme() {
   const next = (document.documentElement.dataset.theme || preferred) === "dark" ? "light" : "dark";
   document.documentElement.dataset.theme = next;
   localStorage.setItem("theme", next === preferred ? "" : next);
+}
+
+function switchLanguage(tag) {
+  document.cookie = `twinkeep-language=${tag}; Path=/; Max-Age=31536000; SameSite=Lax`;
+  // A reload would send a refused sign-in again.
+  location.replace(one(".sign-in") ? "/sign-in" : location.pathname + location.search);
 }
 
 function showAlert(text) {
@@ -46,7 +53,7 @@ async function readFile(input) {
   input.nextElementSibling.value = "";
   if (!file) return;
   if (file.size === 0 || file.size > FILE_BYTES_MAX) {
-    const text = `${file.name} has ${file.size} bytes. Choose a file of 1 byte to 64 KiB.`;
+    const text = `${file.name} (${file.size} B): ${message("fileSize")}`;
     one(".error", input.parentElement).textContent = text;
     input.focus();
     throw new RangeError(text);
@@ -56,7 +63,7 @@ async function readFile(input) {
 }
 
 function conceal(elements = all("[data-revealed]")) {
-  for (const element of elements) element.textContent = "The value is hidden again.";
+  for (const element of elements) element.textContent = message("concealed");
 }
 
 function showResult(page) {
@@ -103,7 +110,7 @@ async function submit(form) {
     if (response.status === 403 && !isHtml(response)) await renewToken();
   } catch (error) {
     if (!(error instanceof RangeError)) {
-      showAlert("The console did not respond. Check whether the change was applied before you try again.");
+      showAlert(message("unconfirmed"));
     }
   }
   form.removeAttribute("aria-busy");
@@ -136,9 +143,9 @@ async function poll() {
       else if (response.ok) return location.reload();
       else problem = text;
     } catch {
-      problem = "The console is not responding.";
+      problem = message("offline");
     }
-    if (problem || content.classList.contains("stale")) showAlert(problem && `This page is out of date. ${problem}`);
+    if (problem || content.classList.contains("stale")) showAlert(problem && `${message("stale")} ${problem}`);
     content.classList.toggle("stale", Boolean(problem));
   }
   setTimeout(poll, POLL_MS);
@@ -165,12 +172,13 @@ document.addEventListener("change", ({ target }) => {
 document.addEventListener("click", async ({ target }) => {
   if (!target.closest(".menu")) one("details.menu")?.removeAttribute("open");
   if (target.closest("#theme")) switchTheme();
+  else if (target.matches(".language")) switchLanguage(target.lang);
   else if (target.matches("[aria-disabled]")) showAlert(`${target.textContent}: ${target.title}`);
   else if (target.dataset.href) location.assign(target.dataset.href);
   else if (target.matches(".copy")) {
     await navigator.clipboard.writeText(one("code", target.parentElement).textContent);
-    target.textContent = "Copied";
-    setTimeout(() => (target.textContent = "Copy"), 1500);
+    target.textContent = message("copied");
+    setTimeout(() => (target.textContent = message("copy")), 1500);
   }
 });
 

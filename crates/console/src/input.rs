@@ -22,10 +22,7 @@ impl Input {
             .map(|(name, value)| (name.into_owned(), value.replace("\r\n", "\n").into()))
             .collect();
         if fields.len() > FIELDS_MAX {
-            return Err(Problem::field(
-                "",
-                format!("The request has more than {FIELDS_MAX} fields."),
-            ));
+            return Err(Problem::field("", t!("form-too-many", count = FIELDS_MAX)));
         }
         Ok(Self(fields))
     }
@@ -36,7 +33,7 @@ impl Input {
             if self.raw(name) != value.as_str() && !is_list(name) {
                 return Err(Problem::new(
                     http::StatusCode::BAD_REQUEST,
-                    format!("The field {name:.64} has several values. Send it once."),
+                    t!("form-repeated", name = format!("{name:.64}")),
                 ));
             }
         }
@@ -69,7 +66,7 @@ impl Input {
 
     pub(crate) fn number(&self, name: &str) -> Result<Option<u32>> {
         let parse = || self.text(name).parse().ok().filter(|number| i32::try_from(*number).is_ok());
-        let wrong = || Problem::field(name, "Enter a whole number in digits, at most 2147483647.");
+        let wrong = || Problem::field(name, t!("form-number"));
         self.has(name).then(|| parse().ok_or_else(wrong)).transpose()
     }
 
@@ -91,7 +88,7 @@ impl Input {
         }
         parse_time_or_utc(&text)
             .filter(|unix_ms| *unix_ms > 0)
-            .ok_or_else(|| Problem::field(name, "Enter a date after 1970, such as 2030-01-31."))
+            .ok_or_else(|| Problem::field(name, t!("form-date")))
     }
 
     /// Reads one `KEY=VALUE` or `KEY` from each line.
@@ -134,9 +131,7 @@ impl Input {
     /// Decodes Base64, in which uploaded files arrive too.
     pub(crate) fn bytes(&self, name: &str) -> Result<Vec<u8>> {
         let packed: String = self.raw(name).split_whitespace().collect();
-        STANDARD
-            .decode(packed)
-            .map_err(|_| Problem::field(name, "This is not Base64. Paste the whole value."))
+        STANDARD.decode(packed).map_err(|_| Problem::field(name, t!("form-base64")))
     }
 
     pub(crate) fn text_file(&self, name: &str) -> Result<String> {
@@ -145,9 +140,10 @@ impl Input {
     }
 }
 
-/// Reads every field of a form in every way.
+/// Reads every field of a form in every way, and the same bytes as `Accept-Language`.
 #[doc(hidden)]
 pub fn fuzz(encoded: &[u8]) {
+    crate::i18n::Language::preferred(&String::from_utf8_lossy(encoded));
     let Ok(input) = Input::parse(encoded) else { return };
     for (name, _) in &input.0 {
         assert!(input.variant(name).unwrap_or(0) >= 0);

@@ -5,6 +5,10 @@
 //! A request passes `server` (connections), `guard` (Host, Origin, size), `dispatch` (session and CSRF token) and one
 //! function in `pages`. Pages describe their content with the types in `view`, whose templates do all the escaping.
 
+// First, so that every other module sees `t!`.
+#[macro_use]
+mod i18n;
+
 mod dispatch;
 mod guard;
 pub mod health;

@@ -29,16 +29,20 @@ impl Problem {
     }
 
     pub(crate) fn not_found(what: &str) -> Self {
-        Self::new(StatusCode::NOT_FOUND, format!("There is no such {what}."))
+        Self::new(StatusCode::NOT_FOUND, t!("problem-no-such", what = what))
+    }
+
+    pub(crate) fn no_page() -> Self {
+        Self::new(StatusCode::NOT_FOUND, t!("problem-no-page"))
     }
 
     pub(crate) fn title(&self) -> &'static str {
         match self.status {
-            StatusCode::UNAUTHORIZED => "Credential not accepted",
-            StatusCode::FORBIDDEN => "Not allowed",
-            StatusCode::NOT_FOUND => "Not found",
-            StatusCode::SERVICE_UNAVAILABLE => "Cluster unavailable",
-            _ => "Request failed",
+            StatusCode::UNAUTHORIZED => t!("problem-credential"),
+            StatusCode::FORBIDDEN => t!("problem-denied"),
+            StatusCode::NOT_FOUND => t!("problem-not-found"),
+            StatusCode::SERVICE_UNAVAILABLE => t!("problem-unavailable"),
+            _ => t!("problem-failed"),
         }
     }
 }
@@ -62,7 +66,7 @@ impl From<Error> for Problem {
             message = message.replace(&format!(" [{code}]"), "");
         }
         if error.outcome() == Outcome::Unknown {
-            message += ". The change may have been applied: check before you try again";
+            message = t!("problem-maybe-applied", error = message);
         }
         // These two start with the field's name. It decides only where the message is shown.
         let field = match reason {

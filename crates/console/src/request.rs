@@ -56,13 +56,10 @@ pub(crate) fn revoked(
     if is_everywhere {
         return done(next, message);
     }
-    let zone = |one: &v1::PendingZone| {
-        format!(" Zone {} may use the earlier state until {}.", one.zone, time(one.until_unix_ms))
-    };
-    let text = format!(
-        "{message} Not every node has confirmed it.{}",
-        pending.iter().map(zone).collect::<String>()
-    );
+    let zone =
+        |one: &v1::PendingZone| t!("pending-zone", zone = one.zone, time = time(one.until_unix_ms));
+    let zones: Vec<_> = pending.iter().map(zone).collect();
+    let text = format!("{message} {} {}", t!("pending-nodes"), zones.join(" "));
     Ok(Reply::Done(next.to_owned(), Box::new(Block::note(Tone::Warn, text))))
 }
 
@@ -101,15 +98,14 @@ impl Request<'_> {
         let roles = Role::ALL.iter().filter(|role| role.permits(permission));
         let roles: Vec<_> =
             roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
-        let source = match on {
-            _ if roles.is_empty() => "a policy such as secret-admin".to_owned(),
-            On::Cluster => format!("the role {} on the whole cluster", roles.join(" or ")),
-            _ => format!("the role {}", roles.join(" or ")),
+        let roles = roles.join(&format!(" {} ", t!("needs-or")));
+        let permission = permission.to_string();
+        let message = match on {
+            _ if roles.is_empty() => t!("needs-policy", permission = permission),
+            On::Cluster => t!("needs-cluster-role", permission = permission, roles = roles),
+            _ => t!("needs-role", permission = permission, roles = roles),
         };
-        Err(Problem::new(
-            http::StatusCode::FORBIDDEN,
-            format!("Needs the permission {permission}, which comes with {source}."),
-        ))
+        Err(Problem::new(http::StatusCode::FORBIDDEN, message))
     }
 
     pub(crate) fn action(

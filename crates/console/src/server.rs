@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use twinkeep_pki::net::Socket;
 
+use crate::i18n::Language;
 use crate::{Console, guard};
 
 const CONNECTIONS_MAX: usize = 512;
@@ -86,10 +87,11 @@ impl Console {
             Some(tls) => Box::new(timeout(IDLE_MAX, tls.accept(tcp)).await??),
             None => Box::new(tcp),
         };
-        let service = service_fn(move |request| {
+        let service = service_fn(move |request: http::Request<_>| {
             let console = Arc::clone(&self);
             async move {
-                let response = Box::pin(console.dispatch(request, peer)).await;
+                let language = Language::of(request.headers());
+                let response = language.scope(Box::pin(console.dispatch(request, peer))).await;
                 Ok::<_, Infallible>(guard::protected(response))
             }
         });

@@ -1,6 +1,7 @@
 """Use the console in Chromium against a real cluster: python tests/python/console PATH_TO_TWINKEEP."""
 
-import sys
+import argparse
+import importlib
 import time
 
 import guards
@@ -28,13 +29,37 @@ STEPS = [
     guards.team_console_needs_the_nodes_trust,
     overview.frame_has_regions_themes_and_keyboard_use,
     overview.denied_diagnosis_is_not_shown_as_an_outage,
+]
+# The full tier runs these next. Each leaves the cluster healthy.
+SLOW_STEPS = []
+LAST_STEPS = [
     overview.zone_loss_is_shown_and_survived,
     guards.team_members_act_as_themselves,
 ]
 
-with started(sys.argv[1]) as (cluster, browser):
+
+def named(name):
+    module, _, function = name.partition(".")
+    if function:
+        return [getattr(importlib.import_module(module), function)]
+    found = [step for step in STEPS + SLOW_STEPS + LAST_STEPS if step.__module__ == module]
+    return found or parser.error(f"no step is in the module {module}")
+
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("program")
+parser.add_argument("names", nargs="*", metavar="MODULE[.STEP]", help="run only these steps")
+parser.add_argument("--slow", action="store_true", help="run the steps of the full tier")
+parser.add_argument("--software", action="store_true", help="start no HSM and no XKS proxy")
+options = parser.parse_intermixed_args()
+steps = [step for name in options.names for step in named(name)]
+steps = steps or STEPS + (SLOW_STEPS if options.slow else LAST_STEPS)
+
+with started(options.program, ["software"] if options.software else ["hsm", "external"]) as (cluster, browser):
     user = User(browser)
-    for step in STEPS:
+    if steps[0] is not guards.link_works_once:
+        user.sign_in(cluster.link())
+    for step in steps:
         began = time.monotonic()
         step(cluster, user)
         assert not user.errors, user.errors

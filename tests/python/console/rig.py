@@ -189,12 +189,12 @@ class User:
 
 
 @contextlib.contextmanager
-def started(program):
+def started(program, backends=("hsm", "external")):
     with tempfile.TemporaryDirectory(prefix="twinkeep-console-") as folder, sync_playwright() as playwright:
         cluster = Cluster(program, Path(folder))
         try:
-            cluster.cli("dev", "up", "--backend", "hsm")
-            cluster.cli("dev", "up", "--backend", "external")
+            for backend in backends:
+                cluster.cli("dev", "up", "--backend", backend)
             files = cluster.home / "callers"
             cluster.cli(
                 *("context", "set", "west", "--root", files / "endpoint-root.pem"),

@@ -70,13 +70,7 @@ impl Directory {
     }
 
     pub(super) fn none() -> Card {
-        Card::new(
-            "",
-            [Block::empty(
-                "No instances yet",
-                "Keys and secrets belong to an instance. Create one under Instances.",
-            )],
-        )
+        Card::new("", [Block::empty(t!("directory-empty"), t!("directory-empty-next"))])
     }
 
     pub(super) fn name<'a>(&'a self, id: &'a str) -> &'a str {
@@ -86,16 +80,16 @@ impl Directory {
     /// Lists the names of instances.
     pub(super) fn names(&self, ids: &[String]) -> String {
         match ids {
-            [] => "None".to_owned(),
+            [] => t!("none").to_owned(),
             ids => ids.iter().map(|id| self.name(id)).collect::<Vec<_>>().join(", "),
         }
     }
 
     pub(super) fn scope(&self, id: &str) -> String {
         if id.is_empty() {
-            "Whole cluster".to_owned()
+            t!("directory-cluster").to_owned()
         } else {
-            format!("Instance {}", self.name(id))
+            t!("directory-instance", name = self.name(id))
         }
     }
 
@@ -107,9 +101,9 @@ impl Directory {
     pub(super) fn field(&self, none: Option<&str>) -> Field {
         let choices = none.map(|label| Choice::new("", label)).into_iter().chain(self.choices());
         let field = if self.0.is_empty() {
-            Field::text("instance", "Instance")
+            Field::text("instance", t!("instance"))
         } else {
-            Field::select("instance", "Instance", choices)
+            Field::select("instance", t!("instance"), choices)
         };
         field.aliases(&["instance_id"])
     }

@@ -95,6 +95,6 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "audit/enable" => audit::delivery::enable(r).boxed(),
         "audit/disable" => audit::delivery::disable(r).boxed(),
         "audit/flush" if r.is_post => audit::delivery::flush(r).boxed(),
-        _ => ready(Err(Problem::not_found("page"))).boxed(),
+        _ => ready(Err(Problem::no_page())).boxed(),
     }
 }

@@ -21,8 +21,10 @@ impl Chart {
         );
         let line = |Series(label, values): &Series| {
             let latest = values.first().copied().flatten();
-            let latest = latest
-                .map_or_else(|| "no calls".to_owned(), |value| format!("{}{unit}", rounded(value)));
+            let latest = latest.map_or_else(
+                || t!("chart-no-calls").to_owned(),
+                |value| format!("{}{unit}", rounded(value)),
+            );
             (format!("{label}: {latest}"), path(values, top))
         };
         Self { ticks: [top, top / 2.0, 0.0].map(rounded), lines: series.iter().map(line).collect() }

@@ -103,8 +103,7 @@ impl Field {
     }
 
     pub(crate) fn tags(tags: &[v1::Tag]) -> Self {
-        let field = Self::new(Kind::Area, "tags", "Tags")
-            .hint("One key=value on each line, at most 20, or 50 on a key.");
+        let field = Self::new(Kind::Area, "tags", t!("tags")).hint(t!("form-tags-hint"));
         field.value(tag_texts(tags).join("\n")).tracked()
     }
 
@@ -196,7 +195,7 @@ impl Field {
 #[derive(Template, Default)]
 #[template(path = "form.html")]
 pub(crate) struct Form {
-    /// The button's label and the page's title, in which Save becomes Edit.
+    button: String,
     title: String,
     summary: String,
     parent: Action,
@@ -211,16 +210,22 @@ pub(crate) struct Form {
 impl Form {
     pub(crate) fn new(title: &str, summary: impl Into<String>, parent: &Action) -> Self {
         Self {
-            title: title.to_owned(),
+            button: title.to_owned(),
+            title: title.replacen("Save ", "Edit ", 1),
             summary: summary.into(),
             parent: parent.clone(),
             ..Self::default()
         }
     }
 
+    /// Gives the page a title other than the button's label.
+    pub(crate) fn titled(self, title: &str) -> Self {
+        Self { title: title.to_owned(), ..self }
+    }
+
     /// Returns a search bar with the query's values.
     pub(crate) fn filter(request: &Request<'_>, fields: impl IntoIterator<Item = Field>) -> Self {
-        let mut form = Self::new("Search", "", &Action::default()).with(fields);
+        let mut form = Self::new(t!("search"), "", &Action::default()).with(fields);
         for field in &mut form.fields {
             if field.values.is_empty() {
                 field.refill(&request.query);
@@ -248,8 +253,8 @@ impl Form {
 
     /// Marks the action as destructive.
     pub(crate) fn confirm(self, name: &str) -> Self {
-        let field = Field::text("confirm", "Confirm")
-            .hint(format!("Type `{name}` to continue."))
+        let field = Field::text("confirm", t!("form-confirm"))
+            .hint(t!("form-confirm-hint", name = name))
             .required();
         Self { confirmation: Some(name.to_owned()), ..self.with([field]) }
     }
@@ -268,10 +273,8 @@ impl Form {
         request: &Request<'_>,
         action: BoxFuture<'_, Result<Reply>>,
     ) -> Result<Reply> {
-        let mut page = Page {
-            parent: Some(self.parent.clone()),
-            ..Page::new(self.title.replacen("Save ", "Edit ", 1), &self.summary)
-        };
+        let mut page =
+            Page { parent: Some(self.parent.clone()), ..Page::new(&self.title, &self.summary) };
         self.csrf = Some(request.csrf.to_owned());
         if request.is_post {
             request.form.check_repeats(|name| {
@@ -301,18 +304,18 @@ impl Form {
             field.refill(input);
             field.error = match &self.confirmation {
                 Some(name) if field.name == "confirm" && input.text("confirm") != *name => {
-                    Some("The name does not match.".to_owned())
+                    Some(t!("form-mismatch").to_owned())
                 }
                 _ if !field.is_shown(input) => None,
                 _ if field.is_required && !input.has(field.name) => {
-                    Some(format!("{} is required.", field.label))
+                    Some(t!("form-required", label = field.label))
                 }
                 // The API would take 0 for its default.
                 _ if field.kind == Kind::Number
                     && field.is_required
                     && input.count(field.name).ok() == Some(0) =>
                 {
-                    Some("Enter a number above 0.".to_owned())
+                    Some(t!("form-positive").to_owned())
                 }
                 _ if field.kind == Kind::Number => {
                     input.number(field.name).err().map(|problem| problem.message)

@@ -11,7 +11,8 @@ pub(crate) use chart::{Chart, Series};
 pub(crate) use form::{Choice, Field, Form, Kind};
 use http::StatusCode;
 pub(crate) use text::{
-    DAY_MS, counted, date, now_ms, number, pretty, sentence, shortened, tag_texts, time, url, words,
+    DAY_MS, counted, date, duration, now_ms, number, pretty, sentence, shortened, tag_texts, time,
+    url, words,
 };
 
 use crate::problem::{Problem, Result};
@@ -25,15 +26,18 @@ impl HtmlSafe for Field {}
 impl HtmlSafe for Form {}
 
 /// Path, label and icon.
-const SECTIONS: [(&str, &str, &str); 7] = [
-    ("", "Overview", "M3 12h4l3-8 4 16 3-8h4"),
-    ("instances", "Instances", "M4 4h16v7H4zM4 14h16v7H4zM8 7.5h.01M8 17.5h.01"),
-    ("keys", "Keys", "M11 13a4.5 4.5 0 1 0 .01.01L20 4M16 8l3 3"),
-    ("secrets", "Secrets", "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2"),
-    ("access", "Access", "M12 3a4 4 0 1 0 .01 0M4 21a8 7 0 0 1 16 0"),
-    ("networks", "Networks", "M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4"),
-    ("audit", "Audit", "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3"),
-];
+fn sections() -> [(&'static str, &'static str, &'static str); 8] {
+    [
+        ("", t!("overview"), "M3 12h4l3-8 4 16 3-8h4"),
+        ("instances", t!("instances"), "M4 4h16v7H4zM4 14h16v7H4zM8 7.5h.01M8 17.5h.01"),
+        ("keys", t!("keys"), "M11 13a4.5 4.5 0 1 0 .01.01L20 4M16 8l3 3"),
+        ("secrets", t!("secrets"), "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4M12 15v2"),
+        ("access", t!("access"), "M12 3a4 4 0 1 0 .01 0M4 21a8 7 0 0 1 16 0"),
+        ("networks", t!("networks"), "M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4"),
+        ("audit", t!("audit"), "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3"),
+        ("operations", t!("operations"), "M4 7h16M4 17h16M9 4v6M15 14v6"),
+    ]
+}
 
 #[derive(Template)]
 #[template(path = "layout.html")]
@@ -150,7 +154,7 @@ pub(crate) enum Block {
     Empty(String, String),
     Facts(Vec<(&'static str, Cell)>),
     /// Headings, rows.
-    Table(&'static [&'static str], Vec<Vec<Cell>>),
+    Table(Vec<&'static str>, Vec<Vec<Cell>>),
     /// Rows with something at each end.
     List(Vec<(Cell, Cell)>),
     /// Label, usage, limit.
@@ -174,12 +178,9 @@ impl Block {
         use base64::prelude::{BASE64_STANDARD, Engine as _};
         match str::from_utf8(bytes) {
             Ok(text) if !text.contains(|c: char| c.is_control() && !"\n\t".contains(c)) => {
-                Self::Revealed("Text", text.to_owned())
+                Self::Revealed(t!("revealed-text"), text.to_owned())
             }
-            _ => Self::Revealed(
-                "Base64, because the value has binary data or control characters",
-                BASE64_STANDARD.encode(bytes),
-            ),
+            _ => Self::Revealed(t!("revealed-base64"), BASE64_STANDARD.encode(bytes)),
         }
     }
 
@@ -188,10 +189,10 @@ impl Block {
     }
 
     pub(crate) fn table(
-        headings: &'static [&'static str],
+        headings: &[&'static str],
         rows: impl IntoIterator<Item = Vec<Cell>>,
     ) -> Self {
-        Self::Table(headings, rows.into_iter().collect())
+        Self::Table(headings.to_vec(), rows.into_iter().collect())
     }
 
     /// Replaces a table that has no rows.
@@ -245,7 +246,7 @@ impl Cell {
     }
 
     pub(crate) fn on_off(is_on: bool) -> Self {
-        Self::from(if is_on { "On" } else { "Off" })
+        Self::from(if is_on { t!("on") } else { t!("off") })
     }
 }
 
@@ -262,7 +263,7 @@ macro_rules! row {
 
 /// Builds a list of labelled cells and texts.
 macro_rules! facts {
-    ($(($label:literal, $cell:expr)),* $(,)?) => {
+    ($(($label:expr, $cell:expr)),* $(,)?) => {
         $crate::view::Block::Facts(vec![$(($label, $crate::view::Cell::from($cell))),*])
     };
 }

@@ -41,6 +41,16 @@ pub(crate) fn counted(count: impl Into<u64>, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
 }
 
+/// Writes a period in the largest unit that divides it.
+pub(crate) fn duration(seconds: u64) -> String {
+    match [86_400, 3600, 60].into_iter().find(|unit| seconds > 0 && seconds.is_multiple_of(*unit)) {
+        Some(unit @ 86_400) => t!("days", count = seconds / unit),
+        Some(unit @ 3600) => t!("hours", count = seconds / unit),
+        Some(unit) => t!("minutes", count = seconds / unit),
+        None => t!("seconds", count = seconds),
+    }
+}
+
 fn capitalized(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
@@ -48,15 +58,20 @@ fn capitalized(text: &str) -> String {
 
 /// Gives a message of the service a capital and a full stop.
 pub(crate) fn sentence(text: &str) -> String {
+    if text.ends_with(['。', '？']) {
+        return text.to_owned();
+    }
     let starts_with_word =
         text.split(' ').next().is_some_and(|word| word.chars().all(char::is_alphabetic));
     let start = if starts_with_word { capitalized(text) } else { text.to_owned() };
     start + if text.is_empty() || text.ends_with(['.', '?']) { "" } else { "." }
 }
 
-/// Turns `KEY_STATE_PENDING_DELETION` into `Pending deletion`.
+/// Returns the message named after a protobuf constant, or else the constant's words after `prefix`.
 pub(crate) fn words(constant: &str, prefix: &str) -> String {
-    capitalized(&constant.trim_start_matches(prefix).replace('_', " ").to_lowercase())
+    let spelled =
+        || capitalized(&constant.trim_start_matches(prefix).replace('_', " ").to_lowercase());
+    crate::i18n::find(constant).map_or_else(spelled, str::to_owned)
 }
 
 /// Cuts a description to fit a table.

@@ -1,0 +1,128 @@
+## Sections
+
+overview = Overview
+instances = Instances
+keys = Keys
+secrets = Secrets
+access = Access
+networks = Networks
+audit = Audit
+operations = Operations
+
+## Words of many pages
+
+actions = Actions
+caller = Caller
+cancel = Cancel
+created = Created
+delete = Delete
+description = Description
+details = Details
+disable = Disable
+edit = Edit
+enable = Enable
+endpoint = Endpoint
+expires = Expires
+instance = Instance
+key = Key
+name = Name
+never = Never
+node = Node
+none = None
+off = Off
+on = On
+search = Search
+secret = Secret
+status = Status
+tags = Tags
+type = Type
+unknown = Unknown
+zone = Zone
+count-of = { $count } of { $total }
+days =
+    { $count } { $count ->
+        [one] day
+       *[other] days
+    }
+hours =
+    { $count } { $count ->
+        [one] hour
+       *[other] hours
+    }
+minutes =
+    { $count } { $count ->
+        [one] minute
+       *[other] minutes
+    }
+seconds =
+    { $count } { $count ->
+        [one] second
+       *[other] seconds
+    }
+
+## Frame
+
+frame-skip = Skip to content
+frame-region = Region
+frame-sections = Sections
+frame-theme = Switch between light and dark theme
+frame-sign-out = Sign out
+frame-translation = This translation is model-written. Messages from nodes are in English.
+
+## Script
+
+script-copied = Copied
+script-concealed = The value is hidden again.
+script-file-size = Choose a file of 1 byte to 64 KiB.
+script-unconfirmed = The console did not respond. Check whether the change was applied before you try again.
+script-offline = The console is not responding.
+script-stale = This page is out of date.
+
+## Blocks
+
+copy = Copy
+meter-no-limit = no limit
+revealed-text = Text
+revealed-base64 = Base64, because the value has binary data or control characters
+chart-no-calls = no calls
+chart-start = 10 min ago
+chart-middle = 5 min ago
+chart-now = now
+
+## Forms
+
+form-tags-hint = One key=value on each line, at most 20, or 50 on a key.
+form-confirm = Confirm
+form-confirm-hint = Type `{ $name }` to continue.
+form-mismatch = The name does not match.
+form-required = { $label } is required.
+form-positive = Enter a number above 0.
+form-number = Enter a whole number in digits, at most 2147483647.
+form-date = Enter a date after 1970, such as 2030-01-31.
+form-base64 = This is not Base64. Paste the whole value.
+form-too-many = The request has more than { $count } fields.
+form-repeated = The field { $name } has several values. Send it once.
+
+## Errors and notices
+
+problem-credential = Credential not accepted
+problem-denied = Not allowed
+problem-not-found = Not found
+problem-unavailable = Cluster unavailable
+problem-failed = Request failed
+problem-no-such = There is no such { $what }.
+problem-no-page = There is no such page.
+problem-maybe-applied = { $error }. The change may have been applied: check before you try again
+needs-policy = Needs the permission { $permission }, which comes with a policy such as secret-admin.
+needs-cluster-role = Needs the permission { $permission }, which comes with the role { $roles } on the whole cluster.
+needs-role = Needs the permission { $permission }, which comes with the role { $roles }.
+needs-or = or
+pending-nodes = Not every node has confirmed it.
+pending-zone = Zone { $zone } may use the earlier state until { $time }.
+
+## Choosing an instance
+
+directory-empty = No instances yet
+directory-empty-next = Keys and secrets belong to an instance. Create one under Instances.
+directory-cluster = Whole cluster
+directory-instance = Instance { $name }

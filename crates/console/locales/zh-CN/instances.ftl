@@ -1,0 +1,2 @@
+# Model-written translation of ../en/instances.ftl.
+

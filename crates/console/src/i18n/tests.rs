@@ -1,0 +1,1 @@
+//! The catalogs match each other and the code.
