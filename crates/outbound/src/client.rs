@@ -156,6 +156,46 @@ fn explain(error: &legacy::Error) -> Error {
     })
 }
 
+/// Opens a TCP connection to the first address of a host that the guard allows and that accepts.
+///
+/// # Errors
+/// [`Error::Denied`] or [`Error::Connection`].
+pub async fn dial(
+    guard: Option<&Guard>,
+    name: &str,
+    port: u16,
+    is_tls: bool,
+) -> Result<TcpStream, Error> {
+    let (list, bare) = (guard.map(Guard::list), name.trim_matches(['[', ']']));
+    if let Some(list) = &list
+        && bare.parse::<std::net::IpAddr>().is_err()
+    {
+        list.check_name(name, port)?;
+    }
+    let unresolved = |error| Error::Connection(format!("cannot resolve {name}: {error}"));
+    let addresses = lookup_host((bare, port)).await.map_err(unresolved)?;
+    let mut failure = None;
+    for address in addresses.take(ADDRESSES_MAX) {
+        if let Some(Err(denied)) =
+            list.as_ref().map(|list| list.check_address(name, address, is_tls))
+        {
+            failure.get_or_insert(denied.into());
+            continue;
+        }
+        let stream = timeout(CONNECT_MAX, TcpStream::connect(address))
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        match stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
+                failure =
+                    Some(Error::Connection(format!("cannot connect to {name}:{port}: {error}")))
+            }
+        }
+    }
+    Err(failure.unwrap_or_else(|| unresolved(io::ErrorKind::NotFound.into())))
+}
+
 #[derive(Clone, Debug)]
 struct Dialer(Option<Arc<Guard>>);
 
@@ -166,34 +206,7 @@ impl Dialer {
             uri.host().unwrap_or_default(),
             uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }),
         );
-        let (list, bare) = (self.0.map(|guard| guard.list()), name.trim_matches(['[', ']']));
-        if let Some(list) = &list
-            && bare.parse::<std::net::IpAddr>().is_err()
-        {
-            list.check_name(name, port)?;
-        }
-        let unresolved = |error| Error::Connection(format!("cannot resolve {name}: {error}"));
-        let addresses = lookup_host((bare, port)).await.map_err(unresolved)?;
-        let mut failure = None;
-        for address in addresses.take(ADDRESSES_MAX) {
-            if let Some(Err(denied)) =
-                list.as_ref().map(|list| list.check_address(name, address, is_tls))
-            {
-                failure.get_or_insert(denied.into());
-                continue;
-            }
-            let stream = timeout(CONNECT_MAX, TcpStream::connect(address))
-                .await
-                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            match stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
-                Ok(stream) => return Ok(TokioIo::new(stream)),
-                Err(error) => {
-                    failure =
-                        Some(Error::Connection(format!("cannot connect to {name}:{port}: {error}")))
-                }
-            }
-        }
-        Err(failure.unwrap_or_else(|| unresolved(io::ErrorKind::NotFound.into())))
+        dial(self.0.as_deref(), name, port, is_tls).await.map(TokioIo::new)
     }
 }
 

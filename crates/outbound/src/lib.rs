@@ -8,4 +8,4 @@ mod allow;
 mod client;
 
 pub use self::allow::{AllowList, Denied, Guard, InvalidRule, Rule};
-pub use self::client::{Client, Error, Limits, trusting};
+pub use self::client::{Client, Error, Limits, dial, trusting};
