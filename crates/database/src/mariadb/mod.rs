@@ -1,0 +1,138 @@
+//! MariaDB. A user name has one account for each host pattern, and an administrator changes all of them.
+
+mod parse;
+mod wire;
+
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, digest};
+
+use self::parse::account;
+use self::wire::Connection;
+use crate::{Error, IDLE_MAX, LOCK_WAIT, Login, Server, short_hash};
+
+pub(crate) struct Session {
+    connection: Box<Connection>,
+    user: String,
+}
+
+pub(crate) async fn probe(server: &Server) -> Result<(), Error> {
+    Connection::open(server).await.map(drop)
+}
+
+impl Session {
+    pub(crate) async fn open(server: &Server, login: Login<'_>) -> Result<Self, Error> {
+        let (mut connection, nonce) = Connection::open(server).await?;
+        connection.log_in(login, server.database.as_deref().unwrap_or_default(), &nonce).await?;
+        // Quoting depends on the first three, whatever the server's defaults are.
+        let settings = format!(
+            "SET NAMES utf8mb4, sql_mode = 'NO_AUTO_CREATE_USER', sql_quote_show_create = 1, \
+             autocommit = 1, wait_timeout = {}, lock_wait_timeout = {}",
+            IDLE_MAX.as_secs(),
+            LOCK_WAIT.as_secs()
+        );
+        connection.query(&settings).await?;
+        Ok(Self { connection: Box::new(connection), user: login.account.into() })
+    }
+
+    pub(crate) async fn check_administrator(&mut self) -> Result<(), Error> {
+        let grants = self.connection.query("SHOW GRANTS").await?;
+        let mut global = grants.iter().filter_map(|line| line.split_once(" ON *.* TO "));
+        let may_alter =
+            global.any(|(list, _)| list.contains("CREATE USER") || list.contains("ALL PRIVILEGES"));
+        match self.hosts("").await {
+            Ok(_) if may_alter => Ok(()),
+            Ok(_) | Err(Error::Rejected(_)) => Err(Error::Rejected(
+                "the administrator account needs CREATE USER on *.* and SELECT on mysql.*".into(),
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) async fn lock(&mut self, key: i64) -> Result<(), Error> {
+        let query = format!("SELECT GET_LOCK('twinkeep_{key:x}', {})", LOCK_WAIT.as_secs());
+        if self.connection.query(&query).await? == ["1"] { Ok(()) } else { Err(Error::Locked) }
+    }
+
+    /// Account statements are not transactional, so the account has a temporary name until it has every privilege.
+    pub(crate) async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
+        if !self.hosts(new.account).await?.is_empty() {
+            return Ok(());
+        }
+        let mut renames = Vec::new();
+        for host in self.existing_hosts(like).await? {
+            let draft = account(&format!("twinkeep_{:x}", short_hash(new.account)), &host);
+            let create =
+                format!("CREATE OR REPLACE USER {draft} IDENTIFIED BY PASSWORD {}", verifier(new));
+            self.connection.query(&create).await?;
+            if let Err(error) = self.copy_grants(&account(like, &host), &draft).await {
+                self.connection.query(&format!("DROP USER {draft}")).await?;
+                return Err(error);
+            }
+            renames.push(format!("{draft} TO {}", account(new.account, &host)));
+        }
+        self.connection.query(&format!("RENAME USER {}", renames.join(", "))).await.map(drop)
+    }
+
+    async fn copy_grants(&mut self, from: &str, to: &str) -> Result<(), Error> {
+        let failed = |cause: &str| {
+            Error::Rejected(format!("cannot copy the first account's privileges: {cause}"))
+        };
+        for line in self.connection.query(&format!("SHOW GRANTS FOR {from}")).await? {
+            let grant = parse::regrant(&line, from, to);
+            let mut grant = grant.ok_or_else(|| {
+                failed("a grant is not supported; create the second account yourself")
+            })?;
+            // This line only carries TLS requirements and limits. As a GRANT, it would need the global grant option.
+            if let Some(options) = grant.strip_prefix("GRANT USAGE ON *.* TO ") {
+                grant = format!("ALTER USER {options}");
+            }
+            match self.connection.query(&grant).await {
+                Err(Error::Rejected(cause)) => {
+                    return Err(failed(&format!(
+                        "{cause}; the administrator needs them WITH GRANT OPTION"
+                    )));
+                }
+                result => result?,
+            };
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error> {
+        let verifier = verifier(login);
+        let statement = if login.account == self.user {
+            format!("SET PASSWORD = {verifier}")
+        } else {
+            let change = |host: &String| {
+                format!("{} IDENTIFIED BY PASSWORD {verifier}", account(login.account, host))
+            };
+            let changes: Vec<_> =
+                self.existing_hosts(login.account).await?.iter().map(change).collect();
+            format!("ALTER USER {}", changes.join(", "))
+        };
+        self.connection.query(&statement).await.map(drop)
+    }
+
+    pub(crate) async fn close(self) -> Result<(), Error> {
+        self.connection.close().await
+    }
+
+    async fn hosts(&mut self, user: &str) -> Result<Vec<String>, Error> {
+        // Roles have no host.
+        let query = format!(
+            "SELECT Host FROM mysql.global_priv WHERE Host <> '' AND User = X'{}'",
+            hex::encode(user)
+        );
+        self.connection.query(&query).await
+    }
+
+    async fn existing_hosts(&mut self, user: &str) -> Result<Vec<String>, Error> {
+        let hosts = Some(self.hosts(user).await?).filter(|hosts| !hosts.is_empty());
+        hosts.ok_or_else(|| Error::Rejected(format!("account {user:?} does not exist")))
+    }
+}
+
+/// Returns the hash that `mysql_native_password` stores, as a literal.
+fn verifier(login: Login<'_>) -> String {
+    let hash = digest(&SHA1, digest(&SHA1, login.password.as_bytes()).as_ref());
+    format!("'*{}'", hex::encode_upper(hash))
+}

@@ -1,0 +1,82 @@
+//! A logged-in connection to either engine.
+
+use crate::{CALL_MAX, Engine, Error, Login, mariadb, postgres, short_hash};
+
+/// A logged-in connection. Dropping it releases its locks.
+pub struct Session {
+    engine: Engine,
+    driver: Driver,
+}
+
+pub(crate) enum Driver {
+    Postgres(postgres::Session),
+    MariaDb(mariadb::Session),
+}
+
+/// Calls the same method of either driver, with a deadline.
+macro_rules! call {
+    ($driver:expr, $($call:tt)+) => {
+        match $driver {
+            Driver::Postgres(session) => with_deadline(session.$($call)+).await,
+            Driver::MariaDb(session) => with_deadline(session.$($call)+).await,
+        }
+    };
+}
+
+impl Session {
+    pub(crate) fn new(engine: Engine, driver: Driver) -> Self {
+        Self { engine, driver }
+    }
+
+    /// Checks that this session may change other accounts.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] names the missing privilege.
+    pub async fn check_administrator(&mut self) -> Result<(), Error> {
+        call!(&mut self.driver, check_administrator())
+    }
+
+    /// Takes an advisory lock until the session ends.
+    ///
+    /// # Errors
+    /// [`Error::Locked`] if another session still holds it after two seconds.
+    pub async fn lock(&mut self, name: &str) -> Result<(), Error> {
+        call!(&mut self.driver, lock(short_hash(name)))
+    }
+
+    /// Atomically creates an account with the privileges of the account `like`. An existing account is left unchanged.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if this session cannot grant those privileges.
+    pub async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
+        self.engine.check_account(new.account)?;
+        self.engine.check_account(like)?;
+        call!(&mut self.driver, create_account(new, like))
+    }
+
+    /// Sets the password of this session's account or, as an administrator, of another.
+    ///
+    /// # Errors
+    /// After [`Error::Unavailable`], the password may or may not have changed.
+    pub async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error> {
+        self.engine.check_account(login.account)?;
+        call!(&mut self.driver, set_password(login))
+    }
+
+    /// Logs out, so that the server does not log an aborted connection.
+    pub async fn close(self) {
+        let _ = call!(self.driver, close());
+    }
+}
+
+/// Limits a call to [`CALL_MAX`]. Boxes it too, because TLS state makes these futures large.
+pub(crate) fn with_deadline<T>(
+    call: impl Future<Output = Result<T, Error>>,
+) -> impl Future<Output = Result<T, Error>> {
+    let call = Box::pin(call);
+    async {
+        let late =
+            |_| Error::Unavailable(format!("the database did not respond within {CALL_MAX:?}"));
+        tokio::time::timeout(CALL_MAX, call).await.map_err(late)?
+    }
+}

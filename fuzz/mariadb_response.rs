@@ -1,0 +1,16 @@
+//! Packets and grants from a MariaDB server. The greeting arrives before TLS.
+
+#![no_main]
+
+#[path = "../crates/database/src/mariadb/parse.rs"]
+mod parse;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    assert!(parse::greeting(bytes).is_none_or(|greeting| !greeting.has_tls || greeting.nonce.len() == 20));
+    drop((parse::error(bytes), parse::first_column(bytes)));
+    let text = String::from_utf8_lossy(bytes);
+    drop(parse::regrant(&text, "`a`@`%`", "new"));
+    let account = parse::account(&text, "%");
+    let grant = parse::regrant(&format!("GRANT PROXY ON {account} TO {account}"), &account, "new");
+    assert_eq!(grant, Some(format!("GRANT PROXY ON {account} TO new")));
+});
