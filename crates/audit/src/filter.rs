@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use memchr::memmem;
-use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::id::{InstanceId, KeyId, RequestId};
+use twinkeep_core::secret::SecretName;
 
 use crate::call::{Call, Resource};
 
@@ -14,6 +15,10 @@ pub struct Filter {
     pub instances: Option<Vec<InstanceId>>,
     /// It names this key.
     pub key: Option<KeyId>,
+    /// It names this secret.
+    pub secret: Option<SecretName>,
+    /// Its request id.
+    pub request: Option<RequestId>,
     /// Its caller's name.
     pub caller: Option<String>,
     /// Its operation, in any case.
@@ -29,6 +34,8 @@ impl Default for Filter {
         Self {
             instances: None,
             key: None,
+            secret: None,
+            request: None,
             caller: None,
             operation: None,
             outcome: None,
@@ -52,14 +59,27 @@ impl Filter {
             let mut listed = call.resources.listed().iter();
             listed.any(|resource| matches!(resource, Resource::Key { id, .. } if *id == key))
         };
+        let named = call.resources.listed().iter().filter_map(|resource| match resource {
+            Resource::Named { kind, name } => Some((kind.as_str(), name.as_str())),
+            _ => None,
+        });
         self.time.contains(&call.time_unix_ns)
             && self.instances.as_ref().is_none_or(|all| all.contains(&call.instance))
             && self.key.is_none_or(names)
+            && self.request.is_none_or(|id| id == call.request)
+            && self.matches_secret(named)
             && self.matches_text(
                 call.principal.name.as_str(),
                 call.operation.as_str(),
                 call.outcome.as_str(),
             )
+    }
+
+    /// Tells whether the kinds and names of a call's resources include the wanted secret.
+    pub fn matches_secret<'a>(&self, mut named: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
+        self.secret
+            .as_ref()
+            .is_none_or(|wanted| named.any(|one| one == ("secret", wanted.as_str())))
     }
 
     /// Tells whether the fields that are text match.
@@ -75,6 +95,10 @@ impl Filter {
 
     /// Returns bytes that every matching record contains, so that most others need not be decoded.
     pub(crate) fn needle(&self) -> memmem::Finder<'_> {
+        let request = self.request.as_ref().map(|id| id.as_bytes().as_slice());
+        if let Some(rare) = request.or(self.secret.as_ref().map(|name| name.as_str().as_bytes())) {
+            return memmem::Finder::new(rare);
+        }
         memmem::Finder::new(match (&self.key, &self.caller, self.instances.as_deref()) {
             (Some(key), ..) => key.as_bytes().as_slice(),
             (_, Some(caller), _) => caller.as_bytes(),

@@ -136,11 +136,13 @@ impl<'a> Search<'a> {
             }
         }
         waiting.sort_unstable_by(|one, other| other.cmp(one));
-        let needle = match (&filter.key, &filter.caller) {
-            (Some(key), _) => key.to_string(),
-            (_, Some(caller)) => caller.clone(),
-            _ => String::new(),
-        };
+        let needles = [
+            filter.request.map(|id| id.to_string()),
+            filter.key.map(|id| id.to_string()),
+            filter.secret.as_ref().map(ToString::to_string),
+            filter.caller.clone(),
+        ];
+        let needle = needles.into_iter().flatten().next().unwrap_or_default();
         Ok(Self {
             bucket,
             needle: Finder::new(&needle).into_owned(),
@@ -219,7 +221,9 @@ fn matching(bytes: &[u8], filter: &Filter) -> Option<Option<Found>> {
     };
     let matches = filter.time.contains(&time_unix_ns)
         && filter.instances.as_ref().is_none_or(|wanted| wanted.contains(&instance))
-        && filter.key.is_none_or(names);
+        && filter.key.is_none_or(names)
+        && filter.request.is_none_or(|id| line.request.parse() == Ok(id))
+        && filter.matches_secret(line.resources.iter().map(|one| (&*one.kind, &*one.name)));
     let Line {
         node,
         sequence,

@@ -81,6 +81,8 @@ fn filter(call: &AdmittedCall, request: &v1::SearchAuditRequest) -> Result<Filte
     Ok(Filter {
         instances,
         key,
+        secret: field::optional("secret_name", &request.secret_name)?,
+        request: field::optional("request_id", &request.request_id)?,
         caller: given(&request.caller),
         operation: given(&request.operation),
         outcome: given(&request.outcome),

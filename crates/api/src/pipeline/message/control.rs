@@ -321,6 +321,8 @@ request!(SearchAuditRequest, |m, a| {
     a.instance(&m.instance_id);
     // As a detail: this call must not match a search for uses of the key.
     a.word("search-key", &m.key_id);
+    a.parsed::<twinkeep_core::secret::SecretName>("search-secret", &m.secret_name);
+    a.word("search-request", &m.request_id);
     a.word("search-caller", &m.caller);
     a.word("search-operation", &m.operation);
     a.word("search-outcome", &m.outcome);

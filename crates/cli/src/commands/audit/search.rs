@@ -8,6 +8,8 @@ use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use twinkeep_audit::Filter;
 use twinkeep_client::audit::{Group, Grouper};
 use twinkeep_client::v1;
+use twinkeep_core::id::RequestId;
+use twinkeep_core::secret::SecretName;
 use twinkeep_delivery::Found;
 
 use super::bucket::Credential;
@@ -28,6 +30,12 @@ pub(crate) struct Search {
     /// Calls that name this key, by id or alias.
     #[arg(long, value_parser = NonEmpty::new())]
     key: Option<String>,
+    /// Calls that name this secret.
+    #[arg(long, value_name = "NAME")]
+    secret_name: Option<SecretName>,
+    /// The call with this request id, as in an error message.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<RequestId>,
     /// Calls by this caller.
     #[arg(long, value_parser = NonEmpty::new())]
     caller: Option<String>,
@@ -117,6 +125,8 @@ impl Search {
             caller: self.caller.unwrap_or_default(),
             operation: self.operation.unwrap_or_default(),
             outcome: self.outcome.unwrap_or_default(),
+            secret_name: self.secret_name.map(|name| name.to_string()).unwrap_or_default(),
+            request_id: self.request_id.map(|id| id.to_string()).unwrap_or_default(),
             since_unix_ms,
             until_unix_ms: self.until.unwrap_or(0),
             min_state_index: 0,
@@ -153,6 +163,8 @@ impl Search {
                 .transpose()
                 .map_err(|_| by_id("--instance"))?,
             key: self.key.map(|id| id.parse()).transpose().map_err(|_| by_id("--key"))?,
+            secret: self.secret_name,
+            request: self.request_id,
             caller: self.caller,
             operation: self.operation,
             outcome: self.outcome,
