@@ -150,6 +150,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("PutPolicy", Command("access put-policy")),
     ("DeletePolicy", Command("access delete-policy")),
     ("ListPolicies", Command("access list-policies")),
+    ("ValidatePolicy", Command("access put-policy")),
     ("ExplainAccess", Command("access explain")),
     ("ListCredentials", Command("access list-certificates")),
     ("RevokeCertificate", Command("access revoke-certificate")),

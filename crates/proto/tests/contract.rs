@@ -121,6 +121,8 @@ fn outside_batches_no_two_calls_share_a_permission() {
     // ReEncryptSecret has the permission of UpdateSecret, which existing policies name (ADR 47).
     // The calls on a secret's versions share permissions for the same reason (ADR 73).
     let shares = |name: &str| name == "ReEncryptSecret" || name.ends_with("SecretVersions");
+    // ValidatePolicy is the ExplainAccess of a draft (ADR 82).
+    let single = single.filter(|method| method.name != "ValidatePolicy");
     for method in single.filter(|method| !shares(method.name)) {
         assert_eq!(seen.insert(method.permission as i32, method.name), None, "{}", method.name);
     }

@@ -7,6 +7,7 @@ pub(crate) mod field;
 pub mod jwt;
 pub mod page_token;
 pub mod policy_document;
+pub mod policy_line;
 pub(crate) mod reference;
 pub(crate) mod secret_metadata;
 pub(crate) mod wire;

@@ -21,6 +21,7 @@ const READS: &[&str] = &[
     "GetRandomPassword",
     "ListPolicies",
     "ExplainAccess",
+    "ValidatePolicy",
     "ListCredentials",
     "ListJwtIssuers",
     "GetCallerIdentity",

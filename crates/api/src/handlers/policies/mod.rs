@@ -2,6 +2,7 @@
 
 mod explain;
 mod list;
+mod validate;
 
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::InstanceId;
@@ -151,20 +152,21 @@ fn shown(place: &PolicyLocation, policy: &Policy) -> v1::Policy {
     v1::Policy { target: Some(shown_target(place)), document }
 }
 
-impl Handle<op::PutPolicy> for Policies {
-    async fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &v1::PutPolicyRequest,
-    ) -> Result<v1::PutPolicyResponse, CallError> {
-        let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
-        let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
-        let kind = match place.target {
-            Target::Caller(..) => Kind::Caller(place.scope),
-            Target::Key(_) => Kind::Key,
-            Target::Secret(_) => Kind::Secret,
-        };
-        let policy = match (
+/// Parses a document, or expands a template.
+fn content(
+    place: &PolicyLocation,
+    document: &str,
+    template: &str,
+    resources: &[String],
+    principals: &[String],
+) -> Result<Policy, Invalid> {
+    let kind = match place.target {
+        Target::Caller(..) => Kind::Caller(place.scope),
+        Target::Key(_) => Kind::Key,
+        Target::Secret(_) => Kind::Secret,
+    };
+    Ok(
+        match (
             document.is_empty(),
             template.is_empty() && resources.is_empty() && principals.is_empty(),
         ) {
@@ -179,18 +181,28 @@ impl Handle<op::PutPolicy> for Policies {
                 return Err(Invalid::Missing {
                     field: "document",
                     hint: "give a policy in JSON, or a template",
-                }
-                .into());
+                });
             }
             (false, false) => {
                 return Err(Invalid::Both {
                     one: "document",
                     other: "template, resources or principals",
                     hint: "give one of them",
-                }
-                .into());
+                });
             }
-        };
+        },
+    )
+}
+
+impl Handle<op::PutPolicy> for Policies {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::PutPolicyRequest,
+    ) -> Result<v1::PutPolicyResponse, CallError> {
+        let v1::PutPolicyRequest { document, template, resources, principals, .. } = request;
+        let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
+        let policy = content(&place, document, template, resources, principals)?;
         let token = self.changes.token(call, request)?;
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set(call, token, &place, Some(&policy)).await?;

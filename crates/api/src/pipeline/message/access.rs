@@ -117,6 +117,8 @@ request!(ExplainAccessRequest, |m, a| {
     a.secret(&m.secret_name, &m.instance_id);
 });
 response!(ExplainAccessResponse);
+request!(ValidatePolicyRequest, |m, a| a.target(m.target.as_ref()));
+response!(ValidatePolicyResponse);
 
 request!(ListCredentialsRequest, |m, a| a.caller(&m.caller));
 response!(ListCredentialsResponse);

@@ -36,6 +36,9 @@ pub(crate) enum Command {
         /// A caller that a key's or secret's template allows. Can be repeated.
         #[arg(long = "principal", value_name = "CALLER", conflicts_with_all = ["file", "caller"])]
         principals: Vec<String>,
+        /// Only check the policy, and show the actions that each statement applies to.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Print a policy in JSON.
     #[command(name = "get-policy", group = Target::required())]
@@ -129,7 +132,7 @@ impl Target {
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Put { target, file, template, resources, principals } => {
+            Self::Put { target, file, template, resources, principals, dry_run } => {
                 let document = match file.as_deref().map(|path| named_file(Some(path))) {
                     Some(Some(path)) => {
                         input::text(path).with_context(|| format!("cannot read {}", shown(path)))?
@@ -139,11 +142,23 @@ impl Command {
                     None => String::new(),
                 };
                 let target = Some(target.wire(template.as_deref().unwrap_or("default")));
+                let template = template.unwrap_or_default();
+                if dry_run {
+                    let request = v1::ValidatePolicyRequest {
+                        target,
+                        document,
+                        template,
+                        resources,
+                        principals,
+                        ..Default::default()
+                    };
+                    return show(format, &Preview::of(client.validate_policy(request).await?)?);
+                }
                 let response = client
                     .put_policy(v1::PutPolicyRequest {
                         target,
                         document,
-                        template: template.unwrap_or_default(),
+                        template,
                         resources,
                         principals,
                         ..Default::default()
@@ -284,6 +299,56 @@ impl Show for Policy {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "policy       {}", self.target.describe())?;
         self.statements().iter().try_for_each(|statement| writeln!(out, "statement    {statement}"))
+    }
+}
+
+/// The result of `put-policy --dry-run`.
+#[derive(Serialize)]
+struct Preview {
+    statements: Vec<Summary>,
+}
+
+#[derive(Serialize)]
+struct Summary {
+    effect: &'static str,
+    actions: Vec<String>,
+    resources: Vec<String>,
+    principals: Vec<String>,
+    condition: Option<Value>,
+}
+
+impl Preview {
+    fn of(response: v1::ValidatePolicyResponse) -> Result<Self, Usage> {
+        let summary = |one: v1::StatementSummary| Summary {
+            effect: if one.allows { "Allow" } else { "Deny" },
+            actions: one.actions,
+            resources: one.resources,
+            principals: one.principals,
+            condition: serde_json::from_str(&one.condition).ok(),
+        };
+        match (response.problem.as_str(), response.problem_line) {
+            ("", _) => {
+                Ok(Self { statements: response.statements.into_iter().map(summary).collect() })
+            }
+            (problem, 0) => Err(Usage(format!("--file: {problem}"))),
+            (problem, line) => Err(Usage(format!("--file: line {line}: {problem}"))),
+        }
+    }
+}
+
+impl Show for Preview {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let row = |one: &Summary| {
+            [
+                one.effect.to_owned(),
+                one.principals.join(" "),
+                one.resources.join(" "),
+                one.condition.as_ref().map(Value::to_string).unwrap_or_default(),
+                one.actions.join(" "),
+            ]
+        };
+        let rows: Vec<_> = self.statements.iter().map(row).collect();
+        columns(out, ["EFFECT", "CALLERS", "RESOURCES", "CONDITION", "ACTIONS"], &rows)
     }
 }
 
