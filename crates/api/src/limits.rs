@@ -91,6 +91,8 @@ pub const PAGE_SIZE_MAX: usize = 1000;
 pub const PAGE_ROWS_MAX: usize = 2000;
 /// A page of secrets or policies ends once it has this many bytes.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Memory for the sort orders of lists. The order that was used last may exceed it.
+pub const ORDERS_BYTES_MAX: usize = 128 << 20;
 /// Most nodes promoted in one call.
 pub const PROMOTE_NODES_MAX: usize = 16;
 

@@ -46,4 +46,10 @@ impl List {
         };
         RowMark::of(table, &[b"list/".as_slice(), instance.as_bytes()].concat())
     }
+
+    /// Returns the mark that tracks those keys of an instance whose id starts with one byte.
+    #[must_use]
+    pub fn key_group_mark(instance: InstanceId, group: u8) -> RowMark {
+        RowMark::of(Table::Keys, &[b"list/".as_slice(), instance.as_bytes(), &[group]].concat())
+    }
 }

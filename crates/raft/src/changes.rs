@@ -110,7 +110,11 @@ impl Touched {
 
     /// Adds the list that a write changes, if any. `value` is `None` for a deletion.
     pub(crate) fn touch_list(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
-        self.rows.extend(List::changed_by(table, key, value).map(List::mark));
+        let list = List::changed_by(table, key, value);
+        self.rows.extend(list.map(List::mark));
+        if let (Some(List::Keys(instance)), Some(group)) = (list, key.first()) {
+            self.rows.push(List::key_group_mark(instance, *group));
+        }
     }
 }
 

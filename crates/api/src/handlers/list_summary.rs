@@ -112,7 +112,11 @@ fn policies_in(caller: &Caller, instance: InstanceId) -> impl Iterator<Item = &C
 
 /// Tells whether the caller's roles and policies allow ListKeys or ListSecrets on every entry of an
 /// instance, whatever its name and tags are.
-fn is_allowed_on_all(caller: &Caller, permission: Permission, instance: InstanceId) -> bool {
+pub(super) fn is_allowed_on_all(
+    caller: &Caller,
+    permission: Permission,
+    instance: InstanceId,
+) -> bool {
     let covers_all = |pattern: &ResourcePattern| {
         pattern.instance.is_none_or(|only| only == instance)
             && match &pattern.kind {

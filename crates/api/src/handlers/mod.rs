@@ -25,6 +25,7 @@ mod operations;
 mod policies;
 mod scheduler;
 mod secrets;
+mod sorted;
 
 pub(crate) use self::operations::EncodedStreamRpc;
 pub use self::operations::{EncodedRpc, Operations, Rpc};

@@ -6,9 +6,14 @@ use twinkeep_core::record::ClusterVersion;
 use super::AdmittedCall;
 use crate::error::CallError;
 use crate::ports::Vault;
+use crate::state::orders::Orders;
 use crate::state::page::Tokens;
 
 impl AdmittedCall {
+    pub(crate) fn orders(&self) -> &Orders {
+        &self.caches.orders
+    }
+
     /// Returns the caller's page tokens for this RPC's list in an instance.
     pub(crate) fn page_tokens<'a>(
         &self,

@@ -9,6 +9,7 @@ pub(crate) mod jwts;
 pub(crate) mod keyed_locks;
 pub(crate) mod old_callers;
 pub(crate) mod open_keys;
+pub(crate) mod orders;
 pub(crate) mod page;
 pub(crate) mod peers;
 pub(crate) mod quota;
@@ -32,6 +33,7 @@ pub(crate) type RetryQueue = (twinkeep_core::name::CallerName, usize);
 pub(crate) struct Caches {
     pub(crate) records: Records,
     pub(crate) open_keys: OpenKeys,
+    pub(crate) orders: orders::Orders,
     pub(crate) jwts: jwts::Jwts,
     pub(crate) usage: UsedKeys,
     pub(crate) old_callers: old_callers::OldCallers,
@@ -53,6 +55,7 @@ impl Caches {
             jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
             delivery: Arc::clone(&ports.delivery),
             retries: keyed_locks::KeyedLocks::default(),
+            orders: orders::Orders::default(),
             usage: UsedKeys::default(),
             old_callers: old_callers::OldCallers::default(),
             admins: parking_lot::Mutex::default(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod effect;
 pub(crate) mod exit;
+pub(crate) mod listing;
 pub(crate) mod names;
 pub(crate) mod output;
 pub(crate) mod parse;

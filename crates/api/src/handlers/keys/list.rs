@@ -12,16 +12,18 @@ use twinkeep_proto::v1;
 use super::{Keys, shown};
 use crate::error::CallError;
 use crate::handlers::instances;
+use crate::handlers::sorted::{SortedList, Sorting};
 use crate::limits::check;
 use crate::parse::field;
 use crate::parse::wire::Wire as _;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
-use crate::state::page::{self, Page, Row};
+use crate::state::page::{self, Row};
 
 const SEARCH_BYTES_MAX: usize = 256;
 
 /// Which keys a list shows; `None` takes all.
+#[derive(Default, PartialEq)]
 struct Filter {
     spec: Option<KeySpec>,
     usage: Option<KeyUsage>,
@@ -76,7 +78,6 @@ impl Handle<op::ListKeys> for Keys {
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?.resource().id;
         let tokens = call.page_tokens(self.changes.vault(), instance)?;
-        let after: Option<KeyId> = tokens.read(&request.page_token)?;
         let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut rows) = (self.changes.control().view(), Vec::new());
             for id in keys_of(&*view, instance, after, limit)? {
@@ -90,10 +91,28 @@ impl Handle<op::ListKeys> for Keys {
             }
             Ok(rows)
         };
-        let page: Page<KeyRecord> = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
+        let (page, sorted) = match Sorting::of(request.order, request.include_total)? {
+            Some(sorting) => {
+                let list = SortedList {
+                    call,
+                    tokens: &tokens,
+                    instance,
+                    sorting,
+                    prefix: "",
+                    takes: &|key: &KeyRecord| filter.takes(key),
+                    is_filtered: filter != Filter::default(),
+                };
+                list.page(&request.page_token, size, |_| 0).await?
+            }
+            None => {
+                let after = tokens.read(&request.page_token)?;
+                (page::scan(after, size, Some(&tokens), |_| 0, chunk).await?, None)
+            }
+        };
         Ok(v1::ListKeysResponse {
             keys: page.shown.iter().map(|key| shown(call, key)).collect::<Result<_, _>>()?,
             next_page_token: page.next_token,
+            sorted,
             state_index: 0,
         })
     }

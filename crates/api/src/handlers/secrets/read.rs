@@ -13,12 +13,13 @@ use twinkeep_proto::v1;
 
 use super::{Named, Secrets, custom_metadata, shown};
 use crate::error::{CallError, Invalid};
+use crate::handlers::sorted::{SortedList, Sorting};
 use crate::limits::check;
 use crate::parse::field;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Authorized, Handle};
 use crate::ports::Freshness;
-use crate::state::page::{self, Row};
+use crate::state::page::{self, Page, Row};
 use crate::state::records::Cached;
 
 /// How long a read waits to learn whether a missing secret is new.
@@ -161,7 +162,6 @@ impl Handle<op::ListSecrets> for Secrets {
             return Err(Invalid::Text { field: "key_id", problem: problem.to_owned() }.into());
         }
         let tokens = call.page_tokens(self.changes.vault(), instance)?;
-        let after: Option<SecretName> = tokens.read(&request.page_token)?;
         let is_wanted = |secret: &Secret| {
             tags.iter().all(|(key, wanted)| {
                 secret
@@ -183,10 +183,34 @@ impl Handle<op::ListSecrets> for Secrets {
             let secrets = Secret::page(&*view, instance, prefix, after.as_ref(), limit)?;
             Ok(secrets.into_iter().map(row).collect())
         };
-        let page = page::scan(after, size, Some(&tokens), v1::Secret::encoded_len, chunk).await?;
+        let (page, sorted) = match Sorting::of(request.order, request.include_total)? {
+            Some(sorting) => {
+                let list = SortedList {
+                    call,
+                    tokens: &tokens,
+                    instance,
+                    sorting,
+                    prefix,
+                    takes: &is_wanted,
+                    is_filtered: !prefix.is_empty() || !tags.is_empty() || key.is_some(),
+                };
+                let bytes = |secret: &Secret| shown(secret).encoded_len();
+                let (page, sorted) = list.page(&request.page_token, size, bytes).await?;
+                let shown = page.shown.iter().map(shown).collect();
+                (Page { shown, next_token: page.next_token }, sorted)
+            }
+            None => {
+                let after = tokens.read(&request.page_token)?;
+                (
+                    page::scan(after, size, Some(&tokens), v1::Secret::encoded_len, chunk).await?,
+                    None,
+                )
+            }
+        };
         Ok(v1::ListSecretsResponse {
             secrets: page.shown,
             next_page_token: page.next_token,
+            sorted,
             state_index: 0,
         })
     }

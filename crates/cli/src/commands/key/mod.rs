@@ -9,6 +9,7 @@ use twinkeep_client::{Client, v1};
 use self::view::{Described, KeyView, Keys, Versions};
 use crate::context::Context;
 use crate::service::lookup;
+use crate::ui::listing::Listing;
 use crate::ui::names::Named;
 use crate::ui::output::show;
 use crate::ui::parse::tag;
@@ -110,6 +111,8 @@ pub(crate) struct List {
     /// Only keys whose id, description or an alias contains this text, in any case.
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
+    #[command(flatten)]
+    listing: Listing,
 }
 
 impl Key {
@@ -229,6 +232,7 @@ impl List {
             state: self.state.unwrap_or_default().into(),
             tags: self.tags,
             search: self.search.unwrap_or_default(),
+            order: self.listing.order(),
             ..Default::default()
         };
         let mut keys = Vec::new();
@@ -237,7 +241,9 @@ impl List {
             // A node of an older release ignores the filter. Its keys have no tags.
             let matches = |key: &&v1::Key| request.tags.is_empty() || !key.tags.is_empty();
             keys.extend(page.keys.iter().filter(matches).map(KeyView::of));
-            if page.next_page_token.is_empty() {
+            if self.listing.is_full(&mut keys, page.sorted.as_ref())?
+                || page.next_page_token.is_empty()
+            {
                 return Ok(Keys { keys });
             }
             request.page_token = page.next_page_token;

@@ -14,6 +14,7 @@ use self::view::{Changed, Described, Listed, NO_SECRET, Version, Versions};
 use crate::context::Context;
 use crate::service::lookup;
 use crate::ui::effect::{Effect, effect};
+use crate::ui::listing::Listing;
 use crate::ui::output::{Sink, show};
 use crate::ui::parse::{not_empty, tag};
 
@@ -83,6 +84,8 @@ pub(crate) enum Secret {
         /// Only secrets that use this key, by id or alias, for any version.
         #[arg(long, value_parser = not_empty)]
         key: Option<String>,
+        #[command(flatten)]
+        listing: Listing,
     },
     /// Show a secret's metadata.
     Describe(Which),
@@ -282,17 +285,18 @@ impl Secret {
                 );
                 return value::deliver(format, &sink, client.get_secret_value(request).await?);
             }
-            Self::List { instance, prefix, tags, key } => {
+            Self::List { instance, prefix, tags, key, listing } => {
                 let key_id = lookup::key_id(&client, &key.unwrap_or_default()).await?;
                 let request = v1::ListSecretsRequest {
                     instance_id: instance.unwrap_or_default(),
                     name_prefix: prefix,
+                    order: listing.order(),
                     key_id,
                     tags,
                     page_size: 1000,
                     ..Default::default()
                 };
-                return show(format, &Listed::of(all(&client, request).await?));
+                return show(format, &Listed::of(all(&client, request, listing).await?));
             }
             Self::Describe(which) => {
                 let response =
@@ -411,12 +415,13 @@ impl Secret {
 async fn all(
     client: &Client,
     mut request: v1::ListSecretsRequest,
+    listing: Listing,
 ) -> anyhow::Result<Vec<v1::Secret>> {
     let mut secrets = Vec::new();
     loop {
         let page = client.list_secrets(request.clone()).await?;
         secrets.extend(page.secrets);
-        if page.next_page_token.is_empty() {
+        if listing.is_full(&mut secrets, page.sorted.as_ref())? || page.next_page_token.is_empty() {
             return Ok(secrets);
         }
         request.page_token = page.next_page_token;
