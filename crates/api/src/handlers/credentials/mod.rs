@@ -6,6 +6,7 @@ mod tokens;
 
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
 use twinkeep_core::name::CallerName;
+use twinkeep_core::network::Network;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_core::record::ClusterVersion;
@@ -167,6 +168,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             policy_permissions: call.policy_permissions().map(ToString::to_string).collect(),
             default_instance_ids: convert::default_instances(binding),
             default_instances_pinned: binding.attached.defaults.pinned,
+            region: Network::current(&*self.changes.control().view())?.region().to_owned(),
             source_address: call
                 .audit_record()
                 .source()

@@ -48,6 +48,7 @@ impl Handle<op::DescribeInstance> for Instances {
             https_endpoint: Some(https_endpoint.unwrap_or_default()),
             region: Network::current(&*self.changes.control().view())?.region().to_owned(),
             zones: self.zones(instance),
+            health: Some(self.health(instance)),
             usage: Some(usage),
             hsm_cluster: instance
                 .hsm

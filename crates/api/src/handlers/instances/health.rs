@@ -15,6 +15,7 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{InstanceKind, InstanceRecord};
 use twinkeep_core::state::Fault;
+use twinkeep_proto::v1;
 
 use super::Instances;
 use crate::handlers::Operations;
@@ -102,6 +103,20 @@ impl Instances {
                 .is_none_or(|placement| placement.subnet(&node.zone).is_some())
         });
         nodes
+    }
+
+    pub(super) fn health(&self, instance: &InstanceRecord) -> v1::InstanceHealth {
+        let nodes = self.nodes(instance);
+        let ready = || nodes.iter().filter(|node| node.is_serving);
+        let healthy = || ready().filter(|node| node.has_backend);
+        v1::InstanceHealth {
+            nodes: nodes.len() as u32,
+            ready_nodes: ready().count() as u32,
+            healthy_nodes: healthy().count() as u32,
+            fresh_nodes: healthy().filter(|node| node.is_fresh).count() as u32,
+            sealed: self.ports.vault.generation().is_none(),
+            audit_backlog_full: self.caches.delivery.refuses(instance.id),
+        }
     }
 
     fn with_endpoint(&self, id: InstanceId) -> Result<Option<Cached<InstanceRecord>>, Fault> {

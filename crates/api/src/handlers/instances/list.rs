@@ -38,7 +38,8 @@ impl Handle<op::ListInstances> for Instances {
         let visible = visible(call);
         let row = |id: InstanceId, instance: Option<InstanceRecord>| {
             let instance = instance.filter(|instance| !instance.is_released());
-            (id, instance.map_or(Row::Excluded, |instance| Row::Shown(self.shown(&instance))))
+            let shown = instance.map(|instance| (self.shown(&instance), self.health(&instance)));
+            (id, shown.map_or(Row::Excluded, Row::Shown))
         };
         let chunk = |after: Option<InstanceId>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
@@ -54,8 +55,10 @@ impl Handle<op::ListInstances> for Instances {
             Ok(rows)
         };
         let page = page::scan(after, size, None, |_| 0, chunk).await?;
+        let (instances, health) = page.shown.into_iter().unzip();
         Ok(v1::ListInstancesResponse {
-            instances: page.shown,
+            instances,
+            health,
             next_page_token: page.next_token,
             state_index: 0,
         })
