@@ -321,6 +321,11 @@ impl Handle<op::ListRoleBindings> for Access {
         let size = field::page_size(request.page_size)?;
         let after: Option<CallerName> = field::optional("page_token", &request.page_token)?;
         call.on_cluster()?;
+        if let Some(caller) = field::optional::<CallerName>("caller", &request.caller)? {
+            let found = Binding::load(&*self.changes.control().view(), &caller)?;
+            let bindings = found.iter().map(convert::binding).collect();
+            return Ok(v1::ListRoleBindingsResponse { bindings, ..Default::default() });
+        }
         let chunk = |after: Option<CallerName>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
             let bindings = page::records_after::<Binding>(&*view, &[], after.as_ref(), limit)?;
