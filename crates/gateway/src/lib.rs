@@ -14,6 +14,7 @@
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
 //! | `signed_body`         | reads a body before its signature can be checked                  |
+//! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
 //! | [`limits`]            | sizes and timeouts                                                |
 
@@ -27,6 +28,7 @@ pub mod json;
 pub mod limits;
 pub mod openapi;
 mod routes;
+pub mod routing;
 mod server;
 mod signed_body;
 pub mod vault;
@@ -43,7 +45,7 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
                 &["limits"],
-                &["json", "http"],
+                &["json", "http", "routing"],
                 &["client", "signed_body"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],

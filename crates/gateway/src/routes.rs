@@ -10,6 +10,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, get, post};
 use bytes::Bytes;
+use futures::FutureExt as _;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use prost_reflect::MessageDescriptor;
@@ -26,7 +27,7 @@ use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::json::{self, PATH_PREFIX, TIMEOUT_HEADER};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
-use crate::{openapi, vault, xks};
+use crate::{openapi, routing, vault, xks};
 
 const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
 
@@ -67,6 +68,8 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             false => alibaba.serve(request).await,
         }
     };
+    let node = Arc::clone(operations);
+    let root = move |request: Request| async move { routing::serve(&node, request, root).await };
     router = router.route("/", any(root));
     for rpc in EncodedRpc::all() {
         let descriptor = json::descriptor(rpc.method);
@@ -76,8 +79,10 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             input: descriptor.input(),
             output: descriptor.output(),
         });
-        let handler =
-            move |request: Request| async move { route.call(request).await.into_response() };
+        let handler = move |request: Request| async move {
+            let call = |request| route.call(request).map(Result::into_response);
+            routing::serve(&route.operations, request, call).await
+        };
         router = router.route(&format!("{PATH_PREFIX}{}", rpc.method.name), post(handler));
     }
     let refuse = |status, message: &'static str| {
@@ -92,7 +97,8 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     );
     let fallback = move |request: Request| async move {
         if vault::is_call(&request) {
-            return vault_api.serve(request, is_ready.load(Ordering::Relaxed)).await;
+            let call = |request| vault_api.serve(request, is_ready.load(Ordering::Relaxed));
+            return routing::serve(&node, request, call).await;
         }
         match request.uri().path().contains(ProxyPath::SUFFIX) {
             true => Box::pin(xks::serve(&node, request)).await,
@@ -144,6 +150,7 @@ impl Route {
         };
         let trace = head.headers.get("traceparent").and_then(|value| value.to_str().ok());
         let client = LocalClient::new(&self.operations, peer)
+            .with_report(&head.extensions)
             .with_timeout(call_timeout(&head.headers)?)
             .with_trace(trace);
         let (id, response) = client

@@ -19,6 +19,12 @@ impl Operations {
         self.ports.control.applied_index()
     }
 
+    /// Waits at most `limit` until this node has applied a log index, and tells whether it has.
+    pub async fn reach_state(&self, index: u64, limit: Duration) -> bool {
+        index <= self.state_index()
+            || self.ports.control.wait_applied(index, Instant::now() + limit).await.is_ok()
+    }
+
     /// Waits until this node has applied all committed changes. If no leader is elected in time, it
     /// gives up, and calls use the state that it has.
     pub async fn catch_up(&self) {

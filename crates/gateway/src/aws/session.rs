@@ -51,6 +51,14 @@ pub struct Action {
     pub(super) run: for<'a> fn(&'a Session<'a>, &'a Params) -> BoxFuture<'a, Reply>,
 }
 
+impl Action {
+    /// Tells whether it is meant to change state.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        self.kind == Kind::Write
+    }
+}
+
 pub(super) struct Session<'a> {
     pub(super) signer: Signer<'a>,
     action: &'static Action,

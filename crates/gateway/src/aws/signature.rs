@@ -43,6 +43,7 @@ pub(super) async fn verify<'a>(
 ) -> Result<Signer<'a>, Error> {
     let client = |principal| {
         LocalClient::new(operations, Arc::new(peer_as(principal, head)))
+            .with_report(&head.extensions)
             .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
             .with_details([("aws-action", action.to_owned())])
     };

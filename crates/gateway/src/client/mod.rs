@@ -20,19 +20,30 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
+use http::Extensions;
 use http::request::Parts;
-use prost::DecodeError;
+use prost::{DecodeError, Message as _};
 use twinkeep_api::{
     EncodedRpc, EncryptMode, Failure, FrontEnd, Operations, Peer, Principal, RequestContext, Rpc,
 };
 use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
 
+use crate::routing::Report;
+
 /// The request id and the response, or the failure.
 pub(crate) type Outcome<T> = Result<(RequestId, T), Failure>;
 
 /// A response as protobuf bytes.
 pub(crate) type Encoded = Zeroizing<Vec<u8>>;
+
+/// The field that every response has.
+#[derive(prost::Message)]
+struct AnyResponse {
+    #[prost(uint64, tag = "15")]
+    state_index: u64,
+}
 
 /// Returns the unary RPC with a name such as `CreateKey`.
 pub(crate) fn rpc_named(name: &str) -> Option<&'static EncodedRpc> {
@@ -63,6 +74,7 @@ pub(crate) struct LocalClient<'a> {
     traceparent: Option<String>,
     details: Vec<(&'static str, String)>,
     encrypt_mode: EncryptMode,
+    report: Option<Report>,
 }
 
 impl<'a> LocalClient<'a> {
@@ -74,6 +86,7 @@ impl<'a> LocalClient<'a> {
             traceparent: None,
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
+            report: None,
         }
     }
 
@@ -85,6 +98,11 @@ impl<'a> LocalClient<'a> {
     /// Sets the caller's `traceparent`, for the audit record.
     pub(crate) fn with_trace(self, traceparent: Option<&str>) -> Self {
         Self { traceparent: traceparent.map(str::to_owned), ..self }
+    }
+
+    /// Adds each call's outcome to the request's [`Report`], if it has one.
+    pub(crate) fn with_report(self, request: &Extensions) -> Self {
+        Self { report: request.get().cloned(), ..self }
     }
 
     /// Selects a variant of Encrypt.
@@ -111,21 +129,30 @@ impl<'a> LocalClient<'a> {
 
     /// Calls the RPC of a request type.
     pub(crate) fn call<R: Rpc>(
-        self,
+        mut self,
         request: R,
     ) -> impl Future<Output = Outcome<R::Response>> + Send {
-        let operations = self.operations;
-        operations.call(self.into_context(), request)
+        let (operations, report) = (self.operations, self.report.take());
+        operations.call(self.into_context(), request).inspect(move |outcome| {
+            if let Some(report) = report {
+                report.add(outcome.as_ref().map(|(_, response)| R::state_index(response)));
+            }
+        })
     }
 
     /// Calls an RPC with an encoded request. Fails without a call if the request cannot be decoded.
     pub(crate) async fn call_encoded(
-        self,
+        mut self,
         rpc: &EncodedRpc,
         request: Bytes,
     ) -> Result<Outcome<Encoded>, DecodeError> {
-        let operations = self.operations;
-        Ok(rpc.call(operations, self.into_context(), request)?.await)
+        let (operations, report) = (self.operations, self.report.take());
+        let outcome = rpc.call(operations, self.into_context(), request)?.await;
+        if let Some(report) = report {
+            let index = |bytes: &[u8]| AnyResponse::decode(bytes).unwrap_or_default().state_index;
+            report.add(outcome.as_ref().map(|(_, response)| index(response)));
+        }
+        Ok(outcome)
     }
 
     /// Runs `attempt` on this node's current state. If it fails in a way that newer state could

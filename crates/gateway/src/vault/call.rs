@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use http::StatusCode;
 use parking_lot::Mutex;
 use prost::Message as _;
 use twinkeep_api::limits::DEADLINE_MAX;
@@ -21,6 +22,7 @@ use super::params::Params;
 use super::reply::{Outcome, Reply};
 use super::target::Verb;
 use crate::client::{LocalClient, rpc_named};
+use crate::routing::READ_ONLY;
 
 /// How long a use of a key is retried while its newest version is being replicated.
 const RETRY_FOR: Duration = Duration::from_secs(5);
@@ -52,6 +54,14 @@ pub struct Route {
     pub(super) run: for<'a> fn(&'a Call<'a>) -> BoxFuture<'a, Outcome>,
 }
 
+impl Route {
+    /// Tells whether it is meant to change state.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        self.kind == Kind::Write
+    }
+}
+
 /// A path of Vault that is not supported.
 #[derive(Debug)]
 pub struct Refused {
@@ -69,6 +79,8 @@ pub(super) struct Call<'a> {
     /// The JSON text of the parameters; may be empty.
     pub(super) body: &'a [u8],
     pub(super) token: &'a str,
+    /// Whether the request has [`READ_ONLY`], because other nodes may be running it too.
+    pub(super) is_read_only: bool,
     pub(super) args: Vec<&'a str>,
     /// `None` under `auth/`.
     pub(super) namespace: Option<&'a Namespace>,
@@ -120,6 +132,10 @@ impl<'a> Call<'a> {
         let internal = || Error::internal(format!("{name} cannot be called"));
         let rpc = rpc_named(name).ok_or_else(internal)?;
         let is_write = !["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb));
+        if is_write && self.is_read_only {
+            let message = format!("the request changes state; send it without {READ_ONLY}");
+            return Err(Error::new(StatusCode::PRECONDITION_REQUIRED, message));
+        }
         let continues = self.request.lock().is_some();
         // An RSA key can take long to generate, and Vault's clients cannot ask for more time.
         let timeout = matches!(name, "CreateKey" | "RotateKey").then_some(DEADLINE_MAX);

@@ -27,6 +27,7 @@ use crate::client::{LocalClient, peer_as, rpc_named};
 use crate::http::{BodyError, check_repeated_headers, read_body};
 use crate::json::PATH_PREFIX;
 use crate::limits::{BODY_BYTES_MAX, VAULT_AUTH_BODY_BYTES_MAX};
+use crate::routing::READ_ONLY;
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
@@ -306,6 +307,7 @@ impl Incoming {
 
     fn client<'a>(&self, operations: &'a Operations, pattern: &str) -> LocalClient<'a> {
         LocalClient::new(operations, Arc::clone(&self.peer))
+            .with_report(&self.head.extensions)
             .with_trace(self.head.headers.get(TRACE).and_then(|value| value.to_str().ok()))
             .with_details([("vault-path", pattern.to_owned())])
     }
@@ -318,6 +320,7 @@ impl Incoming {
             params: Params(&self.target.params),
             body: without_bom(&self.body),
             token: &self.token,
+            is_read_only: self.head.headers.contains_key(READ_ONLY),
             args,
             namespace: self.namespace.as_ref(),
             mount,

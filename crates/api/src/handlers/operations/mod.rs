@@ -207,6 +207,10 @@ macro_rules! route {
         $(impl Rpc for v1::$request {
             type Response = v1::$response;
 
+            fn state_index(response: &Self::Response) -> u64 {
+                response.state_index
+            }
+
             // Inline, so that it is compiled only where it is used.
             #[inline]
             fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$response>> + Send {
@@ -220,6 +224,10 @@ macro_rules! route {
 
         $(impl Rpc for v1::$b_request {
             type Response = v1::$b_response;
+
+            fn state_index(response: &Self::Response) -> u64 {
+                response.state_index
+            }
 
             fn run(self, operations: &Operations, context: RequestContext) -> impl Future<Output = Outcome<v1::$b_response>> + Send {
                 operations.gate.batch::<op::$b_name, _>(&operations.$handler, context, self)

@@ -28,6 +28,9 @@ pub trait Rpc: Message + Default + 'static {
     /// Its response.
     type Response: Message;
 
+    /// Returns the Raft log index that a response reflects.
+    fn state_index(response: &Self::Response) -> u64;
+
     /// Use [`Operations::call`].
     #[doc(hidden)]
     fn run(

@@ -84,6 +84,7 @@ async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Respo
         operations,
         api,
         headers: &head.headers,
+        extensions: &head.extensions,
         peer: Arc::new(peer_as(principal, head)),
     };
     match signer

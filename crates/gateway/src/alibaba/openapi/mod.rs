@@ -126,7 +126,8 @@ impl OpenApi {
         let verified =
             Claim::of(head, &params, body).and_then(|claim| self.authenticate(operations, &claim));
         let principal = verified.clone().unwrap_or_else(|(_, why)| Principal::Rejected(why));
-        let session = Session::new(operations, &self.cursors, peer_as(principal, head), action);
+        let mut session = Session::new(operations, &self.cursors, peer_as(principal, head), action);
+        session.client = session.client.with_report(&head.extensions);
         match verified {
             Ok(_) => {}
             Err((Code::UNAVAILABLE, why)) => return Err(Code::UNAVAILABLE.with(why)),

@@ -48,6 +48,14 @@ pub struct Action {
     pub(super) run: for<'a> fn(&'a Session<'a>, &'a Params<'a>) -> BoxFuture<'a, Reply>,
 }
 
+impl Action {
+    /// Tells whether it is meant to change state.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        self.kind == Kind::Write
+    }
+}
+
 pub(super) struct Session<'a> {
     pub(super) client: LocalClient<'a>,
     pub(super) cursors: &'a Cursors,

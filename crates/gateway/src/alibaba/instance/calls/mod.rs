@@ -12,7 +12,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use prost::Message;
 use twinkeep_api::{Operations, Peer, Rpc};
 use twinkeep_core::id::RequestId;
@@ -65,6 +65,7 @@ pub(super) struct Call<'a> {
     pub(super) operations: &'a Operations,
     pub(super) api: Api,
     pub(super) headers: &'a HeaderMap,
+    pub(super) extensions: &'a Extensions,
     pub(super) peer: Arc<Peer>,
 }
 
@@ -103,6 +104,7 @@ impl Call<'_> {
         let trace = Some(header(self.headers, "traceparent")).filter(|text| !text.is_empty());
         let client = LocalClient::new(self.operations, Arc::clone(&self.peer))
             .with_timeout(Some(CALL_TIMEOUT))
+            .with_report(self.extensions)
             .with_trace(trace)
             .with_details([("instance-api", header(self.headers, API_NAME).to_owned())]);
         Ok(client.call(request).await?)
