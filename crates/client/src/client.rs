@@ -204,7 +204,7 @@ impl Client {
             budget_refusals: shared.totals.budget_refusals.read(),
             budget_left: shared.budget.left(),
             change_budget_left: shared.write_budget.left(),
-            incarnation: shared.fence.current().map_or(0, |current| current.incarnation.get()),
+            incarnation: self.incarnation(),
             nodes: shared.pool.nodes().iter().map(|node| node.activity(now)).collect(),
         }
     }

@@ -89,6 +89,7 @@ mod pool;
 mod probe;
 mod reason;
 mod refusal;
+mod route;
 mod rpcs;
 mod safety;
 mod spill;
@@ -103,6 +104,8 @@ pub use error::{Error, Outcome};
 pub use exchange::Answers;
 pub use metrics::{Activity, NodeActivity};
 pub use refusal::{Fault, Refusal, Refuser};
+#[doc(hidden)]
+pub use route::Routed;
 pub use safety::Safety;
 /// The context that a message encrypted with [`DataKeys`] is bound to.
 pub use twinkeep_envelope::Context;
