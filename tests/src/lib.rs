@@ -1,6 +1,7 @@
 //! Whole clusters of real processes, started as a user starts them: `twinkeep dev up` in a folder of the
 //! test's own, on free ports. Two copies of the tests run side by side without meeting.
 
+pub mod agent;
 pub mod backup;
 pub mod ceremony;
 pub mod clocks;

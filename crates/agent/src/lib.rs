@@ -1,1 +1,81 @@
-//! The agent that runs beside an application.
+//! `twinkeep agent`, which runs beside an application.
+//!
+//! Each section of the [`Config`] starts a module. The modules share one client, and so one view of
+//! the nodes' health.
+
+mod config;
+mod listener;
+mod metrics;
+mod module;
+mod monitoring;
+mod proxy;
+mod socket;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::SignalKind;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use twinkeep_client::Client;
+use twinkeep_sysmem::signal::Signals;
+
+pub use crate::config::Config;
+use crate::module::Module;
+use crate::monitoring::Monitoring;
+use crate::proxy::Proxy;
+#[doc(hidden)]
+pub use crate::proxy::classify::is_repeatable;
+
+/// How long modules have to finish their requests at shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the agent until SIGTERM or SIGINT.
+///
+/// # Errors
+/// When a module cannot start, or fails.
+pub async fn run(config: &Config) -> anyhow::Result<()> {
+    // Tokens and plaintexts pass through this process.
+    twinkeep_sysmem::process::harden()?;
+    let stop_signals = [SignalKind::interrupt(), SignalKind::terminate()];
+    let mut signals = Signals::unless_ignored(&stop_signals).and(SignalKind::hangup());
+    let client = config.cluster.client()?;
+    let modules = modules(config, &client)?;
+    let stop = CancellationToken::new();
+    let mut tasks: JoinSet<_> =
+        modules.iter().map(|module| Arc::clone(module).run(stop.clone())).collect();
+    tracing::info!("the agent is running");
+    loop {
+        tokio::select! {
+            Some(ended) = tasks.join_next() => ended??,
+            signal = signals.next() => match signal == SignalKind::hangup() {
+                true => reload(config, &client, &modules),
+                false => break,
+            },
+        }
+    }
+    stop.cancel();
+    timeout(STOP_TIMEOUT, tasks.join_all()).await.unwrap_or_default().into_iter().collect()
+}
+
+fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Module>>> {
+    let mut modules: Vec<Arc<dyn Module>> = Vec::new();
+    if let Some(proxy) = &config.proxy {
+        modules.push(Arc::new(Proxy::new(proxy, &config.cluster.root, client)?));
+    }
+    // Last, because it reports on the others.
+    if let Some(monitoring) = &config.monitoring {
+        modules.push(Arc::new(Monitoring::new(monitoring, client, modules.clone())?));
+    }
+    Ok(modules)
+}
+
+fn reload(config: &Config, client: &Client, modules: &[Arc<dyn Module>]) {
+    if config.cluster.certificate.is_some()
+        && let Err(error) = client.reload_identity()
+    {
+        tracing::error!(%error, "the old cluster.certificate stays in use");
+    }
+    modules.iter().for_each(|module| module.reload());
+}

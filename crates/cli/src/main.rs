@@ -54,13 +54,16 @@ mod service;
 mod system;
 mod ui;
 
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use tracing::Level;
+use tracing_subscriber::EnvFilter;
 
 use crate::commands::{
-    access, alias, audit, cluster, console, crypto, dev, drill, file, heal, init, instance, key,
-    migrate, network, offline, recover, seal, secret, testbed,
+    access, agent, alias, audit, cluster, console, crypto, dev, drill, file, heal, init, instance,
+    key, migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
 use crate::ui::exit;
@@ -115,6 +118,7 @@ enum Command {
     /// List zones and control leader placement.
     #[command(subcommand)]
     Zone(cluster::Zones),
+    Agent(agent::Agent),
     Console(console::Console),
     Doctor(cluster::Doctor),
     Heal(heal::Heal),
@@ -154,11 +158,14 @@ enum Command {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    let Arguments { context, command } = Arguments::parse();
+    let level = if matches!(command, Command::Agent(_)) { Level::INFO } else { Level::ERROR };
+    let filter = EnvFilter::builder().with_default_directive(level.into());
     tracing_subscriber::fmt()
-        .with_env_filter(tracing_subscriber::EnvFilter::from_env("TWINKEEP_LOG"))
+        .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
+        .with_env_filter(filter.with_env_var("TWINKEEP_LOG").from_env_lossy())
         .with_writer(std::io::stderr)
         .init();
-    let Arguments { context, command } = Arguments::parse();
     match run(&context.with_environment(), command).await {
         Ok(code) => code,
         Err(error) => exit::report(&error),
@@ -181,6 +188,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Migrate(command) => return Box::pin(command.run(context)).await,
         Command::Cluster(command) => return command.run(context).await,
         Command::Zone(command) => command.run(context).await?,
+        Command::Agent(command) => command.run(context.format()).await?,
         Command::Console(command) => command.run(context).await?,
         Command::Doctor(command) => return command.run(context).await,
         Command::Heal(command) => command.run(context).await?,

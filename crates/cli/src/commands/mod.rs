@@ -10,6 +10,7 @@
 //! [`crate::ui`].
 
 pub(crate) mod access;
+pub(crate) mod agent;
 pub(crate) mod alias;
 pub(crate) mod audit;
 pub(crate) mod cluster;

@@ -291,6 +291,7 @@ pub(crate) const CASES: &[Case] = &[
     one("init", "--socket {socket-{n}} --out {folder}/ceremony-{n} --operator one={operator} --operator two={other-operator}")
         .refuses("--socket {folder}/none --out {folder}/ceremony --operator one={operator}", 2, "--recovery-threshold 2 with 1 --operator"),
     one("dev status", "").refuses("--home {folder}/none", 1, "twinkeep dev up"),
+    other("agent").refuses("{folder}/none", 1, "cannot read"),
     // They need a running console: console.rs.
     other("dev console").refuses("--home {folder}/none", 1, "twinkeep dev up"),
     other("console link").refuses("", 1, "start one with `twinkeep console`"),

@@ -1,0 +1,160 @@
+//! The configuration file. `docs/guides/agent.md` describes its keys.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use serde::Deserialize;
+use twinkeep_client::Client;
+use twinkeep_pki::input;
+use twinkeep_pki::text::from_toml;
+
+use crate::{monitoring, proxy};
+
+/// The agent's configuration.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Config {
+    pub(crate) cluster: Cluster,
+    pub(crate) proxy: Option<proxy::Config>,
+    pub(crate) monitoring: Option<monitoring::Config>,
+}
+
+/// The nodes and the agent's own credential, with the keys of a CLI context.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct Cluster {
+    endpoints: Vec<Endpoint>,
+    zone: Option<String>,
+    pub(crate) root: PathBuf,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) private_key: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
+    memory_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Endpoint {
+    zone: Option<String>,
+    address: String,
+}
+
+impl Config {
+    /// Reads and checks a file. Its paths are relative to its directory.
+    ///
+    /// # Errors
+    /// The first problem, with its key or line.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let text = input::text(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let dir = std::path::absolute(path)?.with_file_name("");
+        Self::parse(&text, &dir).with_context(|| format!("cannot use {}", path.display()))
+    }
+
+    pub(crate) fn parse(text: &str, dir: &Path) -> anyhow::Result<Self> {
+        let mut config: Self = from_toml(text)?;
+        config.resolve(dir);
+        config.check()?;
+        Ok(config)
+    }
+
+    fn resolve(&mut self, dir: &Path) {
+        self.cluster.resolve(dir);
+        self.proxy.iter_mut().for_each(|proxy| proxy.resolve(dir));
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        self.cluster.check()?;
+        self.proxy.iter().try_for_each(proxy::Config::check)?;
+        ensure!(self.proxy.is_some(), "the agent has nothing to do; add [proxy]");
+        Ok(())
+    }
+}
+
+impl Cluster {
+    pub(crate) fn has_credential(&self) -> bool {
+        self.certificate.is_some() || self.token_file.is_some()
+    }
+
+    pub(crate) fn client(&self) -> anyhow::Result<Client> {
+        let mut builder =
+            Client::builder().root_file(&self.root).follow_topology(self.has_credential());
+        for Endpoint { zone, address } in &self.endpoints {
+            builder = match zone {
+                Some(zone) => builder.endpoint_in(zone, address),
+                None => builder.endpoint(address),
+            };
+        }
+        if let Some(zone) = &self.zone {
+            builder = builder.zone(zone);
+        }
+        if let (Some(certificate), Some(key)) = (&self.certificate, &self.private_key) {
+            builder = builder.identity_files(certificate, key);
+        }
+        if let Some(path) = &self.token_file {
+            builder = builder.token_file(path);
+        }
+        if let Some(path) = &self.memory_file {
+            builder = builder.memory_file(path);
+        }
+        builder.build().context("cannot use the [cluster] section")
+    }
+
+    fn resolve(&mut self, dir: &Path) {
+        let Self { root, certificate, private_key, token_file, memory_file, .. } = self;
+        let optional = [certificate, private_key, token_file, memory_file];
+        optional.into_iter().flatten().chain([root]).for_each(|path| *path = dir.join(&path));
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        ensure!(!self.endpoints.is_empty(), "cluster.endpoints is empty; list the data nodes");
+        ensure!(
+            self.certificate.is_some() == self.private_key.is_some(),
+            "cluster.certificate and cluster.private-key must be set together"
+        );
+        ensure!(
+            self.certificate.is_none() || self.token_file.is_none(),
+            "set either cluster.certificate or cluster.token-file, not both"
+        );
+        // A hedge could otherwise stay in the lost zone.
+        ensure!(
+            self.has_credential() || self.endpoints.iter().all(|node| node.zone.is_some()),
+            "without a credential the agent cannot discover zones; give each of cluster.endpoints a zone"
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLUSTER: &str =
+        "[cluster]\nendpoints = [{ zone = 'a', address = '127.0.0.1:1' }]\nroot = 'root.pem'\n";
+
+    #[test]
+    fn windows_file_is_read_and_paths_are_relative_to_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("agent.toml");
+        let text = format!("\u{feff}{CLUSTER}[proxy]\nsocket = 's'\n").replace('\n', "\r\n");
+        std::fs::write(&path, text).unwrap();
+        assert_eq!(Config::read(&path).unwrap().cluster.root, dir.path().join("root.pem"));
+    }
+
+    #[test]
+    fn errors_name_the_key() {
+        for (rest, expected) in [
+            ("", "nothing to do"),
+            ("certificate = 'c'", "cluster.private-key"),
+            ("[proxy]", "proxy.listen"),
+            ("[proxy]\nlisten = '0.0.0.0:1'", "proxy.listen must be a loopback"),
+            ("[proxy]\ntls-listen = '[::]:1'", "proxy.tls-listen must be a loopback"),
+            ("[proxy]\ntls-listen = '[::1]:1'", "proxy.tls-key"),
+            ("[proxy]\nsocket = 's'\nconnections-max = 0", "proxy.connections-max"),
+            ("[proxy]\nsocket = 's'\nhosts = ['kms:443']", "proxy.hosts"),
+            ("[proxy]\nsockets = 's'", "sockets"),
+        ] {
+            let error = Config::parse(&format!("{CLUSTER}{rest}"), Path::new("/")).unwrap_err();
+            assert!(error.to_string().contains(expected), "{rest}: {error}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Forwards the JSON, Alibaba, AWS and Vault APIs to the nodes (ADR 76).
+//!
+//! | module       | contents                                                    |
+//! |--------------|-------------------------------------------------------------|
+//! | [`guard`]    | which requests are accepted, and reading their bodies       |
+//! | [`classify`] | a request's API, and whether it may be sent more than once  |
+//! | [`forward`]  | the attempts of a request, which the Rust client schedules  |
+//! | [`upstream`] | HTTP/2 connections to the nodes, without any credential     |
+//! | [`error`]    | the agent's own errors, in each API's format                |
+
+pub(crate) mod classify;
+mod config;
+mod error;
+mod forward;
+mod guard;
+#[cfg(test)]
+mod tests;
+mod upstream;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all};
+use http::request::Parts;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use rustls::ServerConfig;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use twinkeep_client::Client;
+use twinkeep_pki::supplied::SuppliedCertificate;
+
+use self::classify::Api;
+pub(crate) use self::config::Config;
+use self::error::Error;
+use self::forward::Forwarder;
+use self::guard::Guard;
+use self::upstream::Upstream;
+use crate::listener::Listener;
+use crate::metrics::Exposition;
+use crate::module::Module;
+use crate::socket::UnixSocket;
+
+/// The socket grants no access of its own, so the agent's group may use it.
+const SOCKET_MODE: u32 = 0o660;
+const OUTCOMES: [&str; 4] = ["forwarded", "refused", "unavailable", "unknown"];
+
+pub(crate) struct Proxy {
+    listeners: Vec<Listener>,
+    certificate: Option<Arc<SuppliedCertificate>>,
+    connection_permits: Arc<Semaphore>,
+    guard: Guard,
+    forwarder: Arc<Forwarder>,
+    requests: [[AtomicU64; OUTCOMES.len()]; Api::ALL.len()],
+}
+
+impl Proxy {
+    pub(crate) fn new(config: &Config, root: &Path, client: &Client) -> anyhow::Result<Self> {
+        let upstream = Upstream::new(config, root, client)?;
+        let files = config.tls_certificate.clone().zip(config.tls_key.clone());
+        let certificate = files
+            .map(|(chain, key)| SuppliedCertificate::from_files(chain, key).map(Arc::new))
+            .transpose()
+            .context("proxy.tls-certificate and proxy.tls-key cannot be used")?;
+        let mut listeners = Vec::new();
+        if let Some(address) = config.listen {
+            listeners.push(Listener::tcp("proxy.listen", address, None)?);
+        }
+        if let Some((address, certificate)) = config.tls_listen.zip(certificate.clone()) {
+            listeners.push(Listener::tcp("proxy.tls-listen", address, Some(tls(certificate)?))?);
+        }
+        if let Some(path) = &config.socket {
+            listeners.push(Listener::Unix(UnixSocket::bind(path, SOCKET_MODE)?));
+        }
+        Ok(Self {
+            listeners,
+            certificate,
+            connection_permits: Arc::new(Semaphore::new(config.connections_max.into())),
+            guard: Guard::new(&config.hosts),
+            forwarder: Arc::new(Forwarder::new(client.clone(), upstream)),
+            requests: Default::default(),
+        })
+    }
+
+    async fn respond(self: Arc<Self>, request: Request<Incoming>, is_tcp: bool) -> Response<Bytes> {
+        let (head, body) = request.into_parts();
+        let api = Api::of(&head);
+        let result = self.forward(api, head, body, is_tcp).await;
+        let outcome = match &result {
+            Ok(response) if !response.status().is_server_error() => 0,
+            Err(Error::Refused(..)) => 1,
+            Ok(_) | Err(Error::Unavailable(_)) => 2,
+            Err(Error::OutcomeUnknown(_)) => 3,
+        };
+        self.requests[api as usize][outcome].fetch_add(1, Ordering::Relaxed);
+        result.unwrap_or_else(|error| error.into_response(api))
+    }
+
+    async fn forward(
+        &self,
+        api: Api,
+        mut head: Parts,
+        body: Incoming,
+        is_tcp: bool,
+    ) -> Result<Response<Bytes>, Error> {
+        let instance = self.guard.admit(&mut head, is_tcp)?;
+        let (body, _permit) = self.guard.read(body).await?;
+        self.forwarder.forward(api, instance, head, body).await
+    }
+}
+
+impl Module for Proxy {
+    fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let mut serving = Vec::new();
+            for listener in &self.listeners {
+                let (proxy, is_tcp) = (Arc::clone(&self), matches!(listener, Listener::Tcp(..)));
+                let handler = move |request| Arc::clone(&proxy).respond(request, is_tcp).boxed();
+                serving.push(listener.serve(&self.connection_permits, Arc::new(handler), &stop));
+            }
+            join_all(serving).await;
+            Ok(())
+        })
+    }
+
+    fn problem(&self) -> Option<String> {
+        (!self.forwarder.has_node()).then(|| "no node is reachable and unsealed".to_owned())
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        out.counter("requests_total", "Requests to the proxy.");
+        for (api, counts) in Api::ALL.into_iter().zip(&self.requests) {
+            for (outcome, count) in OUTCOMES.into_iter().zip(counts) {
+                let labels = [("api", api.name()), ("outcome", outcome)];
+                out.sample(&labels, count.load(Ordering::Relaxed));
+            }
+        }
+        out.gauge("free_connections", "Connections that the proxy can still accept.")
+            .sample(&[], self.connection_permits.available_permits());
+    }
+
+    fn reload(&self) {
+        if let Some(Err(error)) = self.certificate.as_ref().map(|files| files.reload()) {
+            tracing::error!(%error, "the old proxy.tls-certificate stays in use");
+        }
+    }
+}
+
+fn tls(certificate: Arc<SuppliedCertificate>) -> Result<TlsAcceptor, rustls::Error> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(certificate);
+    Ok(Arc::new(config).into())
+}

@@ -1,0 +1,31 @@
+//! `twinkeep agent`.
+
+use std::path::PathBuf;
+
+use twinkeep_agent::Config;
+
+use crate::ui::output::{Format, said};
+
+/// Run beside an application: zone failover for HTTP clients, secret files, and Kubernetes KMS.
+///
+/// The agent reads its cluster and credential from FILE, not from a context or the cluster flags.
+/// SIGHUP reloads its certificates. See docs/guides/agent.md.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Agent {
+    /// The agent's configuration, in TOML.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Only check the configuration file, not the files that it names.
+    #[arg(long)]
+    check: bool,
+}
+
+impl Agent {
+    pub(crate) async fn run(self, format: Format) -> anyhow::Result<()> {
+        let config = Config::read(&self.file)?;
+        if self.check {
+            return said(format, "the configuration is valid");
+        }
+        twinkeep_agent::run(&config).await
+    }
+}
