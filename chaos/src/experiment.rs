@@ -14,7 +14,7 @@ use crate::watch::Watch;
 
 /// The callers of one cluster, and their history.
 pub struct Experiment {
-    app: App,
+    pub(crate) app: App,
     pub(crate) history: Arc<Recorder>,
     watch: Arc<Watch>,
     pub(crate) load: Load,

@@ -73,6 +73,8 @@ pub(crate) struct Call {
 pub(crate) enum Caller {
     /// An application that prefers a zone, through the client library as it comes.
     Library(Zone),
+    /// An application that calls over HTTP, through an agent that prefers a zone.
+    Agent(Zone),
     /// Somebody who asks one node alone, once, whatever state it has.
     Probe(Node),
     /// One of those who change keys, each with a client of their own and one call at a time.

@@ -1,12 +1,15 @@
 //! While a zone is lost and nothing else is wrong, and while it comes back, no call that uses a key fails through the client library
-//! (docs/reference/results.md, "Zone loss").
+//! or the agent (docs/reference/results.md, "Zone loss").
 
 use super::Verdict;
 use crate::history::{Caller, History, Outcome};
 
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict =
-        Verdict::new("available", "a lost zone alone fails no call through the library", "calls");
+    let mut verdict = Verdict::new(
+        "available",
+        "a lost zone alone fails no call through the library or the agent",
+        "calls",
+    );
     for round in history.rounds.iter().filter(|round| round.is_zone_loss_alone) {
         let during = round.began..*round.whole.as_ref().unwrap_or(&round.mended);
         if history.faults.iter().any(|fault| during.contains(&fault.began) && fault.packets == 0) {
@@ -16,7 +19,8 @@ pub(super) fn check(history: &History) -> Verdict {
             );
         }
         let calls = history.calls.iter().filter(|call| {
-            matches!(call.caller, Caller::Library(_)) && during.contains(&call.sent)
+            matches!(call.caller, Caller::Library(_) | Caller::Agent(_))
+                && during.contains(&call.sent)
         });
         for call in calls {
             let is_answered =

@@ -29,7 +29,9 @@ pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     enable(&client, &shared.steady_key).await?;
     let mut keys = Vec::new();
     for node in Node::DATA {
-        keys = list(&at(node)?).await.with_context(|| format!("{node} lists no keys"))?;
+        keys = list(&at(node)?, &crate::testbed::main_instance())
+            .await
+            .with_context(|| format!("{node} lists no keys"))?;
         keys.retain(|key| key.id != shared.steady_key);
         shared.history.add(&Event::Listed(Listed {
             at: shared.history.now(),
@@ -58,12 +60,12 @@ async fn enable(client: &Client, key: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list(client: &Client) -> anyhow::Result<Vec<ObservedKey>> {
+pub(super) async fn list(client: &Client, instance: &str) -> anyhow::Result<Vec<ObservedKey>> {
     let (mut keys, mut page_token) = (Vec::new(), String::new());
     loop {
         let page = client
             .list_keys(v1::ListKeysRequest {
-                instance_id: crate::testbed::main_instance(),
+                instance_id: instance.to_owned(),
                 page_token,
                 ..Default::default()
             })

@@ -7,6 +7,7 @@
 //! | three admins | create, disable, enable and describe a few keys, against each other | whether changes have one order |
 
 mod admin;
+mod agent;
 mod app;
 mod final_read;
 mod users;
@@ -23,6 +24,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use twinkeep_client::{Client, Error, v1};
 
+pub(crate) use self::agent::Agents;
 pub(crate) use self::app::{App, caller_in, pinned, with_all_nodes};
 pub(crate) use self::final_read::close;
 use crate::history::{Call, CallKind, Caller, Event, Micros, ObservedKey, Outcome, Recorder};

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Client, Error, v1};
 
 use super::{Ciphertext, Shared};
 use crate::history::{CallKind, Caller, Outcome};
@@ -24,6 +24,27 @@ const PROBED_KEYS: usize = 16;
 /// Where a ciphertext has what was drawn for it (docs/reference/formats.md).
 const SALT: Range<usize> = 24..40;
 const IV: Range<usize> = 72..84;
+
+/// A way to call Encrypt and Decrypt.
+pub(super) trait Cipher {
+    async fn ciphertext_of(&self, key_id: String, plaintext: &[u8]) -> Result<Vec<u8>, Error>;
+    async fn plaintext_of(&self, ciphertext: &[u8]) -> Result<Vec<u8>, Error>;
+}
+
+impl Cipher for Client {
+    async fn ciphertext_of(&self, key_id: String, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
+        let plaintext = plaintext.to_vec().into();
+        let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
+        // Copied, since it would keep the whole buffer of its connection.
+        Ok(self.encrypt(request).await?.ciphertext.to_vec())
+    }
+
+    async fn plaintext_of(&self, ciphertext: &[u8]) -> Result<Vec<u8>, Error> {
+        let ciphertext = ciphertext.to_vec().into();
+        let request = v1::DecryptRequest { ciphertext, ..Default::default() };
+        Ok(self.decrypt(request).await?.plaintext.to_vec())
+    }
+}
 
 /// Encrypts, and decrypts every other ciphertext at once, most often through another node.
 pub(super) async fn application(
@@ -56,7 +77,7 @@ pub(super) async fn probe(shared: Arc<Shared>, mut random: StdRng, client: Clien
     .await;
 }
 
-async fn at_fixed_rate<F>(shared: &Shared, every: Duration, mut call: impl FnMut() -> F)
+pub(super) async fn at_fixed_rate<F>(shared: &Shared, every: Duration, mut call: impl FnMut() -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -70,19 +91,17 @@ where
     open.join_all().await;
 }
 
-async fn encrypt(
+pub(super) async fn encrypt(
     shared: &Shared,
-    client: &Client,
+    client: &impl Cipher,
     caller: Caller,
     key: String,
 ) -> Option<Ciphertext> {
     let serial = shared.serial.fetch_add(1, Ordering::Relaxed);
-    let plaintext = serial.to_be_bytes().to_vec().into();
-    let request = v1::EncryptRequest { key_id: key.clone(), plaintext, ..Default::default() };
+    let key_id = key.clone();
     let mut made = None;
     let call = async {
-        // Copied, since it would keep the whole buffer of its connection.
-        let bytes = client.encrypt(request).await?.ciphertext.to_vec();
+        let bytes = client.ciphertext_of(key_id, &serial.to_be_bytes()).await?;
         let part = |range| hex::encode(bytes.get(range).unwrap_or_default());
         let outcome = Outcome::Ciphertext { salt: part(SALT), iv: part(IV) };
         made = Some(Ciphertext { serial, bytes: bytes.into() });
@@ -93,16 +112,15 @@ async fn encrypt(
     made
 }
 
-async fn decrypt(
+pub(super) async fn decrypt(
     shared: &Shared,
-    client: &Client,
+    client: &impl Cipher,
     caller: Caller,
     Ciphertext { serial, bytes }: Ciphertext,
 ) {
     let call = async {
-        let response =
-            client.decrypt(v1::DecryptRequest { ciphertext: bytes, ..Default::default() }).await?;
-        Ok(Outcome::Plaintext { is_right: *response.plaintext == serial.to_be_bytes() })
+        let plaintext = client.plaintext_of(&bytes).await?;
+        Ok(Outcome::Plaintext { is_right: plaintext == serial.to_be_bytes() })
     };
     shared.record(caller, CallKind::Decrypt, call).await;
 }

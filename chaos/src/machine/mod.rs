@@ -22,7 +22,7 @@ use twinkeep_testkit::crashfs::{CrashFs, DiskCopy, DiskFaults};
 pub(crate) use self::damage::Part;
 use self::process::Process;
 pub(crate) use self::process::{Build, Exit, OTHER_BUILD};
-use crate::plan::{Node, Plan};
+use crate::plan::{Node, Place, Plan};
 use crate::tenant::BUCKETS;
 use crate::testbed::{self, FaultId};
 use crate::wire::{self, shell};
@@ -102,6 +102,12 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
     let mut config = plan.configuration(node, Path::new(DATA), Path::new(PASS)) + SNAPSHOTS;
     // Another build may not know these sections.
     if node != Node::W && !Path::new(OTHER_BUILD).exists() {
+        // For a load balancer among the clients.
+        let api = format!(
+            "[api]\ndns-names = [\"kms.internal\"]\ntrusted-proxies = [\"{}\"]",
+            plan.range(Place::Clients)
+        );
+        config = config.replace("[api]", &api);
         let https = plan.https_address(node);
         config += &format!(
             "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\"]\ndirectories = [{buckets:?}]\n",

@@ -20,6 +20,7 @@ pub(crate) use self::runner::Runner;
 use self::schedule::Schedule;
 use crate::experiment::Experiment;
 use crate::history::{self, Begun, Ended, SECOND};
+use crate::load::Agents;
 use crate::machine::{DATA, Exit, OTHER_BUILD};
 use crate::plan::{Node, Plan};
 use crate::scenarios::{self, Class};
@@ -60,6 +61,8 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
     let start = || Tenant::start(plan, &experiment, runtime.handle(), seed);
     let tenant = (!Path::new(OTHER_BUILD).exists()).then(start).transpose();
     let tenant = tenant.context("cannot start the tenant workload")?;
+    let agents = tenant.as_ref().map(|_| runtime.block_on(Agents::start(&experiment)));
+    let agents = agents.transpose().context("cannot start the agents")?;
     let stage = SharedRun {
         plan,
         experiment,
@@ -76,6 +79,10 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
     runtime.block_on(stage.experiment.stop());
     if let Some(Err(error)) = tenant.map(|tenant| tenant.finish(is_whole)) {
         stage.promise("the tenant's audit trail can be read", Err(error));
+    }
+    if let Some(agents) = agents.filter(|_| is_whole) {
+        let checked = runtime.block_on(agents.check_writes(&stage.experiment));
+        stage.promise("each write through an agent is applied once and read back", checked);
     }
     if is_whole {
         println!("chaos: reading every key and opening every ciphertext");
