@@ -1,5 +1,6 @@
 //! What is compared with what.
 
+mod agent;
 pub(crate) mod alibaba_openapi;
 mod audit;
 mod aws;
@@ -82,6 +83,7 @@ cells! {
     "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster" external::run;
     "secrets" "reading one of 100,000 secrets, and the cost of policies and JWTs, on a second cluster" secrets::run;
     "console" "the console's key list with 100,000 keys beside 1,000, on a second cluster" console::run;
+    "agent" "Encrypt through the agent, beside a node and with a silent zone, on a second cluster" agent::run;
     "key-count" "Encrypt over 100,000 keys beside 1,000, on a second cluster" key_count::spread;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
     "footprint" "start, memory, memory of a connection" footprint::run;
