@@ -3,6 +3,7 @@
 mod addresses;
 mod admin_recovery;
 mod admission;
+mod agent_proxy;
 mod alibaba_instance;
 mod alibaba_openapi;
 mod audit;

@@ -1,0 +1,189 @@
+"""Checks the proxy against a development cluster, in its directory and in a private network namespace."""
+
+import json
+import os
+import signal
+import socket
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import harness
+from harness import HTTP, LISTENERS, MONITORING, agent, eventually, metric, request, shell
+
+assert "TWINKEEP_TEST_ISOLATED" in os.environ, "this script changes the firewall; run it through its test"
+GRPC_PORT, PEER_PORT, HTTPS_PORT = sys.argv[1:]
+A1, B1 = "127.0.1.1", "127.0.2.1"
+CLUSTER = f"""
+endpoints = [{{ zone = "a", address = "{A1}:{GRPC_PORT}" }}, {{ zone = "b", address = "{B1}:{GRPC_PORT}" }}]
+root = "callers/endpoint-root.pem"
+"""
+ADMIN = 'certificate = "callers/admin.pem"\nprivate-key = "callers/admin.key"\n'
+PROXY = f"{LISTENERS}node-port = {HTTPS_PORT}\n"
+APPLICATION = harness.create_application("twinkeep --as admin", "twinkeep")
+BEARER = {"Authorization": f"Bearer {APPLICATION['TOKEN']}"}
+ENCRYPT = {"keyId": APPLICATION["KMS_KEY_ID"], "plaintext": "c2VjcmV0IHRleHQ="}
+
+
+def call(path, body=None, headers=None, node=None):
+    origin = f"https://{node}:{HTTPS_PORT}" if node else f"http://{HTTP}"
+    return request(origin, f"/v1/{path}", body, BEARER | (headers or {}))
+
+
+def write(name, **options):
+    return call(f"secret/data/{name}", {"data": {"a": "b"}}, **options)
+
+
+def version(name, node=None):
+    status, body = call(f"secret/data/{name}", node=node)
+    assert status == 200, body
+    return body["data"]["metadata"]["version"]
+
+
+@contextmanager
+def dropping(packets):
+    shell(f"nft 'table ip test {{ chain in {{ type filter hook input priority 0; {packets} drop; }}; }}'")
+    yield
+    shell("nft delete table ip test")
+
+
+def signatures_and_tokens_of_every_sdk_pass_through():
+    with agent(CLUSTER, PROXY), ExitStack() as stack:
+        variables = APPLICATION | harness.THROUGH_AGENT
+        for child in [stack.enter_context(harness.sdk(name, variables)) for name in harness.SDKS]:
+            harness.wait_until_calling(child)
+            report = harness.finish(child)
+            assert not report["failed"] + report["failed_writes"], report
+
+
+def forwarded_call_never_gets_the_agents_access():
+    shell("twinkeep --as admin access create-token admin --ttl 1h -o admin.token")
+    for credential in [ADMIN, 'token-file = "admin.token"']:
+        with agent(CLUSTER + credential, PROXY):
+            harness.check_agents_access_is_not_lent(APPLICATION["TOKEN"])
+
+
+def web_pages_and_large_requests_are_refused():
+    with agent(CLUSTER, PROXY):
+        for headers, status in [
+            ({"Origin": "null"}, 403),
+            ({"Sec-Fetch-Site": "cross-site"}, 403),
+            ({"Host": "page.test"}, 421),
+            ({"Sec-Fetch-Mode": "cors", "Connection": "keep-alive", "Expect": "100-continue"}, 200),
+            ({"x-twinkeep-min-state-index": str(2**60)}, 200),
+        ]:
+            assert call("Encrypt", ENCRYPT, headers)[0] == status, headers
+        assert request(f"http://{MONITORING}", "/metrics", None, {"Origin": "null"})[0] == 403
+        status, body = call("transit/encrypt/x", {"plaintext": "A" * (8 << 20)})
+        assert status == 413 and "twinkeep agent" in body["errors"][0], body
+        assert metric('twinkeep_agent_requests_total{api="json",outcome="refused"}') == 3
+
+
+def large_batch_passes_through():
+    with agent(CLUSTER, PROXY):
+        batch = {"batch_input": [{"plaintext": "A" * 1000}] * 1500}
+        status, body = call("transit/encrypt/created-by-encrypt", batch)
+        assert status == 200 and len(body["data"]["batch_results"]) == 1500, body
+
+
+def connections_over_the_limit_wait():
+    with agent(CLUSTER, PROXY + "connections-max = 1"):
+        with socket.create_connection(tuple(HTTP.split(":"))), suppress(TimeoutError):
+            eventually(lambda: metric("twinkeep_agent_free_connections") == 0)
+            raise AssertionError(request(f"http://{HTTP}", "/healthz", timeout=0.5))
+        assert call("Encrypt", ENCRYPT)[0] == 200
+
+
+def socket_serves_and_is_removed_at_exit():
+    with agent(CLUSTER, PROXY + 'socket = "agent.sock"') as child:
+        child.send_signal(signal.SIGHUP)
+        assert shell("curl -q -sf --noproxy '*' --unix-socket agent.sock http://kms/readyz") == "ready"
+        child.terminate()
+        assert child.wait() == 0 and not Path("agent.sock").exists()
+
+
+def host_selects_the_instance():
+    other = shell("twinkeep --as admin instance create other | grep -o 'kst-[0-9a-f]*' | sed -n 1p")
+    own, other = (f"{each}.cryptoservice.kms.internal" for each in (shell("cat first-instance"), other))
+    with agent(CLUSTER, PROXY + f"hosts = {json.dumps([own, other])}"):
+        assert call("Encrypt", ENCRYPT, {"Host": own})[0] == 200
+        assert call("Encrypt", ENCRYPT, {"Host": other})[0] == 403
+
+
+def read_only_request_changes_nothing():
+    read_only = {"headers": {"x-twinkeep-read-only": "1"}, "node": A1}
+    assert call("transit/encrypt/new", {"plaintext": ""}, **read_only)[0] == 428
+    assert write("sign/x", **read_only)[0] == 428
+    assert call("transit/keys/new", node=A1)[0] == call("secret/data/sign/x", node=A1)[0] == 404
+    assert call("Encrypt", ENCRYPT, {"x-twinkeep-min-state-index": "-1"}, A1)[0] == 400
+
+
+def write_whose_response_is_lost_is_not_repeated():
+    for name in ["lost", "encrypt/lost"]:
+        with agent(CLUSTER + 'zone = "a"', PROXY):
+            assert [write(name)[0] for _ in range(3)] == [200] * 3
+            # Readiness checks and refusals are smaller.
+            with dropping(f"ip saddr {A1} tcp sport {HTTPS_PORT} meta length > 380"):
+                status, body = write(name)
+            assert status == 424 and "may have been applied" in body["errors"][0], body
+            assert call(f"secret/metadata/{name}")[1]["data"]["current_version"] == 4
+
+
+def silent_node_loses_no_call_and_no_later_write():
+    for request_once in [lambda: call("Encrypt", ENCRYPT), lambda: write("silent")]:
+        with agent(CLUSTER + 'zone = "a"', PROXY):
+            assert [request_once()[0] for _ in range(3)] == [200] * 3
+            with dropping(f"ip daddr {A1} tcp dport {HTTPS_PORT}"):
+                assert [request_once()[0] for _ in range(3)] == [200] * 3
+            assert metric(f'twinkeep_client_failures_total{{peer="{A1}') > 0
+
+
+def lagging_node_serves_nothing_older_than_a_write():
+    shell("twinkeep --as admin zone drain b")
+    eventually(lambda: json.loads(shell("twinkeep cluster status --output json"))["leader_node_id"] == 1)
+    with agent(CLUSTER + 'zone = "b"', PROXY):
+        write("lag")
+        eventually(lambda: version("lag", B1) == 1)
+        with dropping(f"ip daddr {B1} tcp dport {PEER_PORT}"):
+            assert write("lag")[0] == 200
+            assert [version("lag") for _ in range(10)] == [2] * 10
+            assert version("lag", B1) == 1
+
+
+def outage_is_reported_in_each_apis_format():
+    with agent(CLUSTER, PROXY), ThreadPoolExecutor(4) as pool:
+        assert request(f"http://{MONITORING}", "/readyz")[0] == 200
+        shell("twinkeep dev kill-zone a; twinkeep dev kill-zone b")
+        pending = {
+            "message": pool.submit(call, "Encrypt", ENCRYPT),
+            "errors": pool.submit(write, "outage"),
+            "Code": pool.submit(request, f"http://{HTTP}", "/?Action=Encrypt&Plaintext=c2VjcmV0"),
+            "__type": pool.submit(request, f"http://{HTTP}", "/", {}, {"x-amz-target": "TrentService.Sign"}),
+        }
+        for member, future in pending.items():
+            status, body = future.result()
+            assert status == 503 and member in body and "cannot connect" in str(body), body
+        assert request(f"http://{MONITORING}", "/readyz")[0] == 503
+        assert request(f"http://{MONITORING}", "/healthz")[0] == 200
+    log = Path("agent.log").read_text()
+    assert "an attempt failed" in log and APPLICATION["TOKEN"] not in log and "c2VjcmV0" not in log
+
+
+eventually(lambda: version("db", A1) and version("db", B1))
+for check in [
+    signatures_and_tokens_of_every_sdk_pass_through,
+    forwarded_call_never_gets_the_agents_access,
+    web_pages_and_large_requests_are_refused,
+    large_batch_passes_through,
+    connections_over_the_limit_wait,
+    socket_serves_and_is_removed_at_exit,
+    host_selects_the_instance,
+    read_only_request_changes_nothing,
+    write_whose_response_is_lost_is_not_repeated,
+    silent_node_loses_no_call_and_no_later_write,
+    lagging_node_serves_nothing_older_than_a_write,
+    outage_is_reported_in_each_apis_format,
+]:
+    check()
+    print("ok:", check.__name__, flush=True)

@@ -1,0 +1,24 @@
+//! The agent's proxy. The checks are in `tests/python/agent/proxy.py`.
+
+use anyhow::{Context as _, ensure};
+use twinkeep_tests::{Cluster, in_private_network, tools};
+
+const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/agent/proxy.py");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_forwards_guards_and_fails_over() -> anyhow::Result<()> {
+    let tools = tools()?;
+    let [alibaba, aws, hvac] =
+        ["alibaba", "aws", "hvac"].map(|sdk| format!("'{}/{sdk}/bin/python'", tools.display()));
+    if !in_private_network(&[&alibaba, &aws, &hvac, "nft"])? {
+        return Ok(());
+    }
+    let cluster = Cluster::small().await?;
+    let node = cluster.node("a1")?;
+    let https = node.https_address.context("no HTTPS address")?;
+    let ports = [node.client_address, node.peer_address, https].map(|at| at.port().to_string());
+    let ran = cluster.shell(&format!("python3 -B '{CHECKS}' {}", ports.join(" ")))?;
+    print!("{}", ran.out);
+    ensure!(ran.code == 0, "{}", ran.err);
+    Ok(())
+}
