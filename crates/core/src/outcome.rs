@@ -20,7 +20,7 @@ use crate::record::{
 };
 use crate::replication::Mode;
 use crate::root::RootRefusal;
-use crate::secret::SecretRefusal;
+use crate::secret::{RotationRefusal, SecretRefusal};
 use crate::topology::Misplaced;
 
 /// What came of a command.
@@ -67,6 +67,9 @@ pub enum Applied {
     /// Credentials were recorded or revoked.
     #[n(10)]
     Credentials(#[n(0)] Vec<crate::credential::Credential>),
+    /// A database connection was created, changed or deleted.
+    #[n(11)]
+    Connection(#[n(0)] Box<crate::secret::Connection>),
 }
 
 /// Why a command changed nothing.
@@ -480,6 +483,14 @@ pub enum Refusal {
     #[error("the snapshot schedule or the backup's progress changed concurrently; try again")]
     #[n(71)]
     StaleLogReport,
+    /// The refusal concerns a database connection or a secret's rotation.
+    #[error(transparent)]
+    #[n(72)]
+    Rotation(
+        #[n(0)]
+        #[from]
+        RotationRefusal,
+    ),
 }
 
 impl Refusal {

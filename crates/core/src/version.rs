@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::VAULT_API;
+    pub const NEWEST: Self = Self::SECRET_ROTATION;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -73,6 +73,8 @@ impl ClusterVersion {
     pub const AWS_API: Self = Self(19);
     /// Adds what Vault's transit and KV APIs store, and their surface in audit records.
     pub const VAULT_API: Self = Self(20);
+    /// Adds database connections and the rotation of secrets.
+    pub const SECRET_ROTATION: Self = Self(21);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///

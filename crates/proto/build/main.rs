@@ -26,6 +26,7 @@ const PUBLIC_FILES: &[&str] = &[
     "common",
     "crypto",
     "data_key",
+    "database",
     "external",
     "hsm",
     "instance",

@@ -177,6 +177,15 @@ impl Permission {
             Self::UpdateSecretVersionStage => (Secret, &[], UNGATED),
             Self::DeleteSecret => (Secret, &[], UNGATED),
             Self::RestoreSecret => (Secret, &[], UNGATED),
+            Self::RotateSecret | Self::UpdateSecretRotationPolicy => {
+                (Secret, &[], ClusterVersion::SECRET_ROTATION)
+            }
+            Self::PutDatabaseConnection | Self::DeleteDatabaseConnection => {
+                (Administer, &[Admin], ClusterVersion::SECRET_ROTATION)
+            }
+            Self::ListDatabaseConnections => {
+                (Administer, &[Admin, KeyAdmin, Auditor], ClusterVersion::SECRET_ROTATION)
+            }
             Self::GetRandomPassword => (Basic, Role::ALL, UNGATED),
             Self::PutAccessPoint => (Administer, &[Admin], UNGATED),
             Self::DeleteAccessPoint => (Administer, &[Admin], UNGATED),

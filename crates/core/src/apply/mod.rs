@@ -16,6 +16,7 @@ mod ca;
 pub(crate) mod carry_over;
 mod cluster;
 mod compromise;
+mod connections;
 mod credentials;
 mod defaults;
 mod external;
@@ -34,6 +35,7 @@ mod release;
 mod replication;
 mod rewind;
 mod root;
+mod rotation;
 mod secret_keys;
 mod secrets;
 mod tokens;
@@ -42,6 +44,7 @@ use std::time::Duration;
 
 pub use self::cluster::has_backlog;
 pub(crate) use self::members::{NODE_ID_ROW, given_node_id};
+pub use self::rotation::pause_rotations;
 use crate::clock::UnixMs;
 pub use crate::clock::now_ms;
 use crate::command::{Batch, Command, Proposal, SignedBatch};
@@ -294,6 +297,9 @@ impl<S: Write> Apply<'_, S> {
             }
             (Command::Secret(change), Some(cluster)) => {
                 Stop::done(self.secret(*change, actor, &cluster))
+            }
+            (Command::Rotation(change), Some(cluster)) => {
+                Stop::done(self.rotation(*change, &cluster))
             }
             (Command::Policy(change), Some(cluster)) => {
                 Stop::done(self.set_policy(*change, actor, &cluster))

@@ -6,7 +6,7 @@ use crate::instance::{KeyCount, Release, Settings};
 use crate::key::KeyState;
 use crate::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
-use crate::secret::Secret;
+use crate::secret::{Connection, Secret};
 use crate::state::{Fault, Write};
 
 /// Most keys of one step.
@@ -21,6 +21,9 @@ impl<S: Write> Apply<'_, S> {
             Some(Release::Running(after)) => after,
             _ => None,
         };
+        for connection in Connection::of_instance(self.state, instance.id)? {
+            self.delete_connection(&connection)?;
+        }
         let secrets = Secret::page(self.state, instance.id, "", None, STEP_KEYS)?;
         secrets.iter().try_for_each(|secret| self.delete_secret(secret))?;
         if !secrets.is_empty() || self.drop_caller_policies(instance.id, STEP_KEYS)? {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::rotation::store_indexed;
 use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
 use crate::command::MinVersion as _;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
@@ -15,8 +16,9 @@ use crate::record::{
 };
 use crate::rules::secrets::VersionContext;
 use crate::secret::{
-    Metadata, NewSecret, Precondition, RECOVERY_DAYS, SECRETS_MAX, Secret, SecretChange,
-    SecretCount, SecretDue, SecretEdit, SecretInstances, SecretName, SecretRefusal, Stage, Value,
+    Metadata, NewSecret, Precondition, RECOVERY_DAYS, RotationDue, RotationSetup, SECRETS_MAX,
+    Secret, SecretChange, SecretCount, SecretDue, SecretEdit, SecretInstances, SecretName,
+    SecretRefusal, Stage, Value,
 };
 use crate::state::{Fault, Write};
 use crate::tag::TAGS_MAX;
@@ -38,10 +40,13 @@ impl<S: Write> Apply<'_, S> {
         let (keys_before, secret) = match change {
             SecretChange::Create(new) => {
                 let expected = new.expected;
-                (BTreeSet::new(), self.create_secret(new.into(), expected, actor, cluster)?)
+                (BTreeSet::new(), self.create_secret(new.into(), expected, None, actor, cluster)?)
             }
             SecretChange::CreateWith(new, expected) => {
-                (BTreeSet::new(), self.create_secret(new, expected, actor, cluster)?)
+                (BTreeSet::new(), self.create_secret(new, expected, None, actor, cluster)?)
+            }
+            SecretChange::CreateRotating(new, expected, setup) => {
+                (BTreeSet::new(), self.create_secret(new, expected, Some(setup), actor, cluster)?)
             }
             SecretChange::Edit {
                 instance,
@@ -61,6 +66,10 @@ impl<S: Write> Apply<'_, S> {
                 }
                 check_revision(secret.revision, revision)?;
                 secret.check(&precondition)?;
+                secret.check_rotation_allows(&edit)?;
+                if matches!(edit, SecretEdit::ScheduleDeletion(_) | SecretEdit::ForceDelete) {
+                    self.check_not_admin(&secret)?;
+                }
                 let context = self.version_context(instance, &secret.name, cluster)?;
                 if matches!(edit, SecretEdit::Put(..))
                     && precondition == Precondition::default()
@@ -80,7 +89,7 @@ impl<S: Write> Apply<'_, S> {
         Ok(Applied::Secret(Box::new(secret)))
     }
 
-    fn version_context(
+    pub(super) fn version_context(
         &self,
         instance: InstanceId,
         name: &SecretName,
@@ -99,6 +108,7 @@ impl<S: Write> Apply<'_, S> {
         &mut self,
         new: NewSecret,
         expected: Revision,
+        rotation: Option<RotationSetup>,
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
     ) -> Result<Secret, Stop> {
@@ -138,13 +148,17 @@ impl<S: Write> Apply<'_, S> {
             deletion_ms: None,
             policy: None,
             metadata: Metadata::default(),
+            rotation: None,
         };
         secret.change_metadata(metadata.unwrap_or_default())?;
-        if let Some(version) = version {
-            secret.add_version(&version, vec![Stage::current()], created_by, context)?;
-            version.value.store(self.state);
+        if let Some(version) = &version {
+            secret.add_version(version, vec![Stage::current()], created_by, context)?;
         }
-        secret.store(self.state);
+        if let Some(setup) = rotation {
+            self.claim_accounts(&mut secret, setup, context.wall_ms)?;
+        }
+        version.iter().for_each(|version| version.value.store(self.state));
+        store_indexed(self.state, &secret, None);
         SecretCount { secrets: count.secrets + 1, ..count }.store(self.state);
         self.index_secret(&secret, true)?;
         Ok(secret)
@@ -158,6 +172,7 @@ impl<S: Write> Apply<'_, S> {
         context: VersionContext,
     ) -> Result<Secret, Stop> {
         let (now, due_before) = (context.now_ms, SecretDue::of(&secret));
+        let rotation_before = RotationDue::of(&secret);
         let is_outdated = edit.is_outdated(&secret);
         (secret.revision, secret.updated_ms) = (next_revision(secret.revision)?, now);
         match edit {
@@ -209,6 +224,7 @@ impl<S: Write> Apply<'_, S> {
                     Erasure { index: self.index }.store(self.state);
                 }
             }
+            SecretEdit::Rotation(edit) => self.edit_rotation(&mut secret, edit, context.wall_ms)?,
             SecretEdit::Stage(stage, version) => secret.set_stage(stage, version)?,
             SecretEdit::Update { description, key, tags, untag, metadata } => {
                 secret.change_metadata(metadata.unwrap_or_default())?;
@@ -228,7 +244,7 @@ impl<S: Write> Apply<'_, S> {
                 }
             }
         }
-        secret.store(self.state);
+        store_indexed(self.state, &secret, rotation_before);
         if let Some(due) = due_before {
             self.state.delete(SecretDue::TABLE, &due.own_row());
             self.end_needless_hold()?;
@@ -261,7 +277,7 @@ impl<S: Write> Apply<'_, S> {
         Ok(())
     }
 
-    fn check_secret_key(&self, instance: InstanceId, id: KeyId) -> Result<(), Stop> {
+    pub(super) fn check_secret_key(&self, instance: InstanceId, id: KeyId) -> Result<(), Stop> {
         let key = KeyRecord::load(self.state, &id)?
             .filter(|key| key.instance == instance)
             .ok_or(Refusal::NoKey(id))?;
@@ -279,6 +295,10 @@ impl<S: Write> Apply<'_, S> {
         if let Some(due) = SecretDue::of(secret) {
             self.state.delete(SecretDue::TABLE, &due.own_row());
         }
+        if let Some(due) = RotationDue::of(secret) {
+            self.state.delete(RotationDue::TABLE, &due.own_row());
+        }
+        self.release_accounts(secret)?;
         self.state.delete(Secret::TABLE, &secret.own_row());
         self.drop_policy(
             &PolicyLocation { scope: secret.instance, target: Target::Secret(secret.name.clone()) },

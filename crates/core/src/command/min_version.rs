@@ -34,7 +34,10 @@ use crate::record::{
 };
 use crate::replication::Mode;
 use crate::root::{Canceller, RootChange, Staged, Wrapped};
-use crate::secret::{Precondition, SecretChange, SecretEdit};
+use crate::secret::{
+    DatabaseEngine, Precondition, RotationChange, RotationEdit, RotationStep, SecretChange,
+    SecretEdit,
+};
 use crate::tenancy::BindingEdit;
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing};
@@ -130,6 +133,16 @@ by_variant! {
         Put | Stage | Update | ScheduleDeletion | Restore | ForceDelete | DeleteDue => SECRETS,
         ReEncrypt => TENANTS,
         SetState | Import => VAULT_API,
+        Rotation => SECRET_ROTATION,
+    }
+    DatabaseEngine {
+        Postgres | MariaDb => SECRET_ROTATION,
+    }
+    RotationEdit {
+        SetUp | Schedule | Request | Remove => SECRET_ROTATION,
+    }
+    RotationStep {
+        Store | Confirm | Finish | Retire | Checked | Fail => SECRET_ROTATION,
     }
 
     Canceller { Starter | Approver => ROOT_ROTATION, }
@@ -397,10 +410,23 @@ impl MinVersion for SecretChange {
     fn min_version(&self) -> V {
         match self {
             Self::Create(_) => V::SECRETS,
+            Self::CreateRotating(..) => V::SECRET_ROTATION,
+            Self::Edit { edit: SecretEdit::Rotation(edit), .. } => edit.min_version(),
             Self::CreateWith(..)
             | Self::Edit { precondition: Precondition { number: Some(_), .. }, .. }
             | Self::Edit { edit: SecretEdit::Update { metadata: Some(_), .. }, .. } => V::VAULT_API,
             Self::Edit { edit, .. } => edit.min_version(),
+        }
+    }
+}
+
+impl MinVersion for RotationChange {
+    fn min_version(&self) -> V {
+        match self {
+            Self::Connection { database, .. } => {
+                highest!(V::SECRET_ROTATION, database.as_ref().map(|database| database.engine))
+            }
+            Self::Step { step, .. } => step.min_version(),
         }
     }
 }

@@ -34,7 +34,7 @@ use crate::policy::PolicyChange;
 use crate::record::{ClusterRecord, ClusterVersion, NodeRecord, SealRecord, SealedRecord};
 use crate::replication::Mode;
 use crate::root::RootChange;
-use crate::secret::SecretChange;
+use crate::secret::{RotationChange, SecretChange};
 pub use crate::signing::{Purpose, SignatureVerifier, Signer};
 use crate::tenancy::BindingChange;
 use crate::topology::{NodeRole, Standing};
@@ -290,6 +290,9 @@ pub enum Command {
         #[n(0)]
         begins: Incarnation,
     },
+    /// A change to a database connection, or a step of a secret's rotation.
+    #[n(49)]
+    Rotation(#[n(0)] Box<RotationChange>),
 }
 
 impl Command {
@@ -330,6 +333,7 @@ impl Command {
             Self::External(change) => change.min_version(),
             Self::AccessKey(change) => change.min_version(),
             Self::Secret(change) => change.min_version(),
+            Self::Rotation(change) => change.min_version(),
             Self::Policy(change) => change.min_version(),
             Self::Credential(change) => change.min_version(),
             Self::AccessPoint(change) => highest!(change.edit, change.as_of.map(|_| V::SCALING)),
@@ -405,6 +409,7 @@ impl Command {
             Self::External(change) => change.summary(),
             Self::AccessKey(change) => change.summary(),
             Self::Secret(change) => change.summary(),
+            Self::Rotation(change) => change.summary(),
             Self::Policy(change) => ("change a policy", Some(change.place.target.to_string())),
             Self::Credential(change) => change.summary(),
             Self::AccessPoint(change) => change.summary(),
@@ -438,6 +443,7 @@ from_change! {
     LogShipped(LogReport),
     Policy(PolicyChange),
     Root(RootChange),
+    Rotation(RotationChange),
     Secret(SecretChange),
 }
 

@@ -48,7 +48,7 @@ impl Command {
             // It is applied only in the first epoch.
             Self::Genesis(_) => Vec::new(),
             // A secret's values are under a key version, which a rotation keeps.
-            Self::Secret(_) => Vec::new(),
+            Self::Secret(_) | Self::Rotation(_) => Vec::new(),
             Self::Clock { .. }
             | Self::MoveKey { .. }
             | Self::DescribeKey { .. }

@@ -149,6 +149,10 @@ name! {
     /// Names a trusted JWT issuer.
     IssuerName, 64, "an issuer's name"
 }
+name! {
+    /// Names a database connection in its instance.
+    ConnectionName, 64, "a database connection's name"
+}
 
 /// What people write beside a key: any text without control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode)]

@@ -69,6 +69,7 @@ pub fn recover(
     let cluster = ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster };
     cluster.store(state);
     skip_secret_versions(state, &cluster)?;
+    apply::pause_rotations(state, now_ms)?;
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Recovery }.place(state)?;
     crate::network::Network::refresh(state)?;
@@ -253,6 +254,7 @@ pub fn restore(
     let cluster = ClusterRecord { incarnation: begins, preferred_zone, revision, ..cluster };
     cluster.store(state);
     skip_secret_versions(state, &cluster)?;
+    apply::pause_rotations(state, now_ms)?;
     reset_zones(state, index)?;
     Hold { id: index, cause: HoldCause::Restore }.place(state)?;
     crate::backup::Backups::pause(state)?;

@@ -12,6 +12,7 @@ mod instances;
 mod network;
 pub(crate) mod numbering;
 mod root;
+mod rotation;
 pub(crate) mod secrets;
 
 pub use self::addresses::moved;

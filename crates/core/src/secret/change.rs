@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use super::{MetadataChange, Secret, SecretName, Selection, Stage, Value, VersionId, VersionState};
+use super::{
+    MetadataChange, RotationEdit, RotationSetup, Secret, SecretName, Selection, Stage, Value,
+    VersionId, VersionState,
+};
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
 use crate::name::Description;
@@ -37,6 +40,9 @@ pub enum SecretChange {
     /// Needs cluster version 20.
     #[n(3)]
     CreateWith(#[n(0)] NewSecret, #[n(1)] Revision),
+    /// As [`Self::CreateWith`], and sets up rotation. Needs cluster version 21.
+    #[n(4)]
+    CreateRotating(#[n(0)] NewSecret, #[n(1)] Revision, #[n(2)] RotationSetup),
 }
 
 /// A new secret.
@@ -244,6 +250,9 @@ pub enum SecretEdit {
     /// version 20.
     #[n(10)]
     Import(#[n(0)] History, #[n(1)] Option<NewVersion>),
+    /// Changes its rotation. Needs cluster version 21.
+    #[n(11)]
+    Rotation(#[n(0)] RotationEdit),
 }
 
 impl SecretEdit {
@@ -259,6 +268,9 @@ impl SecretEdit {
                 !stored.eq(values.iter().map(|(old, _)| *old))
                     || pairs.any(|(version, (_, new))| new.is_some() && !version.has_value())
             }
+            Self::Rotation(RotationEdit::SetUp(setup)) => {
+                !secret.current().is_ok_and(|current| current.value == setup.tested)
+            }
             _ => false,
         }
     }
@@ -268,7 +280,8 @@ impl SecretChange {
     pub(crate) fn summary(&self) -> (&'static str, Option<String>) {
         match self {
             Self::Create(Create { instance, name, .. })
-            | Self::CreateWith(NewSecret { instance, name, .. }, _) => {
+            | Self::CreateWith(NewSecret { instance, name, .. }, _)
+            | Self::CreateRotating(NewSecret { instance, name, .. }, ..) => {
                 ("create a secret", Some(format!("{instance}/{name}")))
             }
             Self::Edit { instance, name, .. } => {

@@ -56,7 +56,8 @@ pub struct SecretCount {
     /// Its secrets, including those scheduled for deletion.
     #[n(1)]
     pub secrets: u64,
-    /// Counts deletions, so that a replayed command cannot bring a secret back.
+    /// Counts deletions, so that a replayed command cannot bring a secret back. Also counts changes
+    /// of database connections.
     #[n(2)]
     pub revision: Revision,
 }

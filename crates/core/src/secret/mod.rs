@@ -2,8 +2,11 @@
 //! version 13.
 
 mod change;
+mod connection;
 mod index;
 mod metadata;
+mod rotation;
+mod rotation_change;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +15,15 @@ use std::ops::RangeInclusive;
 pub use self::change::{
     Create, History, NewSecret, NewVersion, Precondition, SecretChange, SecretEdit, SecretRefusal,
 };
+pub use self::connection::{AccountName, AdminUses, Connection, Database, DatabaseEngine};
 pub use self::index::{KeySecretCount, SecretCount, SecretDue, SecretInstances};
 pub use self::metadata::{CUSTOM_METADATA_MAX, Metadata, MetadataChange};
+pub use self::rotation::{
+    Phase, Previous, Rotation, RotationDue, RotationFailure, RotationRequest, RotationTask,
+};
+pub use self::rotation_change::{
+    Intervals, RotationChange, RotationEdit, RotationRefusal, RotationSetup, RotationStep,
+};
 pub use self::version::{Selection, Version, VersionState};
 use crate::checked_text::checked_text;
 use crate::clock::UnixMs;
@@ -97,6 +107,12 @@ impl Stage {
         Self(Self::PREVIOUS.to_owned())
     }
 
+    /// The stage of a rotation's new version, until that becomes current.
+    #[must_use]
+    pub fn pending() -> Self {
+        Self("ACSPending".to_owned())
+    }
+
     pub(crate) fn is_current(&self) -> bool {
         self.0 == Self::CURRENT
     }
@@ -158,6 +174,9 @@ pub struct Secret {
     /// Its settings and custom metadata.
     #[cbor(n(15), with = "crate::cbor::omit_default", has_nil)]
     pub metadata: Metadata,
+    /// The rotation of its database password. Needs cluster version 21.
+    #[n(16)]
+    pub rotation: Option<Box<Rotation>>,
 }
 
 impl Secret {

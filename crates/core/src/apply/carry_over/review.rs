@@ -9,7 +9,7 @@ use crate::access_point::{AccessPoint, Definition, NamedPolicy, NetworkRule};
 use crate::audit::Destination;
 use crate::key::KeyState::{Destroyed, PendingDeletion};
 use crate::record::{Binding, InstanceRecord, KeyRecord};
-use crate::secret::{Secret, Version};
+use crate::secret::{Connection, Secret, Version};
 use crate::state::{Fault, Read};
 
 pub(super) const LOST: &str = "lost: created after the point";
@@ -29,6 +29,7 @@ pub(super) fn differences(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Ite
         instances(point, newest)?,
         keys(point, newest)?,
         secrets(point, newest)?,
+        connections(point, newest)?,
     ];
     Ok(parts.into_iter().flatten().collect())
 }
@@ -161,6 +162,19 @@ fn secrets(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
         };
         let item = |detail| Item::new("secret", &secret.name, detail).within(secret.instance);
         items.extend(details.into_iter().map(item));
+    }
+    Ok(items)
+}
+
+fn connections(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
+    let mut items = Vec::new();
+    for change in changes::<Connection>(point, newest, Connection::PREFIX)? {
+        let (Connection { instance, name, .. }, detail) = match change {
+            Added(new) => (new, LOST),
+            Removed(old) => (old, NOT_DELETED),
+            Changed(old, _) => (old, CHANGED),
+        };
+        items.push(Item::new("database connection", &name, detail).within(instance));
     }
     Ok(items)
 }

@@ -1,0 +1,113 @@
+//! Creates, changes and deletes database connections.
+
+use std::collections::BTreeSet;
+
+use super::{Apply, Stop, check_revision, next_revision};
+use crate::id::{InstanceId, Revision};
+use crate::name::ConnectionName;
+use crate::outcome::{Applied, Refusal};
+use crate::record::{InstanceRecord, Record};
+use crate::secret::{
+    AdminUses, Connection, Database, RotationRefusal, Secret, SecretCount, SecretRefusal,
+};
+use crate::state::{Fault, Write};
+
+impl<S: Write> Apply<'_, S> {
+    pub(super) fn change_connection(
+        &mut self,
+        id: (InstanceId, ConnectionName),
+        database: Option<Database>,
+        expected: Revision,
+    ) -> Result<Applied, Stop> {
+        let count = SecretCount::of(self.state, id.0)?;
+        check_revision(count.revision, expected)?;
+        let old = Connection::load(self.state, &id)?;
+        old.iter().try_for_each(|old| check_claims_kept(old, database.as_ref()))?;
+        let connection = match database {
+            Some(database) => self.put_connection(id, database, old)?,
+            None => {
+                let old = old.ok_or(RotationRefusal::NoConnection(id.1))?;
+                self.delete_connection(&old)?;
+                old
+            }
+        };
+        SecretCount { revision: next_revision(count.revision)?, ..count }.store(self.state);
+        Ok(Applied::Connection(Box::new(connection)))
+    }
+
+    fn put_connection(
+        &mut self,
+        (instance, name): (InstanceId, ConnectionName),
+        database: Database,
+        old: Option<Connection>,
+    ) -> Result<Connection, Stop> {
+        let owner = InstanceRecord::load(self.state, &instance)?;
+        owner.ok_or(Refusal::NoInstance(instance))?.check_active()?;
+        if let Some(admin) = &database.admin {
+            let secret = Secret::load(self.state, &(instance, admin.clone()))?;
+            secret.ok_or_else(|| SecretRefusal::Missing(admin.clone()))?.check_active()?;
+        }
+        let mut others = Connection::of_instance(self.state, instance)?;
+        others.retain(|other| other.name != name);
+        if others.len() >= Connection::MAX {
+            let what = "database connections in an instance; delete one first";
+            return Err(Refusal::limit(what, Connection::MAX as u64).into());
+        }
+        for other in others.into_iter().filter(|other| other.database.address == database.address) {
+            if let Some(account) = other.database.accounts.intersection(&database.accounts).next() {
+                return Err(RotationRefusal::ListedTwice(other.name, account.clone()).into());
+            }
+        }
+        old.iter().try_for_each(|old| self.index_admin(old, false))?;
+        let revision =
+            old.as_ref().map_or(Ok(Revision::FIRST), |old| next_revision(old.revision))?;
+        let claims = old.map(|old| old.claims).unwrap_or_default();
+        let connection = Connection { instance, name, database, revision, claims };
+        connection.store(self.state);
+        self.index_admin(&connection, true)?;
+        Ok(connection)
+    }
+
+    pub(super) fn delete_connection(&mut self, connection: &Connection) -> Result<(), Fault> {
+        self.state.delete(Connection::TABLE, &connection.own_row());
+        self.index_admin(connection, false)
+    }
+
+    /// Refuses the deletion of a secret that a connection needs.
+    pub(super) fn check_not_admin(&self, secret: &Secret) -> Result<(), Stop> {
+        let uses = AdminUses::load(self.state, &(secret.instance, secret.name.clone()))?;
+        match uses.and_then(|mut uses| uses.connections.pop_first()) {
+            Some(user) => Err(RotationRefusal::IsAdmin(secret.name.clone(), user).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn index_admin(&mut self, connection: &Connection, exists: bool) -> Result<(), Fault> {
+        let Some(secret) = connection.database.admin.clone() else { return Ok(()) };
+        let id = (connection.instance, secret);
+        let mut connections =
+            AdminUses::load(self.state, &id)?.map(|uses| uses.connections).unwrap_or_default();
+        connections.remove(&connection.name);
+        connections.extend(exists.then(|| connection.name.clone()));
+        if connections.is_empty() {
+            self.state.delete(AdminUses::TABLE, &AdminUses::row(&id));
+        } else {
+            AdminUses { instance: id.0, secret: id.1, connections }.store(self.state);
+        }
+        Ok(())
+    }
+}
+
+/// Checks that new settings, or a deletion, take nothing away from the secrets of a connection.
+fn check_claims_kept(old: &Connection, new: Option<&Database>) -> Result<(), RotationRefusal> {
+    let mut secrets = BTreeSet::new();
+    for (account, secret) in &old.claims {
+        let Some(new) = new.filter(|new| new.accounts.contains(account)) else {
+            return Err(RotationRefusal::Claimed(old.name.clone(), account.clone()));
+        };
+        if !secrets.insert(secret) && new.admin.is_none() {
+            return Err(RotationRefusal::NeedsAdmin(old.name.clone()));
+        }
+    }
+    Ok(())
+}

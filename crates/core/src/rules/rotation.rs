@@ -1,0 +1,181 @@
+//! The transitions of a secret's rotation.
+
+use super::secrets::VersionContext;
+use crate::clock::UnixMs;
+use crate::id::{KeyId, ValueId};
+use crate::name::CallerName;
+use crate::outcome::Refusal;
+use crate::secret::{
+    CUSTOM_STAGES_MAX, Intervals, NewVersion, Phase, Previous, Rotation, RotationRefusal,
+    RotationRequest, RotationSetup, Secret, SecretEdit, SecretRefusal, Stage, Value, VersionState,
+};
+
+impl Secret {
+    /// Refuses an edit that would make the secret and its database disagree.
+    pub(crate) fn check_rotation_allows(&self, edit: &SecretEdit) -> Result<(), RotationRefusal> {
+        if self.rotation.is_none() {
+            return Ok(());
+        }
+        let conflicts = match edit {
+            SecretEdit::Put(..) | SecretEdit::Import(..) | SecretEdit::Stage(..) => true,
+            SecretEdit::SetState(selection, _) => {
+                let in_use = [self.current().ok(), self.pending()];
+                self.selected(selection).any(|version| in_use.contains(&Some(version)))
+            }
+            SecretEdit::ScheduleDeletion(_) => return self.check_not_setting(),
+            SecretEdit::Update { .. }
+            | SecretEdit::Restore
+            | SecretEdit::ForceDelete
+            | SecretEdit::DeleteDue
+            | SecretEdit::ReEncrypt { .. }
+            | SecretEdit::Rotation(_) => false,
+        };
+        if conflicts { Err(RotationRefusal::Rotating(self.name.clone())) } else { Ok(()) }
+    }
+
+    /// Refuses to stop a rotation that is changing the database. A failing one can be stopped,
+    /// because its database may never return; the pending version keeps the new password.
+    pub(crate) fn check_not_setting(&self) -> Result<(), RotationRefusal> {
+        match self.rotation.as_deref() {
+            Some(Rotation { phase: Phase::Setting, failure: None, is_paused: false, .. }) => {
+                Err(RotationRefusal::InProgress(self.name.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn set_up_rotation(
+        &mut self,
+        RotationSetup { connection, accounts, intervals, tested }: RotationSetup,
+        index: u64,
+        now: UnixMs,
+    ) -> Result<(), Refusal> {
+        let current = self.current()?;
+        if current.value != tested || !(1..=2).contains(&accounts.len()) {
+            return Err(Refusal::Malformed);
+        }
+        if current.state_at(now) != VersionState::Active {
+            return Err(SecretRefusal::VersionDeleted(self.name.clone(), current.id.clone()).into());
+        }
+        let is_other = |stage: &&Stage| stage.is_custom() && **stage != Stage::pending();
+        if self.stages.keys().filter(is_other).count() >= CUSTOM_STAGES_MAX {
+            let what = "custom stages on a rotating secret; remove one first";
+            return Err(Refusal::limit(what, CUSTOM_STAGES_MAX as u64 - 1));
+        }
+        self.keep_readable(tested);
+        let mut rotation = Rotation {
+            connection,
+            accounts,
+            interval_s: intervals.interval_s.unwrap_or(0),
+            min_interval_s: intervals.min_interval_s.unwrap_or(Rotation::MIN_INTERVAL_S_DEFAULT),
+            index,
+            phase: Phase::Idle,
+            request: None,
+            previous: Previous::Unused,
+            completed: 0,
+            last_ms: now,
+            changed_ms: now,
+            failure: None,
+            is_paused: false,
+            needs_check: false,
+        };
+        // An earlier version may have the other account's password.
+        if self.versions_added > 1 {
+            rotation.mark_previous_served();
+        }
+        self.rotation = Some(Box::new(rotation));
+        Ok(())
+    }
+
+    pub(crate) fn schedule_rotation(&mut self, new: Intervals, now: UnixMs) -> Result<(), Refusal> {
+        let rotation = self.resume_rotation(now)?;
+        rotation.interval_s = new.interval_s.unwrap_or(rotation.interval_s);
+        rotation.min_interval_s = new.min_interval_s.unwrap_or(rotation.min_interval_s);
+        Ok(())
+    }
+
+    /// Requests a rotation. A request joins the rotation in progress, unless it names another
+    /// version.
+    pub(crate) fn request_rotation(
+        &mut self,
+        new: RotationRequest,
+        now: UnixMs,
+    ) -> Result<(), Refusal> {
+        let pending = self.pending().map(|version| version.id.clone());
+        let requested = self.rotation_mut()?.request.clone().unwrap_or_default();
+        let planned = pending.or(requested.version);
+        if let Some(id) = new.version.as_ref().filter(|_| new.version != planned) {
+            if self.version(id).is_ok() {
+                return Ok(());
+            }
+            if planned.is_some() {
+                return Err(RotationRefusal::InProgress(self.name.clone()).into());
+            }
+        }
+        self.resume_rotation(now)?.request = Some(RotationRequest {
+            version: planned.or(new.version),
+            is_forced: requested.is_forced || new.is_forced,
+        });
+        Ok(())
+    }
+
+    /// Ends a pause and a backoff. Also corrects times from a clock that was ahead.
+    fn resume_rotation(&mut self, now: UnixMs) -> Result<&mut Rotation, RotationRefusal> {
+        let rotation = self.rotation_mut()?;
+        (rotation.is_paused, rotation.failure, rotation.changed_ms) = (false, None, now);
+        rotation.last_ms = rotation.last_ms.min(now);
+        if let Previous::RetiredAt(at_ms) = &mut rotation.previous {
+            *at_ms = now.min(*at_ms);
+        }
+        Ok(rotation)
+    }
+
+    /// Adds the pending version. Returns the values of the versions that had to make room.
+    pub(crate) fn add_pending(
+        &mut self,
+        key: KeyId,
+        value: &Value,
+        context: VersionContext,
+    ) -> Result<Vec<ValueId>, Refusal> {
+        let rotation = self.rotation_mut()?;
+        rotation.phase = Phase::Stored;
+        let id = rotation.request.as_ref().and_then(|request| request.version.clone());
+        let new = NewVersion { id, key, binary: false, value: value.clone() };
+        let by = CallerName::parse("cluster").map_err(|_| Refusal::NoActor)?;
+        let pruned = self.add_version(&new, vec![Stage::pending()], by, context)?;
+        self.keep_readable(value.id);
+        Ok(pruned)
+    }
+
+    /// Makes the pending version the current one. The version before it then starts to expire, if
+    /// the secret's settings say so.
+    pub(crate) fn finish_rotation(&mut self, context: VersionContext) -> Result<(), Refusal> {
+        let replaced = self.current()?.value;
+        let settings = self.metadata.settings.with(context.defaults);
+        self.set_expiry(replaced, settings.deletion_ms(context.wall_ms));
+        let pending = self.stages.remove(&Stage::pending());
+        self.set_stage(Stage::current(), pending)?;
+        let rotation = self.rotation_mut()?;
+        (rotation.phase, rotation.request) = (Phase::Idle, None);
+        (rotation.failure, rotation.needs_check) = (None, false);
+        rotation.completed = rotation.completed.saturating_add(1);
+        rotation.last_ms = context.wall_ms;
+        rotation.mark_previous_served();
+        Ok(())
+    }
+
+    pub(crate) fn rotation_mut(&mut self) -> Result<&mut Rotation, RotationRefusal> {
+        self.rotation.as_deref_mut().ok_or_else(|| RotationRefusal::NotRotating(self.name.clone()))
+    }
+
+    /// A password in use must not expire: applications would be locked out.
+    fn keep_readable(&mut self, value: ValueId) {
+        self.set_expiry(value, None);
+    }
+
+    fn set_expiry(&mut self, value: ValueId, deletion_ms: Option<UnixMs>) {
+        if let Some(version) = self.versions.iter_mut().find(|version| version.value == value) {
+            version.deletion_ms = deletion_ms;
+        }
+    }
+}
