@@ -44,6 +44,10 @@ pub const SCHEDULED_TASKS_TOTAL: &str = "twinkeep_api_scheduled_tasks_total";
 pub const DELETIONS_HELD: &str = "twinkeep_api_deletions_held";
 /// Keys whose waiting period has ended and that secrets still use.
 pub const SECRET_KEY_DELETIONS_HELD: &str = "twinkeep_api_secret_key_deletions_held";
+/// Secrets whose rotation needs attention.
+pub const ROTATION_PROBLEM_SECRETS: &str = "twinkeep_api_rotation_problem_secrets";
+/// Duration of the attempts that completed a rotation.
+pub const ROTATION_SECONDS: &str = "twinkeep_api_rotation_seconds";
 /// Age of the newest scheduled snapshot.
 pub const BACKUP_AGE_SECONDS: &str = "twinkeep_api_backup_age_seconds";
 /// The age above which that snapshot is overdue.
@@ -171,6 +175,14 @@ pub fn describe() {
     describe_gauge!(
         ROOT_CEREMONY_STAGED,
         "1 while a new root key is staged and waits for the switch"
+    );
+    describe_gauge!(
+        ROTATION_PROBLEM_SECRETS,
+        "Secrets whose rotation needs attention, by `problem`: `failing`, `paused` or `overdue`"
+    );
+    describe_histogram!(
+        ROTATION_SECONDS,
+        "Duration of the attempts that completed the rotation of a secret"
     );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Crypto stream messages in flight");

@@ -143,6 +143,7 @@ twinkeep_proto::key_service_rpcs!(service {});
 twinkeep_proto::network_service_rpcs!(service {});
 twinkeep_proto::external_service_rpcs!(service {});
 twinkeep_proto::secret_service_rpcs!(service {});
+twinkeep_proto::database_service_rpcs!(service {});
 twinkeep_proto::policy_service_rpcs!(service {});
 twinkeep_proto::credential_service_rpcs!(service {});
 twinkeep_proto::access_point_service_rpcs!(service {});

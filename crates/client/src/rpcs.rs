@@ -17,6 +17,11 @@ fn with_token(token: &[u8]) -> Safety {
     if token.is_empty() { Safety::Once } else { Safety::Repeatable }
 }
 
+/// As [`with_token`], for a write that should not be duplicated by an early hedge.
+fn slow_with_token(token: &[u8]) -> Safety {
+    if token.is_empty() { Safety::Once } else { Safety::Laborious }
+}
+
 /// The safety of `CreateKey`. RSA key generation takes up to seconds, and should not be duplicated
 /// by an early hedge.
 fn create_key_safety(request: &v1::CreateKeyRequest) -> Safety {
@@ -39,6 +44,13 @@ const fn is_rsa(spec: v1::KeySpec) -> bool {
 macro_rules! safety {
     (CreateKey WithToken) => {
         create_key_safety
+    };
+    // These wait for a database.
+    (RotateSecret WithToken) => {
+        |request| slow_with_token(&request.idempotency_token)
+    };
+    (PutDatabaseConnection WithToken) => {
+        |request| slow_with_token(&request.idempotency_token)
     };
     // Each attempt with a wrong password brings the HSM's user closer to a lockout.
     (EnableInstance Idempotent) => {
@@ -139,6 +151,7 @@ twinkeep_proto::key_service_rpcs!(methods { KeyServiceClient by control });
 twinkeep_proto::network_service_rpcs!(methods { NetworkServiceClient by control });
 twinkeep_proto::external_service_rpcs!(methods { ExternalServiceClient by control });
 twinkeep_proto::secret_service_rpcs!(methods { SecretServiceClient by control });
+twinkeep_proto::database_service_rpcs!(methods { DatabaseServiceClient by control });
 twinkeep_proto::policy_service_rpcs!(methods { PolicyServiceClient by control });
 twinkeep_proto::credential_service_rpcs!(methods { CredentialServiceClient by control });
 twinkeep_proto::access_point_service_rpcs!(methods { AccessPointServiceClient by control });

@@ -211,7 +211,8 @@ mod tests {
     const DOCS: &str = include_str!("../../../docs/operations/observability.md");
     const CRATES: [&str; 8] = ["api", "audit", "dns", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.
-    const UNITS: [&str; 27] = [
+    const UNITS: [&str; 28] = [
+        "secrets",
         "ratio",
         "endpoints",
         "objects",

@@ -19,7 +19,7 @@ use twinkeep_core::instance::InstanceRefusal;
 use twinkeep_core::key::{KeyState, KeyUsage};
 use twinkeep_core::lifecycle::{AliasName, LifecycleRefusal};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::secret::SecretRefusal;
+use twinkeep_core::secret::{AccountName, RotationRefusal, SecretName, SecretRefusal};
 use twinkeep_core::state::Fault;
 
 pub use self::port::{ClusterError, ControlError, IssueError, VaultError};
@@ -68,7 +68,7 @@ pub enum CallError {
     OldCertificatesInUse(twinkeep_core::name::CallerName),
     /// Several of the caller's instances have a secret of this name.
     #[error("secret {0} exists in several instances; give instance_id (--instance)")]
-    AmbiguousSecret(twinkeep_core::secret::SecretName),
+    AmbiguousSecret(SecretName),
     /// A new JWT issuer's keys cannot be fetched.
     #[error("the issuer's keys cannot be loaded: {0}")]
     Jwks(String),
@@ -214,6 +214,24 @@ pub enum CallError {
         /// The instance or the seal, for people.
         owner: String,
     },
+    /// A database refused a step, or was not reached.
+    #[error("{0} failed: {1}")]
+    Database(&'static str, Box<twinkeep_database::Error>),
+    /// Another instance lists the account for the same database.
+    #[error(
+        "instance {1} lists the account `{0}` for the same address, and two rotations would lock \
+         each other out; remove it there first"
+    )]
+    DatabaseAccountShared(AccountName, InstanceId),
+    /// The value of a secret that a rotation needs has the wrong shape.
+    #[error("secret {0} is not a database credential: {1}")]
+    NotACredential(SecretName, &'static str),
+    /// A zone was lost during a rotation, before the database was changed.
+    #[error("zone {0} is unavailable; the rotation continues when both zones are in sync")]
+    RotationNeedsZone(twinkeep_core::name::ZoneName),
+    /// The leader recorded this failure.
+    #[error("the secret was not rotated, and the cluster keeps retrying: {0}")]
+    RotationFailed(String),
     /// The test write to a bucket failed.
     #[error("bucket: {0}")]
     Bucket(#[from] twinkeep_delivery::BucketError),
@@ -404,6 +422,11 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// Returns a function that names the step in which a database failed.
+    pub(crate) fn database(step: &'static str) -> impl Fn(twinkeep_database::Error) -> Self + Copy {
+        move |error| Self::Database(step, Box::new(error))
+    }
+
     /// Marks the error of a call whose handler has not run.
     pub(crate) fn at_admission(self) -> Self {
         match self {
@@ -540,6 +563,12 @@ impl From<InstanceRefusal> for CallError {
 
 impl From<ExternalRefusal> for CallError {
     fn from(refusal: ExternalRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<RotationRefusal> for CallError {
+    fn from(refusal: RotationRefusal) -> Self {
         Self::Refused(refusal.into())
     }
 }

@@ -15,7 +15,7 @@ use twinkeep_core::network::NetworkRefusal;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::PolicyRefusal;
 use twinkeep_core::root::RootRefusal;
-use twinkeep_core::secret::SecretRefusal;
+use twinkeep_core::secret::{RotationRefusal, SecretRefusal};
 use twinkeep_crypto::{Blocked, Error as BackendError, ExternalKind, InvalidInput, Unavailable};
 use twinkeep_proto::v1::ErrorReason as R;
 
@@ -91,6 +91,9 @@ pub(crate) const fn code_of(reason: R) -> Code {
         | R::ExternalKeyUnsuitable
         | R::SecretPendingDeletion
         | R::JwksUnavailable
+        | R::DatabaseRejected
+        | R::RotationState
+        | R::RotationFailed
         | R::CaRotationState
         | R::CeremonyState
         | R::OldCertificatesInUse
@@ -147,7 +150,11 @@ impl Coded for CallError {
             Self::AuditBacklogFull(_) => R::AuditBacklogFull,
             Self::AuditLogSlow | Self::StateBehind => R::NodeSlow,
             Self::NotAssigned(_) => R::NotAssigned,
-            Self::HsmUserInUse { .. } => R::InUse,
+            Self::HsmUserInUse { .. } | Self::DatabaseAccountShared(..) => R::InUse,
+            Self::Database(..) => R::DatabaseRejected,
+            Self::NotACredential(..) | Self::RotationNeedsZone(_) | Self::RotationFailed(_) => {
+                R::RotationFailed
+            }
             Self::Bucket(_) => R::BucketRejected,
             Self::InstanceExpired(_) => R::InstanceExpired,
             Self::OutsideVpc { .. } => R::NetworkDenied,
@@ -278,6 +285,7 @@ impl Coded for Refusal {
             Self::Credential(CredentialRefusal::Revoked(_)) => R::CredentialRevoked,
             Self::AccessPoint(refusal) => refusal.reason(),
             Self::Secret(refusal) => refusal.reason(),
+            Self::Rotation(refusal) => refusal.reason(),
         }
     }
 }
@@ -308,6 +316,22 @@ impl Coded for SecretRefusal {
             Self::PendingDeletion(_) => R::SecretPendingDeletion,
             Self::Changed(..) | Self::ChangedWithoutValue(..) => R::RevisionMismatch,
             Self::NeedsCurrent | Self::CasRequired(_) => R::InvalidField,
+        }
+    }
+}
+
+impl Coded for RotationRefusal {
+    fn reason(&self) -> R {
+        match self {
+            Self::NoConnection(_) => R::NotFound,
+            Self::ConnectionExists(_) => R::AlreadyExists,
+            Self::NotListed(..) => R::NotAssigned,
+            Self::ListedTwice(..) | Self::Claimed(..) | Self::IsAdmin(..) => R::InUse,
+            Self::NeedsAdmin(_)
+            | Self::NotRotating(_)
+            | Self::Rotating(_)
+            | Self::InProgress(_) => R::RotationState,
+            Self::StaleStep => R::ConcurrentChange,
         }
     }
 }

@@ -17,6 +17,7 @@ use twinkeep_proto::v1::cluster_service_server::SERVICE_NAME as CLUSTER;
 use twinkeep_proto::v1::credential_service_server::SERVICE_NAME as CREDENTIAL;
 use twinkeep_proto::v1::crypto_service_server::SERVICE_NAME as CRYPTO;
 use twinkeep_proto::v1::data_key_service_server::SERVICE_NAME as DATA_KEY;
+use twinkeep_proto::v1::database_service_server::SERVICE_NAME as DATABASE;
 use twinkeep_proto::v1::external_service_server::SERVICE_NAME as EXTERNAL;
 use twinkeep_proto::v1::hsm_service_server::SERVICE_NAME as HSM;
 use twinkeep_proto::v1::instance_service_server::SERVICE_NAME as INSTANCE;
@@ -52,6 +53,7 @@ const SERVICES: &[(&str, bool)] = &[
     (NETWORK, true),
     (EXTERNAL, true),
     (SECRET, true),
+    (DATABASE, true),
     (POLICY, true),
     (CREDENTIAL, true),
     // The node as a whole: where callers are sent.

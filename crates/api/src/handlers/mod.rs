@@ -11,6 +11,7 @@ mod cluster;
 mod convert;
 mod credentials;
 pub(crate) mod crypto;
+mod databases;
 mod external;
 mod front_end;
 mod hsm;

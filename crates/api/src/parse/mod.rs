@@ -3,6 +3,7 @@
 
 pub mod aws_policy;
 pub(crate) mod checksum;
+pub mod database_credential;
 pub(crate) mod field;
 pub mod jwt;
 pub mod page_token;

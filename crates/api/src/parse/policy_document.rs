@@ -66,6 +66,8 @@ pub const TEMPLATES: [(&str, &[Permission]); 6] = {
                 P::UpdateSecretVersionStage,
                 P::DeleteSecret,
                 P::RestoreSecret,
+                P::RotateSecret,
+                P::UpdateSecretRotationPolicy,
             ],
         ),
     ]

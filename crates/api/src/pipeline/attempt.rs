@@ -134,6 +134,20 @@ impl Actor {
         .await
     }
 
+    /// Records work in an instance with named details, and waits until the record is synced.
+    pub(crate) async fn record_details(
+        &self,
+        ports: &Ports,
+        instance: InstanceId,
+        operation: &'static str,
+        details: &[(&'static str, &str)],
+        outcome: &'static str,
+    ) -> Result<(), CallError> {
+        let mut fields = super::message::AuditFields::default();
+        details.iter().for_each(|(kind, value)| fields.detail(kind, value));
+        write(ports, self.record(ports, instance, operation, fields.resources, outcome)).await
+    }
+
     /// Records scheduled work on an instance, and waits until the record is synced.
     pub(crate) async fn record_instance_task(
         &self,

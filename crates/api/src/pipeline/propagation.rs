@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use twinkeep_core::apply;
 use twinkeep_core::clock::UnixMs;
@@ -65,19 +65,30 @@ impl Changes {
     ) -> Result<Propagation, CallError> {
         // After this, the node knows every member that could use the earlier state.
         self.caught_up(call, reached).await?;
+        self.propagate_applied(reached.index, call.deadline(), wait, grace).await
+    }
+
+    /// As [`Self::propagate`], for an entry that this node has applied.
+    pub(crate) async fn propagate_applied(
+        &self,
+        index: u64,
+        deadline: Instant,
+        wait: Wait,
+        grace: Duration,
+    ) -> Result<Propagation, CallError> {
         let lease = ClusterRecord::load(&*self.control().view(), &())?
             .map_or(LEASE_MAX, |cluster| cluster.freshness_lease());
         let lease_ms = millis(lease + lease / 100);
         let laggards = match wait {
             Wait::Visible => {
-                let pending = self.control().visible(reached.index, call.deadline()).await;
+                let pending = self.control().visible(index, deadline).await;
                 // Their leases may have begun just now.
                 let lease_left_ms = lease_ms.cast_signed();
                 let laggard = |node: NodeId| Laggard { node, lease_left_ms };
                 Some(pending.into_iter().map(laggard).collect::<Vec<_>>())
             }
             Wait::Barrier => {
-                match self.control().everywhere(reached.index, call.deadline()).await {
+                match self.control().everywhere(index, deadline).await {
                     Ok(laggards) => Some(laggards),
                     // The change is committed, but it is unknown which nodes have applied it.
                     Err(ControlError::Unknown) => None,

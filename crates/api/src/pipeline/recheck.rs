@@ -8,6 +8,7 @@
 //! Opening a key registers it for this check, so a handler cannot skip it.
 
 use twinkeep_core::access::Permission;
+use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::key::KeyState;
@@ -33,17 +34,7 @@ pub(super) struct KeyDependency {
 impl Authorized<'_, Cached<KeyRecord>> {
     /// Fails unless the key's state allows its use.
     pub(crate) fn check_enabled(&self) -> Result<(), CallError> {
-        let key = self.resource();
-        // By this node's clock, so that material also expires on a node that is cut off, and while
-        // its deletion is held.
-        let has_expired = |at_ms| at_ms <= self.call().audit_record.clock.unix_ms();
-        match key.state {
-            KeyState::Enabled if key.lifecycle.material_expires_ms.is_some_and(has_expired) => {
-                Err(CallError::KeyUnusable { key: key.id, state: KeyState::PendingImport })
-            }
-            KeyState::Enabled => Ok(()),
-            state => Err(CallError::KeyUnusable { key: key.id, state }),
-        }
+        check_enabled(self.resource(), &*self.call().audit_record.clock)
     }
 
     /// Opens a version of the key in its instance's backend.
@@ -180,4 +171,18 @@ impl KeyDependency {
 /// Returns whether a key is used on a node whose state may be old.
 pub(crate) fn when_stale(key: &KeyRecord, instance: &InstanceRecord) -> WhenStale {
     key.when_stale.or(instance.when_stale).unwrap_or(WhenStale::DEFAULT)
+}
+
+/// Fails unless a key's state allows its use.
+pub(crate) fn check_enabled(key: &KeyRecord, clock: &dyn Clock) -> Result<(), CallError> {
+    // By this node's clock, so that material also expires on a node that is cut off, and while
+    // its deletion is held.
+    let has_expired = |at_ms| at_ms <= clock.unix_ms();
+    match key.state {
+        KeyState::Enabled if key.lifecycle.material_expires_ms.is_some_and(has_expired) => {
+            Err(CallError::KeyUnusable { key: key.id, state: KeyState::PendingImport })
+        }
+        KeyState::Enabled => Ok(()),
+        state => Err(CallError::KeyUnusable { key: key.id, state }),
+    }
 }

@@ -238,6 +238,18 @@ impl<'a> Authorized<'a, Cached<Secret>> {
 }
 
 impl<'a> Authorized<'a, Cached<InstanceRecord>> {
+    /// Requires a permission on a new secret besides CreateSecret.
+    pub(crate) fn also_require_on_new_secret(
+        &self,
+        permission: Permission,
+        name: &SecretName,
+        tags: &Tags,
+    ) -> Result<(), CallError> {
+        let (call, instance) = (self.call(), self.resource().id);
+        let request = call.request(Subject::NewSecret(instance, name, tags));
+        call.reach(instance, &Request { permission, ..request })
+    }
+
     /// Returns the instance's default key for secrets. Creating a secret includes this use of it.
     pub(crate) fn default_key(
         &self,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{Epoch, NodeId};
+use twinkeep_core::name::ZoneName;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::replication::{Durability, Mode};
@@ -64,6 +65,11 @@ pub trait ControlPlane: Send + Sync {
 
     /// Returns the replication mode as this node has applied it; `None` in a cluster that has none.
     fn replication(&self) -> Option<ReplicationStatus>;
+
+    /// Returns the zone that new writes do not reach, if there is one.
+    fn missing_zone(&self) -> Option<ZoneName> {
+        self.replication()?.mode.missing().cloned()
+    }
 
     /// Tells whether the state is known to be no old copy that was put back. Called for each call.
     fn is_disk_confirmed(&self) -> bool;

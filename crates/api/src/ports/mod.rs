@@ -6,6 +6,7 @@
 //! | `vault.rs`    | [`Vault`]         | sealing and opening records under the instances' keys     |
 //! | `cluster.rs`  | [`ClusterControl`]| this node, the other nodes, membership, sealing           |
 //! | `hsms.rs`     | [`Hsms`]          | the HSM clusters of hardware instances                    |
+//! | `databases.rs`| [`Databases`]     | the databases whose passwords secrets rotate              |
 //! | `issuer.rs`   | [`CallerIssuer`]  | certificates for callers                                  |
 //!
 //! The server implements the traits, and the tests of this crate implement them in memory.
@@ -15,6 +16,7 @@
 mod backends;
 mod cluster;
 mod control;
+mod databases;
 mod hsms;
 mod instance_table;
 mod issuer;
@@ -38,6 +40,8 @@ pub use cluster::{
 pub use control::{
     Committed, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
 };
+pub(crate) use databases::driver;
+pub use databases::{DatabaseSession, Databases, SqlDatabases};
 pub use hsms::Hsms;
 pub(crate) use instance_table::InstanceSet;
 pub use instance_table::InstanceTable;
@@ -66,6 +70,8 @@ pub struct Ports {
     pub delivery: Arc<twinkeep_delivery::Delivery>,
     /// Certificates for callers.
     pub issuer: Arc<dyn CallerIssuer>,
+    /// The databases of rotating secrets.
+    pub databases: Arc<dyn Databases>,
     /// Which destinations the node may connect to.
     pub outbound: Arc<twinkeep_outbound::Guard>,
     /// The port of the node's HTTPS listener, if it has one.

@@ -138,6 +138,12 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "DestroySecretVersions" DestroySecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
         "DeleteSecret" DeleteSecretRequest { name: "db", recovery_window_days: 7_u32 } => "secret/db window-days/7";
         "RestoreSecret" RestoreSecretRequest { name: "db" } => "secret/db";
+        "PutDatabaseConnection" PutDatabaseConnectionRequest { instance_id: main.clone(), name: "pg", engine: v1::DatabaseEngine::Postgresql, address: "db.invalid:5432", accounts: vec!["app".to_owned()] }
+            => format!("{main} connection/pg engine/POSTGRESQL address/db.invalid:5432 account/app");
+        "DeleteDatabaseConnection" DeleteDatabaseConnectionRequest { instance_id: main.clone(), name: "pg" } => format!("{main} connection/pg");
+        "UpdateSecretRotationPolicy" UpdateSecretRotationPolicyRequest { name: "db", rotation: v1::SecretRotationPolicy { two_accounts: true, second_account: "b".into(), second_password: "canary".into(), interval_seconds: Some(60), ..Default::default() } }
+            => "secret/db accounts/2 second-account/b interval-seconds/60";
+        "RotateSecret" RotateSecretRequest { name: "db", version_id: "next", force: true } => "secret/db secret-version/next action/force";
         "DeletePolicy" DeletePolicyRequest { target: target("almighty", "secret-admin") } => "caller/almighty policy/secret-admin resolved-policy/cluster/caller/almighty/secret-admin";
         "RenewCertificate" RenewCertificateRequest { csr_pem: "-----BEGIN CERTIFICATE REQUEST-----" } => "serial/* credential/0909*";
         "RevokeCertificate" RevokeCertificateRequest { serial: serial.clone() } => format!("named-serial/{serial} serial/{serial}");

@@ -58,6 +58,7 @@ mod root_ceremony;
 mod rotation;
 mod scopes;
 mod secret_keys;
+mod secret_rotation;
 mod secret_versions;
 mod secrets;
 mod shared_secrets;

@@ -236,7 +236,7 @@ proptest! {
             };
             let secret = Secret {
                 instance: MAIN, name: call.name.parse().unwrap(), origin: ValueId::from_bytes([0; 16]), key: KEY, description: Default::default(), tags,
-                versions: Vec::new(), stages: BTreeMap::new(), versions_added: 0, metadata: Default::default(), created_by: caller("x"), created_ms: 0, updated_ms: 0,
+                versions: Vec::new(), stages: BTreeMap::new(), versions_added: 0, rotation: None, metadata: Default::default(), created_by: caller("x"), created_ms: 0, updated_ms: 0,
                 revision: Revision::FIRST, deletion_ms: None, policy: policy.clone(),
             };
             let context: Vec<_> = call.context.iter().map(|value| ("tenant".as_bytes(), value.as_bytes())).collect();

@@ -349,6 +349,7 @@ impl DataNode<'_> {
             audit: Arc::clone(&audit),
             delivery: Arc::clone(&delivery),
             issuer: Arc::clone(&assembly.issuer) as _,
+            databases: Arc::new(twinkeep_api::ports::SqlDatabases(Arc::clone(&guard))),
             outbound: guard,
             https_port: config.https.address.as_ref().map(|address| address.socket().port()),
             key_cache_bytes: usize::from(config.api.key_cache_mib.get()) << 20,

@@ -16,6 +16,7 @@ use super::expiry::{expiry, find_admins};
 use crate::error::CallError;
 use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
+use crate::handlers::scheduler::rotation_problems;
 use crate::pipeline::operation as op;
 use crate::pipeline::{AdmittedCall, Handle};
 use crate::ports::{Certificate, Diagnosis, Freshness, PeerDiagnosis};
@@ -35,6 +36,7 @@ impl Handle<op::Diagnose> for Cluster {
             Some(admins) => admins,
             None => find_admins(control).await?,
         };
+        let rotation_problems = rotation_problems(call, self.clock.unix_ms()).await?;
         let expiry = expiry(&*control.view(), &admins, self.clock.unix_ms())?;
         let record = ClusterRecord::load(&*control.view(), &())?;
         let record = record.ok_or_else(|| CallError::Missing("the cluster record".to_owned()))?;
@@ -48,6 +50,7 @@ impl Handle<op::Diagnose> for Cluster {
             _ => callers_without_defaults(&*control.view(), LISTED_CALLERS_MAX)?,
         };
         Ok(v1::DiagnoseResponse {
+            rotation_problems,
             callers_without_default_instance,
             node_id: node.node.get(),
             software_version: node.software_version.to_owned(),

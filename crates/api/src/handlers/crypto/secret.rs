@@ -1,10 +1,11 @@
 //! Encrypts and decrypts the values of secrets. Only their data keys reach the backend.
 
+use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::ValueId;
 use twinkeep_core::key::KeyUsage;
 use twinkeep_core::record::{BackendKind, KeyRecord, SealedBlob};
 use twinkeep_core::root::RootState;
-use twinkeep_core::secret::{SecretName, Value};
+use twinkeep_core::secret::{Secret, SecretName, SecretRefusal, Value, VersionState};
 use twinkeep_crypto::{generate_data_key, secret_value};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
@@ -73,6 +74,28 @@ impl Crypto {
         }
         // Until a rotation is durable, `ready` chooses the version before it, which may be exposed.
         self.durable(key.call(), &primary).await
+    }
+
+    /// Decrypts the current version, and rechecks the key so that the caller can use the value at
+    /// once.
+    pub(crate) async fn current_secret_value(
+        &self,
+        authorized: &Authorized<'_, Cached<Secret>>,
+        now: UnixMs,
+    ) -> Result<Zeroizing<Vec<u8>>, CallError> {
+        let (call, secret) = (authorized.call(), authorized.resource());
+        secret.check_active()?;
+        let current = secret.current()?;
+        if current.state_at(now) != VersionState::Active {
+            return Err(
+                SecretRefusal::VersionDeleted(secret.name.clone(), current.id.clone()).into()
+            );
+        }
+        let value = call
+            .records()
+            .secret_value(secret, current.value)?
+            .ok_or(CallError::ConcurrentChange)?;
+        call.recheck(self.decrypt_secret(&authorized.key(current.key)?, &secret.name, &value).await)
     }
 
     pub(crate) async fn decrypt_secret(

@@ -72,7 +72,7 @@ pub(crate) async fn rotate_exposed_secret_keys(
 ///
 /// # Errors
 /// [`CallError::KeyExposed`] if the key cannot be rotated.
-async fn rotate_if_exposed(
+pub(crate) async fn rotate_if_exposed(
     ports: &Ports,
     records: &Records,
     id: KeyId,

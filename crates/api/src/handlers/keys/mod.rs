@@ -20,7 +20,7 @@ use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
-pub(crate) use self::exposed::{is_exposed, rotate_exposed_secret_keys};
+pub(crate) use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
 pub(crate) use self::rotate::prepare_rotation;
 pub(crate) use self::secrets::{held_by_secrets, secret_keys_due};
 use crate::error::CallError;

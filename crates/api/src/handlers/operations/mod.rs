@@ -23,6 +23,7 @@ use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::credentials::Credentials;
 use super::crypto::Crypto;
+use super::databases::Connections;
 use super::external::ExternalInstances;
 use super::hsm::{self, Hardware};
 use super::instances::{Instances, exchange_reports};
@@ -55,6 +56,7 @@ pub struct Operations {
     networks: Networks,
     external: ExternalInstances,
     secrets: Secrets,
+    connections: Connections,
     policies: Policies,
     credentials: Credentials,
 }
@@ -68,6 +70,7 @@ impl Operations {
         let crypto = Crypto::new(Arc::clone(&counter), &ports);
         Arc::new(Self {
             secrets: Secrets::new(crypto.clone(), &ports),
+            connections: Connections::new(crypto.clone(), &ports),
             policies: Policies::new(&ports),
             credentials: Credentials::new(&ports),
             gate: Arc::new(Gate::new(cluster, &ports, Arc::clone(&caches))),
@@ -135,7 +138,12 @@ impl Operations {
             refusals,
             hardware,
             reports,
-            scheduler::run(self.ports.clone(), Arc::clone(&self.caches), me),
+            scheduler::run(
+                self.ports.clone(),
+                Arc::clone(&self.caches),
+                Arc::clone(&self.counter),
+                me,
+            ),
         )
         .map(drop)
     }
@@ -247,6 +255,7 @@ twinkeep_proto::key_service_rpcs!(route { KEY to keys: Keys, start_erased });
 twinkeep_proto::network_service_rpcs!(route { NETWORK to networks: Networks, start_erased });
 twinkeep_proto::external_service_rpcs!(route { EXTERNAL to external: ExternalInstances, start_erased });
 twinkeep_proto::secret_service_rpcs!(route { SECRET to secrets: Secrets, start_erased });
+twinkeep_proto::database_service_rpcs!(route { DATABASE to connections: Connections, start_erased });
 twinkeep_proto::policy_service_rpcs!(route { POLICY to policies: Policies, start_erased });
 twinkeep_proto::credential_service_rpcs!(route { CREDENTIAL to credentials: Credentials, start_erased });
 twinkeep_proto::access_point_service_rpcs!(route { ACCESS_POINT to access_points: AccessPoints, start_erased });
@@ -263,6 +272,7 @@ const SERVICES: &[ServiceRpcs] = &[
     NETWORK,
     EXTERNAL,
     SECRET,
+    DATABASE,
     POLICY,
     CREDENTIAL,
     ACCESS_POINT,

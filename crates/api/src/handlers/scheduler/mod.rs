@@ -9,6 +9,7 @@ mod instances;
 mod log_backup;
 mod restore;
 mod rewrap;
+mod rotation;
 mod secrets;
 mod snapshots;
 mod tasks;
@@ -29,8 +30,9 @@ use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
 
+pub(super) use self::rotation::rotation_problems;
 use super::keys::held_by_secrets;
-use super::objects::propose;
+use super::objects::{EncryptionCounter, propose};
 use crate::error::CallError;
 use crate::metrics::{DELETIONS_HELD, SCHEDULED_TASKS_TOTAL, SECRET_KEY_DELETIONS_HELD};
 use crate::ports::{Freshness, Ports};
@@ -52,12 +54,18 @@ const CONCURRENCY: usize = 16;
 struct Scheduler {
     ports: Ports,
     caches: Arc<Caches>,
+    counter: Arc<EncryptionCounter>,
     me: NodeId,
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
-    let scheduler = Scheduler { ports, caches, me };
+pub(super) async fn run(
+    ports: Ports,
+    caches: Arc<Caches>,
+    counter: Arc<EncryptionCounter>,
+    me: NodeId,
+) {
+    let scheduler = Scheduler { ports, caches, counter, me };
     // One loop for each task: an HSM that hangs in a rotation must not delay deletions.
     let tasks = join_all(
         Task::ALL
@@ -75,7 +83,11 @@ pub(super) async fn run(ports: Ports, caches: Arc<Caches>, me: NodeId) {
         join(scheduler.report_usage(), scheduler.report_expiry()),
         join4(
             scheduler.run_instance_tasks(),
-            scheduler.delete_secrets(),
+            join3(
+                scheduler.delete_secrets(),
+                Box::pin(scheduler.rotate_secrets()),
+                scheduler.report_rotation_problems(),
+            ),
             join(Box::pin(scheduler.save_snapshots()), Box::pin(scheduler.ship_log())),
             scheduler.report_backup_age(),
         ),

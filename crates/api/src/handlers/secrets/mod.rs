@@ -4,15 +4,20 @@ mod password;
 mod put;
 mod re_encrypt;
 mod read;
+mod rotate;
+mod rotation_policy;
 mod versions;
 mod write;
 
 use std::sync::Arc;
 
+use tokio_util::sync::CancellationToken;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::secret::{Secret, SecretName, Stage, Version, VersionState};
 use twinkeep_proto::v1;
 
+pub(super) use self::password::generate as generate_password;
+pub(super) use self::rotation_policy::is_clone;
 use super::convert;
 use super::crypto::Crypto;
 use super::keys::Keys;
@@ -21,7 +26,7 @@ use crate::parse::field;
 use crate::parse::reference::InstanceRef;
 use crate::pipeline::change::Changes;
 use crate::pipeline::{AdmittedCall, Authorized};
-use crate::ports::Ports;
+use crate::ports::{Databases, Ports};
 use crate::state::records::Cached;
 
 /// `twinkeep.v1.SecretService`.
@@ -30,6 +35,8 @@ pub(crate) struct Secrets {
     crypto: Crypto,
     keys: Keys,
     clock: Arc<dyn Clock>,
+    databases: Arc<dyn Databases>,
+    stop: CancellationToken,
 }
 
 impl Secrets {
@@ -39,6 +46,8 @@ impl Secrets {
             crypto,
             keys: Keys::new(ports),
             clock: Arc::clone(&ports.clock),
+            databases: Arc::clone(&ports.databases),
+            stop: ports.stop.clone(),
         }
     }
 
@@ -105,6 +114,7 @@ fn shown(secret: &Secret) -> v1::Secret {
         has_policy: secret.policy.is_some(),
         settings: Some(convert::secret_settings(secret.metadata.settings)),
         custom_metadata: custom_metadata(secret),
+        rotation: rotate::shown_rotation(secret),
     }
 }
 

@@ -11,6 +11,7 @@ use twinkeep_core::secret::{
 };
 use twinkeep_proto::v1;
 
+use super::rotation_policy::RotationPolicy;
 use super::write::{Write, chosen_key, precondition};
 use super::{Named, Secrets, shown};
 use crate::error::{CallError, Invalid};
@@ -87,9 +88,21 @@ impl Handle<op::CreateSecret> for Secrets {
         if request.without_value || metadata.is_some() {
             self.changes.cluster_from(ClusterVersion::VAULT_API)?;
         }
+        let rotation = request.rotation.as_ref().map(RotationPolicy::parse).transpose()?;
+        if rotation.is_some() {
+            check_absent("without_value", !request.without_value, "rotation")?;
+            self.changes.cluster_from(ClusterVersion::SECRET_ROTATION)?;
+        }
         let create = async move {
             let owner = call.on_new_secret(instance, &name, &tags)?;
             let instance = owner.resource().id;
+            if rotation.is_some() {
+                owner.also_require_on_new_secret(
+                    Permission::UpdateSecretRotationPolicy,
+                    &name,
+                    &tags,
+                )?;
+            }
             let authorized = match key {
                 Some(key) => chosen_key(call, instance, key)?,
                 None => owner.default_key(self.keys.default_for_secrets(&owner).await?)?,
@@ -101,16 +114,15 @@ impl Handle<op::CreateSecret> for Secrets {
                 let value = self.crypto.encrypt_secret(&authorized, &name, &request.value).await?;
                 (value.id, Some(NewVersion { id, key, binary: request.binary, value }))
             };
-            Ok(Write::Create(NewSecret {
-                instance,
-                name,
-                origin,
-                key,
-                description,
-                tags,
-                version,
-                metadata,
-            }))
+            let setup = match &rotation {
+                Some(policy) => {
+                    Some(self.test_setup(instance, &name, policy, (origin, &request.value)).await?)
+                }
+                None => None,
+            };
+            let new =
+                NewSecret { instance, name, origin, key, description, tags, version, metadata };
+            Ok(Write::Create(new, setup))
         };
         let (secret, reached) = self.write(call, request, create).await?;
         Ok(v1::CreateSecretResponse {

@@ -11,6 +11,7 @@ use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
 use twinkeep_proto::v1;
 
+use super::rotate::shown_rotation;
 use super::{Named, Secrets, custom_metadata, shown};
 use crate::error::{CallError, Invalid};
 use crate::handlers::sorted::{SortedList, Sorting};
@@ -112,6 +113,8 @@ impl Handle<op::GetSecretValue> for Secrets {
             instance_id: secret.instance.to_string(),
             version: Some(shown),
             revision: secret.revision.get(),
+            rotation: shown_rotation(secret)
+                .map(|rotation| v1::SecretRotation { last_error: String::new(), ..rotation }),
             state_age_ms: 0,
             state_index: 0,
         })
@@ -128,7 +131,7 @@ impl Handle<op::DescribeSecret> for Secrets {
             self.find(call, &Named::parse(&request.name, &request.instance_id)?).await?;
         let secret = authorized.resource();
         Ok(v1::DescribeSecretResponse {
-            secret: Some(shown(secret)),
+            secret: Some(self.described(secret)),
             versions: secret
                 .versions
                 .iter()

@@ -8,7 +8,8 @@ use twinkeep_core::name::Description;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, KeyRecord};
 use twinkeep_core::secret::{
-    NewSecret, Precondition, RECOVERY_DAYS, Secret, SecretChange, SecretCount, SecretEdit,
+    NewSecret, Precondition, RECOVERY_DAYS, RotationSetup, Secret, SecretChange, SecretCount,
+    SecretEdit,
 };
 use twinkeep_core::tag::TAGS_MAX;
 use twinkeep_proto::v1;
@@ -62,7 +63,7 @@ pub(super) fn chosen_key(
 
 /// A change of a secret that is ready to propose: its value, if it has one, is encrypted.
 pub(super) enum Write {
-    Create(NewSecret),
+    Create(NewSecret, Option<RotationSetup>),
     Edit(Named, Precondition, SecretEdit),
 }
 
@@ -70,9 +71,12 @@ impl Write {
     /// Builds the command for the current revision. An edit is authorized on that revision.
     pub(super) fn command(&self, call: &AdmittedCall) -> Result<Command, CallError> {
         let change = match self {
-            Self::Create(new) => {
+            Self::Create(new, rotation) => {
                 let count = SecretCount::of(&*call.records().control().view(), new.instance)?;
-                new.clone().into_change(count.revision)
+                match rotation.clone() {
+                    Some(setup) => SecretChange::CreateRotating(new.clone(), count.revision, setup),
+                    None => new.clone().into_change(count.revision),
+                }
             }
             Self::Edit(named, precondition, edit) => {
                 let secret = named.authorize(call)?.resource().clone();

@@ -24,7 +24,7 @@ use crate::parse::reference::{InstanceRef, KeyRef};
 /// Most items of a repeated field that are recorded. Requests with more are refused.
 const ITEMS_MAX: usize = 16;
 /// Most certificates of a PEM field that are recorded: more than fit into its limit of 16 KiB.
-const CERTIFICATES_MAX: usize = 256;
+pub(super) const CERTIFICATES_MAX: usize = 256;
 
 impl AuditFields {
     /// Adds a value that the node produced or has validated. If it is too long for one resource,

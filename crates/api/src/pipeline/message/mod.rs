@@ -5,6 +5,7 @@ mod access_points;
 mod control;
 mod crypto;
 mod details;
+mod rotation;
 mod secrets;
 
 use std::ops::Deref;

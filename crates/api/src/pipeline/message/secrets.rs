@@ -47,6 +47,7 @@ request!(CreateSecretRequest, |m, a| {
     a.tags(&m.tags);
     a.secret_settings(m.settings);
     a.custom_metadata(&m.custom_metadata);
+    a.rotation_policy(m.rotation.as_ref());
     a.input_bytes = m.value.len();
 });
 response!(CreateSecretResponse, |m, a| a.secret_versions(&m.version));

@@ -23,7 +23,7 @@ use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{
     Binding, ClusterRecord, ClusterVersion, CommandKey, InstanceKind, InstanceRecord, KeyRecord,
-    NodeRecord, Operator, Record as _, Roots,
+    NodeRecord, Operator, Record as _, ReplicationRecord, Roots,
 };
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Read, RowMark};
@@ -325,7 +325,9 @@ impl ControlPlane for MemoryControl {
     }
 
     fn replication(&self) -> Option<ReplicationStatus> {
-        let (mode, zone_complete_until_ms) = (Mode::Sync, Some(START_MS));
+        let record = ReplicationRecord::load(&**self.state.lock(), &()).unwrap();
+        let (mode, zone_complete_until_ms) =
+            (record.map_or(Mode::Sync, |record| record.mode), Some(START_MS));
         Some(ReplicationStatus { mode, since_ms: 0, revision: 0, zone_complete_until_ms })
     }
 

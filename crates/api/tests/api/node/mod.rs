@@ -8,6 +8,7 @@
 mod backend;
 mod cluster;
 mod control;
+pub(crate) mod databases;
 mod hsms;
 mod json;
 mod root;
@@ -71,6 +72,7 @@ pub(crate) struct TestNode {
     pub(crate) audit: Arc<Log>,
     pub(crate) backend: Arc<backend::TestBackend>,
     pub(crate) hsms: Arc<hsms::NoHsms>,
+    pub(crate) database: databases::FakeDatabase,
     pub(crate) clock: Arc<TestClock>,
     pub(crate) stop: CancellationToken,
     pub(crate) channel: Channel,
@@ -120,7 +122,9 @@ impl TestNode {
         ));
         let stop = CancellationToken::new();
         let outbound: Arc<twinkeep_outbound::Guard> = Arc::default();
+        let database = databases::FakeDatabase::default();
         let ports = Ports {
+            databases: Arc::new(database.clone()),
             key_cache_bytes: 16 << 20,
             control: control.clone(),
             instances: twinkeep_api::ports::InstanceTable::new(control.clone()),
@@ -161,6 +165,7 @@ impl TestNode {
             audit,
             backend,
             hsms,
+            database,
             clock,
             stop,
             channel,

@@ -309,6 +309,7 @@ mod tests {
                 versions: vec![version],
                 stages: Default::default(),
                 versions_added: 1,
+                rotation: None,
                 metadata: Default::default(),
                 created_by: key.created_by.clone(),
                 created_ms: 0,

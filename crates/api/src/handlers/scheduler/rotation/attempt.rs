@@ -1,0 +1,369 @@
+//! One attempt at a secret's next task.
+//!
+//! Raft cannot fence SQL. A password is therefore set only in a session that first took the
+//! database lock and then had its step confirmed by a quorum. A former leader either still holds
+//! the lock, so that nobody else proceeds, or has lost the session that its statement needs.
+
+use std::time::{Duration, Instant};
+
+use metrics::{Counter, counter, histogram};
+use tonic::Code;
+use twinkeep_audit::call::ATTEMPTED;
+use twinkeep_core::id::RequestId;
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::secret::{
+    Connection, Phase, Rotation, RotationChange, RotationDue, RotationRefusal, RotationStep,
+    RotationTask, Secret, SecretRefusal,
+};
+use twinkeep_database::Error as DatabaseError;
+use twinkeep_proto::v1;
+use zeroize::Zeroizing;
+
+use super::Scheduler;
+use super::values::{Values, unusable};
+use crate::error::reason::Coded as _;
+use crate::error::{CallError, VaultError, failure};
+use crate::handlers::databases;
+use crate::handlers::material::random_id;
+use crate::handlers::objects::propose;
+use crate::handlers::secrets::{generate_password, is_clone};
+use crate::limits::DEADLINE_DEFAULT;
+use crate::metrics::{ROTATION_SECONDS, SCHEDULED_TASKS_TOTAL};
+use crate::parse::database_credential::Credential;
+use crate::pipeline::change::{Changes, unexpected_outcome};
+use crate::pipeline::propagation::Wait;
+use crate::pipeline::{Actor, recheck};
+use crate::ports::DatabaseSession;
+
+/// Most bytes of a stored error message.
+const MESSAGE_BYTES_MAX: usize = 1024;
+/// Ends an attempt that waits for the cluster. Nothing is recorded.
+const DEFERRED: CallError = CallError::ConcurrentChange;
+
+fn tasks(outcome: &'static str) -> Counter {
+    counter!(SCHEDULED_TASKS_TOTAL, "task" => "rotate-secret", "outcome" => outcome)
+}
+
+/// Registers the counters at zero, so that the first event shows as an increase.
+pub(super) fn register_metrics() {
+    tasks("done").increment(0);
+    tasks("failed").increment(0);
+}
+
+impl Scheduler {
+    /// Runs a secret's due task. Returns whether the attempt was deferred, and left no result.
+    pub(super) async fn work_on_secret(&self, due: &RotationDue) -> bool {
+        let mut attempt = match Attempt::start(self, due) {
+            Ok(Some(attempt)) => attempt,
+            Ok(None) => return false,
+            Err(_) => return true,
+        };
+        match Box::pin(attempt.run()).await {
+            Ok(()) => false,
+            Err(
+                CallError::ConcurrentChange
+                | CallError::Control(_)
+                | CallError::Vault(VaultError::Sealed)
+                | CallError::Refused(
+                    Refusal::Rotation(RotationRefusal::StaleStep)
+                    | Refusal::Expired { .. }
+                    | Refusal::EpochChanged,
+                ),
+            ) => true,
+            Err(error) => attempt.fail(&error).await.is_err(),
+        }
+    }
+}
+
+struct Attempt<'a> {
+    node: &'a Scheduler,
+    values: Values<'a>,
+    task: RotationTask,
+    /// As of this attempt's last step. It is never read again, so any other node's step makes the
+    /// next one of this attempt fail.
+    secret: Secret,
+    connection: Connection,
+    /// Whether the holder of the lock has found that the database lacks the pending password.
+    is_undone: bool,
+}
+
+impl<'a> Attempt<'a> {
+    /// Returns `None` if the index entry is outdated.
+    fn start(node: &'a Scheduler, due: &RotationDue) -> Result<Option<Self>, CallError> {
+        let secret = node.caches.records.secret(due.instance, &due.name)?;
+        let Some(secret) = secret.filter(|one| RotationDue::of(one).as_ref() == Some(due)) else {
+            return Ok(None);
+        };
+        let Some((task, _)) = secret.rotation.as_ref().and_then(|one| one.next_task()) else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            node,
+            values: Values { node, request: RequestId::from_bytes(random_id()?) },
+            task,
+            secret: Secret::clone(&secret),
+            connection: databases::load(
+                &*node.ports.control.view(),
+                due.instance,
+                &due.connection,
+            )?,
+            is_undone: false,
+        }))
+    }
+
+    async fn run(&mut self) -> Result<(), CallError> {
+        match self.task {
+            RotationTask::Check => self.check().await,
+            RotationTask::Retire => self.retire().await,
+            RotationTask::Rotate => self.rotate().await,
+        }
+    }
+
+    /// Finds the version that logs in after a restore, without changing the database.
+    async fn check(&mut self) -> Result<(), CallError> {
+        self.check_instance()?;
+        if let Some(pending) = self.secret.pending()
+            && self.is_set(&self.values.credential(&self.secret, pending).await?).await?
+        {
+            return self.finish().await;
+        }
+        let current = self.values.credential(&self.secret, self.secret.current()?).await?;
+        self.test(&current)
+            .await
+            .map_err(CallError::database("after a restore, the login with the current version"))?;
+        self.step(RotationStep::Checked).await?;
+        self.audit("OK", None).await
+    }
+
+    /// Waits until no node can return the previous version as the current one. A node that is cut
+    /// off does so until its grace period ends.
+    async fn retire(&mut self) -> Result<(), CallError> {
+        let (records, mut grace) = (&self.node.caches.records, Duration::ZERO);
+        for id in self.secret.keys() {
+            let Some(key) = records.key(id)? else { continue };
+            grace = grace.max(recheck::when_stale(&key, &*records.instance_of(&key)?).grace());
+        }
+        let (changes, deadline) =
+            (Changes::new(&self.node.ports), Instant::now() + DEADLINE_DEFAULT);
+        let barrier =
+            changes.propagate_applied(self.rotation().index, deadline, Wait::Barrier, grace);
+        if !barrier.await?.effective_everywhere {
+            return Err(DEFERRED);
+        }
+        self.step(RotationStep::Retire).await
+    }
+
+    async fn rotate(&mut self) -> Result<(), CallError> {
+        let started = Instant::now();
+        // A password that may be set already must become current, whatever else is wrong.
+        if self.rotation().phase != Phase::Setting {
+            self.check_instance()?;
+            self.check_zones().map_err(|_| DEFERRED)?;
+        }
+        let value = self.values.decrypt(&self.secret, self.secret.current()?).await?;
+        let current = Credential::parse(&value).map_err(unusable(&self.secret))?;
+        let pending = match self.secret.pending() {
+            Some(pending) => self.values.credential(&self.secret, pending).await?,
+            None => self.store(&current, &value).await?,
+        };
+        let mut session = self.connect(&current, &pending).await?;
+        let result = self.rotate_in(&mut *session, &current, &pending).await;
+        session.close().await;
+        result.inspect(|()| histogram!(ROTATION_SECONDS).record(started.elapsed()))
+    }
+
+    /// Generates and stores the next credential.
+    async fn store(&mut self, current: &Credential, value: &[u8]) -> Result<Credential, CallError> {
+        let other = self.rotation().accounts.iter().find(|account| **account != current.account);
+        // Letters and digits need no escaping in a URL or a configuration file.
+        let format =
+            v1::GetRandomPasswordRequest { exclude_punctuation: true, ..Default::default() };
+        let pending = Credential {
+            account: other.unwrap_or(&current.account).clone(),
+            password: Zeroizing::new(generate_password(&format).await?),
+        };
+        let value = pending.merged_into(value).map_err(unusable(&self.secret))?;
+        let encrypted = self.values.encrypt(&self.secret, &value).await?;
+        self.step(RotationStep::Store(self.secret.key, encrypted)).await?;
+        Ok(pending)
+    }
+
+    /// Logs in as the administrator, or else as the account itself. Either may be in mid-rotation.
+    async fn connect(
+        &self,
+        current: &Credential,
+        pending: &Credential,
+    ) -> Result<Box<dyn DatabaseSession>, CallError> {
+        let Some(name) = &self.connection.database.admin else {
+            let pending = (self.rotation().phase == Phase::Setting).then_some(pending);
+            return self
+                .connect_with(current, pending)
+                .await
+                .map_err(CallError::database("the login with the current version"));
+        };
+        let admin = self.node.caches.records.secret(self.secret.instance, name)?;
+        let admin = admin.ok_or_else(|| SecretRefusal::Missing(name.clone()))?;
+        let current = self.values.credential(&admin, admin.current()?).await?;
+        let pending = match admin.pending() {
+            Some(pending) => Some(self.values.credential(&admin, pending).await?),
+            None => None,
+        };
+        self.connect_with(&current, pending.as_ref())
+            .await
+            .map_err(CallError::database("the administrator's login"))
+    }
+
+    async fn connect_with(
+        &self,
+        first: &Credential,
+        second: Option<&Credential>,
+    ) -> Result<Box<dyn DatabaseSession>, DatabaseError> {
+        let (databases, database) = (&self.node.ports.databases, &self.connection.database);
+        match (databases.connect(database, first.login()).await, second) {
+            (Err(DatabaseError::WrongPassword(_)), Some(second)) => {
+                databases.connect(database, second.login()).await
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn rotate_in(
+        &mut self,
+        session: &mut dyn DatabaseSession,
+        current: &Credential,
+        pending: &Credential,
+    ) -> Result<(), CallError> {
+        let locked = session.lock(self.rotation().accounts[0].as_str()).await;
+        locked.map_err(CallError::database("taking the database lock"))?;
+        if self.rotation().phase == Phase::Setting && self.is_set(pending).await? {
+            return self.finish().await;
+        }
+        self.is_undone = true;
+        self.check_zones()?;
+        // If someone else has changed the password, a reset could lock out their applications.
+        if !self.rotation().is_forced() {
+            self.test(current)
+                .await
+                .map_err(CallError::database("the login with the current version"))?;
+        }
+        // First, because this node may fail before it learns the outcome.
+        self.audit(ATTEMPTED, None).await?;
+        self.step(RotationStep::Confirm(self.connection.revision)).await?;
+        // The step may have been acknowledged only because a zone was marked unavailable meanwhile.
+        self.node.ports.control.catch_up(Instant::now() + DEADLINE_DEFAULT).await?;
+        self.check_zones()?;
+        self.is_undone = false;
+        self.set(session, current, pending).await?;
+        self.finish().await
+    }
+
+    /// Sets and tests the pending password. After a failure, the current one must keep working.
+    async fn set(
+        &mut self,
+        session: &mut dyn DatabaseSession,
+        current: &Credential,
+        pending: &Credential,
+    ) -> Result<(), CallError> {
+        if is_clone(&pending.account, &current.account) {
+            let created = session.create_account(pending.login(), current.account.as_str()).await;
+            created.map_err(CallError::database("creating the second account"))?;
+        }
+        let set = session.set_password(pending.login()).await;
+        self.is_undone = matches!(set, Err(DatabaseError::Rejected(_)));
+        set.map_err(CallError::database("setting the new password"))?;
+        let tested = self.test(pending).await;
+        // A forced rotation must not bring back a password that was lost or leaked.
+        if tested.is_err() && pending.account == current.account && !self.rotation().is_forced() {
+            self.is_undone = session.set_password(current.login()).await.is_ok();
+        }
+        tested.map_err(CallError::database("the login with the new password"))
+    }
+
+    async fn finish(&mut self) -> Result<(), CallError> {
+        self.step(RotationStep::Finish).await?;
+        tasks("done").increment(1);
+        tracing::info!(instance = %self.secret.instance, secret = %self.secret.name, "a secret was rotated");
+        // The rotation is complete even if this fails. The audit log reports its own outage.
+        self.audit("OK", None).await.map_err(|_| DEFERRED)
+    }
+
+    async fn fail(&mut self, error: &CallError) -> Result<(), CallError> {
+        let Secret { instance, name, .. } = &self.secret;
+        tracing::warn!(%instance, secret = %name, %error, "the rotation of a secret failed and will be retried");
+        tasks("failed").increment(1);
+        let mut message = match error.code() {
+            Code::Internal => "internal error; see the leader's logs".to_owned(),
+            _ => error.to_string(),
+        };
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        let audited = self.audit(failure::name(error.code()), Some(&message)).await;
+        self.step(RotationStep::Fail { message, is_undone: self.is_undone }).await.and(audited)
+    }
+
+    async fn step(&mut self, step: RotationStep) -> Result<(), CallError> {
+        let (instance, name) = (self.secret.instance, self.secret.name.clone());
+        let change = RotationChange::Step { instance, name, expected: self.rotation().index, step };
+        match propose(&self.node.ports, change).await? {
+            Applied::Secret(secret) if secret.rotation.is_some() => self.secret = *secret,
+            other => return Err(unexpected_outcome(other)),
+        }
+        Ok(())
+    }
+
+    async fn test(&self, credential: &Credential) -> Result<(), DatabaseError> {
+        self.node.ports.databases.test_login(&self.connection.database, credential.login()).await
+    }
+
+    /// Tells whether an earlier attempt has set the pending password.
+    async fn is_set(&self, pending: &Credential) -> Result<bool, CallError> {
+        match self.test(pending).await {
+            Ok(()) => Ok(true),
+            Err(DatabaseError::WrongPassword(_)) => Ok(false),
+            Err(error) => Err(CallError::database("the login with the new password")(error)),
+        }
+    }
+
+    /// Fails while applications could not read a new password, or its audit record could be lost.
+    fn check_instance(&self) -> Result<(), CallError> {
+        let (Scheduler { ports, caches, .. }, id) = (self.node, self.secret.instance);
+        let instance = caches.records.instance(id)?.ok_or(Refusal::NoInstance(id))?;
+        instance.check_active()?;
+        if instance.settings.terms.stops_ms().is_some_and(|at_ms| at_ms <= ports.clock.unix_ms()) {
+            return Err(CallError::InstanceExpired(id));
+        }
+        if caches.delivery.refuses(id) { Err(CallError::AuditBacklogFull(id)) } else { Ok(()) }
+    }
+
+    fn check_zones(&self) -> Result<(), CallError> {
+        self.node
+            .ports
+            .control
+            .missing_zone()
+            .map_or(Ok(()), |zone| Err(CallError::RotationNeedsZone(zone)))
+    }
+
+    async fn audit(&self, outcome: &'static str, error: Option<&str>) -> Result<(), CallError> {
+        let operation = match self.task {
+            RotationTask::Check => "SecretLoginCheck",
+            RotationTask::Retire | RotationTask::Rotate => "SecretRotation",
+        };
+        let version = self.secret.pending().map_or_else(|| self.secret.current(), Ok)?;
+        let mut details = vec![
+            ("secret", self.secret.name.as_str()),
+            ("secret-version", version.id.as_str()),
+            ("connection", self.connection.name.as_str()),
+        ];
+        details.extend(
+            self.connection.database.admin.iter().map(|name| ("admin-secret", name.as_str())),
+        );
+        details.extend(error.map(|error| ("error", error)));
+        let actor = Actor::cluster(self.values.request);
+        actor
+            .record_details(&self.node.ports, self.secret.instance, operation, &details, outcome)
+            .await
+    }
+
+    fn rotation(&self) -> &Rotation {
+        self.secret.rotation.as_ref().expect("an attempt holds only secrets that rotate")
+    }
+}

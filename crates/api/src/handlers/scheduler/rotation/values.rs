@@ -1,0 +1,136 @@
+//! Encrypts and decrypts the values of secrets in the cluster's name. No value reaches a caller.
+
+use std::time::Instant;
+
+use twinkeep_core::id::{KeyId, RequestId, ValueId};
+use twinkeep_core::key::Algorithm;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord, SealedBlob};
+use twinkeep_core::root::RootState;
+use twinkeep_core::secret::{Secret, SecretRefusal, Value, Version, VersionState};
+use twinkeep_crypto::{Call, KeyHandle, generate_data_key, secret_value};
+use twinkeep_envelope::Context;
+use twinkeep_envelope::ciphertext::Header;
+use twinkeep_xks::Attribution;
+use zeroize::Zeroizing;
+
+use super::Scheduler;
+use crate::error::CallError;
+use crate::handlers::keys::{is_exposed, rotate_if_exposed};
+use crate::handlers::material::random_id;
+use crate::limits::DEADLINE_DEFAULT;
+use crate::parse::database_credential::Credential;
+use crate::pipeline::recheck::check_enabled;
+use crate::ports::Backend;
+use crate::state::records::Cached;
+
+/// The keys of secrets, for one attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Values<'a> {
+    pub(super) node: &'a Scheduler,
+    pub(super) request: RequestId,
+}
+
+impl<'a> Values<'a> {
+    pub(super) async fn credential(
+        self,
+        secret: &Secret,
+        version: &Version,
+    ) -> Result<Credential, CallError> {
+        Credential::parse(&self.decrypt(secret, version).await?).map_err(unusable(secret))
+    }
+
+    pub(super) async fn decrypt(
+        self,
+        secret: &Secret,
+        version: &Version,
+    ) -> Result<Zeroizing<Vec<u8>>, CallError> {
+        let records = &self.node.caches.records;
+        if version.state_at(self.node.ports.clock.unix_ms()) != VersionState::Active {
+            return Err(
+                SecretRefusal::VersionDeleted(secret.name.clone(), version.id.clone()).into()
+            );
+        }
+        let value =
+            records.secret_value(secret, version.value)?.ok_or(CallError::ConcurrentChange)?;
+        let (key, wrapped) = (self.enabled_key(version.key)?, value.data_key.as_bytes());
+        let number = Header::parse(wrapped).ok().and_then(|header| header.version().ok());
+        let key_version = number.map(|number| records.version(&key, number)).transpose()?;
+        let key_version = key_version.flatten().ok_or(CallError::InvalidCiphertext)?;
+        let (backend, call, handle) = self.open(&key, &key_version).await?;
+        let binding = Value::binding(secret.instance, &secret.name, value.id);
+        let context = Context::of_secret(&binding);
+        let data_key =
+            backend.decrypt(call, &handle, Algorithm::SymmetricDefault, wrapped, &context).await?;
+        Ok(secret_value::decrypt(&data_key, &binding, value.ciphertext.as_bytes())?)
+    }
+
+    pub(super) async fn encrypt(
+        self,
+        secret: &Secret,
+        plaintext: &[u8],
+    ) -> Result<Value, CallError> {
+        let key = self.enabled_key(secret.key)?;
+        let primary = self.node.caches.records.primary(&key)?;
+        self.check_may_encrypt(&primary).await?;
+        let (backend, call, handle) = self.open(&key, &primary).await?;
+        let id = ValueId::from_bytes(random_id()?);
+        let binding = Value::binding(secret.instance, &secret.name, id);
+        let context = Context::of_secret(&binding);
+        let data_key =
+            generate_data_key(&**backend, call, &handle, secret_value::KEY_BYTES, &context).await?;
+        if primary.backend == BackendKind::Pkcs11 {
+            self.node.counter.count(&primary)?;
+        }
+        let (data_key, ciphertext) = secret_value::encrypt(data_key, &binding, plaintext)?;
+        Ok(Value {
+            id,
+            data_key: SealedBlob::from_envelope(data_key),
+            ciphertext: SealedBlob::from_envelope(ciphertext),
+        })
+    }
+
+    /// Defers the attempt until the key has a durable version that no compromise exposed.
+    async fn check_may_encrypt(self, primary: &KeyVersionRecord) -> Result<(), CallError> {
+        let Scheduler { ports, caches, .. } = self.node;
+        let exposed_before = RootState::current(&*ports.control.view())?.exposed_before;
+        if primary.backend == BackendKind::Software
+            && exposed_before.is_some_and(|index| is_exposed(primary, index))
+        {
+            let deadline = Instant::now() + DEADLINE_DEFAULT;
+            Box::pin(rotate_if_exposed(ports, &caches.records, primary.key, deadline)).await?;
+        } else if primary.created_index <= ports.control.usable_up_to() {
+            return Ok(());
+        }
+        Err(CallError::ConcurrentChange)
+    }
+
+    fn enabled_key(self, id: KeyId) -> Result<Cached<KeyRecord>, CallError> {
+        let key =
+            self.node.caches.records.key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
+        check_enabled(&key, &*self.node.ports.clock)?;
+        self.node.caches.usage.note(&key);
+        Ok(key)
+    }
+
+    async fn open(
+        self,
+        key: &KeyRecord,
+        version: &KeyVersionRecord,
+    ) -> Result<(Backend<'a>, Call, KeyHandle), CallError> {
+        let Scheduler { ports, caches, .. } = self.node;
+        let backend = ports.backends.of(&*caches.records.instance_of(key)?, || Attribution {
+            caller: CallerName::parse("cluster").expect("the name is valid"),
+            operation: "RotateSecret",
+            request: self.request,
+        })?;
+        let call = Call::until(Instant::now() + DEADLINE_DEFAULT);
+        let opened = caches.open_keys.open(call, &**backend, key, version).await?;
+        Ok((backend, call, opened.handle))
+    }
+}
+
+/// Returns the error for a value that is not a database credential.
+pub(super) fn unusable(secret: &Secret) -> impl Fn(&'static str) -> CallError {
+    |problem| CallError::NotACredential(secret.name.clone(), problem)
+}
