@@ -72,6 +72,7 @@ function showResult(page) {
   one("#content").replaceWith(one("#content", page));
   for (const input of all("[type=file]")) input.files = chosen.get(input.id);
   applyConditions();
+  numberLines();
   const target = one("#content :is([aria-invalid]:enabled, [role=alert])") ?? one("[data-revealed]") ?? one("#content > :last-child");
   if (target.tabIndex < 0) target.tabIndex = -1;
   target.focus();
@@ -151,6 +152,64 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
+// Puts the selected rows into the links of a list's toolbar.
+function selectRows({ target }) {
+  const [every, rows] = [one("[data-select=all]"), all("[data-select=row]")];
+  if (!every) return;
+  if (target === every) for (const row of rows) row.checked = every.checked;
+  const chosen = rows.filter((row) => row.checked).map((row) => row.value);
+  every.checked = chosen.length === rows.length;
+  every.indeterminate = !every.checked && chosen.length > 0;
+  for (const link of all(".toolbar a")) {
+    const query = new URLSearchParams(link.search);
+    query.set("selected", chosen.join(" "));
+    link.search = query;
+  }
+}
+addEventListener("change", selectRows);
+addEventListener("pageshow", selectRows);
+
+// The policy editor: line numbers, and a preview that follows the form.
+const PREVIEW_DELAY_MS = 400;
+const editor = { timer: 0, template: "" };
+
+function numberLines() {
+  const area = one("#preview") && one("#f-document");
+  if (!area) return;
+  const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
+  const gutter = one(".gutter") ?? create("pre", { className: "gutter", ariaHidden: "true" });
+  const wrong = Number(one("#preview > div").dataset.line);
+  const number = (_, index) => create(index + 1 === wrong ? "mark" : "span", { textContent: index + 1 });
+  gutter.replaceChildren(...area.value.split("\n", 9999).map(number));
+  area.before(gutter);
+  area.onscroll = () => (gutter.scrollTop = area.scrollTop);
+  area.onscroll();
+}
+
+async function previewPolicy() {
+  const [{ timer }, area] = [editor, one("#f-document")];
+  const body = new URLSearchParams([...new FormData(area.form), ["preview", "on"]]);
+  const sent = fetch(location.href, { method: "POST", headers: { "twinkeep-request": "submit" }, body });
+  const fresh = one("#preview > div", parse(await sent.then((response) => response.text()).catch(() => "")));
+  if (timer !== editor.timer) return;
+  if (fresh) one("#preview").replaceChildren(fresh);
+  else one("#preview > div").textContent = message("stale");
+  numberLines();
+}
+
+addEventListener("input", ({ target }) => {
+  if (!one("#preview")) return;
+  // A template is the start of a document, unless the user has written one.
+  const area = one("#f-document");
+  if (target.matches("[name=source][value=json]") && ["", editor.template].includes(area.value)) {
+    area.value = editor.template = one("#preview > div").dataset.document;
+  }
+  numberLines();
+  clearTimeout(editor.timer);
+  editor.timer = setTimeout(previewPolicy, PREVIEW_DELAY_MS);
+});
+addEventListener("DOMContentLoaded", numberLines);
+
 function signInByLink() {
   if (!one("#link") || !location.hash) return;
   one("#credential").value = location.hash.slice(1);
@@ -166,7 +225,7 @@ document.addEventListener("submit", (event) => {
 
 document.addEventListener("change", ({ target }) => {
   applyConditions();
-  if (target.matches(".filter [name=instance]")) target.form.requestSubmit();
+  if (target.matches(".filter :is([name=instance], [name=order])")) target.form.requestSubmit();
 });
 
 document.addEventListener("click", async ({ target }) => {

@@ -132,12 +132,19 @@ impl Request<'_> {
         url(path, &kept.chain(added.iter().copied()).collect::<Vec<_>>())
     }
 
-    /// Returns the links below a list whose page token is the query's `page`.
+    /// Returns the links below a list whose page token is the query's `page`. Most RPCs only page
+    /// forward, so `trail` carries the latest of the earlier tokens, each after a comma.
     pub(crate) fn pager(&self, path: &str, kept: &[&str], next: &str) -> Block {
-        let first =
-            self.query.has("page").then(|| Action::link("First page", self.link(path, kept, &[])));
-        let next = (!next.is_empty())
-            .then(|| Action::link("Next page", self.link(path, kept, &[("page", next)])));
-        Block::Actions(first.into_iter().chain(next).collect())
+        const TRAIL_BYTES_MAX: usize = 2000;
+        let link =
+            |page: &str, trail: &str| self.link(path, kept, &[("page", page), ("trail", trail)]);
+        let longer = format!("{},{}", self.query.raw("trail"), self.query.raw("page"));
+        let longer =
+            &longer[longer.floor_char_boundary(longer.len().saturating_sub(TRAIL_BYTES_MAX))..];
+        Block::pager([
+            self.query.has("page").then(|| link("", "")),
+            self.query.raw("trail").rsplit_once(',').map(|(trail, page)| link(page, trail)),
+            (!next.is_empty()).then(|| link(next, longer)),
+        ])
     }
 }

@@ -57,7 +57,7 @@ def key_is_rotated_tried_and_deleted(cluster, user):
     user.sees("billing", user.card("Policy"))
     user.inspect("key")
     user.follow("Edit policy")
-    user.refused("Save policy", {"Document": "{"}, "Document", "Document: ")
+    user.refused("Save policy", {"Document": "{"}, "Document", "Line 1: ")
     newer = {"target": {"keyId": "alias/orders"}, "template": "decrypt-only", "principals": ["billing"]}
     cluster.call("PutPolicy", "admin", **newer)
     user.refused("Save policy", {}, "Document", "changed since you opened")
@@ -182,6 +182,7 @@ def access_is_granted_checked_and_revoked(cluster, user):
     user.submit("Revoke role", {"Confirm": "billing"})
     user.follow("Policies")
     user.follow("Attach policy")
+    user.fill({"Instance": "payments"})
     user.submit("Attach policy", {"Caller": "billing", "Policy name": "writer", "Resources": "alias/ord*"})
     assert (verdict("Encrypt"), verdict("Decrypt")) == ("Allowed", "Denied")
 
@@ -191,8 +192,10 @@ def access_is_granted_checked_and_revoked(cluster, user):
     cluster.call("PutJwtIssuer", "admin", issuer={**issuer, "rules": [{"claims": claims, "caller": "ops"}]})
     user.open("access")
     user.follow("Your access")
+    user.follow("JWT issuers")
+    user.sees("groups=kms-admins")
+    user.sees("groups=staff")
     user.follow("Credentials")
-    user.sees("ops if groups=kms-admins and groups=staff")
     user.follow("Create credential")
     user.send("Create credential", {"Caller": "billing", "Description": MARKUP})
     (cluster.folder / "billing.token").write_text(user.main.locator("pre").inner_text())
@@ -221,6 +224,7 @@ def access_point_gets_a_client_key(cluster, user):
     assert not cluster.call("ExplainAccess", **asked)["allowed"]
     user.follow("Edit", user.card("Access point policies"))
     user.submit("Save policy", {"office": False})
+    user.sees("Open to every network")
     assert cluster.call("ExplainAccess", **asked)["allowed"]
     user.follow("Create client key")
     user.fill({"Password": "Example-2030"})
@@ -228,6 +232,7 @@ def access_point_gets_a_client_key(cluster, user):
         user.press("Create client key")
     key = json.loads(started.value.path().read_text())["KeyId"]
     user.follow("Cancel")
+    user.follow("shop")
     user.follow("Delete", user.row(key))
     user.submit("Delete client key", {"Confirm": key})
     assert not cluster.call("ListClientKeys")["clientKeys"]

@@ -126,3 +126,23 @@ directory-empty = No instances yet
 directory-empty-next = Keys and secrets belong to an instance. Create one under Instances.
 directory-cluster = Whole cluster
 directory-instance = Instance { $name }
+
+## Lists
+
+list-all-instances = All instances
+list-newest = Newest first
+list-oldest = Oldest first
+list-name = Name, A to Z
+list-name-descending = Name, Z to A
+list-order = Sort by
+list-total = Showing { $count } of { $total }
+list-shown = { $count } on this page
+list-unfinished = No match yet
+list-unfinished-next = Go to the next page to continue the search.
+list-no-match = No matches
+list-no-match-next = Change the search, or choose another instance.
+list-unsorted = This list is not sorted, because the node runs an older release.
+list-first = First page
+list-previous = Previous page
+list-next = Next page
+list-select-all = Select all on this page

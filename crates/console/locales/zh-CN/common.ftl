@@ -112,3 +112,23 @@ directory-empty = 暂无实例
 directory-empty-next = 密钥和凭据都属于某个实例。请先在“实例管理”中创建实例。
 directory-cluster = 整个集群
 directory-instance = 实例 { $name }
+
+## Lists
+
+list-all-instances = 全部实例
+list-newest = 创建时间从新到旧
+list-oldest = 创建时间从旧到新
+list-name = 名称升序
+list-name-descending = 名称降序
+list-order = 排序方式
+list-total = 本页 { $count } 项，共 { $total } 项
+list-shown = 本页 { $count } 项
+list-unfinished = 暂无匹配项
+list-unfinished-next = 请转到下一页继续搜索。
+list-no-match = 没有匹配项
+list-no-match-next = 请修改搜索条件，或选择其他实例。
+list-unsorted = 节点版本较旧，此列表未排序。
+list-first = 首页
+list-previous = 上一页
+list-next = 下一页
+list-select-all = 全选本页

@@ -5,6 +5,7 @@ mod audit;
 mod directory;
 mod instances;
 mod keys;
+mod listing;
 mod networks;
 mod overview;
 mod secrets;
@@ -43,6 +44,8 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "keys/edit" => keys::edit::edit(r).boxed(),
         "keys/create-alias" => keys::edit::create_alias(r).boxed(),
         "keys/delete-alias" => keys::edit::delete_alias(r).boxed(),
+        "keys/tag-selected" => keys::bulk::tag(r).boxed(),
+        "keys/disable-selected" => keys::bulk::disable(r).boxed(),
         "keys/rotate" => keys::lifecycle::rotate(r).boxed(),
         "keys/enable" => keys::lifecycle::enable(r).boxed(),
         "keys/disable" => keys::lifecycle::disable(r).boxed(),
@@ -65,13 +68,14 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "secrets/delete" => secrets::edit::delete(r).boxed(),
         "secrets/restore" => secrets::edit::restore(r).boxed(),
         "access" => access::roles::list(r).boxed(),
+        "access/caller" => access::caller::show(r).boxed(),
         "access/grant" => access::roles::grant(r).boxed(),
         "access/revoke" => access::roles::revoke(r).boxed(),
         "access/default-instances" => access::roles::default_instances(r).boxed(),
         "access/me" => access::me(r).boxed(),
         "access/check" => access::check(r).boxed(),
         "access/policies" => access::policies::list(r).boxed(),
-        "access/policy" | "keys/policy" | "secrets/policy" => access::policies::put(r).boxed(),
+        "access/policy" | "keys/policy" | "secrets/policy" => access::editor::put(r).boxed(),
         "access/delete-policy" | "keys/delete-policy" | "secrets/delete-policy" => {
             access::policies::delete(r).boxed()
         }

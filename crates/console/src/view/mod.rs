@@ -164,6 +164,10 @@ pub(crate) enum Block {
     /// The same, hidden again after a minute.
     Revealed(&'static str, String),
     Actions(Vec<Action>),
+    /// A list's total, and the actions on its selected rows.
+    Toolbar(String, Vec<Action>),
+    /// The policy editor's result, the line of its error or 0, and the policy in JSON.
+    Preview(Vec<Block>, u32, String),
     Chart(Chart),
     Form(Box<Form>),
 }
@@ -195,6 +199,13 @@ impl Block {
         Self::Table(headings.to_vec(), rows.into_iter().collect())
     }
 
+    /// Shows the links to the first, the previous and the next page.
+    pub(crate) fn pager(links: [Option<String>; 3]) -> Self {
+        let labels = [t!("list-first"), t!("list-previous"), t!("list-next")];
+        let links = labels.into_iter().zip(links);
+        Self::Actions(links.filter_map(|(label, href)| Some(Action::link(label, href?))).collect())
+    }
+
     /// Replaces a table that has no rows.
     pub(crate) fn or_empty(self, title: &str, next: &str) -> Self {
         match self {
@@ -221,6 +232,10 @@ pub(crate) enum Cell {
     Name(String, String, String),
     Badge(Tone, String),
     Chips(Vec<String>),
+    /// Chips, which are links unless their `href` is empty.
+    Links(Vec<Action>),
+    /// A row's checkbox: value, label.
+    Select(String, String),
     /// A summary that opens to preformatted text.
     Details(String, String),
     Actions(Vec<Action>),

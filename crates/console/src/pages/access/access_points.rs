@@ -13,13 +13,48 @@ use crate::view::{
 };
 
 const LIST: &str = "access/points";
-const PERMISSIONS: [(i32, &str); 2] = [
-    (AccessPointPermission::KeyUser as i32, "Use keys"),
-    (AccessPointPermission::SecretUser as i32, "Read secrets"),
-];
+
+fn permissions() -> [(i32, &'static str); 2] {
+    [
+        (AccessPointPermission::KeyUser as i32, t!("access-use-keys")),
+        (AccessPointPermission::SecretUser as i32, t!("access-read-secrets")),
+    ]
+}
 
 fn back() -> Action {
-    Action::link("Access points", LIST)
+    Action::link(t!("access-points"), LIST)
+}
+
+fn deletion(r: &Request<'_>, kind: &str, name: &str, permission: P) -> Action {
+    let href = url("access/delete", &[("kind", kind), ("name", name)]);
+    r.action(t!("delete"), href, permission, On::Cluster).danger()
+}
+
+fn client_keys(r: &Request<'_>, keys: &[v1::ClientKey]) -> Block {
+    let rows = keys.iter().map(|one| {
+        let actions = vec![deletion(r, "client-key", &one.client_key_id, P::DeleteClientKey)];
+        row![
+            Cell::name(&one.access_point, &one.client_key_id, ""),
+            date(one.not_before_unix_ms),
+            date(one.not_after_unix_ms),
+            Cell::Actions(actions)
+        ]
+    });
+    Block::table(&[t!("access-point"), t!("access-valid-from"), t!("expires"), t!("actions")], rows)
+}
+
+/// Returns a caller's client keys, if it has any that the user may list.
+pub(super) async fn client_keys_of(r: &Request<'_>, caller: &str) -> Result<Option<Vec<Block>>> {
+    if !r.may(P::ListClientKeys, On::Cluster) {
+        return Ok(None);
+    }
+    let request =
+        v1::ListClientKeysRequest { access_point: caller.to_owned(), ..Default::default() };
+    let keys = match r.client.all_client_keys(request).await {
+        Err(twinkeep_client::Error::NotFound(_)) => return Ok(None),
+        keys => keys?,
+    };
+    Ok((!keys.is_empty()).then(|| vec![client_keys(r, &keys)]))
 }
 
 pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
@@ -32,59 +67,45 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     let open = |label, kind: &str, name: &str, permission| {
         r.action(label, url(&format!("access/{kind}"), &[("name", name)]), permission, On::Cluster)
     };
-    let delete = |kind, name: &str, permission| {
-        r.action(
-            "Delete",
-            url("access/delete", &[("kind", kind), ("name", name)]),
-            permission,
-            On::Cluster,
-        )
-        .danger()
-    };
     let points = points.into_iter().map(|v1::AccessPoint { name, description, policies }| {
         let actions = vec![
-            open("Create client key", "client-key", &name, P::CreateClientKey),
-            open("Edit", "point", &name, P::PutAccessPoint),
-            delete("point", &name, P::DeleteAccessPoint),
+            open(t!("access-create-client-key"), "client-key", &name, P::CreateClientKey),
+            open(t!("edit"), "point", &name, P::PutAccessPoint),
+            deletion(r, "point", &name, P::DeleteAccessPoint),
         ];
         row![
-            Cell::name(&name, "", ""),
+            super::caller::link(&name),
             Cell::Chips(policies),
             shortened(&description),
             Cell::Actions(actions)
         ]
     });
-    let keys = keys.iter().map(|one| {
-        let actions = vec![delete("client-key", &one.client_key_id, P::DeleteClientKey)];
-        row![
-            Cell::name(&one.access_point, &one.client_key_id, ""),
-            date(one.not_before_unix_ms),
-            date(one.not_after_unix_ms),
-            Cell::Actions(actions)
-        ]
-    });
     let policies = policies.into_iter().map(|one| {
         let actions = vec![
-            open("Edit", "point-policy", &one.name, P::PutAccessPointPolicy),
-            delete("point-policy", &one.name, P::DeleteAccessPointPolicy),
+            open(t!("edit"), "point-policy", &one.name, P::PutAccessPointPolicy),
+            deletion(r, "point-policy", &one.name, P::DeleteAccessPointPolicy),
         ];
-        let allowed = PERMISSIONS
-            .iter()
+        let allowed = permissions()
+            .into_iter()
             .filter(|(number, _)| one.permissions.contains(number))
-            .map(|(_, label)| (*label).to_owned());
+            .map(|(_, label)| label.to_owned());
         row![
             Cell::name(&one.name, "", ""),
             directory.name(&one.instance_id),
             Cell::Chips(allowed.collect()),
             Cell::Chips(one.resources),
-            Cell::Chips(one.network_rules),
+            if one.network_rules.is_empty() {
+                Cell::from(t!("access-open-to-every-network"))
+            } else {
+                Cell::Chips(one.network_rules)
+            },
             Cell::Actions(actions)
         ]
     });
     let rules = rules.into_iter().map(|v1::NetworkRule { name, description, source_cidrs }| {
         let actions = vec![
-            open("Edit", "network-rule", &name, P::PutNetworkRule),
-            delete("network-rule", &name, P::DeleteNetworkRule),
+            open(t!("edit"), "network-rule", &name, P::PutNetworkRule),
+            deletion(r, "network-rule", &name, P::DeleteNetworkRule),
         ];
         row![
             Cell::name(&name, "", ""),
@@ -93,43 +114,60 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
             Cell::Actions(actions)
         ]
     });
-    let points = Block::table(&["Access point", "Policies", "Description", "Actions"], points);
-    let keys = Block::table(&["Access point", "Valid from", "Expires", "Actions"], keys);
+    let points = Block::table(
+        &[t!("access-point"), t!("access-policies"), t!("description"), t!("actions")],
+        points,
+    );
+    let keys = client_keys(r, &keys);
     let policies = Block::table(
-        &["Policy", "Instance", "Allows", "Resources", "Network rules", "Actions"],
+        &[
+            t!("access-policy"),
+            t!("instance"),
+            t!("access-allows"),
+            t!("access-resources"),
+            t!("access-network-rules"),
+            t!("actions"),
+        ],
         policies,
     );
-    let rules = Block::table(&["Rule", "Addresses", "Description", "Actions"], rules);
+    let rules = Block::table(
+        &[t!("access-rule"), t!("access-addresses"), t!("description"), t!("actions")],
+        rules,
+    );
     let cards = vec![
         Card::new(
-            "Access points",
-            [points.or_empty(
-                "No access points",
-                "Alibaba Cloud's instance SDKs need one. Create its policy first.",
-            )],
+            t!("access-points"),
+            [points.or_empty(t!("access-no-access-points"), t!("access-no-points-next"))],
         ),
         Card::new(
-            "Client keys",
-            [keys.or_empty("No client keys", "Create one from the list of access points.")],
+            t!("access-client-keys"),
+            [keys.or_empty(t!("access-no-client-keys"), t!("access-no-client-keys-next"))],
         ),
         Card::new(
-            "Access point policies",
-            [policies.or_empty(
-                "No policies",
-                "Create one to say which keys and secrets an application may use.",
-            )],
+            t!("access-point-policies"),
+            [policies.or_empty(t!("access-no-policies"), t!("access-no-point-policies-next"))],
         )
-        .with([open("Create policy", "point-policy", "", P::PutAccessPointPolicy)]),
+        .with([open(
+            t!("access-create-policy"),
+            "point-policy",
+            "",
+            P::PutAccessPointPolicy,
+        )]),
         Card::new(
-            "Network rules",
-            [rules.or_empty("No network rules", "Create one to limit a policy to some addresses.")],
+            t!("access-network-rules"),
+            [rules.or_empty(t!("access-no-network-rules"), t!("access-no-rules-next"))],
         )
-        .with([open("Create network rule", "network-rule", "", P::PutNetworkRule)]),
+        .with([open(
+            t!("access-create-network-rule"),
+            "network-rule",
+            "",
+            P::PutNetworkRule,
+        )]),
     ];
     Ok(super::page(
         r,
         LIST,
-        Some(open("Create access point", "point", "", P::PutAccessPoint)),
+        Some(open(t!("access-create-access-point"), "point", "", P::PutAccessPoint)),
         cards,
     ))
 }
@@ -137,22 +175,18 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
 /// Returns the record that the query names, or an empty one to create.
 fn stored<T: Default>(r: &Request<'_>, all: Vec<T>, name: fn(&T) -> &str) -> Result<T> {
     let found = all.into_iter().find(|one| name(one) == r.query.raw("name"));
-    if r.query.has("name") {
-        found.ok_or_else(|| Problem::not_found("record"))
-    } else {
-        Ok(T::default())
-    }
+    if r.query.has("name") { found.ok_or_else(|| Problem::no_page()) } else { Ok(T::default()) }
 }
 
-fn form(r: &Request<'_>, noun: &str, description: &str) -> Form {
-    let (verb, kind) =
-        if r.query.has("name") { ("Save", Kind::Hidden) } else { ("Create", Kind::Text) };
-    Form::new(&format!("{verb} {noun}"), r.query.text("name"), &back()).with([
-        Field::new(kind, "name", "Name")
+fn form(r: &Request<'_>, [create, edit, save]: [&str; 3], description: &str) -> Form {
+    let (title, button, kind) =
+        if r.query.has("name") { (edit, save, Kind::Hidden) } else { (create, create, Kind::Text) };
+    Form::new(button, r.query.text("name"), &back()).titled(title).with([
+        Field::new(kind, "name", t!("name"))
             .value(r.query.text("name"))
             .required()
             .reasons(&[ErrorReason::AlreadyExists]),
-        Field::new(Kind::Area, "description", "Description").value(description).tracked(),
+        Field::new(Kind::Area, "description", t!("description")).value(description).tracked(),
     ])
 }
 
@@ -167,7 +201,7 @@ fn changes(r: &Request<'_>, fields: &[&str]) -> Result<(bool, Vec<String>)> {
         .filter(|name| r.form.all(name).join("\n") != r.form.raw(&format!("{name}_before")));
     let edited: Vec<_> = edited.map(|name| (*name).to_owned()).collect();
     if edited.is_empty() {
-        Err(Problem::field("", "Nothing was changed."))
+        Err(Problem::field("", t!("access-nothing-changed")))
     } else {
         Ok((false, edited))
     }
@@ -189,11 +223,11 @@ pub(crate) async fn point(r: &Request<'_>) -> Result<Reply> {
     let known = r.client.all_access_point_policies(Default::default()).await?;
     let policies = checks(
         "policies",
-        "Policies",
+        t!("access-policies"),
         known.iter().map(|one| Choice::same(&one.name)),
         old.policies,
     )
-    .hint("At most 3. You can add them later.");
+    .hint(t!("access-point-policies-hint"));
     let action = async {
         let (create_only, update_fields) = changes(r, &["policies"])?;
         let access_point = Some(v1::AccessPoint {
@@ -210,9 +244,20 @@ pub(crate) async fn point(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        revoked(LIST, "The access point was saved.", saved.effective_everywhere, &saved.pending_in)
+        revoked(LIST, t!("access-point-saved"), saved.effective_everywhere, &saved.pending_in)
     };
-    form(r, "access point", &old.description).with([policies]).run(r, action).await
+    form(
+        r,
+        [
+            t!("access-create-access-point"),
+            t!("access-edit-access-point"),
+            t!("access-save-access-point"),
+        ],
+        &old.description,
+    )
+    .with([policies])
+    .run(r, action)
+    .await
 }
 
 pub(crate) async fn policy(r: &Request<'_>) -> Result<Reply> {
@@ -220,29 +265,37 @@ pub(crate) async fn policy(r: &Request<'_>) -> Result<Reply> {
         stored(r, r.client.all_access_point_policies(Default::default()).await?, |one| &one.name)?;
     let (rules, directory) =
         (r.client.all_network_rules(Default::default()).await?, Directory::load(r).await?);
-    let form = form(r, "policy", &old.description)
-        .with(old.name.is_empty().then(|| directory.field(None).required()))
-        .with([
-            checks(
-                "permissions",
-                "Permission",
-                PERMISSIONS.map(|(number, label)| Choice::new(number, label)),
-                old.permissions.iter().map(i32::to_string).collect(),
-            )
+    let form = form(
+        r,
+        [t!("access-create-policy"), t!("access-edit-policy"), t!("access-save-policy")],
+        &old.description,
+    )
+    .with(
+        old.name
+            .is_empty()
+            .then(|| directory.field(None).value(directory.selected(r).instance_id).required()),
+    )
+    .with([
+        checks(
+            "permissions",
+            t!("access-permission"),
+            permissions().map(|(number, label)| Choice::new(number, label)),
+            old.permissions.iter().map(i32::to_string).collect(),
+        )
+        .required(),
+        Field::new(Kind::Area, "resources", t!("access-resources"))
+            .hint(t!("access-point-resources-hint"))
+            .value(old.resources.join("\n"))
+            .tracked()
             .required(),
-            Field::new(Kind::Area, "resources", "Resources")
-                .hint("One on each line: `*`, `key/KEY_ID`, `alias/PATTERN` or `secret/PATTERN`.")
-                .value(old.resources.join("\n"))
-                .tracked()
-                .required(),
-            checks(
-                "network_rules",
-                "Network rules",
-                rules.iter().map(|one| Choice::same(&one.name)),
-                old.network_rules,
-            )
-            .hint("A call must match one of them. Without any, every address does."),
-        ]);
+        checks(
+            "network_rules",
+            t!("access-network-rules"),
+            rules.iter().map(|one| Choice::same(&one.name)),
+            old.network_rules,
+        )
+        .hint(t!("access-rules-hint")),
+    ]);
     let action = async {
         let (create_only, update_fields) =
             changes(r, &["permissions", "resources", "network_rules"])?;
@@ -268,15 +321,15 @@ pub(crate) async fn policy(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        revoked(LIST, "The policy was saved.", saved.effective_everywhere, &saved.pending_in)
+        revoked(LIST, t!("access-policy-saved"), saved.effective_everywhere, &saved.pending_in)
     };
     form.run(r, action).await
 }
 
 pub(crate) async fn rule(r: &Request<'_>) -> Result<Reply> {
     let old = stored(r, r.client.all_network_rules(Default::default()).await?, |one| &one.name)?;
-    let sources = Field::new(Kind::Area, "source_cidrs", "Addresses")
-        .hint("Up to 64 IP addresses or CIDRs, one on each line.");
+    let sources = Field::new(Kind::Area, "source_cidrs", t!("access-addresses"))
+        .hint(t!("access-addresses-hint"));
     let action = async {
         let (create_only, update_fields) = changes(r, &["source_cidrs"])?;
         let network_rule = Some(v1::NetworkRule {
@@ -293,19 +346,40 @@ pub(crate) async fn rule(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        revoked(LIST, "The network rule was saved.", saved.effective_everywhere, &saved.pending_in)
+        revoked(
+            LIST,
+            t!("access-network-rule-saved"),
+            saved.effective_everywhere,
+            &saved.pending_in,
+        )
     };
-    form(r, "network rule", &old.description)
-        .with([sources.value(old.source_cidrs.join("\n")).tracked().required()])
-        .run(r, action)
-        .await
+    form(
+        r,
+        [
+            t!("access-create-network-rule"),
+            t!("access-edit-network-rule"),
+            t!("access-save-network-rule"),
+        ],
+        &old.description,
+    )
+    .with([sources.value(old.source_cidrs.join("\n")).tracked().required()])
+    .run(r, action)
+    .await
 }
 
 pub(crate) async fn client_key(r: &Request<'_>) -> Result<Reply> {
     let access_point = r.query.text("name");
-    let form = Form::new("Create client key", format!("For `{access_point}`. The key file is downloaded once, and the cluster keeps no copy."), &back()).with([
-        Field::new(Kind::Password, "password", "Password").hint("Encrypts the file: 8 to 64 characters, from two of digits, lower case, upper case and symbols.").required(),
-        Field::new(Kind::Date, "not_after_unix_ms", "Expiry date").hint("Default: in five years."),
+    let form = Form::new(
+        t!("access-create-client-key"),
+        t!("access-client-key-summary", access_point = access_point),
+        &back(),
+    )
+    .with([
+        Field::new(Kind::Password, "password", t!("access-password"))
+            .hint(t!("access-password-hint"))
+            .required(),
+        Field::new(Kind::Date, "not_after_unix_ms", t!("access-expiry-date"))
+            .hint(t!("access-expiry-hint")),
     ]);
     let action = async {
         let (password, not_after_unix_ms) =
@@ -335,8 +409,8 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
     let confirmed =
         |title, warning: &str| Form::new(title, warning, &back()).confirm(r.query.raw("name"));
     match r.query.raw("kind") {
-        "point" => {
-            confirmed("Delete access point", "Its client keys are deleted too.").run(r, async {
+        "point" => confirmed(t!("access-delete-access-point"), t!("access-delete-point-summary"))
+            .run(r, async {
                 let ended = r
                     .client
                     .delete_access_point(v1::DeleteAccessPointRequest {
@@ -346,63 +420,66 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
                     .await?;
                 revoked(
                     LIST,
-                    "The access point was deleted.",
-                    ended.effective_everywhere,
-                    &ended.pending_in,
-                )
-            })
-        }
-        "point-policy" => {
-            confirmed("Delete policy", "No access point may have it.").run(r, async {
-                let ended = r
-                    .client
-                    .delete_access_point_policy(v1::DeleteAccessPointPolicyRequest {
-                        name,
-                        ..Default::default()
-                    })
-                    .await?;
-                revoked(
-                    LIST,
-                    "The policy was deleted.",
-                    ended.effective_everywhere,
-                    &ended.pending_in,
-                )
-            })
-        }
-        "network-rule" => {
-            confirmed("Delete network rule", "No policy may have it.").run(r, async {
-                let ended = r
-                    .client
-                    .delete_network_rule(v1::DeleteNetworkRuleRequest {
-                        name,
-                        ..Default::default()
-                    })
-                    .await?;
-                revoked(
-                    LIST,
-                    "The network rule was deleted.",
-                    ended.effective_everywhere,
-                    &ended.pending_in,
-                )
-            })
-        }
-        "client-key" => confirmed("Delete client key", "Applications that use it lose access.")
-            .run(r, async {
-                let ended = r
-                    .client
-                    .delete_client_key(v1::DeleteClientKeyRequest {
-                        client_key_id: name,
-                        ..Default::default()
-                    })
-                    .await?;
-                revoked(
-                    LIST,
-                    "The client key was deleted.",
+                    t!("access-point-deleted"),
                     ended.effective_everywhere,
                     &ended.pending_in,
                 )
             }),
-        _ => return Err(Problem::not_found("page")),
+        "point-policy" => confirmed(
+            t!("access-delete-policy"),
+            t!("access-delete-point-policy-summary"),
+        )
+        .run(r, async {
+            let ended = r
+                .client
+                .delete_access_point_policy(v1::DeleteAccessPointPolicyRequest {
+                    name,
+                    ..Default::default()
+                })
+                .await?;
+            revoked(
+                LIST,
+                t!("access-policy-deleted"),
+                ended.effective_everywhere,
+                &ended.pending_in,
+            )
+        }),
+        "network-rule" => confirmed(
+            t!("access-delete-network-rule"),
+            t!("access-delete-rule-summary"),
+        )
+        .run(r, async {
+            let ended = r
+                .client
+                .delete_network_rule(v1::DeleteNetworkRuleRequest { name, ..Default::default() })
+                .await?;
+            revoked(
+                LIST,
+                t!("access-network-rule-deleted"),
+                ended.effective_everywhere,
+                &ended.pending_in,
+            )
+        }),
+        "client-key" => confirmed(
+            t!("access-delete-client-key"),
+            t!("access-delete-client-key-summary"),
+        )
+        .run(r, async {
+            let ended = r
+                .client
+                .delete_client_key(v1::DeleteClientKeyRequest {
+                    client_key_id: name,
+                    ..Default::default()
+                })
+                .await?;
+            revoked(
+                LIST,
+                t!("access-client-key-deleted"),
+                ended.effective_everywhere,
+                &ended.pending_in,
+            )
+        }),
+        _ => return Err(Problem::no_page()),
     }
     .await
 }

@@ -1,9 +1,9 @@
-//! Certificates, tokens, AccessKeys and JWT issuers.
+//! Certificates, tokens and AccessKeys.
 
 use twinkeep_client::v1::{self, CredentialType};
 use twinkeep_core::access::Permission as P;
 
-use super::{caller_field, page};
+use super::{caller, caller_field, page};
 use crate::pages::PAGE_SIZE;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, revoked};
@@ -15,27 +15,23 @@ const LIST: &str = "access/credentials";
 const LIFETIME_DAYS_MAX: u32 = 397;
 
 pub(super) fn type_name(kind: CredentialType) -> String {
-    match kind {
-        CredentialType::Jwt => "JWT".to_owned(),
-        CredentialType::AccessKey => "AccessKey".to_owned(),
-        other => words(other.as_str_name(), "CREDENTIAL_TYPE_"),
-    }
+    words(kind.as_str_name(), "CREDENTIAL_TYPE_")
 }
 
 fn revocation(r: &Request<'_>, kind: CredentialType, id: &str, revoked_ms: u64) -> Cell {
     let permission = match kind {
         _ if revoked_ms > 0 => {
-            return Cell::badge(Tone::Info, format!("Revoked {}", date(revoked_ms)));
+            return Cell::badge(Tone::Info, t!("access-revoked-on", date = date(revoked_ms)));
         }
         CredentialType::Token => P::RevokeToken,
         CredentialType::AccessKey => P::RevokeAccessKey,
         _ => P::RevokeCertificate,
     };
     let href = url("access/revoke-credential", &[("type", &(kind as i32).to_string()), ("id", id)]);
-    Cell::Actions(vec![r.action("Revoke", href, permission, On::Cluster).danger()])
+    Cell::Actions(vec![r.action(t!("access-revoke"), href, permission, On::Cluster).danger()])
 }
 
-async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
+pub(super) async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
     r.require(P::ListCredentials, On::Cluster)?;
     let request = v1::ListCredentialsRequest {
         caller: r.query.text("caller"),
@@ -46,7 +42,7 @@ async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
     let found = r.client.list_credentials(request).await?;
     let line = |one: &v1::Credential| {
         row![
-            Cell::name(&one.caller, &one.id, ""),
+            Cell::name(&one.caller, &one.id, &caller::href(&one.caller)),
             type_name(one.r#type()),
             &one.description,
             time(one.expires_unix_ms),
@@ -54,19 +50,16 @@ async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
         ]
     };
     let table = Block::table(
-        &["Caller", "Type", "Description", "Expires", "Actions"],
+        &[t!("caller"), t!("type"), t!("description"), t!("expires"), t!("actions")],
         found.credentials.iter().map(line),
     );
     Ok(vec![
-        table.or_empty(
-            "No certificates or tokens",
-            "Create a credential for each person and application.",
-        ),
+        table.or_empty(t!("access-no-credentials"), t!("access-no-credentials-next")),
         r.pager(LIST, &["caller"], &found.next_page_token),
     ])
 }
 
-async fn access_keys(r: &Request<'_>) -> Result<Vec<Block>> {
+pub(super) async fn access_keys(r: &Request<'_>) -> Result<Vec<Block>> {
     r.require(P::ListAccessKeys, On::Cluster)?;
     let found = r
         .client
@@ -77,55 +70,31 @@ async fn access_keys(r: &Request<'_>) -> Result<Vec<Block>> {
         .await?;
     let line = |one: &v1::AccessKey| {
         row![
-            Cell::name(&one.caller, &one.access_key_id, ""),
+            Cell::name(&one.caller, &one.access_key_id, &caller::href(&one.caller)),
             date(one.created_unix_ms),
             revocation(r, CredentialType::AccessKey, &one.access_key_id, one.revoked_unix_ms)
         ]
     };
     Ok(vec![
-        Block::table(&["Caller", "Created", "Actions"], found.access_keys.iter().map(line))
-            .or_empty("No AccessKeys", "Create one for Alibaba Cloud SDKs or the XKS proxy."),
+        Block::table(
+            &[t!("caller"), t!("created"), t!("actions")],
+            found.access_keys.iter().map(line),
+        )
+        .or_empty(t!("access-no-accesskeys"), t!("access-no-accesskeys-next")),
     ])
 }
 
-/// Shows each rule's caller, with all of its conditions below it.
-fn rules(all: &[v1::JwtRule]) -> Cell {
-    let mut lines = Vec::new();
-    for rule in all {
-        lines.push(rule.caller.clone());
-        for (index, claim) in rule.claims.iter().enumerate() {
-            let word = if index == 0 { "if" } else { "and" };
-            lines.push(format!("  {word} {}={}", claim.name, claim.pattern));
-        }
-    }
-    let summary = if all.len() == 1 { "1 rule".to_owned() } else { format!("{} rules", all.len()) };
-    Cell::Details(summary, lines.join("\n"))
-}
-
-async fn issuers(r: &Request<'_>) -> Result<Vec<Block>> {
-    r.require(P::ListJwtIssuers, On::Cluster)?;
-    let found = r.client.list_jwt_issuers(Default::default()).await?;
-    let rows = found.issuers.into_iter().map(|one| {
-        row![Cell::name(&one.name, &one.issuer, ""), Cell::Chips(one.audiences), rules(&one.rules)]
-    });
-    Ok(vec![Block::table(&["Issuer", "Audiences", "Rules"], rows).or_empty(
-        "No JWT issuers",
-        "Trust Kubernetes or an OIDC provider with `twinkeep access put-jwt-issuer`.",
-    )])
-}
-
 pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
-    let (issued, access_keys, issuers) = tokio::join!(issued(r), access_keys(r), issuers(r));
+    let (issued, access_keys) = tokio::join!(issued(r), access_keys(r));
     let cards = vec![
-        Form::filter(r, [Field::text("caller", "Caller")]).above(r, issued),
-        Card::loaded("AccessKeys", access_keys).half(),
-        Card::loaded("JWT issuers", issuers).half(),
+        Form::filter(r, [Field::text("caller", t!("caller"))]).above(r, issued),
+        Card::loaded(t!("access-accesskeys"), access_keys),
     ];
     Ok(page(
         r,
         LIST,
         Some(r.action(
-            "Create credential",
+            t!("access-create-credential"),
             "access/create-credential",
             P::CreateToken,
             On::Cluster,
@@ -138,7 +107,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
     let caller = r.form.text("caller");
     let lifetime = |field| match r.form.count(field)? {
         days @ 1..=LIFETIME_DAYS_MAX => Ok(u64::from(days) * 86_400),
-        _ => Err(Problem::field(field, format!("Enter 1 to {LIFETIME_DAYS_MAX}."))),
+        _ => Err(Problem::field(field, t!("access-validity-range", max = LIFETIME_DAYS_MAX))),
     };
     let (mut blocks, defaults, pending) = match r.form.raw("type") {
         "access-key" => {
@@ -148,7 +117,7 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                 .await?;
             let blocks = vec![
                 Block::Code("AccessKey ID", created.access_key.unwrap_or_default().access_key_id),
-                Block::Code("AccessKey secret", created.secret_access_key),
+                Block::Code(t!("access-accesskey-secret"), created.secret_access_key),
             ];
             (blocks, created.default_instance_ids, created.pending_node_ids)
         }
@@ -165,8 +134,8 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                 })
                 .await?;
             let blocks = vec![
-                Block::Code("Certificate", issued.certificate_chain_pem),
-                Block::Code("Endpoint CA", issued.endpoint_trust_pem),
+                Block::Code(t!("access-certificate"), issued.certificate_chain_pem),
+                Block::Code(t!("access-endpoint-ca"), issued.endpoint_trust_pem),
             ];
             (blocks, issued.default_instance_ids, Vec::new())
         }
@@ -182,58 +151,57 @@ async fn issue(r: &Request<'_>) -> Result<Vec<Block>> {
                 })
                 .await?;
             (
-                vec![Block::Code("Token", created.token)],
+                vec![Block::Code(t!("access-token"), created.token)],
                 created.default_instance_ids,
                 created.pending_node_ids,
             )
         }
     };
     for node in pending {
-        let text = format!("Node {node} may not accept the credential yet.");
+        let text = t!("access-credential-pending", node = node.to_string());
         blocks.push(Block::note(Tone::Warn, text));
     }
     if !defaults.is_empty() {
-        let text = format!("The caller's unqualified names resolve in {}.", defaults.join(", "));
+        let text = t!("access-credential-defaults", instances = defaults.join(", "));
         blocks.push(Block::note(Tone::Info, text));
     }
     Ok(blocks)
 }
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
-    let back = Action::link("Credentials", LIST);
-    let form =
-        Form::new("Create credential", "A credential has its caller's roles and policies.", &back)
-            .with([
-                caller_field(),
-                Field::radios(
-                    "type",
-                    "Type",
-                    &[
-                        ("token", "Token"),
-                        ("certificate", "Certificate"),
-                        ("access-key", "AccessKey"),
-                    ],
-                ),
-                Field::text("description", "Description").when("type", "token"),
-                Field::new(Kind::Number, "token_days", "Validity in days")
-                    .value(1)
-                    .required()
-                    .when("type", "token"),
-                Field::new(Kind::File, "csr_pem", "Signing request")
-                    .hint("PKCS#10 in PEM. The private key stays with the caller.")
-                    .required()
-                    .when("type", "certificate"),
-                Field::new(Kind::Number, "certificate_days", "Validity in days")
-                    .value(30)
-                    .required()
-                    .when("type", "certificate"),
-            ]);
+    let back = Action::link(t!("access-credentials"), LIST);
+    let form = Form::new(t!("access-create-credential"), t!("access-credential-summary"), &back)
+        .with([
+            caller_field().value(r.query.text("for")),
+            Field::radios(
+                "type",
+                t!("type"),
+                &[
+                    ("token", t!("access-token")),
+                    ("certificate", t!("access-certificate")),
+                    ("access-key", "AccessKey"),
+                ],
+            ),
+            Field::text("description", t!("description")).when("type", "token"),
+            Field::new(Kind::Number, "token_days", t!("access-validity-in-days"))
+                .value(1)
+                .required()
+                .when("type", "token"),
+            Field::new(Kind::File, "csr_pem", t!("access-signing-request"))
+                .hint(t!("access-csr-hint"))
+                .required()
+                .when("type", "certificate"),
+            Field::new(Kind::Number, "certificate_days", t!("access-validity-in-days"))
+                .value(30)
+                .required()
+                .when("type", "certificate"),
+        ]);
     let action = async {
         let cards = vec![Card::new("", issue(r).await?).narrow()];
         Ok(Page {
             cards,
             parent: Some(back),
-            ..Page::new("Credential created", "Copy it now. It is not shown again.")
+            ..Page::new(t!("access-credential-created"), t!("access-copy-now"))
         }
         .into())
     };
@@ -244,12 +212,16 @@ pub(crate) async fn revoke(r: &Request<'_>) -> Result<Reply> {
     let (id, kind) = (r.query.text("id"), CredentialType::try_from(r.query.variant("type")?));
     let warning = match kind {
         Ok(CredentialType::Certificate) => {
-            "The certificate and its renewals stop working. This cannot be undone."
+            t!("access-revoke-certificate-summary")
         }
-        _ => "The credential stops working. This cannot be undone.",
+        _ => t!("access-revoke-credential-summary"),
     };
-    let form =
-        Form::new("Revoke credential", warning, &Action::link("Credentials", LIST)).confirm(&id);
+    let form = Form::new(
+        t!("access-revoke-credential"),
+        warning,
+        &Action::link(t!("access-credentials"), LIST),
+    )
+    .confirm(&id);
     let action = async {
         let (is_everywhere, pending) = match kind {
             Ok(CredentialType::Token) => {
@@ -279,9 +251,9 @@ pub(crate) async fn revoke(r: &Request<'_>) -> Result<Reply> {
                     .await?;
                 (ended.effective_everywhere, ended.pending_in)
             }
-            _ => return Err(Problem::not_found("type of credential")),
+            _ => return Err(Problem::no_page()),
         };
-        revoked(LIST, "The credential was revoked.", is_everywhere, &pending)
+        revoked(LIST, t!("access-credential-revoked"), is_everywhere, &pending)
     };
     form.run(r, action).await
 }

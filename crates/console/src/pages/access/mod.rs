@@ -1,7 +1,9 @@
 //! Roles, policies and credentials.
 
 pub(super) mod access_points;
+pub(super) mod caller;
 pub(super) mod credentials;
+pub(super) mod editor;
 pub(super) mod policies;
 pub(super) mod roles;
 
@@ -15,58 +17,57 @@ use crate::view::{
     Action, Block, Card, Cell, Choice, Field, Form, Kind, Page, Tone, facts, row, sentence, time,
 };
 
-const TABS: [(&str, &str); 5] = [
-    ("Roles", "access"),
-    ("Policies", "access/policies"),
-    ("Credentials", "access/credentials"),
-    ("Access points", "access/points"),
-    ("Your access", "access/me"),
-];
-
 fn page(r: &Request<'_>, path: &str, action: Option<Action>, cards: Vec<Card>) -> Reply {
-    let mut page = Page::new(
-        "Access",
-        "A call is allowed if a role or policy allows it, and no policy denies it.",
-    );
-    page.tabs = TABS.map(|(label, href)| (Action::link(label, href), href == path)).into();
-    page.actions = vec![r.action("Check access", "access/check", P::ExplainAccess, On::Any)];
+    let mut page = Page::new(t!("access"), t!("access-summary"));
+    let tabs = [
+        (t!("access-roles"), "access"),
+        (t!("access-policies"), "access/policies"),
+        (t!("access-credentials"), "access/credentials"),
+        (t!("access-jwt-issuers"), "access/issuers"),
+        (t!("access-points"), "access/points"),
+        (t!("access-your-access"), "access/me"),
+    ];
+    page.tabs = tabs.map(|(label, href)| (Action::link(label, href), href == path)).into();
+    page.actions =
+        vec![r.action(t!("access-check-access"), "access/check", P::ExplainAccess, On::Any)];
     page.actions.extend(action.map(Action::primary));
     Page { cards, ..page }.into()
 }
 
 fn caller_field() -> Field {
-    Field::text("caller", "Caller")
-        .hint("The name of a person or application, such as `billing`.")
-        .required()
+    Field::text("caller", t!("caller")).hint(t!("access-caller-hint")).required()
 }
 
 pub(super) async fn me(r: &Request<'_>) -> Result<Reply> {
     let (me, directory) = (r.identity, Directory::load(r).await?);
     let facts = facts![
-        ("Caller", &me.caller),
-        ("Credential", credentials::type_name(me.credential_type())),
-        ("Expires", time(me.expires_unix_ms)),
-        ("Source address", &me.source_address),
-        ("Default instances", directory.names(&me.default_instance_ids)),
-        ("Credential ID", Cell::Id(me.credential_id.clone())),
+        (t!("caller"), caller::link(&me.caller)),
+        (t!("access-credential"), credentials::type_name(me.credential_type())),
+        (t!("expires"), time(me.expires_unix_ms)),
+        (t!("access-source-address"), &me.source_address),
+        (t!("access-default-instances"), directory.names(&me.default_instance_ids)),
+        (t!("access-credential-id"), Cell::Id(me.credential_id.clone())),
     ];
     let roles = Block::table(
-        &["Role", "Scope"],
+        &[t!("access-role"), t!("access-scope")],
         me.grants
             .iter()
             .map(|grant| row![roles::name(grant.role()), roles::scope(&directory, grant)]),
     );
     let policies = Block::table(
-        &["Policy", "Scope"],
+        &[t!("access-policy"), t!("access-scope")],
         me.policies.iter().map(|one| row![&one.name, directory.scope(&one.instance_id)]),
     );
     let cards = vec![
-        Card::new("Identity", [facts]),
-        Card::new("Your roles", [roles.or_empty("No roles", "Ask an admin to grant you one.")])
-            .half(),
+        Card::new(t!("access-identity"), [facts]),
         Card::new(
-            "Your policies",
-            [policies.or_empty("No policies", "To read secrets, ask an admin to attach one.")],
+            t!("access-your-roles"),
+            [roles.or_empty(t!("access-no-roles"), t!("access-own-roles-next"))],
+        )
+        .half(),
+        Card::new(
+            t!("access-your-policies"),
+            [policies.or_empty(t!("access-no-policies"), t!("access-own-policies-next"))],
         )
         .half(),
     ];
@@ -78,19 +79,20 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
     actions.sort_unstable();
     let directory = Directory::load(r).await?;
     let form = Form::new(
-        "Check access",
-        "Finds the role or statement that decides a call.",
-        &Action::link("Access", "access"),
+        t!("access-check-access"),
+        t!("access-check-summary"),
+        &Action::link(t!("access"), "access"),
     )
     .with([
-        caller_field(),
-        Field::select("operation", "Action", actions.iter().map(Choice::same)).value("Decrypt"),
-        Field::text("key_id", "Key").hint("Its ID or alias, for an action on a key."),
-        directory.field(Some("None")).hint("For an action on an instance or a secret."),
-        Field::text("secret_name", "Secret"),
-        Field::text("source_address", "Source address"),
-        Field::new(Kind::Area, "encryption_context", "Encryption context")
-            .hint("One key=value on each line."),
+        caller_field().value(r.query.text("for")),
+        Field::select("operation", t!("access-action"), actions.iter().map(Choice::same))
+            .value(t!("keys-decrypt")),
+        Field::text("key_id", t!("key")).hint(t!("access-check-key-hint")),
+        directory.field(Some(t!("none"))).hint(t!("access-check-instance-hint")),
+        Field::text("secret_name", t!("secret")),
+        Field::text("source_address", t!("access-source-address")),
+        Field::new(Kind::Area, "encryption_context", t!("keys-encryption-context"))
+            .hint(t!("access-check-context-hint")),
     ]);
     let action = async {
         let request = v1::ExplainAccessRequest {
@@ -104,14 +106,18 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let verdict = r.client.explain_access(request).await?;
-        let (tone, title) =
-            if verdict.allowed { (Tone::Good, "Allowed") } else { (Tone::Bad, "Denied") };
+        let (tone, title) = if verdict.allowed {
+            (Tone::Good, t!("access-allowed"))
+        } else {
+            (Tone::Bad, t!("access-denied"))
+        };
         let mut blocks = vec![Block::Note(tone, title.to_owned(), sentence(&verdict.explanation))];
         blocks.extend(
-            (!verdict.statement.is_empty())
-                .then(|| Block::Code("Statement", crate::view::pretty(&verdict.statement))),
+            (!verdict.statement.is_empty()).then(|| {
+                Block::Code(t!("access-statement"), crate::view::pretty(&verdict.statement))
+            }),
         );
-        Ok(Card::new("Result", blocks).into())
+        Ok(Card::new(t!("keys-result"), blocks).into())
     };
     form.run(r, action).await
 }

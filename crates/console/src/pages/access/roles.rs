@@ -3,6 +3,7 @@
 use twinkeep_client::v1::{self, ErrorReason, Role};
 use twinkeep_core::access::Permission as P;
 
+use super::caller::link;
 use super::{caller_field, page};
 use crate::input::Input;
 use crate::pages::PAGE_SIZE;
@@ -10,15 +11,6 @@ use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done, revoked};
 use crate::view::{Action, Block, Card, Cell, Choice, Field, Form, Kind, row, url};
-
-const ROLES: [(Role, &str); 6] = [
-    (Role::KeyUser, "encrypts, decrypts and signs"),
-    (Role::KeyAdmin, "creates and manages keys"),
-    (Role::Auditor, "reads audit records and metadata"),
-    (Role::Unsealer, "submits unseal key shares"),
-    (Role::Operator, "seals, unseals and manages nodes"),
-    (Role::Admin, "manages instances and access"),
-];
 
 pub(super) fn name(role: Role) -> &'static str {
     role.as_str_name().trim_start_matches("ROLE_")
@@ -28,19 +20,21 @@ pub(super) fn scope(directory: &Directory, grant: &v1::Grant) -> String {
     if grant.key_id.is_empty() {
         directory.scope(&grant.instance_id)
     } else {
-        format!("Key {}", grant.key_id)
+        t!("access-holder-key", name = grant.key_id)
     }
 }
 
-async fn bindings(r: &Request<'_>) -> Result<Vec<Block>> {
+pub(super) async fn bindings(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
     r.require(P::ListRoleBindings, On::Cluster)?;
     let request = v1::ListRoleBindingsRequest {
+        caller: r.query.text("caller"),
         page_size: PAGE_SIZE,
         page_token: r.query.text("page"),
         ..Default::default()
     };
-    let (found, directory) =
-        (r.client.list_role_bindings(request).await?, Directory::load(r).await?);
+    let mut found = r.client.list_role_bindings(request).await?;
+    // An older node ignores the filter.
+    found.bindings.retain(|one| !r.query.has("caller") || one.caller == r.query.text("caller"));
     let line = |binding: &v1::RoleBinding, grant: &v1::Grant| {
         let caller = binding.caller.as_str();
         let href = url(
@@ -53,58 +47,104 @@ async fn bindings(r: &Request<'_>) -> Result<Vec<Block>> {
             ],
         );
         row![
-            Cell::name(caller, "", ""),
+            link(caller),
             name(grant.role()),
-            scope(&directory, grant),
+            scope(directory, grant),
             directory.names(&binding.default_instance_ids),
-            Cell::Actions(vec![r.action("Revoke", href, P::RevokeRoles, On::Any).danger()])
+            Cell::Actions(vec![
+                r.action(t!("access-revoke"), href, P::RevokeRoles, On::Any).danger()
+            ])
         ]
     };
-    let rows = found
-        .bindings
-        .iter()
-        .flat_map(|binding| binding.grants.iter().map(|grant| line(binding, grant)));
-    let table = Block::table(&["Caller", "Role", "Scope", "Default instances", "Actions"], rows)
-        .or_empty("No roles on this page", "These callers have only policies.");
-    Ok(vec![table, r.pager("access", &[], &found.next_page_token)])
+    let mut rows = Vec::new();
+    for binding in &found.bindings {
+        rows.extend(binding.grants.iter().map(|grant| line(binding, grant)));
+        if binding.grants.is_empty() && binding.policy_count > 0 {
+            rows.push(row![
+                link(&binding.caller),
+                t!("access-policies-only"),
+                "",
+                directory.names(&binding.default_instance_ids),
+                ""
+            ]);
+        }
+    }
+    let table = Block::table(
+        &[
+            t!("caller"),
+            t!("access-role"),
+            t!("access-scope"),
+            t!("access-default-instances"),
+            t!("actions"),
+        ],
+        rows,
+    )
+    .or_empty(t!("access-no-roles"), t!("access-no-roles-next"));
+    Ok(vec![table, r.pager("access", &["caller"], &found.next_page_token)])
 }
 
 pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     // An instance's admin cannot list roles, but can revoke them by name.
-    let by_name =
-        Block::Actions(vec![r.action("Revoke role", "access/revoke", P::RevokeRoles, On::Any)]);
+    let by_name = Block::Actions(vec![r.action(
+        t!("access-revoke-role"),
+        "access/revoke",
+        P::RevokeRoles,
+        On::Any,
+    )]);
     let set_defaults = r.action(
-        "Set default instances",
+        t!("access-set-default-instances"),
         "access/default-instances",
         P::SetDefaultInstances,
         On::Cluster,
     );
-    let blocks = match bindings(r).await {
-        Ok(table) => table.into_iter().chain([Block::Actions(vec![set_defaults])]).collect(),
-        Err(problem) => vec![Block::from(&problem), by_name],
+    let card = match r.require(P::ListRoleBindings, On::Cluster) {
+        Ok(()) => {
+            let found = bindings(r, &Directory::load(r).await?).await;
+            let found = found.map(|table| {
+                table.into_iter().chain([Block::Actions(vec![set_defaults])]).collect()
+            });
+            Form::filter(r, [Field::text("caller", t!("caller"))]).above(r, found)
+        }
+        Err(problem) => Card::new("", [Block::from(&problem), by_name]),
     };
-    let card = Card::new("", blocks);
     Ok(page(
         r,
         "access",
-        Some(r.action("Grant role", "access/grant", P::GrantRoles, On::Any)),
+        Some(r.action(t!("access-grant-role"), "access/grant", P::GrantRoles, On::Any)),
         vec![card],
     ))
 }
 
-fn fields(directory: &Directory) -> [Field; 5] {
-    let roles =
-        ROLES.map(|(role, what)| Choice::new(role as i32, format!("{}: {what}", name(role))));
+fn fields(r: &Request<'_>, directory: &Directory) -> [Field; 5] {
+    let roles = [
+        (Role::KeyUser, t!("access-role-key-user")),
+        (Role::KeyAdmin, t!("access-role-key-admin")),
+        (Role::Auditor, t!("access-role-auditor")),
+        (Role::Unsealer, t!("access-role-unsealer")),
+        (Role::Operator, t!("access-role-operator")),
+        (Role::Admin, t!("access-role-admin")),
+    ];
+    let roles = roles.map(|(role, label)| Choice::new(role as i32, label));
     [
-        caller_field(),
-        Field::new(Kind::Radios, "role", "Role").choices(roles).value(Role::KeyUser as i32),
+        caller_field().value(r.query.text("for")),
+        Field::new(Kind::Radios, "role", t!("access-role"))
+            .choices(roles)
+            .value(Role::KeyUser as i32),
         Field::radios(
             "scope",
-            "Scope",
-            &[("instance", "One instance"), ("key", "One key"), ("cluster", "The whole cluster")],
+            t!("access-scope"),
+            &[
+                ("instance", t!("access-one-instance")),
+                ("key", t!("access-one-key")),
+                ("cluster", t!("access-whole-cluster")),
+            ],
         ),
-        directory.field(None).required().when("scope", "instance"),
-        Field::text("key_id", "Key ID")
+        directory
+            .field(None)
+            .value(directory.selected(r).instance_id)
+            .required()
+            .when("scope", "instance"),
+        Field::text("key_id", t!("keys-key-id"))
             .required()
             .when("scope", "key")
             .reasons(&[ErrorReason::NotFound]),
@@ -117,16 +157,16 @@ fn chosen(form: &Input) -> Result<v1::Grant> {
         "instance" => Ok(v1::Grant { instance_id: form.text("instance"), ..grant }),
         "key" => Ok(v1::Grant { key_id: form.text("key_id"), ..grant }),
         "cluster" => Ok(grant),
-        _ => Err(Problem::field("scope", "Choose a scope.")),
+        _ => Err(Problem::field("scope", t!("access-choose-scope"))),
     }
 }
 
 pub(crate) async fn grant(r: &Request<'_>) -> Result<Reply> {
-    let fields = fields(&Directory::load(r).await?);
+    let fields = fields(r, &Directory::load(r).await?);
     let form = Form::new(
-        "Grant role",
-        "No role can read secrets: that needs a policy.",
-        &Action::link("Roles", "access"),
+        t!("access-grant-role"),
+        t!("access-grant-summary"),
+        &Action::link(t!("access-roles"), "access"),
     );
     let action = async {
         r.client
@@ -136,19 +176,19 @@ pub(crate) async fn grant(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done("access", "The role was granted.")
+        done("access", t!("access-role-granted"))
     };
     form.with(fields).run(r, action).await
 }
 
 pub(crate) async fn default_instances(r: &Request<'_>) -> Result<Reply> {
     let form = Form::new(
-        "Set default instances",
-        "A caller's unqualified aliases and secret names resolve only in its default instances.",
-        &Action::link("Roles", "access"),
+        t!("access-set-default-instances"),
+        t!("access-defaults-summary"),
+        &Action::link(t!("access-roles"), "access"),
     );
-    let instances = Field::text("instance_ids", "Instances")
-        .hint("Names or IDs, separated by commas. Leave it empty to remove the defaults.")
+    let instances = Field::text("instance_ids", t!("instances"))
+        .hint(t!("access-defaults-hint"))
         .reasons(&[ErrorReason::NotFound]);
     let action = async {
         let request = v1::SetDefaultInstancesRequest {
@@ -159,7 +199,7 @@ pub(crate) async fn default_instances(r: &Request<'_>) -> Result<Reply> {
         let set = r.client.set_default_instances(request).await?;
         revoked(
             "access",
-            "The default instances were set.",
+            t!("access-default-instances-set"),
             set.effective_everywhere,
             &set.pending_in,
         )
@@ -168,23 +208,24 @@ pub(crate) async fn default_instances(r: &Request<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn revoke(r: &Request<'_>) -> Result<Reply> {
-    let (directory, back) = (Directory::load(r).await?, Action::link("Roles", "access"));
+    let (directory, back) = (Directory::load(r).await?, Action::link(t!("access-roles"), "access"));
     let [caller, instance_id, key_id] =
         ["caller", "instance", "key_id"].map(|field| r.query.text(field));
     let (form, caller, grant) = if caller.is_empty() {
         (
-            Form::new("Revoke role", "", &back).with(fields(&directory)),
+            Form::new(t!("access-revoke-role"), "", &back).with(fields(r, &directory)),
             r.form.text("caller"),
             chosen(&r.form),
         )
     } else {
         let grant = v1::Grant { role: r.query.variant("role")?, instance_id, key_id };
-        let warning = format!(
-            "{}: `{caller}` loses the role {}.",
-            scope(&directory, &grant),
-            name(grant.role())
+        let warning = t!(
+            "access-revoke-role-summary",
+            scope = scope(&directory, &grant),
+            caller = caller,
+            role = name(grant.role())
         );
-        (Form::new("Revoke role", warning, &back).confirm(&caller), caller, Ok(grant))
+        (Form::new(t!("access-revoke-role"), warning, &back).confirm(&caller), caller, Ok(grant))
     };
     let action = async {
         let request = v1::RevokeRolesRequest {
@@ -200,11 +241,8 @@ pub(crate) async fn revoke(r: &Request<'_>) -> Result<Reply> {
             .map(|one| format!("{} ({})", name(one.role()), scope(&directory, one)))
             .collect();
         let message = match left.is_empty() {
-            true => format!("`{caller}` does not have this role now."),
-            false => format!(
-                "`{caller}` does not have this role now, but still has {}.",
-                left.join(", ")
-            ),
+            true => t!("access-role-revoked", caller = caller),
+            false => t!("access-role-revoked-partly", caller = caller, roles = left.join(", ")),
         };
         revoked("access", &message, ended.effective_everywhere, &ended.pending_in)
     };

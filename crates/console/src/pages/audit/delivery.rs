@@ -10,7 +10,7 @@ use crate::pages::{NODE_TIME_MAX, instances};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
 use crate::view::{
-    Action, Block, Card, Cell, Choice, Field, Form, Kind, Tone, counted, facts, number, row, time,
+    Action, Block, Card, Cell, Choice, Field, Form, Kind, Tone, duration, facts, number, row, time,
     url,
 };
 
@@ -24,26 +24,28 @@ async fn enabled(r: &Request<'_>) -> Result<Vec<v1::AuditDestination>> {
 
 async fn scope(r: &Request<'_>) -> Result<(String, Action)> {
     if !r.query.has("instance") {
-        return Ok((String::new(), Action::link("Delivery", "audit/delivery")));
+        return Ok((String::new(), Action::link(t!("audit-delivery"), "audit/delivery")));
     }
     instances::load(r).await.map(|(instance, back)| (instance.instance_id, back))
 }
 
 fn progress(node: &v1::Endpoint, progress: Option<&v1::AuditProgress>) -> Vec<Cell> {
-    let name = format!("Node {} in zone {}", node.node_id, node.zone);
+    let name = super::node_name(node);
     let Some(progress) = progress else {
-        return row![name, Cell::badge(Tone::Bad, "Node unreachable"), "", "", ""];
+        return row![name, Cell::badge(Tone::Bad, t!("audit-node-unreachable")), "", "", ""];
     };
     let status = match progress {
-        _ if progress.backlog_full => Cell::badge(Tone::Bad, "Backlog full"),
-        _ if !progress.error.is_empty() => Cell::badge(Tone::Bad, "Failing"),
-        _ if progress.delivered_until_unix_ms == 0 => Cell::badge(Tone::Info, "In first period"),
-        _ => Cell::badge(Tone::Good, "Delivering"),
+        _ if progress.backlog_full => Cell::badge(Tone::Bad, t!("audit-backlog-full")),
+        _ if !progress.error.is_empty() => Cell::badge(Tone::Bad, t!("audit-failing")),
+        _ if progress.delivered_until_unix_ms == 0 => {
+            Cell::badge(Tone::Info, t!("audit-in-first-period"))
+        }
+        _ => Cell::badge(Tone::Good, t!("audit-delivering")),
     };
     let dropped = if progress.dropped_records == 0 {
         String::new()
     } else {
-        format!("{} dropped. ", counted(progress.dropped_records, "record"))
+        t!("audit-dropped", count = progress.dropped_records) + " "
     };
     row![
         name,
@@ -83,46 +85,52 @@ async fn status(r: &Request<'_>, instance: &str, on: On<'_>) -> Result<Option<[B
         )
     });
     let overflow = if destination.overflow() == AuditOverflow::Drop {
-        "Drop records"
+        t!("audit-drop-records")
     } else {
-        "Refuse key use"
+        t!("audit-refuse-key-use")
     };
     Ok(Some([
         facts![
-            ("Bucket", Cell::Id(destination.bucket)),
-            ("Period", counted(destination.interval_s, "second")),
-            ("When the backlog is full", overflow),
-            ("Enabled", time(destination.enabled_unix_ms))
+            (t!("audit-bucket"), Cell::Id(destination.bucket)),
+            (t!("audit-period"), duration(destination.interval_s.into())),
+            (t!("audit-overflow"), overflow),
+            (t!("audit-enabled"), time(destination.enabled_unix_ms))
         ],
-        Block::table(&["Node", "Status", "Delivered until", "Backlog", "Problem"], rows),
+        Block::table(
+            &[
+                t!("node"),
+                t!("status"),
+                t!("audit-delivered-until"),
+                t!("audit-backlog"),
+                t!("audit-problem"),
+            ],
+            rows,
+        ),
     ]))
 }
 
 pub(crate) async fn card(r: &Request<'_>, instance: &str) -> Card {
     let (title, on) = if instance.is_empty() {
-        ("Whole cluster", On::Cluster)
+        (t!("audit-whole-cluster"), On::Cluster)
     } else {
-        ("Security Audit", On::Instance(instance))
+        (t!("audit-security-audit"), On::Instance(instance))
     };
     let action = |label, path, permission| {
         r.action(label, url(path, &[("instance", instance)]), permission, on)
     };
     let switch = |is_on, path, permission| Action {
         switch: Some(is_on),
-        ..action("Deliver to a bucket", path, permission)
+        ..action(t!("audit-deliver-to-bucket"), path, permission)
     };
     match status(r, instance, on).await {
         Ok(Some(blocks)) => Card::new(title, blocks).with([
-            r.at_once(action("Deliver now", "audit/flush", P::FlushAudit)),
-            action("Settings", "audit/enable", P::EnableAuditDelivery),
+            r.at_once(action(t!("audit-deliver-now"), "audit/flush", P::FlushAudit)),
+            action(t!("secrets-settings"), "audit/enable", P::EnableAuditDelivery),
             switch(true, "audit/disable", P::DisableAuditDelivery),
         ]),
         Ok(None) => Card::new(
             title,
-            [Block::empty(
-                "Delivery is off",
-                "The nodes log every call. Switch delivery on to keep signed copies in a bucket.",
-            )],
+            [Block::empty(t!("audit-delivery-off"), t!("audit-delivery-off-next"))],
         )
         .with([switch(false, "audit/enable", P::EnableAuditDelivery)]),
         Err(problem) => Card::loaded(title, Err(problem)),
@@ -138,15 +146,13 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
         row![
             Cell::name(directory.name(&one.instance_id), "", &link),
             &one.bucket,
-            counted(one.interval_s, "second")
+            duration(one.interval_s.into())
         ]
     });
-    let table = Block::table(&["Instance", "Bucket", "Period"], rows).or_empty(
-        "No instance has its own bucket",
-        "Switch on Security Audit on an instance's page.",
-    );
+    let table = Block::table(&[t!("instance"), t!("audit-bucket"), t!("audit-period")], rows)
+        .or_empty(t!("audit-no-buckets"), t!("audit-no-buckets-next"));
     let mut page = super::page("audit/delivery");
-    (page.cards, page.is_live) = (vec![cluster, Card::new("By instance", [table])], true);
+    (page.cards, page.is_live) = (vec![cluster, Card::new(t!("audit-by-instance"), [table])], true);
     Ok(page.into())
 }
 
@@ -161,36 +167,36 @@ fn fields(
     let known = destinations.iter().map(|one| {
         Choice::new(&one.bucket, format!("{}: {}", directory.scope(&one.instance_id), one.bucket))
     });
-    let choices = [Choice::new("new", "A new bucket")].into_iter().chain(known);
+    let choices = [Choice::new("new", t!("audit-new-bucket"))].into_iter().chain(known);
     let new = |field: Field| field.when("known", "new");
-    let url = Field::text("bucket", "Bucket URL").hint("`s3://BUCKET/PREFIX?region=REGION`, `oss://…` or `file:///DIRECTORY`. The nodes' `[outbound]` section must allow it.");
+    let url = Field::text("bucket", t!("audit-bucket-url")).hint(t!("audit-url-hint"));
     let overflow = Field::radios(
         "overflow",
-        "When the backlog is full",
-        &[("refuse", "Refuse key use"), ("drop", "Keep serving and drop records")],
+        t!("audit-overflow"),
+        &[("refuse", t!("audit-refuse-key-use")), ("drop", t!("audit-overflow-drop"))],
     );
     [
-        Field::select("known", "Bucket", choices)
-            .hint("A bucket that is already in use keeps its stored credential. Its owner can read what is delivered.")
+        Field::select("known", t!("audit-bucket"), choices)
+            .hint(t!("audit-bucket-hint"))
             .value(&old.bucket),
         new(url.required().reasons(&[ErrorReason::BucketRejected])),
-        new(Field::text("access_key_id", "Access key ID").hint("Not needed for a directory.")),
-        new(Field::new(Kind::Password, "secret_access_key", "Secret access key")),
-        new(Field::new(Kind::File, "ca_pem", "CA certificate")
-            .hint("In PEM. Default: the nodes' system CAs.")),
-        Field::new(Kind::Number, "interval_s", "Period in seconds")
-            .hint("1 to 86400.")
+        new(Field::text("access_key_id", t!("audit-access-key-id"))
+            .hint(t!("audit-access-key-hint"))),
+        new(Field::new(Kind::Password, "secret_access_key", t!("audit-secret-access-key"))),
+        new(Field::new(Kind::File, "ca_pem", t!("audit-ca-certificate")).hint(t!("audit-ca-hint"))),
+        Field::new(Kind::Number, "interval_s", t!("audit-period-in-seconds"))
+            .hint(t!("audit-period-hint"))
             .value(if old.interval_s == 0 { 3600 } else { old.interval_s })
             .required(),
         overflow.value(if old.overflow() == AuditOverflow::Drop { "drop" } else { "refuse" }),
-        Field::check("alibaba", "Also write Alibaba Cloud's line format", old.alibaba_format),
+        Field::check("alibaba", t!("audit-alibaba-format"), old.alibaba_format),
     ]
 }
 
 pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
     let ((instance_id, back), destinations) = (scope(r).await?, enabled(r).await?);
     let directory = Directory::load(r).await?;
-    let form = Form::new("Enable delivery", "A test object is written to the bucket first.", &back)
+    let form = Form::new(t!("audit-enable-delivery"), t!("audit-enable-summary"), &back)
         .with(fields(&directory, &destinations, &instance_id));
     let action = async {
         let overflow = if r.form.raw("overflow") == "drop" {
@@ -214,7 +220,7 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
             request.ca_pem = r.form.text_file("ca_pem")?;
         }
         r.client.with_deadline(UPLOAD_TIME_MAX).enable_audit_delivery(request).await?;
-        done(&back.href, "Audit delivery is on.")
+        done(&back.href, t!("audit-switched-on"))
     };
     form.run(r, action).await
 }
@@ -230,13 +236,9 @@ pub(crate) async fn disable(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(&back.href, "Audit delivery is off.")
+        done(&back.href, t!("audit-switched-off"))
     };
-    let form = Form::new(
-        "Disable delivery",
-        "New records no longer reach the bucket. The nodes still deliver their backlog.",
-        &back,
-    );
+    let form = Form::new(t!("audit-disable-delivery"), t!("audit-disable-summary"), &back);
     form.confirm(if whole_cluster { "cluster" } else { &back.label }).run(r, action).await
 }
 
@@ -263,11 +265,12 @@ pub(crate) async fn flush(r: &Request<'_>) -> Result<Reply> {
             Err(error) => Some(error.to_string()),
         };
         if let Some(failure) = failure {
-            return Err(Problem::unavailable(format!(
-                "Node {} did not deliver its records: {failure}",
-                node.node_id
+            return Err(Problem::unavailable(t!(
+                "audit-flush-failed",
+                node = node.node_id.to_string(),
+                failure = failure
             )));
         }
     }
-    done(&back.href, "Every node has delivered its records.")
+    done(&back.href, t!("audit-flushed"))
 }

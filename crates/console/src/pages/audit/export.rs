@@ -3,7 +3,7 @@
 use twinkeep_client::audit::Group;
 use twinkeep_client::v1;
 
-use super::{operation, scan};
+use super::{operation, query, scan};
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request};
 use crate::view::time;
@@ -56,14 +56,11 @@ pub(crate) async fn export(r: &Request<'_>) -> Result<Reply> {
             text += &if is_csv { csv(&record) } else { record.json + "\n" };
         }
         if text.len() > EXPORT_BYTES_MAX {
-            return Err(Problem::field(
-                "",
-                "The export is larger than 8 MiB. Narrow the search, or run twinkeep audit search.",
-            ));
+            return Err(Problem::field("", t!("audit-export-too-large")));
         }
         Ok(())
     };
-    let gaps = scan(r, &mut take).await?;
+    let gaps = scan(r, query(r)?, &mut take).await?;
     let stem =
         if gaps.failed.is_empty() && gaps.pruned.is_empty() { "audit" } else { "audit-incomplete" };
     let (extension, media_type) =

@@ -2,6 +2,7 @@
 
 pub(super) mod delivery;
 pub(super) mod export;
+mod rows;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,11 +16,9 @@ use super::PAGE_SIZE;
 use super::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
-use crate::view::{
-    Action, Block, Cell, Choice, Field, Form, Kind, Page, Tone, counted, now_ms, pretty, row, time,
-};
+use crate::view::{Action, Block, Choice, Field, Form, Kind, Page, Tone, now_ms, time};
 
-const FILTERS: [&str; 10] = [
+const FILTERS: [&str; 12] = [
     "instance",
     "range",
     "since",
@@ -27,29 +26,30 @@ const FILTERS: [&str; 10] = [
     "caller",
     "operation",
     "key_id",
+    "secret_name",
+    "request_id",
     "outcome",
     "reads",
     "now",
 ];
-const RANGES: [(&str, &str); 5] = [
-    ("1", "Last hour"),
-    ("24", "Last 24 hours"),
-    ("168", "Last 7 days"),
-    ("720", "Last 30 days"),
-    ("custom", "Custom"),
-];
 const OUTCOMES: &str = "OK PERMISSION_DENIED UNAUTHENTICATED INVALID_ARGUMENT NOT_FOUND ALREADY_EXISTS \
     FAILED_PRECONDITION ABORTED RESOURCE_EXHAUSTED UNAVAILABLE DEADLINE_EXCEEDED CANCELLED DATA_LOSS INTERNAL \
     ATTEMPTED UNANSWERED";
+const RECENT_CALLS: usize = 10;
+const RECENT_TIME_MAX: Duration = Duration::from_secs(5);
 const PAGES_MAX: u32 = 20;
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 /// Each search buffers records, so this bounds the console's memory.
 static SEARCHES: Semaphore = Semaphore::const_new(4);
 
 fn page(path: &str) -> Page {
-    let tabs = [("Search", "audit"), ("Delivery", "audit/delivery")]
+    let tabs = [(t!("search"), "audit"), (t!("audit-delivery"), "audit/delivery")]
         .map(|(label, href)| (Action::link(label, href), href == path));
-    Page { tabs: tabs.into(), ..Page::new("Audit", "") }
+    Page { tabs: tabs.into(), ..Page::new(t!("audit"), "") }
+}
+
+fn node_name(node: &v1::Endpoint) -> String {
+    t!("audit-node", id = node.node_id.to_string(), zone = node.zone)
 }
 
 fn operation(record: &v1::AuditRecord) -> &str {
@@ -58,7 +58,15 @@ fn operation(record: &v1::AuditRecord) -> &str {
 
 /// Tells whether a call only read metadata, as every open console does all the time.
 fn is_routine(record: &v1::AuditRecord) -> bool {
-    let reads = ["Describe", "List", "GetStatus", "GetCallerIdentity", "Diagnose", "WatchTopology"];
+    let reads = [
+        "Describe",
+        "List",
+        "GetStatus",
+        "GetCallerIdentity",
+        "Diagnose",
+        "WatchTopology",
+        "ValidatePolicy",
+    ];
     record.outcome == "OK" && reads.iter().any(|start| operation(record).starts_with(start))
 }
 
@@ -74,9 +82,16 @@ struct Gaps {
     pruned: Vec<String>,
 }
 
-/// Passes each matching call to `take`, oldest first.
-async fn scan(r: &Request<'_>, take: &mut (dyn FnMut(Group) -> Result<()> + Send)) -> Result<Gaps> {
-    r.require(P::SearchAudit, On::Any)?;
+impl Gaps {
+    fn note(self) -> Option<Block> {
+        let gaps = [self.failed, self.pruned].concat();
+        (!gaps.is_empty())
+            .then(|| Block::Note(Tone::Warn, t!("audit-incomplete").to_owned(), gaps.join(" ")))
+    }
+}
+
+/// Returns the query's search.
+fn query(r: &Request<'_>) -> Result<v1::SearchAuditRequest> {
     let [instance_id, key_id, caller, operation, outcome] =
         ["instance", "key_id", "caller", "operation", "outcome"].map(|field| r.query.text(field));
     let (since_unix_ms, mut until_unix_ms) = match r.query.raw("range") {
@@ -89,17 +104,29 @@ async fn scan(r: &Request<'_>, take: &mut (dyn FnMut(Group) -> Result<()> + Send
     if until_unix_ms == 0 && r.query.has("now") {
         until_unix_ms = searched_at(r);
     }
-    let takes_all = r.query.has("reads") || !operation.is_empty();
-    let request = v1::SearchAuditRequest {
+    Ok(v1::SearchAuditRequest {
         instance_id,
         key_id,
+        secret_name: r.query.text("secret_name"),
+        request_id: r.query.text("request_id").to_lowercase(),
         caller,
         operation,
         outcome,
         since_unix_ms,
         until_unix_ms,
         ..Default::default()
-    };
+    })
+}
+
+/// Passes each matching call to `take`, oldest first.
+async fn scan(
+    r: &Request<'_>,
+    request: v1::SearchAuditRequest,
+    take: &mut (dyn FnMut(Group) -> Result<()> + Send),
+) -> Result<Gaps> {
+    r.require(P::SearchAudit, On::Any)?;
+    let takes_all = ["reads", "operation", "request_id"].iter().any(|name| r.query.has(name));
+    let since_unix_ms = request.since_unix_ms;
     let work = async {
         let _permit = SEARCHES.acquire().await;
         let mut search = r.client.search_audit_everywhere(request).await?;
@@ -110,52 +137,62 @@ async fn scan(r: &Request<'_>, take: &mut (dyn FnMut(Group) -> Result<()> + Send
         }
         let mut gaps = Gaps::default();
         for searched in search.nodes() {
-            let node = format!("Node {} in zone {}", searched.node.node_id, searched.node.zone);
+            let node = node_name(&searched.node);
             if let Some(error) = &searched.error {
-                gaps.failed.push(format!("{node} could not be searched: {error}."));
+                gaps.failed.push(t!("audit-node-failed", node = node, error = error.to_string()));
             } else if searched.retained_since_unix_ms > since_unix_ms {
-                gaps.pruned.push(format!(
-                    "{node} has no records from before {}.",
-                    time(searched.retained_since_unix_ms)
+                gaps.pruned.push(t!(
+                    "audit-node-pruned",
+                    node = node,
+                    time = time(searched.retained_since_unix_ms)
                 ));
             }
         }
         Ok(gaps)
     };
-    let too_long = || {
-        Problem::field(
-            "range",
-            "The search took over 30 seconds. Narrow it, or use `twinkeep audit search`.",
-        )
-    };
+    let too_long = || Problem::field("range", t!("audit-timeout"));
     tokio::time::timeout(SEARCH_TIME_MAX, work).await.map_err(|_| too_long())?
 }
 
-fn line(Group { record, duplicates }: &Group) -> Vec<Cell> {
-    let tone = match record.outcome.as_str() {
-        "OK" => Tone::Good,
-        "ATTEMPTED" | "UNANSWERED" => Tone::Info,
-        _ => Tone::Bad,
-    };
-    let title = match (record.count, duplicates.len()) {
-        (0, 0) => operation(record).to_owned(),
-        (0, others) => format!("{} ({} records)", operation(record), others + 1),
-        (count, _) => format!("{} ({})", operation(record), counted(count, "call")),
-    };
-    let texts: Vec<_> =
-        [record].into_iter().chain(duplicates).map(|one| pretty(&one.json)).collect();
-    row![
-        time(record.time_unix_ns / 1_000_000),
-        &record.caller,
-        Cell::Details(title, texts.join("\n")),
-        Cell::badge(tone, &record.outcome),
-        Cell::Chips(
-            record.resources.iter().take(6).map(|one| crate::view::shortened(one)).collect()
-        )
-    ]
+/// Returns a caller's newest calls of the last day. Short ranges come first, because nodes send the
+/// oldest record first and a busy caller has millions.
+pub(super) async fn recent(
+    r: &Request<'_>,
+    directory: &Directory,
+    caller: &str,
+) -> Result<Vec<Block>> {
+    let deadline = tokio::time::Instant::now() + RECENT_TIME_MAX;
+    let (mut calls, mut note) = (VecDeque::new(), None);
+    for seconds in [5, 60, 3600, 86_400] {
+        let since_unix_ms = now_ms().saturating_sub(seconds * 1000);
+        let request = v1::SearchAuditRequest {
+            caller: caller.to_owned(),
+            since_unix_ms,
+            ..Default::default()
+        };
+        let mut newest = VecDeque::new();
+        let mut take = |group| {
+            newest.push_front(group);
+            newest.truncate(RECENT_CALLS);
+            Ok(())
+        };
+        let Ok(gaps) = tokio::time::timeout_at(deadline, scan(r, request, &mut take)).await else {
+            note = Some(Block::note(Tone::Warn, t!("audit-recent-timeout")));
+            break;
+        };
+        (calls, note) = (newest, gaps?.note());
+        if calls.len() == RECENT_CALLS {
+            break;
+        }
+    }
+    let is_unknown = calls.is_empty() && note.is_some();
+    let table = rows::table(r, directory, calls.make_contiguous())
+        .await
+        .or_empty(t!("audit-no-calls"), t!("audit-no-calls-next"));
+    Ok(note.into_iter().chain((!is_unknown).then_some(table)).collect())
 }
 
-async fn results(r: &Request<'_>) -> Result<Vec<Block>> {
+async fn results(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
     let (number, size) = (r.query.count("page")?.clamp(1, PAGES_MAX), PAGE_SIZE as usize);
     let (mut newest, mut total, wanted) = (VecDeque::new(), 0_u64, number as usize * size);
     let now = searched_at(r).to_string();
@@ -165,35 +202,24 @@ async fn results(r: &Request<'_>) -> Result<Vec<Block>> {
         newest.truncate(wanted);
         Ok(())
     };
-    let gaps = scan(r, &mut take).await?;
-    let gaps = [gaps.failed, gaps.pruned].concat();
-    let mut blocks: Vec<_> = (!gaps.is_empty())
-        .then(|| Block::Note(Tone::Warn, "Records may be missing".to_owned(), gaps.join(" ")))
-        .into_iter()
-        .collect();
-    let table = Block::table(
-        &["Time", "Caller", "Operation", "Outcome", "Resources"],
-        newest.iter().skip(wanted - size).map(line),
-    );
-    blocks.push(
-        table.or_empty("No matching records", "Choose a longer time range, or remove a filter."),
-    );
+    let mut blocks = Vec::from_iter(scan(r, query(r)?, &mut take).await?.note());
+    let shown = newest.make_contiguous().get(wanted - size..).unwrap_or_default();
+    if total > 0 {
+        blocks
+            .push(Block::Toolbar(t!("list-total", count = shown.len(), total = total), Vec::new()));
+    }
+    let table = rows::table(r, directory, shown).await;
+    blocks.push(table.or_empty(t!("audit-no-matching-records"), t!("audit-no-records-next")));
     let (has_more, kept) = (total > wanted as u64, &FILTERS[..FILTERS.len() - 1]);
     if has_more && number == PAGES_MAX {
-        blocks.push(Block::note(
-            Tone::Info,
-            format!(
-                "These are the newest of {}. Narrow the search or export it.",
-                counted(total, "call")
-            ),
-        ));
+        blocks.push(Block::note(Tone::Info, t!("audit-truncated")));
     }
     let link = |label, to: u32| {
         Action::link(label, r.link("audit", kept, &[("now", &now), ("page", &to.to_string())]))
     };
     let links = [
-        (number > 1).then(|| link("Newer", number - 1)),
-        (has_more && number < PAGES_MAX).then(|| link("Older", number + 1)),
+        (number > 1).then(|| link(t!("audit-newer"), number - 1)),
+        (has_more && number < PAGES_MAX).then(|| link(t!("audit-older"), number + 1)),
     ];
     blocks.push(Block::Actions(links.into_iter().flatten().collect()));
     Ok(blocks)
@@ -201,29 +227,44 @@ async fn results(r: &Request<'_>) -> Result<Vec<Block>> {
 
 pub(super) async fn search(r: &Request<'_>) -> Result<Reply> {
     let directory = Directory::load(r).await?;
+    let ranges = [
+        ("1", t!("audit-last-hour")),
+        ("24", t!("audit-last-24-hours")),
+        ("168", t!("audit-last-7-days")),
+        ("720", t!("audit-last-30-days")),
+        ("custom", t!("audit-custom")),
+    ];
     let filter = Form::filter(
         r,
         [
-            directory.field(Some("All")),
-            Field::select("range", "Time", RANGES.map(|(hours, label)| Choice::new(hours, label))),
-            Field::new(Kind::DateTime, "since", "From (UTC)")
+            directory.field(Some(t!("access-all"))),
+            Field::select(
+                "range",
+                t!("audit-time"),
+                ranges.map(|(hours, label)| Choice::new(hours, label)),
+            ),
+            Field::new(Kind::DateTime, "since", t!("audit-from-utc"))
                 .when("range", "custom")
                 .aliases(&["since_unix_ms"]),
-            Field::new(Kind::DateTime, "until", "Until (UTC)")
+            Field::new(Kind::DateTime, "until", t!("audit-until-utc"))
                 .when("range", "custom")
                 .aliases(&["until_unix_ms"]),
-            Field::text("caller", "Caller"),
-            Field::text("operation", "Operation"),
-            Field::text("key_id", "Key"),
+            Field::text("caller", t!("caller")),
+            Field::text("operation", t!("audit-operation")),
+            Field::text("key_id", t!("key")),
+            Field::text("secret_name", t!("secret")),
+            Field::text("request_id", t!("audit-request-id")),
             Field::select(
                 "outcome",
-                "Outcome",
-                [Choice::new("", "All")].into_iter().chain(OUTCOMES.split(' ').map(Choice::same)),
+                t!("audit-outcome"),
+                [Choice::new("", t!("access-all"))]
+                    .into_iter()
+                    .chain(OUTCOMES.split(' ').map(Choice::same)),
             ),
             Field::select(
                 "reads",
-                "Successful metadata reads",
-                [Choice::new("", "Hide"), Choice::new("show", "Show")],
+                t!("audit-successful-metadata-reads"),
+                [Choice::new("", t!("secrets-hide")), Choice::new("show", t!("audit-show"))],
             ),
         ],
     );
@@ -235,7 +276,8 @@ pub(super) async fn search(r: &Request<'_>) -> Result<Reply> {
             On::Any,
         ))
     };
-    let actions = [("Export CSV", "csv"), ("Export JSON", "jsonl")].map(export).into();
-    let cards = vec![filter.above(r, results(r).await)];
+    let actions =
+        [(t!("audit-export-csv"), "csv"), (t!("audit-export-json"), "jsonl")].map(export).into();
+    let cards = vec![filter.above(r, results(r, &directory).await)];
     Ok(Page { actions, cards, ..page("audit") }.into())
 }

@@ -12,7 +12,7 @@ use crate::view::{Block, Card, Field, Form, Kind};
 const CONTEXT: &str = "encryption_context";
 
 fn context() -> Field {
-    Field::new(Kind::Area, CONTEXT, "Encryption context").hint("Optional: one key=value on each line. Decryption needs the same pairs, and the audit log shows them.")
+    Field::new(Kind::Area, CONTEXT, t!("keys-encryption-context")).hint(t!("keys-context-hint"))
 }
 
 pub(crate) async fn encrypt(r: &Request<'_>) -> Result<Reply> {
@@ -30,15 +30,15 @@ pub(crate) async fn encrypt(r: &Request<'_>) -> Result<Reply> {
             })
             .await?;
         Ok(Card::new(
-            "Result",
-            [Block::Code("Ciphertext in Base64", STANDARD.encode(encrypted.ciphertext))],
+            t!("keys-result"),
+            [Block::Code(t!("keys-ciphertext-in-base64"), STANDARD.encode(encrypted.ciphertext))],
         )
         .into())
     };
-    let plaintext = Field::new(Kind::Area, "plaintext", "Plaintext")
-        .hint("At most 64 KiB; less for RSA keys.")
+    let plaintext = Field::new(Kind::Area, "plaintext", t!("keys-plaintext"))
+        .hint(t!("keys-plaintext-hint"))
         .required();
-    Form::new("Encrypt", "", &back).with([plaintext, context()]).run(r, action).await
+    Form::new(t!("keys-encrypt"), "", &back).with([plaintext, context()]).run(r, action).await
 }
 
 pub(crate) async fn decrypt(r: &Request<'_>) -> Result<Reply> {
@@ -55,11 +55,11 @@ pub(crate) async fn decrypt(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        Ok(Card::new("Result", [Block::revealed(&decrypted.plaintext)]).into())
+        Ok(Card::new(t!("keys-result"), [Block::revealed(&decrypted.plaintext)]).into())
     };
-    let ciphertext = Field::new(Kind::Area, "ciphertext", "Ciphertext")
-        .hint("In Base64.")
+    let ciphertext = Field::new(Kind::Area, "ciphertext", t!("keys-ciphertext"))
+        .hint(t!("keys-ciphertext-hint"))
         .required()
         .reasons(&[ErrorReason::InvalidCiphertext, ErrorReason::KeyVersionLost]);
-    Form::new("Decrypt", "", &back).with([ciphertext, context()]).run(r, action).await
+    Form::new(t!("keys-decrypt"), "", &back).with([ciphertext, context()]).run(r, action).await
 }

@@ -9,57 +9,56 @@ use crate::pages::access::policies;
 use crate::pages::directory::Directory;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
-use crate::view::{
-    Action, Block, Card, Cell, Page, Tone, counted, date, facts, row, tag_texts, time, url,
-};
+use crate::view::{Action, Block, Card, Cell, Page, Tone, date, facts, row, tag_texts, time, url};
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let described = secrets::describe(r).await?;
     let key = &described.key.unwrap_or_default();
     let mut page = Page::new(name(key), "");
-    page.parent = Some(Action::link("Keys", url("keys", &[("instance", &key.instance_id)])));
+    page.parent = Some(Action::link(t!("keys"), url("keys", &[("instance", &key.instance_id)])));
     (page.badge, page.actions) = (Some(state(key)), actions(r, key));
     if key.state() == KeyState::PendingDeletion {
         let due = time(key.deletion_unix_ms);
-        let text = if key.deletion_held {
-            format!(
-                "Secrets use this key, so it is not destroyed on {due} unless they are deleted. To \
-                 keep them, cancel the deletion and change their key."
-            )
-        } else {
-            format!("This key will be destroyed on {due}.")
-        };
+        let text =
+            if key.deletion_held { t!("keys-held", due = due) } else { t!("keys-due", due = due) };
         page.cards.push(Card::bare([Block::note(Tone::Bad, text)]));
     }
     let rotation = match key.rotation_period_days {
-        0 => "Off".to_owned(),
-        days => format!("Every {}", counted(days, "day")),
+        0 => t!("off").to_owned(),
+        days => t!("keys-every", count = days),
     };
     let directory = Directory::load(r).await?;
+    let alibaba_arn =
+        format!("acs:kms:{}:{}:key/{}", r.identity.region, key.instance_id, key.key_id);
+    let last_use = match described.last_used_unix_ms {
+        0 => t!("none").to_owned(),
+        at_ms => time(at_ms),
+    };
     let facts = facts![
-        ("Key ID", Cell::Id(key.key_id.clone())),
-        ("AWS ARN", Cell::Id(key.aws_arn.clone())),
+        (t!("keys-key-id"), Cell::Id(key.key_id.clone())),
         (
-            "Instance",
+            t!("instance"),
             Cell::name(
                 directory.name(&key.instance_id),
                 "",
                 &url("instances/view", &[("instance", &key.instance_id)])
             )
         ),
-        ("Spec", spec_name(key.spec())),
-        ("Usage", usage(key)),
-        ("Created", time(key.created_unix_ms)),
-        ("Last recorded use", date(described.last_used_unix_ms)),
-        ("Automatic rotation", rotation),
-        ("Next rotation", date(key.next_rotation_unix_ms)),
-        ("Deletion protection", Cell::on_off(key.deletion_protection)),
-        ("Key material", material(key)),
-        ("Tags", Cell::Chips(tag_texts(&key.tags))),
-        ("Description", &key.description),
+        (t!("keys-spec"), spec_name(key.spec())),
+        (t!("keys-usage"), usage(key)),
+        (t!("created"), time(key.created_unix_ms)),
+        (t!("keys-last-recorded-use"), last_use),
+        (t!("keys-automatic-rotation"), rotation),
+        (t!("keys-next-rotation"), date(key.next_rotation_unix_ms)),
+        (t!("keys-deletion-protection"), Cell::on_off(key.deletion_protection)),
+        (t!("keys-key-material"), material(key)),
+        (t!("tags"), Cell::Chips(tag_texts(&key.tags))),
+        (t!("description"), &key.description),
+        (t!("keys-alibaba-cloud-arn"), Cell::Id(alibaba_arn)),
+        ("AWS ARN", Cell::Id(key.aws_arn.clone())),
     ];
     let audit = r.action(
-        "Audit records",
+        t!("keys-audit-records"),
         url("audit", &[("key_id", &key.key_id)]),
         P::SearchAudit,
         On::Instance(&key.instance_id),
@@ -67,9 +66,9 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let target = v1::PolicyTarget { key_id: key.key_id.clone(), ..Default::default() };
     let policy = policies::card(r, target, On::Key(key)).await;
     page.cards.extend([
-        Card::new("Details", [facts]).with([
+        Card::new(t!("details"), [facts]).with([
             audit,
-            r.action("Edit", href("edit", key), P::UpdateKeyDescription, On::Key(key)),
+            r.action(t!("edit"), href("edit", key), P::UpdateKeyDescription, On::Key(key)),
         ]),
         versions(r, key, &described.versions)?,
         aliases(r, key),
@@ -82,23 +81,28 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
 fn actions(r: &Request<'_>, key: &v1::Key) -> Vec<Action> {
     let action =
         |label, page, permission| r.action(label, href(page, key), permission, On::Key(key));
-    let delete = action("Delete", "delete", P::ScheduleKeyDeletion).danger();
+    let delete = action(t!("delete"), "delete", P::ScheduleKeyDeletion).danger();
     match key.state() {
         KeyState::Enabled => {
             let tries = [
-                action("Try encryption", "encrypt", P::Encrypt),
-                action("Try decryption", "decrypt", P::Decrypt),
+                action(t!("keys-try-encryption"), "encrypt", P::Encrypt),
+                action(t!("keys-try-decryption"), "decrypt", P::Decrypt),
             ];
             let is_derived = key.transit.is_some_and(|transit| transit.derived);
             let tries = tries
                 .into_iter()
                 .filter(|_| key.usage() == v1::KeyUsage::EncryptDecrypt && !is_derived);
-            tries.chain([action("Disable", "disable", P::DisableKey).danger(), delete]).collect()
+            tries
+                .chain([action(t!("disable"), "disable", P::DisableKey).danger(), delete])
+                .collect()
         }
-        KeyState::Disabled => vec![action("Enable", "enable", P::EnableKey).primary(), delete],
-        KeyState::PendingImport => vec![delete],
+        KeyState::Disabled => vec![action(t!("enable"), "enable", P::EnableKey).primary(), delete],
+        KeyState::PendingImport => {
+            vec![action(t!("keys-import-key-material"), "import", P::ImportKey).primary(), delete]
+        }
         KeyState::PendingDeletion => {
-            let cancel = action("Cancel deletion", "cancel-deletion", P::CancelKeyDeletion);
+            let cancel =
+                action(t!("keys-cancel-deletion"), "cancel-deletion", P::CancelKeyDeletion);
             [cancel.primary()].into_iter().chain(key.deletion_held.then_some(delete)).collect()
         }
         KeyState::Destroyed | KeyState::Unspecified => Vec::new(),
@@ -106,21 +110,23 @@ fn actions(r: &Request<'_>, key: &v1::Key) -> Vec<Action> {
 }
 
 fn usage(key: &v1::Key) -> String {
-    let kind = match key.transit {
-        Some(transit) if transit.derived => " (derived transit key)",
-        Some(_) => " (transit key)",
-        None => "",
-    };
-    format!("{}{kind}", usage_name(key.usage()))
+    let usage = usage_name(key.usage());
+    match key.transit {
+        Some(transit) if transit.derived => t!("keys-usage-derived", usage = usage),
+        Some(_) => t!("keys-usage-transit", usage = usage),
+        None => usage.to_owned(),
+    }
 }
 
 fn material(key: &v1::Key) -> String {
     match key.primary_version.as_ref().map(v1::KeyVersion::origin).unwrap_or_default() {
-        v1::Origin::Software => "Generated by the cluster".to_owned(),
-        v1::Origin::Hsm => "Generated in the HSM".to_owned(),
-        v1::Origin::External if key.material_expires_unix_ms == 0 => "Imported".to_owned(),
-        v1::Origin::External => format!("Imported, expires {}", time(key.material_expires_unix_ms)),
-        v1::Origin::KeyManager => format!("External key {}", key.external_key_id),
+        v1::Origin::Software => t!("keys-generated-by-cluster").to_owned(),
+        v1::Origin::Hsm => t!("keys-generated-in-hsm").to_owned(),
+        v1::Origin::External if key.material_expires_unix_ms == 0 => t!("keys-imported").to_owned(),
+        v1::Origin::External => {
+            t!("keys-imported-until", time = time(key.material_expires_unix_ms))
+        }
+        v1::Origin::KeyManager => t!("keys-external", id = key.external_key_id),
         v1::Origin::Unspecified => String::new(),
     }
 }
@@ -129,18 +135,22 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
     let line = |version: &v1::KeyVersion| {
         let is_primary = key.primary_version.as_ref() == Some(version);
         let role = if is_primary {
-            Cell::badge(Tone::Good, "Primary")
+            Cell::badge(Tone::Good, t!("keys-primary"))
         } else if version.number < key.min_decryption_version {
-            Cell::badge(Tone::Warn, "Below minimum")
+            Cell::badge(Tone::Warn, t!("keys-below-minimum"))
         } else if version.number < key.min_encryption_version {
-            Cell::badge(Tone::Info, "Decrypt and verify")
+            Cell::badge(Tone::Info, t!("keys-decrypt-and-verify"))
         } else if key.transit.is_some() {
-            Cell::badge(Tone::Info, "Usable")
+            Cell::badge(Tone::Info, t!("keys-usable"))
         } else {
-            Cell::badge(Tone::Info, "Decrypt only")
+            Cell::badge(Tone::Info, t!("keys-decrypt-only"))
         };
         row![
-            Cell::name(&format!("Version {}", version.number), &version.version_id, ""),
+            Cell::name(
+                &t!("keys-version-number", number = version.number.to_string()),
+                &version.version_id,
+                ""
+            ),
             role,
             date(version.created_unix_ms)
         ]
@@ -148,7 +158,7 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
     let newest = r.query.number("page")?.unwrap_or(u32::MAX);
     let mut shown = versions.iter().rev().filter(|version| version.number <= newest);
     let table = Block::table(
-        &["Version", "Use", "Created"],
+        &[t!("keys-version"), t!("keys-use"), t!("created")],
         shown.by_ref().take(PAGE_SIZE as usize).map(line),
     );
     let pager = r.pager(
@@ -157,24 +167,24 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
         &shown.next().map(|next| next.number.to_string()).unwrap_or_default(),
     );
     let rotate = (is_rotatable(key) && key.state() == KeyState::Enabled)
-        .then(|| r.action("Rotate", href("rotate", key), P::RotateKey, On::Key(key)));
-    Ok(Card::new("Versions", [table, pager]).with(rotate).half())
+        .then(|| r.action(t!("keys-rotate"), href("rotate", key), P::RotateKey, On::Key(key)));
+    Ok(Card::new(t!("keys-versions"), [table, pager]).with(rotate).half())
 }
 
 fn aliases(r: &Request<'_>, key: &v1::Key) -> Card {
     let on = On::Instance(&key.instance_id);
     let line = |alias: &String| {
         let remove = r.action(
-            "Remove",
+            t!("keys-remove"),
             url("keys/delete-alias", &[("key", &key.key_id), ("alias", alias)]),
             P::DeleteAlias,
             on,
         );
         row![alias, Cell::Actions(vec![remove.danger()])]
     };
-    let table = Block::table(&["Alias", "Actions"], key.aliases.iter().map(line))
-        .or_empty("No aliases", "Add one, so that applications need not know the key's ID.");
-    Card::new("Aliases", [table])
-        .with([r.action("Add alias", href("create-alias", key), P::CreateAlias, on)])
+    let table = Block::table(&[t!("keys-alias"), t!("actions")], key.aliases.iter().map(line))
+        .or_empty(t!("keys-no-aliases"), t!("keys-no-aliases-next"));
+    Card::new(t!("keys-aliases"), [table])
+        .with([r.action(t!("keys-add-alias"), href("create-alias", key), P::CreateAlias, on)])
         .half()
 }

@@ -22,9 +22,8 @@ async fn offers(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<(KeySpec
                 ..Default::default()
             };
             let cluster = r.client.describe_hsm(request).await?.cluster;
-            let cluster = cluster.ok_or_else(|| {
-                Problem::field("", "Enable the instance before you create keys in it.")
-            })?;
+            let cluster =
+                cluster.ok_or_else(|| Problem::field("", t!("keys-instance-not-enabled")))?;
             cluster.offers.iter().map(|offer| (offer.spec(), offer.usage())).collect()
         }
         _ => {
@@ -56,9 +55,18 @@ async fn offers(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<(KeySpec
     })
 }
 
+fn material_field() -> Field {
+    let choices = [
+        ("generated", t!("keys-generated-by-cluster")),
+        ("transit", t!("keys-material-transit")),
+        ("imported", t!("keys-material-imported")),
+    ];
+    Field::radios("material", t!("keys-key-material"), &choices).aliases(&["await_import", "setup"])
+}
+
 fn alias_field() -> Field {
-    Field::text("alias", "Alias")
-        .hint("A name such as `alias/orders`: letters, digits, hyphens, underscores and slashes.")
+    Field::text("alias", t!("keys-alias"))
+        .hint(t!("keys-alias-hint"))
         .reasons(&[ErrorReason::AlreadyExists])
 }
 
@@ -86,8 +94,8 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
     let spec = |(spec, usage): &(KeySpec, KeyUsage)| {
         Choice::new(*spec as i32, spec_name(*spec)).when(&[("usage", &(*usage as i32).to_string())])
     };
-    let external = Field::text("external_key_id", "External key ID")
-        .hint("An enabled AES-256 key of your key manager.")
+    let external = Field::text("external_key_id", t!("keys-external-key-id"))
+        .hint(t!("keys-external-hint"))
         .required();
     let external = external.reasons(&[
         ErrorReason::ExternalKeyNotFound,
@@ -95,23 +103,23 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
         ErrorReason::ExternalKeyUnsuitable,
         ErrorReason::AlreadyExists,
     ]);
-    let back = Action::link("Keys", url("keys", &[("instance", &instance.instance_id)]));
-    let form = Form::new(
-        "Create key",
-        format!("In the instance {}. Usage and spec cannot be changed later.", instance.name),
-        &back,
-    )
-    .with([
-        Field::select(
-            "usage",
-            "Usage",
-            usages.into_iter().map(|usage| Choice::new(usage as i32, usage_name(usage))),
-        )
-        .required(),
-        Field::select("spec", "Spec", offers.iter().map(spec)).required(),
-    ])
-    .with((instance.r#type() == InstanceType::External).then_some(external))
-    .with([alias_field(), Field::new(Kind::Area, "description", "Description")]);
+    let is_software =
+        matches!(instance.r#type(), InstanceType::Software | InstanceType::Unspecified);
+    let back = Action::link(t!("keys"), url("keys", &[("instance", &instance.instance_id)]));
+    let form =
+        Form::new(t!("keys-create-key"), t!("keys-create-summary", name = instance.name), &back)
+            .with([
+                Field::select(
+                    "usage",
+                    t!("keys-usage"),
+                    usages.into_iter().map(|usage| Choice::new(usage as i32, usage_name(usage))),
+                )
+                .required(),
+                Field::select("spec", t!("keys-spec"), offers.iter().map(spec)).required(),
+            ])
+            .with((instance.r#type() == InstanceType::External).then_some(external))
+            .with(is_software.then(material_field))
+            .with([alias_field(), Field::new(Kind::Area, "description", t!("description"))]);
     let action = async {
         // A key takes a week to delete, so a bad alias must be noticed first.
         if r.form.has("alias") {
@@ -119,10 +127,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 .parse::<AliasName>()
                 .map_err(|error| Problem::field("alias", format!("alias: {error}")))?;
             if describe(r, format!("{}/{}", instance.instance_id, alias(r))).await.is_ok() {
-                return Err(Problem::field(
-                    "alias",
-                    "Another key has this alias. Choose a different one.",
-                ));
+                return Err(Problem::field("alias", t!("keys-alias-taken")));
             }
         }
         let request = v1::CreateKeyRequest {
@@ -131,6 +136,11 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             usage: r.form.variant("usage")?,
             description: r.form.text("description"),
             external_key_id: r.form.text("external_key_id"),
+            await_import: r.form.raw("material") == "imported",
+            setup: (r.form.raw("material") == "transit").then(|| v1::KeySetup {
+                transit: Some(v1::Transit::default()),
+                ..Default::default()
+            }),
             ..Default::default()
         };
         let key = r
@@ -143,23 +153,32 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
         if r.form.has("alias")
             && let Err(problem) = add_alias(r, &key).await
         {
-            let text =
-                format!("The key was created without its alias. {}", sentence(&problem.message));
+            let text = t!("keys-created-unnamed", problem = sentence(&problem.message));
             return Ok(Reply::Done(href("view", &key), Box::new(Block::note(Tone::Warn, text))));
         }
-        done(&href("view", &key), "The key was created.")
+        done(&href("view", &key), t!("keys-key-created"))
     };
     form.run(r, action).await
 }
 
+pub(super) fn check_tags(tags: &[v1::Tag]) -> Result<()> {
+    for tag in tags {
+        let invalid =
+            |error: &dyn std::fmt::Display| Problem::field("tags", format!("tags: {error}"));
+        tag.key.parse::<TagKey>().map_err(|error| invalid(&error))?;
+        tag.value.parse::<TagValue>().map_err(|error| invalid(&error))?;
+    }
+    Ok(())
+}
+
 fn min_version_fields(key: &v1::Key) -> [Field; 2] {
     [
-        Field::new(Kind::Number, "min_decryption_version", "Minimum decryption version")
-            .hint("Older versions refuse every use until you lower it again.")
+        Field::new(Kind::Number, "min_decryption_version", t!("keys-minimum-decryption-version"))
+            .hint(t!("keys-min-decryption-hint"))
             .nonzero(key.min_decryption_version)
             .tracked(),
-        Field::new(Kind::Number, "min_encryption_version", "Minimum encryption version")
-            .hint("Older versions only decrypt and verify. Empty sets no further minimum.")
+        Field::new(Kind::Number, "min_encryption_version", t!("keys-minimum-encryption-version"))
+            .hint(t!("keys-min-encryption-hint"))
             .nonzero(key.min_encryption_version)
             .tracked(),
     ]
@@ -167,18 +186,20 @@ fn min_version_fields(key: &v1::Key) -> [Field; 2] {
 
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
-    let period = Field::new(Kind::Number, "period_days", "Rotation period in days")
-        .hint("1 to 2560. Empty turns automatic rotation off.");
-    let form = Form::new("Save key", "Each setting is saved by itself, from top to bottom.", &back)
+    let period = Field::new(Kind::Number, "period_days", t!("keys-rotation-period-in-days"))
+        .hint(t!("keys-period-hint"));
+    let form = Form::new(t!("keys-save-key"), t!("keys-edit-summary"), &back)
+        .titled(t!("keys-edit-key"))
         .with([
-            Field::new(Kind::Area, "description", "Description").value(&key.description).tracked(),
+            Field::new(Kind::Area, "description", t!("description"))
+                .value(&key.description)
+                .tracked(),
             Field::tags(&key.tags),
         ])
         .with(is_rotatable(&key).then(|| period.nonzero(key.rotation_period_days).tracked()))
         .with(min_version_fields(&key).into_iter().filter(|_| key.transit.is_some()))
-        .with(
-            [Field::check("protected", "Deletion protection", key.deletion_protection).tracked()],
-        );
+        .with([Field::check("protected", t!("keys-deletion-protection"), key.deletion_protection)
+            .tracked()]);
     let action = async {
         let (id, (tags, tag_keys)) = (|| key.key_id.clone(), r.form.tag_changes());
         if r.form.is_edited("description") {
@@ -191,12 +212,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                 .await?;
         }
         // A mistyped replacement must not remove a tag that a policy depends on.
-        for tag in &tags {
-            let invalid =
-                |error: &dyn std::fmt::Display| Problem::field("tags", format!("tags: {error}"));
-            tag.key.parse::<TagKey>().map_err(|error| invalid(&error))?;
-            tag.value.parse::<TagValue>().map_err(|error| invalid(&error))?;
-        }
+        check_tags(&tags)?;
         // A node that has the later change has the earlier one too.
         let mut pending = Vec::new();
         if !tag_keys.is_empty() {
@@ -235,7 +251,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                 })
                 .await?;
         }
-        changed(&back.href, "The key was saved.", &pending)
+        changed(&back.href, t!("keys-key-saved"), &pending)
     };
     form.run(r, action).await
 }
@@ -244,9 +260,9 @@ pub(crate) async fn create_alias(r: &Request<'_>) -> Result<Reply> {
     let (key, back) = load(r).await?;
     let action = async {
         let pending = add_alias(r, &key).await?;
-        changed(&back.href, "The alias was added.", &pending)
+        changed(&back.href, t!("keys-alias-added"), &pending)
     };
-    Form::new("Add alias", "An alias works wherever the key's ID does.", &back)
+    Form::new(t!("keys-add-alias"), t!("keys-add-alias-summary"), &back)
         .with([alias_field().required()])
         .run(r, action)
         .await
@@ -258,7 +274,7 @@ pub(crate) async fn delete_alias(r: &Request<'_>) -> Result<Reply> {
         .aliases
         .iter()
         .find(|alias| *alias == r.query.raw("alias"))
-        .ok_or_else(|| Problem::not_found("alias of this key"))?;
+        .ok_or_else(|| Problem::not_found(t!("keys-noun-alias")))?;
     let action = async {
         let deleted = r
             .client
@@ -267,9 +283,9 @@ pub(crate) async fn delete_alias(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        changed(&back.href, "The alias was removed.", &deleted.pending_in)
+        changed(&back.href, t!("keys-alias-removed"), &deleted.pending_in)
     };
-    Form::new("Remove alias", "Calls that use this alias will fail. The key is kept.", &back)
+    Form::new(t!("keys-remove-alias"), t!("keys-remove-alias-summary"), &back)
         .confirm(alias)
         .run(r, action)
         .await

@@ -8,8 +8,8 @@ use crate::request::{Reply, Request, done, revoked};
 use crate::view::{Action, Field, Form, Kind};
 
 pub(crate) fn waiting_period() -> Field {
-    Field::new(Kind::Number, "pending_window_days", "Waiting period in days")
-        .hint("7 to 366. You can cancel until it ends.")
+    Field::new(Kind::Number, "pending_window_days", t!("keys-waiting-period-in-days"))
+        .hint(t!("keys-waiting-hint"))
         .value(30)
         .required()
 }
@@ -26,26 +26,18 @@ pub(crate) async fn rotate(r: &Request<'_>) -> Result<Reply> {
     let (v1::Key { key_id, .. }, back) = load(r).await?;
     let action = async {
         r.client.rotate_key(v1::RotateKeyRequest { key_id, ..Default::default() }).await?;
-        done(&back.href, "The key was rotated.")
+        done(&back.href, t!("keys-key-rotated"))
     };
-    Form::new(
-        "Rotate key",
-        "The new version is used from now on. Earlier versions still decrypt and verify.",
-        &back,
-    )
-    .run(r, action)
-    .await
+    Form::new(t!("keys-rotate-key"), t!("keys-rotate-summary"), &back).run(r, action).await
 }
 
 pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
     let (v1::Key { key_id, .. }, back) = load(r).await?;
     let action = async {
         r.client.enable_key(v1::EnableKeyRequest { key_id, ..Default::default() }).await?;
-        done(&back.href, "The key is enabled.")
+        done(&back.href, t!("keys-key-enabled"))
     };
-    Form::new("Enable key", "Callers with access can use the key again.", &back)
-        .run(r, action)
-        .await
+    Form::new(t!("keys-enable-key"), t!("keys-enable-summary"), &back).run(r, action).await
 }
 
 pub(crate) async fn disable(r: &Request<'_>) -> Result<Reply> {
@@ -55,13 +47,13 @@ pub(crate) async fn disable(r: &Request<'_>) -> Result<Reply> {
             r.client.disable_key(v1::DisableKeyRequest { key_id, ..Default::default() }).await?;
         revoked(
             &back.href,
-            "The key is disabled.",
+            t!("keys-key-disabled"),
             disabled.effective_everywhere,
             &disabled.pending_in,
         )
     };
-    let warning = "All use of the key stops until you enable it, including decryption.";
-    Form::new("Disable key", secrets::warning(warning, &used_by), &back)
+    let warning = t!("keys-disable-summary");
+    Form::new(t!("keys-disable-key"), secrets::warning(warning, &used_by), &back)
         .confirm(&back.label)
         .run(r, action)
         .await
@@ -70,8 +62,8 @@ pub(crate) async fn disable(r: &Request<'_>) -> Result<Reply> {
 pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
     let (v1::Key { key_id, deletion_held, .. }, used_by, back) = load_with_secrets(r).await?;
     let ignore_secrets = (used_by.count > 0).then(|| {
-        let field = Field::check("ignore_secrets", "Destroy the key even if secrets use it", false)
-            .hint("Their versions under the key are then lost. Otherwise the key is kept until no secret uses it.");
+        let field = Field::check("ignore_secrets", t!("keys-ignore-secrets"), false)
+            .hint(t!("keys-ignore-secrets-hint"));
         // Ending the hold is all that this form can do for a held key.
         if deletion_held { field.required() } else { field }
     });
@@ -88,13 +80,13 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
             .await?;
         revoked(
             &back.href,
-            "The deletion is scheduled.",
+            t!("keys-deletion-scheduled"),
             scheduled.effective_everywhere,
             &scheduled.pending_in,
         )
     };
-    let warning = "All use of the key stops now. After the waiting period it is destroyed, and data encrypted under it is lost.";
-    Form::new("Schedule deletion", secrets::warning(warning, &used_by), &back)
+    let warning = t!("keys-delete-summary");
+    Form::new(t!("keys-schedule-deletion"), secrets::warning(warning, &used_by), &back)
         .with([waiting_period()])
         .with(ignore_secrets)
         .confirm(&back.label)
@@ -108,9 +100,7 @@ pub(crate) async fn cancel_deletion(r: &Request<'_>) -> Result<Reply> {
         r.client
             .cancel_key_deletion(v1::CancelKeyDeletionRequest { key_id, ..Default::default() })
             .await?;
-        done(&back.href, "The deletion was cancelled.")
+        done(&back.href, t!("keys-deletion-cancelled"))
     };
-    Form::new("Keep key", "The key returns to its state before the deletion was scheduled.", &back)
-        .run(r, action)
-        .await
+    Form::new(t!("keys-keep-key"), t!("keys-keep-summary"), &back).run(r, action).await
 }

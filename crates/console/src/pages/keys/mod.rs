@@ -1,26 +1,23 @@
 //! The list of keys, and what their pages share.
 
+pub(super) mod bulk;
 pub(super) mod crypto;
 pub(super) mod details;
 pub(super) mod edit;
 pub(super) mod lifecycle;
 mod secrets;
 
-use std::time::{Duration, Instant};
-
 use twinkeep_client::v1::{self, KeySpec, KeyState, KeyUsage};
 use twinkeep_core::access::Permission as P;
 
-use super::PAGE_SIZE;
 use super::directory::Directory;
+use super::listing::{Found, Listing, Wanted};
 use crate::problem::Result;
-use crate::request::{On, Reply, Request};
+use crate::request::{Reply, Request};
 use crate::view::{
     Action, Block, Cell, Choice, Field, Form, Page, Tone, date, row, shortened, url, words,
 };
 
-/// After this a search shows what it has found, and offers to go on.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 const FILTERS: [&str; 3] = ["search", "state", "tags"];
 
 fn href(page: &str, key: &v1::Key) -> String {
@@ -46,13 +43,13 @@ fn spec_name(spec: KeySpec) -> &'static str {
     spec.as_str_name().trim_start_matches("KEY_SPEC_")
 }
 
-const fn usage_name(usage: KeyUsage) -> &'static str {
+fn usage_name(usage: KeyUsage) -> &'static str {
     match usage {
-        KeyUsage::EncryptDecrypt => "Encrypt and decrypt",
-        KeyUsage::SignVerify => "Sign and verify",
-        KeyUsage::GenerateVerifyMac => "Generate and verify MACs",
-        KeyUsage::KeyAgreement => "Key agreement",
-        KeyUsage::EncapsulateDecapsulate => "Encapsulate and decapsulate",
+        KeyUsage::EncryptDecrypt => t!("keys-encrypt-and-decrypt"),
+        KeyUsage::SignVerify => t!("keys-sign-and-verify"),
+        KeyUsage::GenerateVerifyMac => t!("keys-generate-and-verify-macs"),
+        KeyUsage::KeyAgreement => t!("keys-key-agreement"),
+        KeyUsage::EncapsulateDecapsulate => t!("keys-encapsulate-and-decapsulate"),
         KeyUsage::Unspecified => "",
     }
 }
@@ -78,76 +75,69 @@ fn is_rotatable(key: &v1::Key) -> bool {
         && key.primary_version.as_ref().is_some_and(is_generated)
 }
 
-/// Returns a page of keys and the next page's token.
-async fn find(r: &Request<'_>, instance: &str) -> Result<(Vec<v1::Key>, String)> {
-    let search = r.query.text("search");
-    let listing = r.require(P::ListKeys, On::Instance(instance));
+async fn find(r: &Request<'_>, listing: &Listing<'_>) -> Result<Found<v1::Key>> {
+    let (search, allowed) = (r.query.text("search"), r.require(P::ListKeys, listing.on()));
     if search.parse::<twinkeep_core::id::KeyId>().is_ok()
-        || (listing.is_err() && !search.is_empty())
+        || (allowed.is_err() && !search.is_empty())
     {
-        return Ok((describe(r, search).await?.key.into_iter().collect(), String::new()));
+        return Ok(Found::complete(describe(r, search).await?.key.into_iter().collect()));
     }
-    if let Err(mut problem) = listing {
-        problem.message += " Without it, search for a key's whole ID or alias.";
+    if let Err(mut problem) = allowed {
+        problem.message = t!("keys-unlisted", needs = problem.message);
         return Err(problem);
     }
-    let mut request = v1::ListKeysRequest {
-        instance_id: instance.to_owned(),
-        search,
-        state: r.query.variant("state")?,
-        tags: r.query.tags("tags"),
-        page_size: PAGE_SIZE,
-        page_token: r.query.text("page"),
-        ..Default::default()
+    let fetch = |Wanted { instance_id, order, page_size, page_token, include_total }| async move {
+        let request = v1::ListKeysRequest {
+            instance_id,
+            order,
+            page_size,
+            page_token,
+            include_total,
+            search: r.query.text("search"),
+            state: r.query.variant("state")?,
+            tags: r.query.tags("tags"),
+            ..Default::default()
+        };
+        let page = r.client.list_keys(request).await?;
+        Ok(Found { entries: page.keys, next: page.next_page_token, sorted: page.sorted })
     };
-    let (mut keys, started) = (Vec::new(), Instant::now());
-    loop {
-        let page = r.client.list_keys(request.clone()).await?;
-        keys.extend(page.keys);
-        request.page_size = PAGE_SIZE.saturating_sub(keys.len() as u32);
-        request.page_token = page.next_page_token;
-        if request.page_size == 0
-            || request.page_token.is_empty()
-            || started.elapsed() > SEARCH_TIME_MAX
-        {
-            return Ok((keys, request.page_token));
-        }
-    }
+    listing.find(P::ListKeys, fetch).await
 }
 
-fn table(r: &Request<'_>, keys: &[v1::Key], has_more: bool) -> Block {
-    let line = |key: &v1::Key| {
+fn results(r: &Request<'_>, listing: &Listing<'_>, found: &Found<v1::Key>) -> Vec<Block> {
+    let rows = found.entries.iter().map(|key| {
         let id = if key.aliases.is_empty() { "" } else { &key.key_id };
-        row![
+        let row = row![
+            Cell::Select(key.key_id.clone(), name(key).to_owned()),
             Cell::name(name(key), id, &href("view", key)),
             state(key),
             spec_name(key.spec()),
             usage_name(key.usage()),
             shortened(&key.description),
             date(key.created_unix_ms)
-        ]
-    };
-    let table = Block::table(
-        &["Key", "State", "Spec", "Usage", "Description", "Created"],
-        keys.iter().map(line),
+        ];
+        (&key.instance_id, row)
+    });
+    let table = listing.table(
+        &[
+            t!("keys-select"),
+            t!("key"),
+            t!("keys-state"),
+            t!("keys-spec"),
+            t!("keys-usage"),
+            t!("description"),
+            t!("created"),
+        ],
+        rows,
     );
-    match FILTERS.iter().any(|name| r.query.has(name)) {
-        _ if has_more => table.or_empty(
-            "No match yet",
-            "Not all keys were searched. Go to the next page to continue.",
-        ),
-        true => {
-            table.or_empty("No matching keys", "Change the search, or choose another instance.")
-        }
-        false => table.or_empty("No keys yet", "Create a key to encrypt or sign with."),
-    }
+    let empty = Block::empty(t!("keys-no-keys-yet"), t!("keys-no-keys-next"));
+    listing.blocks(("keys", &FILTERS), found, (table, empty), bulk::actions(r, listing.on()))
 }
 
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
-    let directory = Directory::load(r).await?;
-    let instance = &directory.selected(r).instance_id;
-    let mut page = Page::new("Keys", "");
-    if instance.is_empty() && r.may(P::ListInstances, On::Any) {
+    let listing = Listing::load(r, v1::ListOrder::Newest).await?;
+    let mut page = Page::new(t!("keys"), "");
+    if listing.has_no_instance() {
         page.cards = vec![Directory::none()];
         return Ok(page.into());
     }
@@ -159,30 +149,20 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     });
     let filter = Form::filter(
         r,
-        [
-            directory.field(None).value(instance),
-            Field::text("search", "ID, alias or description"),
+        listing.fields([
+            Field::text("search", t!("keys-search-text")),
             Field::select(
                 "state",
-                "State",
-                [Choice::new("", "All but destroyed")].into_iter().chain(states),
+                t!("keys-state"),
+                [Choice::new("", t!("keys-all-but-destroyed"))].into_iter().chain(states),
             ),
-            Field::text("tags", "Tag (key or key=value)"),
-        ],
+            Field::text("tags", t!("keys-search-tag")),
+        ]),
     );
-    let kept = [&FILTERS[..], &["instance"]].concat();
-    let found = find(r, instance)
-        .await
-        .map(|(keys, next)| vec![table(r, &keys, !next.is_empty()), r.pager("keys", &kept, &next)]);
-    page.actions = vec![
-        r.action(
-            "Create key",
-            url("keys/create", &[("instance", instance)]),
-            P::CreateKey,
-            On::Instance(instance),
-        )
-        .primary(),
-    ];
+    let found = find(r, &listing).await.map(|found| results(r, &listing, &found));
+    let create = url("keys/create", &[("instance", listing.instance.as_deref().unwrap_or(""))]);
+    page.actions =
+        vec![r.action(t!("keys-create-key"), create, P::CreateKey, listing.on()).primary()];
     page.cards = vec![filter.above(r, found)];
     Ok(page.into())
 }

@@ -4,7 +4,7 @@ use twinkeep_client::v1;
 
 use crate::problem::Result;
 use crate::request::Request;
-use crate::view::{Block, Card, Cell, Tone, counted, row, url};
+use crate::view::{Action, Block, Card, Cell, Tone, row, url};
 
 /// Describes the query's key with its secrets.
 pub(super) async fn describe(r: &Request<'_>) -> Result<v1::DescribeKeyResponse> {
@@ -18,12 +18,12 @@ pub(super) fn warning(text: &str, secrets: &v1::KeySecrets) -> String {
     if secrets.count == 0 {
         return text.to_owned();
     }
-    let (count, names) = (counted(secrets.count, "secret"), secrets.names.join(", "));
-    match unnamed(secrets) {
-        _ if names.is_empty() => format!("{text} This makes {count} unreadable."),
-        0 => format!("{text} This makes {count} unreadable: {names}."),
-        more => format!("{text} This makes {count} unreadable: {names} and {more} more."),
+    let (count, mut names) = (secrets.count, secrets.names.clone());
+    if names.is_empty() {
+        return t!("keys-unreadable", warning = text, count = count);
     }
+    names.extend((unnamed(secrets) > 0).then(|| "…".to_owned()));
+    t!("keys-unreadable-named", warning = text, count = count, names = names.join(", "))
 }
 
 pub(super) fn card(key: &v1::Key, secrets: &v1::KeySecrets) -> Option<Card> {
@@ -33,13 +33,15 @@ pub(super) fn card(key: &v1::Key, secrets: &v1::KeySecrets) -> Option<Card> {
     };
     let mut blocks = Vec::new();
     if !secrets.names.is_empty() {
-        blocks.push(Block::table(&["Secret"], secrets.names.iter().map(line)));
+        blocks.push(Block::table(&[t!("secret")], secrets.names.iter().map(line)));
     }
     if unnamed(secrets) > 0 {
-        let text = format!("Not shown: {}.", counted(unnamed(secrets), "secret"));
+        let text = t!("keys-secrets-more", count = unnamed(secrets));
         blocks.push(Block::note(Tone::Info, text));
+        let all = url("secrets", &[("instance", &key.instance_id), ("key_id", &key.key_id)]);
+        blocks.push(Block::Actions(vec![Action::link(t!("keys-show-all"), all)]));
     }
-    (!blocks.is_empty()).then(|| Card::new("Secrets that use this key", blocks))
+    (!blocks.is_empty()).then(|| Card::new(t!("keys-used-by"), blocks))
 }
 
 fn unnamed(secrets: &v1::KeySecrets) -> u64 {

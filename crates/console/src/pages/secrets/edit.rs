@@ -1,11 +1,13 @@
 //! Changing secrets.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use twinkeep_client::v1::{self, ErrorReason};
 
 use super::{describe, href};
 use crate::pages::directory::Directory;
-use crate::problem::Result;
+use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request, changed, done, revoked};
 use crate::view::{Action, Field, Form, Kind, url};
 
@@ -16,23 +18,26 @@ pub(super) async fn load(r: &Request<'_>) -> Result<(v1::Secret, Action)> {
 }
 
 fn key_field() -> Field {
-    Field::text("key_id", "Encryption key")
-        .hint("A key's ID or alias. Empty selects the instance's default key.")
+    Field::text("key_id", t!("secrets-encryption-key")).hint(t!("secrets-key-hint"))
 }
 
 fn value_fields() -> [Field; 3] {
     [
         Field::radios(
             "source",
-            "Source",
-            &[("text", "Enter text"), ("file", "Upload a file"), ("random", "Generate a password")],
+            t!("secrets-source"),
+            &[
+                ("text", t!("secrets-enter-text")),
+                ("file", t!("secrets-upload-file")),
+                ("random", t!("secrets-generate-password")),
+            ],
         ),
-        Field::new(Kind::Area, "value", "Value")
-            .hint("At most 64 KiB. Stored as typed, with LF line breaks.")
+        Field::new(Kind::Area, "value", t!("secrets-value"))
+            .hint(t!("secrets-value-hint"))
             .required()
             .when("source", "text"),
-        Field::new(Kind::File, "file", "File")
-            .hint("At most 64 KiB. Stored byte for byte.")
+        Field::new(Kind::File, "file", t!("secrets-file"))
+            .hint(t!("secrets-file-hint"))
             .required()
             .when("source", "file")
             .aliases(&["value"]),
@@ -52,15 +57,15 @@ async fn value(r: &Request<'_>) -> Result<(Bytes, bool)> {
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
     let instance = Directory::load(r).await?.selected(r);
-    let back = Action::link("Secrets", url("secrets", &[("instance", &instance.instance_id)]));
+    let back = Action::link(t!("secrets"), url("secrets", &[("instance", &instance.instance_id)]));
     let summary = if instance.name.is_empty() {
         String::new()
     } else {
-        format!("In the instance {}.", instance.name)
+        t!("secrets-create-summary", name = instance.name)
     };
-    let form = Form::new("Create secret", summary, &back)
-        .with([Field::text("name", "Name")
-            .hint("Up to 192 letters, digits and `_ / + = . @ -`")
+    let form = Form::new(t!("secrets-create-secret"), summary, &back)
+        .with([Field::text("name", t!("name"))
+            .hint(t!("secrets-name-hint"))
             .required()
             .reasons(&[ErrorReason::AlreadyExists])])
         .with(value_fields())
@@ -70,7 +75,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 ErrorReason::WrongKeyUsage,
                 ErrorReason::KeyDisabled,
             ]),
-            Field::text("description", "Description"),
+            Field::text("description", t!("description")),
             Field::tags(&[]),
         ]);
     let action = async {
@@ -91,7 +96,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(&href("view", &created.secret.unwrap_or_default(), ""), "The secret was created.")
+        done(&href("view", &created.secret.unwrap_or_default(), ""), t!("secrets-secret-created"))
     };
     form.run(r, action).await
 }
@@ -113,30 +118,57 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        let message = format!("Version {} is now current.", stored.version_id);
+        let message = t!("secrets-stored", id = stored.version_id);
         changed(&back.href, &message, &stored.pending_in)
     };
-    Form::new(
-        "Store new value",
-        "The new version becomes the current one. A secret keeps ten versions by default.",
-        &back,
-    )
-    .with(value_fields())
-    .run(r, action)
-    .await
+    Form::new(t!("secrets-store-new-value"), t!("secrets-put-summary"), &back)
+        .with(value_fields())
+        .run(r, action)
+        .await
+}
+
+/// In JSON, because keys and values may contain `=` and end with spaces.
+fn metadata_field(entries: &[v1::Tag]) -> Field {
+    let object: serde_json::Value = entries.iter().map(|one| (&*one.key, &*one.value)).collect();
+    Field::new(Kind::Area, "custom_metadata", t!("secrets-custom-metadata"))
+        .hint(t!("secrets-metadata-hint"))
+        .value(format!("{object:#}"))
+        .tracked()
+}
+
+/// Returns the edited entries. A removed one has an empty value.
+fn metadata_changes(r: &Request<'_>) -> Result<Vec<v1::Tag>> {
+    let read = |field| match r.form.text(field).as_str() {
+        "" => Ok(BTreeMap::<String, String>::new()),
+        text => serde_json::from_str(text)
+            .map_err(|error| Problem::field("custom_metadata", error.to_string())),
+    };
+    let (mut now, before) = (read("custom_metadata")?, read("custom_metadata_before")?);
+    for key in before.keys() {
+        now.entry(key.clone()).or_default();
+    }
+    now.retain(|key, value| before.get(key) != Some(value));
+    Ok(now.into_iter().map(|(key, value)| v1::Tag { key, value }).collect())
 }
 
 pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
-    let (v1::Secret { name, instance_id, description, tags, .. }, back) = load(r).await?;
+    let (v1::Secret { name, instance_id, description, tags, custom_metadata, .. }, back) =
+        load(r).await?;
     let fields = [
-        Field::new(Kind::Area, "description", "Description").value(description).tracked(),
+        Field::new(Kind::Area, "description", t!("description")).value(description).tracked(),
         Field::tags(&tags),
+        metadata_field(&custom_metadata),
     ];
     let action = async {
         let (tags, remove_tag_keys) = r.form.tag_changes();
         let description = r.form.is_edited("description").then(|| r.form.text("description"));
+        let custom_metadata = metadata_changes(r)?;
         let mut pending = Vec::new();
-        if description.is_some() || !tags.is_empty() || !remove_tag_keys.is_empty() {
+        if description.is_some()
+            || !custom_metadata.is_empty()
+            || !tags.is_empty()
+            || !remove_tag_keys.is_empty()
+        {
             pending = r
                 .client
                 .update_secret(v1::UpdateSecretRequest {
@@ -145,14 +177,19 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
                     description,
                     tags,
                     remove_tag_keys,
+                    custom_metadata,
                     ..Default::default()
                 })
                 .await?
                 .pending_in;
         }
-        changed(&back.href, "The secret was saved.", &pending)
+        changed(&back.href, t!("secrets-secret-saved"), &pending)
     };
-    Form::new("Save secret", "", &back).with(fields).run(r, action).await
+    Form::new(t!("secrets-save-secret"), "", &back)
+        .titled(t!("secrets-edit-secret"))
+        .with(fields)
+        .run(r, action)
+        .await
 }
 
 pub(crate) async fn re_encrypt(r: &Request<'_>) -> Result<Reply> {
@@ -164,23 +201,25 @@ pub(crate) async fn re_encrypt(r: &Request<'_>) -> Result<Reply> {
         let response = r.client.re_encrypt_secret(request).await?;
         let lost = response.lost_version_ids.join(", ");
         if lost.is_empty() {
-            return changed(&back.href, "The secret was re-encrypted.", &response.pending_in);
+            return changed(&back.href, t!("secrets-secret-re-encrypted"), &response.pending_in);
         }
-        changed(
-            &back.href,
-            &format!("The secret was re-encrypted, except versions under a destroyed key: {lost}."),
-            &response.pending_in,
-        )
+        changed(&back.href, &t!("secrets-re-encrypted-partly", lost = lost), &response.pending_in)
     };
-    let summary = "All versions are re-encrypted under this key. Their values stay the same.";
-    Form::new("Re-encrypt secret", summary, &back).with([key_field()]).run(r, action).await
+    let summary = t!("secrets-re-encrypt-summary");
+    Form::new(t!("secrets-re-encrypt-secret"), summary, &back)
+        .with([key_field()])
+        .run(r, action)
+        .await
 }
 
 pub(crate) async fn make_current(r: &Request<'_>) -> Result<Reply> {
     let (v1::Secret { name, instance_id, .. }, back) = load(r).await?;
     let (stage, version_id) = ("ACSCurrent".to_owned(), r.query.text("version"));
-    let form =
-        Form::new("Make current", format!("Applications will read version {version_id}."), &back);
+    let form = Form::new(
+        t!("secrets-make-current"),
+        t!("secrets-make-current-summary", id = version_id),
+        &back,
+    );
     let action = async {
         let staged = r
             .client
@@ -192,17 +231,18 @@ pub(crate) async fn make_current(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        changed(&back.href, "The current version was changed.", &staged.pending_in)
+        changed(&back.href, t!("secrets-current-version-changed"), &staged.pending_in)
     };
     form.run(r, action).await
 }
 
 pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
     let (v1::Secret { name, instance_id, .. }, back) = load(r).await?;
-    let window = Field::new(Kind::Number, "recovery_window_days", "Recovery window in days")
-        .hint("7 to 30.")
-        .value(30)
-        .required();
+    let window =
+        Field::new(Kind::Number, "recovery_window_days", t!("secrets-recovery-window-in-days"))
+            .hint(t!("secrets-window-hint"))
+            .value(30)
+            .required();
     let action = async {
         let recovery_window_days = r.form.count("recovery_window_days")?;
         let deleted = r
@@ -216,13 +256,13 @@ pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
             .await?;
         revoked(
             &back.href,
-            "The deletion is scheduled.",
+            t!("keys-deletion-scheduled"),
             deleted.effective_everywhere,
             &deleted.pending_in,
         )
     };
-    let warning = "Reads stop now. You can restore the secret until the recovery window ends.";
-    Form::new("Delete secret", warning, &back)
+    let warning = t!("secrets-delete-summary");
+    Form::new(t!("secrets-delete-secret"), warning, &back)
         .with([window])
         .confirm(&back.label)
         .run(r, action)
@@ -236,9 +276,9 @@ pub(crate) async fn restore(r: &Request<'_>) -> Result<Reply> {
             .client
             .restore_secret(v1::RestoreSecretRequest { name, instance_id, ..Default::default() })
             .await?;
-        changed(&back.href, "The secret was restored.", &restored.pending_in)
+        changed(&back.href, t!("secrets-secret-restored"), &restored.pending_in)
     };
-    Form::new("Restore secret", "Callers with access can read the secret again.", &back)
+    Form::new(t!("secrets-restore-secret"), t!("secrets-restore-summary"), &back)
         .run(r, action)
         .await
 }

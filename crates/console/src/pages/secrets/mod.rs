@@ -6,9 +6,9 @@ pub(super) mod versions;
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use super::PAGE_SIZE;
-use super::access::policies;
+use super::access::{caller, policies};
 use super::directory::Directory;
+use super::listing::{Found, Listing, Wanted};
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
 use crate::view::{
@@ -25,9 +25,9 @@ fn href(page: &str, secret: &v1::Secret, version: &str) -> String {
 
 fn state(secret: &v1::Secret) -> Cell {
     if secret.deletion_unix_ms == 0 {
-        Cell::badge(Tone::Good, "Active")
+        Cell::badge(Tone::Good, t!("secrets-active"))
     } else {
-        Cell::badge(Tone::Bad, "Pending deletion")
+        Cell::badge(Tone::Bad, t!("secrets-pending-deletion"))
     }
 }
 
@@ -51,69 +51,73 @@ async fn value(r: &Request<'_>) -> Result<v1::GetSecretValueResponse> {
         .await?)
 }
 
-async fn find(r: &Request<'_>, instance: &str) -> Result<Vec<Block>> {
+async fn find(r: &Request<'_>, listing: &Listing<'_>) -> Result<Vec<Block>> {
     r.require(P::ListSecrets, On::Any)?;
-    let request = v1::ListSecretsRequest {
-        instance_id: instance.to_owned(),
-        name_prefix: r.query.text("name_prefix"),
-        tags: r.query.tags("tags"),
-        page_size: PAGE_SIZE,
-        page_token: r.query.text("page"),
-        ..Default::default()
+    let fetch = |Wanted { instance_id, order, page_size, page_token, include_total }| async move {
+        let request = v1::ListSecretsRequest {
+            instance_id,
+            order,
+            page_size,
+            page_token,
+            include_total,
+            name_prefix: r.query.text("name_prefix"),
+            tags: r.query.tags("tags"),
+            key_id: r.query.text("key_id"),
+            ..Default::default()
+        };
+        let page = r.client.list_secrets(request).await?;
+        Ok(Found { entries: page.secrets, next: page.next_page_token, sorted: page.sorted })
     };
-    let found = r.client.list_secrets(request).await?;
-    let line = |one: &v1::Secret| {
-        row![
+    let found = listing.find(P::ListSecrets, fetch).await?;
+    let rows = found.entries.iter().map(|one| {
+        let row = row![
             Cell::name(&one.name, "", &href("view", one, "")),
             state(one),
             &one.current_version_id,
             shortened(&one.description),
+            date(one.created_unix_ms),
             date(one.updated_unix_ms)
-        ]
-    };
-    let table = Block::table(
-        &["Secret", "State", "Current version", "Description", "Changed"],
-        found.secrets.iter().map(line),
+        ];
+        (&one.instance_id, row)
+    });
+    let table = listing.table(
+        &[
+            t!("secret"),
+            t!("keys-state"),
+            t!("secrets-current-version"),
+            t!("description"),
+            t!("created"),
+            t!("secrets-changed"),
+        ],
+        rows,
     );
-    let table =
-        match r.query.has("name_prefix") || r.query.has("tags") {
-            _ if !found.next_page_token.is_empty() => {
-                table.or_empty("No match yet", "Go to the next page to continue the search.")
-            }
-            true => table
-                .or_empty("No matching secrets", "Change the search, or choose another instance."),
-            false => table
-                .or_empty("No secrets yet", "Create a secret to store a password, token or file."),
-        };
-    Ok(vec![
-        table,
-        r.pager("secrets", &["instance", "name_prefix", "tags"], &found.next_page_token),
-    ])
+    let empty = Block::empty(t!("secrets-no-secrets-yet"), t!("secrets-no-secrets-next"));
+    Ok(listing.blocks(
+        ("secrets", &["name_prefix", "tags", "key_id"]),
+        &found,
+        (table, empty),
+        Vec::new(),
+    ))
 }
 
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
-    let directory = Directory::load(r).await?;
-    let instance = &directory.selected(r).instance_id;
-    let mut page = Page::new("Secrets", "");
-    if instance.is_empty() && r.may(P::ListInstances, On::Any) {
+    let listing = Listing::load(r, v1::ListOrder::Name).await?;
+    let mut page = Page::new(t!("secrets"), "");
+    if listing.has_no_instance() {
         page.cards = vec![Directory::none()];
         return Ok(page.into());
     }
-    let fields = [
-        directory.field(None).value(instance),
-        Field::text("name_prefix", "Name starts with"),
-        Field::text("tags", "Tag (key or key=value)"),
+    let mut filters = vec![
+        Field::text("name_prefix", t!("secrets-name-starts-with")),
+        Field::text("tags", t!("keys-search-tag")),
     ];
-    page.actions = vec![
-        r.action(
-            "Create secret",
-            url("secrets/create", &[("instance", instance)]),
-            P::CreateSecret,
-            On::Any,
-        )
-        .primary(),
-    ];
-    page.cards = vec![Form::filter(r, fields).above(r, find(r, instance).await)];
+    filters
+        .extend(r.query.has("key_id").then(|| Field::text("key_id", t!("secrets-encryption-key"))));
+    let instance = listing.instance.as_deref().unwrap_or("");
+    let create = url("secrets/create", &[("instance", instance)]);
+    page.actions =
+        vec![r.action(t!("secrets-create-secret"), create, P::CreateSecret, On::Any).primary()];
+    page.cards = vec![Form::filter(r, listing.fields(filters)).above(r, find(r, &listing).await)];
     Ok(page.into())
 }
 
@@ -128,68 +132,81 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         |label, page, version: &str| r.at_once(action(label, page, version, P::GetSecretValue));
     let mut page = Page::new(&secret.name, "");
     page.parent =
-        Some(Action::link("Secrets", url("secrets", &[("instance", &secret.instance_id)])));
+        Some(Action::link(t!("secrets"), url("secrets", &[("instance", &secret.instance_id)])));
     page.badge = Some(state(secret));
     page.actions = match secret.deletion_unix_ms {
         0 => vec![
-            action("Store new value", "put", &secret.current_version_id, P::PutSecretValue),
-            action("Delete", "delete", "", P::DeleteSecret).danger(),
+            action(
+                t!("secrets-store-new-value"),
+                "put",
+                &secret.current_version_id,
+                P::PutSecretValue,
+            ),
+            action(t!("delete"), "delete", "", P::DeleteSecret).danger(),
         ],
-        _ => vec![action("Restore", "restore", "", P::RestoreSecret).primary()],
+        _ => vec![action(t!("secrets-restore"), "restore", "", P::RestoreSecret).primary()],
     };
     let current = described.versions.iter().find(|one| one.version_id == secret.current_version_id);
     let content = if secret.deletion_unix_ms > 0 {
-        Card::bare([Block::note(
-            Tone::Bad,
-            format!(
-                "This secret cannot be read, and will be deleted on {}.",
-                time(secret.deletion_unix_ms)
-            ),
-        )])
+        Card::bare([Block::note(Tone::Bad, t!("secrets-due", due = time(secret.deletion_unix_ms)))])
     } else if r.is_post {
         let shown = value(r).await?;
         let version = shown.version.unwrap_or_default().version_id;
-        Card::new(format!("Value of {version}"), [Block::revealed(&shown.value)]).with([
-            read("Download", "download", &version),
-            Action::link("Hide", href("view", secret, "")),
-        ])
-    } else if current.is_none() {
-        Card::new("Value", [Block::empty("No value yet", "Store the first value.")])
-    } else if !current.is_some_and(versions::is_readable) {
-        let hint = "Store a new value, or choose a version below.";
-        Card::new("Value", [Block::empty("The current version cannot be read", hint)])
-    } else {
-        Card::new(
-            "Value",
-            [Block::empty("••••••••••••", "Revealing the value is recorded in the audit log.")],
+        Card::new(t!("secrets-value-of", version = version), [Block::revealed(&shown.value)]).with(
+            [
+                read(t!("secrets-download"), "download", &version),
+                Action::link(t!("secrets-hide"), href("view", secret, "")),
+            ],
         )
-        .with([read("Download", "download", ""), read("Reveal value", "view", "").primary()])
+    } else if current.is_none() {
+        Card::new(
+            t!("secrets-value"),
+            [Block::empty(t!("secrets-no-value-yet"), t!("secrets-no-value-next"))],
+        )
+    } else if !current.is_some_and(versions::is_readable) {
+        let hint = t!("secrets-unreadable-next");
+        Card::new(t!("secrets-value"), [Block::empty(t!("secrets-unreadable"), hint)])
+    } else {
+        Card::new(t!("secrets-value"), [Block::empty("••••••••••••", t!("secrets-reveal-hint"))])
+            .with([
+                read(t!("secrets-download"), "download", ""),
+                read(t!("secrets-reveal-value"), "view", "").primary(),
+            ])
     };
     let facts = facts![
         (
-            "Encryption key",
+            t!("secrets-encryption-key"),
             Cell::name(&secret.key_id, "", &url("keys/view", &[("key", &secret.key_id)]))
         ),
-        ("Created", time(secret.created_unix_ms)),
-        ("Created by", &secret.created_by),
-        ("Tags", Cell::Chips(tag_texts(&secret.tags))),
-        ("Custom metadata", Cell::Chips(tag_texts(&secret.custom_metadata))),
-        ("Description", &secret.description),
+        (t!("created"), time(secret.created_unix_ms)),
+        (t!("secrets-created-by"), caller::link(&secret.created_by)),
+        (t!("tags"), Cell::Chips(tag_texts(&secret.tags))),
+        (t!("secrets-custom-metadata"), Cell::Chips(tag_texts(&secret.custom_metadata))),
+        (t!("description"), &secret.description),
     ];
     let line = |version: &v1::SecretVersion| {
         let id = &version.version_id;
-        let promote = (*id != secret.current_version_id)
-            .then(|| action("Make current", "make-current", id, P::UpdateSecretVersionStage));
+        let promote = (*id != secret.current_version_id).then(|| {
+            action(t!("secrets-make-current"), "make-current", id, P::UpdateSecretVersionStage)
+        });
         let actions = match version.state() {
             v1::SecretVersionState::Destroyed => Vec::new(),
             v1::SecretVersionState::Deleted => vec![
-                action("Undelete", "undelete-version", id, P::UpdateSecretVersionStage),
-                action("Destroy", "destroy-version", id, P::DeleteSecret),
+                action(t!("secrets-undelete"), "undelete-version", id, P::UpdateSecretVersionStage),
+                action(t!("secrets-destroy"), "destroy-version", id, P::DeleteSecret),
             ],
             _ => {
-                let delete =
-                    action("Delete version", "delete-version", id, P::UpdateSecretVersionStage);
-                [read("Reveal", "view", id)].into_iter().chain(promote).chain([delete]).collect()
+                let delete = action(
+                    t!("secrets-delete-version"),
+                    "delete-version",
+                    id,
+                    P::UpdateSecretVersionStage,
+                );
+                [read(t!("secrets-reveal"), "view", id)]
+                    .into_iter()
+                    .chain(promote)
+                    .chain([delete])
+                    .collect()
             }
         };
         let actions = actions.into_iter().filter(|_| secret.deletion_unix_ms == 0);
@@ -203,7 +220,14 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         ]
     };
     let versions = Block::table(
-        &["Version", "Stages", "State", "Created", "By", "Actions"],
+        &[
+            t!("keys-version"),
+            t!("secrets-stages"),
+            t!("keys-state"),
+            t!("created"),
+            t!("secrets-by"),
+            t!("actions"),
+        ],
         described.versions.iter().rev().map(line),
     );
     let target = v1::PolicyTarget {
@@ -211,15 +235,17 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         instance_id: secret.instance_id.clone(),
         ..Default::default()
     };
+    let audit = url("audit", &[("instance", &secret.instance_id), ("secret_name", &secret.name)]);
     let policy = policies::card(r, target, on).await;
     page.cards = vec![
         content,
-        Card::new("Details", [facts]).with([
-            action("Change key", "re-encrypt", "", P::UpdateSecret),
-            action("Edit", "edit", "", P::UpdateSecret),
+        Card::new(t!("details"), [facts]).with([
+            r.action(t!("keys-audit-records"), audit, P::SearchAudit, on),
+            action(t!("secrets-change-key"), "re-encrypt", "", P::UpdateSecret),
+            action(t!("edit"), "edit", "", P::UpdateSecret),
         ]),
-        Card::new("Versions", [versions]).with([action(
-            "Settings",
+        Card::new(t!("keys-versions"), [versions]).with([action(
+            t!("secrets-settings"),
             "settings",
             "",
             P::UpdateSecret,

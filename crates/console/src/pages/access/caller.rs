@@ -1,0 +1,76 @@
+//! One caller: its roles, policies, credentials and recent calls.
+
+use twinkeep_core::access::Permission as P;
+use twinkeep_core::name::CallerName;
+
+use super::{access_points, credentials, policies, roles};
+use crate::pages::audit;
+use crate::pages::directory::Directory;
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request};
+use crate::view::{Action, Card, Cell, Page, url};
+
+pub(crate) fn href(name: &str) -> String {
+    url("access/caller", &[("caller", name)])
+}
+
+/// Links to a caller's page. Audit records also name principals that are not callers.
+pub(crate) fn link(name: &str) -> Cell {
+    name.parse::<CallerName>().map_or_else(|_| name.into(), |_| Cell::name(name, "", &href(name)))
+}
+
+pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
+    let name = r.query.text("caller");
+    name.parse::<CallerName>().map_err(|error| Problem::field("", error.to_string()))?;
+    let directory = Directory::load(r).await?;
+    let scope = policies::listed_scope(r, &directory);
+    let policies_title = match scope.as_str() {
+        "" => t!("access-policies").to_owned(),
+        id => t!("access-policies-in", instance = directory.name(id)),
+    };
+    let (roles, policies, issued, access_keys, client_keys, calls) = tokio::join!(
+        Box::pin(roles::bindings(r, &directory)),
+        Box::pin(policies::find(r, &directory, scope)),
+        Box::pin(credentials::issued(r)),
+        Box::pin(credentials::access_keys(r)),
+        Box::pin(access_points::client_keys_of(r, &name)),
+        Box::pin(audit::recent(r, &directory, &name)),
+    );
+    let action =
+        |label, path, permission, on| r.action(label, url(path, &[("for", &name)]), permission, on);
+    let mut page = Page::new(&name, t!("access-caller-summary"));
+    page.parent = Some(Action::link(t!("access"), "access"));
+    page.actions =
+        vec![action(t!("access-check-access"), "access/check", P::ExplainAccess, On::Any)];
+    page.cards = vec![
+        Card::loaded(t!("access-roles"), roles).with([action(
+            t!("access-grant-role"),
+            "access/grant",
+            P::GrantRoles,
+            On::Any,
+        )]),
+        Card::loaded(&policies_title, policies).with([action(
+            t!("access-attach-policy"),
+            "access/policy",
+            P::PutPolicy,
+            On::Any,
+        )]),
+        Card::loaded(t!("access-credentials"), issued).with([action(
+            t!("access-create-credential"),
+            "access/create-credential",
+            P::CreateToken,
+            On::Cluster,
+        )]),
+        Card::loaded(t!("access-accesskeys"), access_keys),
+    ];
+    page.cards
+        .extend(client_keys.transpose().map(|found| Card::loaded(t!("access-client-keys"), found)));
+    let all = url("audit", &[("caller", &name), ("range", "24")]);
+    page.cards.push(Card::loaded(t!("access-recent-calls"), calls).with([r.action(
+        t!("keys-audit-records"),
+        all,
+        P::SearchAudit,
+        On::Any,
+    )]));
+    Ok(page.into())
+}
