@@ -1,4 +1,4 @@
-//! The console's key list with many keys beside few, its assets and its memory.
+//! The console's sorted key list with many keys beside few, its assets and its memory.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::process::Command;
+use twinkeep_client::v1::ListOrder::{self, Name, Newest};
 use twinkeep_report::Target;
 use twinkeep_tests::{Cluster, eventually, program};
 
@@ -15,6 +16,14 @@ use crate::system::process::resident_bytes;
 
 const CURL: &str = "curl --silent --fail --noproxy '*' --cookie cookies --cookie-jar cookies";
 const LOADS: usize = 101;
+const CASES: [&str; 3] = ["by date", "by name", "after a new key"];
+
+/// Seconds to load the first page of the key list.
+struct Loads {
+    first: f64,
+    /// The median of each of [`CASES`].
+    times: [f64; 3],
+}
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let nodes = bench.start_second_cluster()?;
@@ -37,14 +46,19 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     ))?;
 
     let with_few = list_after_adding(cluster, &home, few - 1).await?;
-    let with_many = list_after_adding(cluster, &home, many - few).await?;
-    bench.show(format!("the console's key list with {few} keys"), with_few * 1e3, "ms");
-    bench.report.add(
-        format!("the key list with {many} keys, to {few}"),
-        with_many / with_few,
-        "×",
-        Target::AtMost(1.5),
-    );
+    let with_many = list_after_adding(cluster, &home, many - few - LOADS).await?;
+    for (name, (with_few, with_many)) in
+        CASES.iter().zip(with_few.times.iter().zip(with_many.times))
+    {
+        bench.show(format!("the key list {name}, {few} keys"), with_few * 1e3, "ms");
+        bench.report.add(
+            format!("the key list {name}, {many} keys to {few}"),
+            with_many / with_few,
+            "×",
+            Target::AtMost(1.5),
+        );
+    }
+    bench.show(format!("the first load, which sorts {many} keys"), with_many.first * 1e3, "ms");
     let assets = cluster.succeeds(&format!("for path in $({CURL} {home} | grep -o '/assets/[^\"]*' | sort -u); do {CURL} {origin}$path; done"))?;
     bench.report.add(
         "the console's assets",
@@ -65,8 +79,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the median seconds to load the key list.
-async fn list_after_adding(cluster: &Cluster, home: &str, keys: usize) -> anyhow::Result<f64> {
+async fn list_after_adding(cluster: &Cluster, home: &str, keys: usize) -> anyhow::Result<Loads> {
     let (client, key) =
         (cluster.client(APP)?.with_deadline(Duration::from_secs(60)), cluster.new_key()?);
     stream::iter(0..keys)
@@ -75,8 +88,27 @@ async fn list_after_adding(cluster: &Cluster, home: &str, keys: usize) -> anyhow
         .try_for_each(async |_| Ok(()))
         .await?;
     cluster.until_caught_up().await?;
-    let times = cluster.succeeds(&format!("for _ in $(seq {LOADS}); do LC_ALL=C {CURL} -o page -w '%{{time_total}}\\n' {home}keys; grep -q AES_256 page; done"))?;
-    let mut times = times.lines().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
-    times.sort_by(f64::total_cmp);
-    Ok(times[LOADS / 2])
+    let load = |order: ListOrder| -> anyhow::Result<f64> {
+        let url = format!("{home}keys?order={}", order as i32);
+        let script = format!(
+            "LC_ALL=C {CURL} -o page -w '%{{time_total}}' '{url}' && grep -q 'Showing 50 of' page"
+        );
+        Ok(cluster.succeeds(&script)?.trim().parse()?)
+    };
+    let mut loads = Loads { first: load(Newest)?, times: [0.0; 3] };
+    for (median, (order, creates)) in
+        loads.times.iter_mut().zip([(Newest, false), (Name, false), (Newest, true)])
+    {
+        let mut times = Vec::new();
+        for _ in 0..LOADS {
+            if creates {
+                client.create_key(key.clone()).await?;
+                cluster.until_caught_up().await?;
+            }
+            times.push(load(order)?);
+        }
+        times.sort_by(f64::total_cmp);
+        *median = times[LOADS / 2];
+    }
+    Ok(loads)
 }
