@@ -4,13 +4,17 @@
 
 use twinkeep_api::parse::jwt::{KeySet, Unverified, check_template};
 use twinkeep_api::parse::policy_document::{Kind, parse, render};
+use twinkeep_api::parse::policy_line::locate;
 use twinkeep_core::id::InstanceId;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     for kind in [Kind::Caller(InstanceId::CLUSTER), Kind::Key, Kind::Secret] {
         match parse(text, kind) {
             Ok(policy) => assert!(parse(&render(&policy), kind).is_ok()),
-            Err(problem) => assert!(!problem.contains(char::is_control)),
+            Err(problem) => {
+                assert!(!problem.contains(char::is_control));
+                assert!(problem.starts_with(locate(text, &problem).0));
+            }
         }
     }
     let _ = (Unverified::parse(text), KeySet::parse(text.as_bytes()), check_template(text));
