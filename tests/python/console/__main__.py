@@ -6,6 +6,7 @@ import time
 
 import guards
 import instances
+import lists
 import overview
 import resources
 from rig import User, started
@@ -25,13 +26,17 @@ STEPS = [
     resources.access_is_granted_checked_and_revoked,
     resources.actions_are_audited_and_exported,
     resources.access_point_gets_a_client_key,
+    lists.keys_are_sorted_counted_and_paged_both_ways,
     guards.foreign_requests_change_nothing,
     guards.team_console_needs_the_nodes_trust,
     overview.frame_has_regions_themes_and_keyboard_use,
     overview.denied_diagnosis_is_not_shown_as_an_outage,
 ]
 # The full tier runs these next. Each leaves the cluster healthy.
-SLOW_STEPS = []
+SLOW_STEPS = [
+    lists.selected_keys_are_tagged_and_disabled,
+    lists.audit_is_filtered_by_secret_and_request,
+    lists.policy_is_previewed_and_shown_with_its_caller,]
 LAST_STEPS = [
     overview.zone_loss_is_shown_and_survived,
     guards.team_members_act_as_themselves,

@@ -163,6 +163,8 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let create = url("keys/create", &[("instance", listing.instance.as_deref().unwrap_or(""))]);
     page.actions =
         vec![r.action(t!("keys-create-key"), create, P::CreateKey, listing.on()).primary()];
+    // A new key needs one instance.
+    page.actions.retain(|_| listing.instance.is_some());
     page.cards = vec![filter.above(r, found)];
     Ok(page.into())
 }

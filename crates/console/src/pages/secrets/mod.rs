@@ -117,6 +117,8 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let create = url("secrets/create", &[("instance", instance)]);
     page.actions =
         vec![r.action(t!("secrets-create-secret"), create, P::CreateSecret, On::Any).primary()];
+    // A new secret needs one instance.
+    page.actions.retain(|_| listing.instance.is_some());
     page.cards = vec![Form::filter(r, listing.fields(filters)).above(r, find(r, &listing).await)];
     Ok(page.into())
 }
