@@ -10,6 +10,7 @@
 mod i18n;
 
 mod dispatch;
+pub mod formats;
 mod guard;
 pub mod health;
 mod input;

@@ -4,14 +4,13 @@ use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use futures::future::join_all;
 use serde::Serialize;
 use twinkeep_client::{Client, Fault, v1};
+use twinkeep_console::formats::unseal_secret::{Secret, may_have_pins};
 use twinkeep_pki::certificate::SpkiSha256;
-use twinkeep_pki::input;
 use twinkeep_proto::local::v1::{self as local, unseal_request};
-use zeroize::Zeroizing;
 
 use crate::context::Context;
 use crate::service::status::named_address;
@@ -92,13 +91,7 @@ impl Unseal {
         } else {
             let secret = read_secret(self.from)?;
             keys.extend(&secret.pins);
-            match secret.share() {
-                Some(share) => v1::UnsealRequest { share: share.to_owned(), ..Default::default() },
-                None => v1::UnsealRequest {
-                    passphrase: secret.first_line().to_owned(),
-                    ..Default::default()
-                },
-            }
+            secret.request()
         };
         let (client, configured) = connect(&keys)?;
         let nodes = if self.nodes.is_empty() { configured } else { self.nodes };
@@ -347,47 +340,9 @@ impl Show for NodeResults {
     }
 }
 
-/// The prefixes of files that are often stored next to shares: an operator's key, with and without
-/// its comment, and PEM.
-const NON_SHARE_PREFIXES: [&str; 3] = ["AGE-SECRET-KEY-", "# public key: age1", "-----BEGIN "];
-
-/// A share or passphrase, and the node keys that its file pins.
-struct Secret {
-    text: Zeroizing<String>,
-    pins: Vec<SpkiSha256>,
-}
-
-impl Secret {
-    fn share(&self) -> Option<&str> {
-        input::as_share(&self.text)?.lines().next().map(str::trim_end)
-    }
-
-    fn first_line(&self) -> &str {
-        self.text.lines().next().unwrap_or_default()
-    }
-}
-
-/// Tells whether a text may be a share file. A share behind a label counts too: it would be sent as
-/// a passphrase, and must keep its pins.
-fn may_have_pins(text: &str) -> bool {
-    input::without_bom(text).trim_start().starts_with('#')
-        || text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"tkshare"))
-}
-
 fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Secret> {
     let text = read_lines(path, "share or passphrase", may_have_pins)?;
-    let visible = input::without_bom(&text).trim_start();
-    if visible.is_empty() {
-        bail!("no share and no passphrase was given");
-    }
-    if NON_SHARE_PREFIXES.iter().any(|beginning| visible.starts_with(beginning)) {
-        bail!(
-            "the input is a key, certificate or recovery bundle, and cannot unseal a node; \
-             provide a share, which starts with `tkshare1`, or the passphrase"
-        );
-    }
-    let pins = if may_have_pins(&text) { input::share_pins(&text) } else { Ok(Vec::new()) };
-    Ok(Secret { pins: pins.context("cannot use the share file")?, text })
+    Secret::parse(text).map_err(anyhow::Error::msg)
 }
 
 #[cfg(test)]

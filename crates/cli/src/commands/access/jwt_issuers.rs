@@ -1,14 +1,13 @@
 //! `twinkeep access`: trusted JWT issuers.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use twinkeep_client::{Client, v1};
+use twinkeep_console::formats::jwt_rules::{Rule, parse_rules};
 use twinkeep_pki::input;
-use twinkeep_pki::json::check_unique_keys;
 
 use super::credentials::read_certificates;
 use super::outcome::{Deleted, outcome};
@@ -157,79 +156,6 @@ impl Command {
     }
 }
 
-#[derive(Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-struct Rule {
-    #[serde(default)]
-    claims: BTreeMap<String, Patterns>,
-    caller: String,
-}
-
-/// What one claim must match. A bare list is not accepted, because it reads as "any of these".
-#[derive(Deserialize, Serialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "a claim needs a pattern in quotes, or an object whose `all` lists several"
-)]
-enum Patterns {
-    One(String),
-    All { all: Vec<String> },
-}
-
-impl Patterns {
-    fn as_slice(&self) -> &[String] {
-        match self {
-            Self::One(pattern) => std::slice::from_ref(pattern),
-            Self::All { all } => all,
-        }
-    }
-}
-
-impl Rule {
-    fn of(rule: v1::JwtRule) -> Self {
-        let mut claims = BTreeMap::<String, Patterns>::new();
-        for v1::JwtClaim { name, pattern } in rule.claims {
-            let patterns = match claims.remove(&name) {
-                None => Patterns::One(pattern),
-                Some(earlier) => {
-                    let mut all = earlier.as_slice().to_vec();
-                    all.push(pattern);
-                    Patterns::All { all }
-                }
-            };
-            claims.insert(name, patterns);
-        }
-        Self { claims, caller: rule.caller }
-    }
-
-    fn conditions(&self) -> Vec<v1::JwtClaim> {
-        let mut conditions = Vec::new();
-        for (name, patterns) in &self.claims {
-            for pattern in patterns.as_slice() {
-                conditions.push(v1::JwtClaim { name: name.clone(), pattern: pattern.clone() });
-            }
-        }
-        conditions
-    }
-}
-
-fn parse_rules(json: &str) -> Result<Vec<v1::JwtRule>, String> {
-    let rules: Vec<Rule> = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    check_unique_keys(json.as_bytes(), str::to_owned).map_err(|error| {
-        format!(
-            r#"{error}; to require both patterns, write {{"all": ["A", "B"]}}, and to accept either, write two rules"#
-        )
-    })?;
-    if rules.iter().flat_map(|rule| rule.claims.values()).any(|one| one.as_slice().is_empty()) {
-        return Err("`all` is empty; give at least one pattern".to_owned());
-    }
-    Ok(rules
-        .into_iter()
-        .map(|rule| v1::JwtRule { claims: rule.conditions(), caller: rule.caller })
-        .collect())
-}
-
 #[derive(Serialize)]
 struct View {
     name: String,
@@ -297,29 +223,5 @@ impl Show for Listed {
             return writeln!(out, "no JWT issuers; add one with `twinkeep access put-jwt-issuer`");
         }
         self.issuers.iter().try_for_each(|issuer| issuer.table(out).and_then(|()| writeln!(out)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-        #[test]
-        fn printed_rule_is_read_back_with_every_condition(
-            pairs in proptest::collection::vec(("[ab]", "[xy*]{1,2}"), 0..6),
-        ) {
-            let mut claims: Vec<_> =
-                pairs.into_iter().map(|(name, pattern)| v1::JwtClaim { name, pattern }).collect();
-            claims.sort_by(|one, other| one.name.cmp(&other.name));
-            let rule = v1::JwtRule { claims, caller: "ci".to_owned() };
-            let json = serde_json::to_string(&[Rule::of(rule.clone())]).unwrap();
-            prop_assert_eq!(parse_rules(&json), Ok(vec![rule]));
-        }
     }
 }
