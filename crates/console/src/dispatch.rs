@@ -1,31 +1,28 @@
-//! Signs users in and out, and takes their requests to the pages.
+//! Checks a request's session and CSRF token, and takes it to its page.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use askama::Template;
 use http::request::Parts;
-use http::{Method, StatusCode, header};
+use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use subtle::ConstantTimeEq as _;
 use tokio::time::Instant;
-use twinkeep_core::credential::BEARER_BYTES_MAX;
 
 use crate::guard::{self, Response, response};
 use crate::input::Input;
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request};
-use crate::session::{Connection, LIFETIME, Session};
-use crate::view::{Layout, Page, SignIn, assets, sentence};
+use crate::session::{Connection, Session};
+use crate::view::{Layout, Page, assets, sentence};
 use crate::{Console, Mode, pages};
 
 /// A secret of 64 KiB fits, even if every byte is escaped.
 const FORM_BYTES_MAX: usize = 512 << 10;
-const SIGN_IN_BYTES_MAX: usize = 2 * BEARER_BYTES_MAX;
 /// Set by the script: `poll` for a refresh, `submit` for a form.
 const SCRIPT: &str = "twinkeep-request";
 
-fn html(status: StatusCode, page: &impl Template) -> Result<Response> {
+pub(crate) fn html(status: StatusCode, page: &impl Template) -> Result<Response> {
     let text = page
         .render()
         .map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
@@ -33,7 +30,7 @@ fn html(status: StatusCode, page: &impl Template) -> Result<Response> {
 }
 
 /// The script navigates by itself; `fetch` would follow a redirect and use up the notice.
-fn redirect(parts: &Parts, to: &str, cookie: Option<&str>) -> Response {
+pub(crate) fn redirect(parts: &Parts, to: &str, cookie: Option<&str>) -> Response {
     let status = if parts.headers.contains_key(SCRIPT) {
         StatusCode::NO_CONTENT
     } else {
@@ -53,13 +50,14 @@ impl Console {
         let (started, (parts, mut body)) = (Instant::now(), request.into_parts());
         let outcome = self.route(&parts, &mut body, peer).await;
         guard::drain(body, started).await;
-        outcome.unwrap_or_else(|problem| {
+        let response = outcome.unwrap_or_else(|problem| {
             response(
                 problem.status,
                 &[("content-type", "text/plain; charset=utf-8")],
                 problem.message,
             )
-        })
+        });
+        self.origin.with_hsts(response)
     }
 
     async fn route(
@@ -73,13 +71,13 @@ impl Console {
         if let Some(asset) = assets::find(path) {
             return Ok(asset);
         }
-        if path == "/sign-in" {
+        if path.starts_with("/sign-in") {
             return self.sign_in(parts, body, peer).await;
         }
         let session = match self.session(parts, peer) {
             Some(session) => session,
             None if is_post => {
-                let message = "Your session has ended. Sign in again in another tab, then submit this form again.";
+                let message = t!("sign-in-session-ended");
                 return Err(Problem::new(StatusCode::UNAUTHORIZED, message));
             }
             None => return Ok(redirect(parts, "/sign-in", None)),
@@ -88,10 +86,7 @@ impl Console {
         if is_post {
             form = Input::parse(&guard::body(body, FORM_BYTES_MAX).await?)?;
             if !bool::from(form.raw("csrf").as_bytes().ct_eq(session.csrf.as_bytes())) {
-                return Err(Problem::new(
-                    StatusCode::FORBIDDEN,
-                    "This form is from an earlier session. Check it and submit it again.",
-                ));
+                return Err(Problem::new(StatusCode::FORBIDDEN, t!("sign-in-old-form")));
             }
         }
         let contexts = self.contexts(&session);
@@ -131,6 +126,7 @@ impl Console {
                         query,
                         form,
                         is_post,
+                        builder: &|| self.builder(context, session.login.as_ref()),
                     },
                 )
                 .await
@@ -188,11 +184,8 @@ impl Console {
                 Err(problem) if problem.status == StatusCode::SERVICE_UNAVAILABLE => Ok(known),
                 result => result,
             },
-            (None, Mode::Personal) => {
-                Connection::open(self.clusters.builder(context).map_err(Problem::unavailable)?)
-                    .await
-            }
-            (None, Mode::Team { .. }) => Err(Problem::not_found("context")),
+            (None, Mode::Personal) => Connection::open(self.builder(context, None)?).await,
+            (None, Mode::Team { .. }) => Err(Problem::no_page()),
         };
         match &connection {
             Ok(connection) => {
@@ -212,121 +205,8 @@ impl Console {
         }
     }
 
-    fn home(&self, session: &Session) -> Result<String> {
-        let first = self
-            .contexts(session)
-            .into_iter()
-            .next()
-            .ok_or_else(|| Problem::not_found("context"))?;
+    pub(crate) fn home(&self, session: &Session) -> Result<String> {
+        let first = self.contexts(session).into_iter().next().ok_or_else(Problem::no_page)?;
         Ok(format!("{}{first}/", self.root))
-    }
-
-    const fn cookie_name(&self) -> &'static str {
-        match self.mode {
-            Mode::Personal => "twinkeep",
-            Mode::Team { .. } => "__Host-twinkeep",
-        }
-    }
-
-    fn cookie(&self, value: &str, seconds: u64) -> String {
-        let scope = if self.mode == Mode::Personal { &self.root } else { "/; Secure" };
-        format!(
-            "{}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict; Path={scope}",
-            self.cookie_name()
-        )
-    }
-
-    fn session(&self, parts: &Parts, peer: SocketAddr) -> Option<Arc<Session>> {
-        let header = String::from_utf8_lossy(parts.headers.get(header::COOKIE)?.as_bytes());
-        let cookies = header.split(';').filter_map(|cookie| cookie.trim().split_once('='));
-        cookies
-            .filter(|(name, _)| *name == self.cookie_name())
-            .find_map(|(_, value)| self.sessions.find(value, peer.ip()))
-    }
-
-    fn sign_out(&self, parts: &Parts, session: &Session) -> Response {
-        self.sessions.end(session);
-        redirect(parts, "/sign-in", Some(&self.cookie("", 0)))
-    }
-
-    async fn sign_in(
-        &self,
-        parts: &Parts,
-        body: &mut Incoming,
-        peer: SocketAddr,
-    ) -> Result<Response> {
-        let is_team = self.mode != Mode::Personal;
-        if parts.method != Method::POST {
-            return html(StatusCode::OK, &SignIn { is_team, error: None });
-        }
-        let form = Input::parse(&guard::body(body, SIGN_IN_BYTES_MAX).await?)?;
-        form.check_repeats(|_| false)?;
-        match self.authenticate(form.text("credential"), peer).await {
-            Ok((session, value)) => {
-                if let Some(earlier) = self.session(parts, peer) {
-                    self.sessions.end(&earlier);
-                }
-                Ok(redirect(
-                    parts,
-                    &self.home(&session)?,
-                    Some(&self.cookie(&value, LIFETIME.as_secs())),
-                ))
-            }
-            Err(problem) => {
-                html(problem.status, &SignIn { is_team, error: Some(sentence(&problem.message)) })
-            }
-        }
-    }
-
-    async fn authenticate(
-        &self,
-        credential: String,
-        peer: SocketAddr,
-    ) -> Result<(Arc<Session>, String)> {
-        let refused = |message| Err(Problem::new(StatusCode::UNAUTHORIZED, message));
-        let Mode::Team { proxy_protocol } = self.mode else {
-            if !self.sessions.redeem(credential.rsplit('#').next().unwrap_or_default()) {
-                return refused("This link was already used or has expired.");
-            }
-            return self.sessions.start("", peer.ip());
-        };
-        if self.sign_ins.check_key(&peer.ip()).is_err() {
-            return Err(Problem::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "Too many attempts. Wait a minute.",
-            ));
-        }
-        if credential.is_empty() || !credential.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return refused("Paste the token alone, without spaces or line breaks.");
-        }
-        if credential.len() > BEARER_BYTES_MAX {
-            return refused("The token is over the limit of 16 KiB.");
-        }
-        let context = self.clusters.contexts().into_iter().next().unwrap_or_default();
-        let builder = self.clusters.builder(&context).map_err(|error| {
-            tracing::error!(%error, "the context cannot be loaded");
-            Problem::unavailable(
-                "The console cannot load its configuration. Its log has the cause.",
-            )
-        })?;
-        let builder = if proxy_protocol { builder.proxy_for(peer) } else { builder };
-        let connection = Connection::open(builder.token(credential)).await.map_err(|problem| {
-            if problem.reason.is_some() {
-                return problem;
-            }
-            // Strangers do not learn the nodes' addresses.
-            tracing::error!(error = problem.message, "a sign-in reached no node");
-            let hint = if proxy_protocol {
-                ", and that their api.trusted-proxies lists this console"
-            } else {
-                ""
-            };
-            Problem::unavailable(format!(
-                "No node accepted the connection. Check that the nodes are running{hint}."
-            ))
-        })?;
-        let started = self.sessions.start(&connection.identity.caller, peer.ip())?;
-        started.0.connections.lock().insert(context, connection);
-        Ok(started)
     }
 }

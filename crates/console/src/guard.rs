@@ -61,22 +61,29 @@ impl Origin {
         Ok(Self { scheme: "https", host: host.strip_suffix(":443").unwrap_or(host).to_owned() })
     }
 
+    /// Tells browsers to use only HTTPS for a team console's host, for a year.
+    pub(crate) fn with_hsts(&self, mut response: Response) -> Response {
+        if self.scheme == "https" {
+            let policy = HeaderValue::from_static("max-age=31536000");
+            response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, policy);
+        }
+        response
+    }
+
     /// Refuses DNS rebinding and requests that other sites make.
     pub(crate) fn check(&self, request: &Parts) -> Result<(), Problem> {
         let value = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
         if !value(header::HOST).is_some_and(|host| host.eq_ignore_ascii_case(&self.host)) {
             return Err(Problem::new(
                 StatusCode::MISDIRECTED_REQUEST,
-                format!("Open this console at {self}/"),
+                t!("sign-in-wrong-host", url = format!("{self}/")),
             ));
         }
         match request.method {
             Method::GET | Method::HEAD => Ok(()),
             Method::POST if value(header::ORIGIN) == Some(&self.to_string()) => Ok(()),
-            Method::POST => {
-                Err(Problem::new(StatusCode::FORBIDDEN, "The request came from another site."))
-            }
-            _ => Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.")),
+            Method::POST => Err(Problem::new(StatusCode::FORBIDDEN, t!("sign-in-other-site"))),
+            _ => Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, t!("sign-in-method"))),
         }
     }
 }
@@ -92,12 +99,9 @@ pub(crate) async fn body(body: &mut Incoming, bytes_max: usize) -> Result<Bytes,
         Ok(Ok(all)) => Ok(all.to_bytes()),
         Ok(Err(_)) => Err(Problem::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("The form is larger than {} KiB. Shorten its longest field.", bytes_max >> 10),
+            t!("sign-in-form-large", kib = bytes_max >> 10),
         )),
-        Err(_) => Err(Problem::new(
-            StatusCode::REQUEST_TIMEOUT,
-            "The form arrived too slowly. Try again.",
-        )),
+        Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, t!("sign-in-form-slow"))),
     }
 }
 

@@ -19,6 +19,8 @@ mod problem;
 mod request;
 mod server;
 mod session;
+mod sign_in;
+pub mod sso;
 mod view;
 
 use std::net::IpAddr;
@@ -70,6 +72,7 @@ pub struct Console {
     origin: Origin,
     clusters: Box<dyn Clusters>,
     sessions: Sessions,
+    provider: Option<sso::Provider>,
     sign_ins: RateLimiter<IpAddr, HashMapStateStore<IpAddr>, DefaultClock>,
     /// The path of all pages and of the cookie. Browsers send a cookie to every port of a host, so on loopback the path is
     /// random: another local user's server cannot ask for it.
@@ -85,7 +88,21 @@ impl Console {
             Mode::Team { .. } => "/ui/".to_owned(),
         };
         let (sessions, sign_ins) = (Sessions::default(), RateLimiter::hashmap(SIGN_INS));
-        Self { mode, origin, clusters: Box::new(clusters), sessions, sign_ins, root }
+        Self {
+            mode,
+            origin,
+            clusters: Box::new(clusters),
+            sessions,
+            provider: None,
+            sign_ins,
+            root,
+        }
+    }
+
+    /// Offers single sign-on beside tokens. A personal console ignores the provider.
+    #[must_use]
+    pub fn with_provider(self, provider: Option<sso::Provider>) -> Self {
+        Self { provider: provider.filter(|_| self.mode != Mode::Personal), ..self }
     }
 
     /// Returns where to sign in. A personal console's link works once, within ten minutes.

@@ -1,6 +1,6 @@
 //! What a page gets and returns.
 
-use twinkeep_client::{Client, v1};
+use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::access::{Permission, Role};
 
 use crate::Clusters;
@@ -18,6 +18,8 @@ pub(crate) struct Request<'a> {
     /// Empty unless `is_post`.
     pub(crate) form: Input,
     pub(crate) is_post: bool,
+    /// Describes another client with the same credential.
+    pub(crate) builder: &'a (dyn Fn() -> Result<Builder> + Sync),
 }
 
 pub(crate) enum Reply {

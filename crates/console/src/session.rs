@@ -1,7 +1,7 @@
 //! Sign-in codes and sessions. Both are kept in memory only, under their SHA-256.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use twinkeep_client::{Builder, Client, v1};
+use zeroize::Zeroizing;
 
 use crate::problem::Problem;
 use crate::view::Block;
@@ -54,15 +55,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(builder: Builder) -> Result<Self, Problem> {
-        // People can wait: a hedged call would show twice in the audit log.
-        let builder = builder
-            .follow_topology(true)
-            .crypto_stream(false)
-            .hedge_floor(Duration::from_millis(500));
-        let builder =
-            builder.keep_alive(Duration::from_secs(3)).crypto_deadline(Duration::from_secs(10));
-        let builder = builder.connect_timeouts(Duration::from_secs(1), Duration::from_secs(3));
-        Self::identify(builder.build().map_err(|error| Problem::unavailable(causes(&error)))?).await
+        Self::identify(build(builder.follow_topology(true))?).await
     }
 
     pub(crate) async fn identify(client: Client) -> Result<Self, Problem> {
@@ -72,16 +65,35 @@ impl Connection {
     }
 }
 
+/// Builds a client with timeouts for interactive use.
+pub(crate) fn build(builder: Builder) -> Result<Client, Problem> {
+    // People can wait: a hedged call would show twice in the audit log.
+    let builder = builder.crypto_stream(false).hedge_floor(Duration::from_millis(500));
+    let builder =
+        builder.keep_alive(Duration::from_secs(3)).crypto_deadline(Duration::from_secs(10));
+    let builder = builder.connect_timeouts(Duration::from_secs(1), Duration::from_secs(3));
+    builder.build().map_err(|error| Problem::unavailable(causes(&error)))
+}
+
 fn causes(error: &dyn std::error::Error) -> String {
     error
         .source()
         .map_or_else(|| error.to_string(), |source| format!("{error}: {}", causes(source)))
 }
 
+/// What a team member signed in with.
+pub(crate) struct Login {
+    pub(crate) token: Zeroizing<String>,
+    pub(crate) peer: SocketAddr,
+    /// The session ends then, even if no node is reachable to refuse the token.
+    pub(crate) expires_ms: Option<u64>,
+}
+
 pub(crate) struct Session {
     key: Vec<u8>,
     /// The caller of a team session.
     owner: String,
+    pub(crate) login: Option<Login>,
     address: IpAddr,
     started: Moment,
     used: Mutex<Moment>,
@@ -94,7 +106,10 @@ pub(crate) struct Session {
 
 impl Session {
     fn is_valid(&self) -> bool {
-        self.started.elapsed() < LIFETIME && self.used.lock().elapsed() < IDLE_MAX
+        let expires_ms = self.login.as_ref().and_then(|login| login.expires_ms);
+        expires_ms.is_none_or(|end| crate::view::now_ms() < end)
+            && self.started.elapsed() < LIFETIME
+            && self.used.lock().elapsed() < IDLE_MAX
     }
 
     /// Restarts the idle timer.
@@ -131,6 +146,7 @@ impl Sessions {
         &self,
         owner: &str,
         address: IpAddr,
+        login: Option<Login>,
     ) -> Result<(Arc<Session>, String), Problem> {
         let mut open = self.open.lock();
         let own: Vec<_> = (0..open.len()).filter(|index| open[*index].owner == owner).collect();
@@ -138,14 +154,13 @@ impl Sessions {
             open.remove(own[0]);
         }
         if open.len() == SESSIONS_MAX {
-            return Err(Problem::unavailable(format!(
-                "This console has {SESSIONS_MAX} sessions. Try again later."
-            )));
+            return Err(Problem::unavailable(t!("sign-in-sessions-full", count = SESSIONS_MAX)));
         }
         let cookie = random();
         let session = Arc::new(Session {
             key: hashed(&cookie),
             owner: owner.to_owned(),
+            login,
             address,
             started: Moment::now(),
             used: Mutex::new(Moment::now()),
@@ -194,7 +209,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn session_expires_when_idle_and_when_old() {
         let sessions = Sessions::default();
-        let [idle, busy] = [(); 2].map(|()| sessions.start("ann", HERE).unwrap().1);
+        let [idle, busy] = [(); 2].map(|()| sessions.start("ann", HERE, None).unwrap().1);
         assert!(sessions.find(&busy, [127, 0, 0, 2].into()).is_none());
         for quarter in 0..32 {
             sessions.find(&busy, HERE).unwrap().touch();
@@ -205,12 +220,23 @@ mod tests {
     }
 
     #[test]
+    fn session_ends_with_its_token() {
+        let (sessions, now_ms) = (Sessions::default(), crate::view::now_ms());
+        for (expires_ms, is_valid) in [(Some(now_ms), false), (Some(u64::MAX), true), (None, true)]
+        {
+            let login = Login { token: Zeroizing::default(), peer: (HERE, 1).into(), expires_ms };
+            let cookie = sessions.start("ann", HERE, Some(login)).unwrap().1;
+            assert_eq!(sessions.find(&cookie, HERE).is_some(), is_valid);
+        }
+    }
+
+    #[test]
     fn caller_displaces_only_its_own_sessions() {
         let sessions = Sessions::default();
-        let ann = sessions.start("ann", HERE).unwrap().1;
-        let eve: Vec<_> = (0..200).map(|_| sessions.start("eve", HERE).unwrap().1).collect();
+        let ann = sessions.start("ann", HERE, None).unwrap().1;
+        let eve: Vec<_> = (0..200).map(|_| sessions.start("eve", HERE, None).unwrap().1).collect();
         assert_eq!(eve.iter().filter_map(|cookie| sessions.find(cookie, HERE)).count(), 8);
-        let others = (0..200).filter(|name| sessions.start(&name.to_string(), HERE).is_ok());
+        let others = (0..200).filter(|name| sessions.start(&name.to_string(), HERE, None).is_ok());
         assert_eq!(others.count(), SESSIONS_MAX - 9);
         assert!(sessions.find(&ann, HERE).is_some());
     }

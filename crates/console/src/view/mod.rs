@@ -53,13 +53,6 @@ pub(crate) struct Layout<'a> {
     pub(crate) page: &'a Page,
 }
 
-#[derive(Template)]
-#[template(path = "sign-in.html")]
-pub(crate) struct SignIn {
-    pub(crate) is_team: bool,
-    pub(crate) error: Option<String>,
-}
-
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) status: StatusCode,

@@ -1,6 +1,7 @@
 //! `twinkeep console`.
 
 pub(crate) mod control;
+mod sso;
 
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,7 +27,7 @@ use crate::ui::output::{Show, said, show};
 /// Serve the web console.
 ///
 /// By default it listens on loopback, acts as the context's caller, and prints a sign-in link that works once. With --listen it
-/// serves a team over TLS, and each user signs in with their own token.
+/// serves a team over TLS, and each user signs in with their own token or by single sign-on.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Console {
     /// The port on 127.0.0.1. Default: a free one.
@@ -47,6 +48,8 @@ pub(crate) struct Console {
     /// Do not tell the nodes each user's address. VPC checks, policies and audit records then see the console's address.
     #[arg(long, requires = "listen")]
     no_proxy_protocol: bool,
+    #[command(flatten)]
+    sso: Box<sso::Sso>,
     /// The socket through which `link` and `stop` reach a console on loopback. Default: console.sock in the development
     /// cluster's directory, or else ~/.cache/twinkeep/console-CONTEXT.sock.
     #[arg(long, value_name = "FILE", global = true)]
@@ -153,7 +156,8 @@ impl Console {
         let stop = [SignalKind::interrupt(), SignalKind::terminate()];
         let mut signals = Signals::unless_ignored(&stop).and(SignalKind::hangup());
         let mode = Mode::Team { proxy_protocol: !self.no_proxy_protocol };
-        let console = Arc::new(twinkeep_console::Console::new(mode, origin, context.selection()?));
+        let console = twinkeep_console::Console::new(mode, origin, context.selection()?);
+        let console = Arc::new(console.with_provider(self.sso.provider()?));
         tokio::spawn(Arc::clone(&console).serve(listen(address).await?, Some(tls)));
         show(context.format(), &Link { url: console.link() })?;
         while signals.next().await == SignalKind::hangup() {
