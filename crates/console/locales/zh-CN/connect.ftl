@@ -1,2 +1,54 @@
 # Model-written translation of ../en/connect.ftl.
 
+connect-title = 应用接入
+connect-summary = 第 1 步（共 3 步）。应用将获得专属的身份凭证，且只能访问一个密钥。
+connect-submit = 创建身份凭证
+connect-key-new = 创建 AES_256 密钥
+connect-key-other = 输入密钥 ID 或别名
+connect-key-name = 密钥 ID 或别名
+connect-key-unusable = 示例需要本实例中已启用且未开启密钥派生的 AES_256 密钥。
+connect-alias = 别名
+connect-alias-hint = 密钥的名称，例如 `alias/orders`。
+connect-external-key = 外部密钥 ID
+connect-caller-hint = 应用在权限策略和审计记录中的名称，例如 `billing`。
+connect-existing = 复用已有调用方
+connect-caller-exists = 该调用方已存在，新的身份凭证将拥有其全部权限。请更换名称，或在下方确认复用。
+connect-access = 密钥访问权限
+connect-access-hint = 两者均同时允许 GenerateDataKey 和 DescribeKey。
+connect-encrypt-decrypt = 加密和解密
+connect-encrypt-only = 仅加密
+connect-credential = 身份凭证
+connect-token = 令牌：CLI、curl、Python、Rust、Vault
+connect-access-key = AccessKey：阿里云和 AWS SDK
+connect-days = 有效天数
+connect-days-range = 请输入 1 到 { $max }。
+connect-incomplete = { $error } 密钥 `{ $key }` 已就绪，重试时请选择该密钥。
+connect-needs-key-admin = 创建密钥需要 KEY_ADMIN 角色。
+connect-needs-auditor = 查看应用的调用需要 AUDITOR 角色。
+connect-take-role = 授予我本实例的 { $role } 角色
+connect-role-taken = 已授予角色。
+
+connect-files = 保存两个文件
+connect-files-summary = 第 2 步（共 3 步）。请将身份凭证和 CA 证书放入应用主机上的同一目录。
+connect-shown-once = 身份凭证不会再次显示。请仅允许该应用读取此文件。
+connect-download = 下载 { $name }
+connect-ca = 下载 CA 证书
+connect-continue = 下一步
+
+connect-examples = 发起首次调用
+connect-examples-summary = 第 3 步（共 3 步）。在存放这两个文件的目录中运行示例，示例将输出密文。
+connect-one-node = 此示例只调用一个节点。如需在可用区故障时继续服务，请配置内网 DNS 并使用 `{ $url }`。
+connect-vpcs = 应用必须运行在已关联的 VPC 中：{ $vpcs }。
+connect-no-https = 此客户端需要节点开启 HTTPS 监听。请在节点配置中设置 `https.address`。
+connect-no-alias = Vault 客户端通过别名指定密钥。请为密钥创建不含其他斜杠的别名，例如 `alias/orders`。
+connect-first-call = 首次调用
+connect-waiting = 正在等待 { $caller } 的调用，页面会自动更新。
+connect-arrived = { $caller } 已成功接入。
+connect-call-failed = 已收到调用，但调用失败。原因请查看应用的错误信息。
+connect-search-incomplete = 未找到调用，但部分节点未能完成查询。
+connect-no-call = 截至 { $time } 未收到调用。
+connect-watch-again = 重新监测
+connect-operation = 操作
+connect-outcome = 结果
+connect-source = 来源地址
+connect-request-id = 请求 ID

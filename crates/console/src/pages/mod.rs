@@ -7,6 +7,7 @@ mod instances;
 mod keys;
 mod listing;
 mod networks;
+mod operations;
 mod overview;
 mod secrets;
 mod trust;
@@ -46,6 +47,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "keys/delete-alias" => keys::edit::delete_alias(r).boxed(),
         "keys/tag-selected" => keys::bulk::tag(r).boxed(),
         "keys/disable-selected" => keys::bulk::disable(r).boxed(),
+        "keys/import" => keys::import::import(r).boxed(),
         "keys/rotate" => keys::lifecycle::rotate(r).boxed(),
         "keys/enable" => keys::lifecycle::enable(r).boxed(),
         "keys/disable" => keys::lifecycle::disable(r).boxed(),
@@ -82,6 +84,9 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "access/credentials" => access::credentials::list(r).boxed(),
         "access/create-credential" => access::credentials::create(r).boxed(),
         "access/revoke-credential" => access::credentials::revoke(r).boxed(),
+        "access/issuers" => access::issuers::list(r).boxed(),
+        "access/issuer" => access::issuers::put(r).boxed(),
+        "access/delete-issuer" => access::issuers::delete(r).boxed(),
         "access/points" => access::access_points::list(r).boxed(),
         "access/point" => access::access_points::point(r).boxed(),
         "access/point-policy" => access::access_points::policy(r).boxed(),
@@ -99,6 +104,13 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "audit/enable" => audit::delivery::enable(r).boxed(),
         "audit/disable" => audit::delivery::disable(r).boxed(),
         "audit/flush" if r.is_post => audit::delivery::flush(r).boxed(),
+        "operations" => operations::seals::list(r).boxed(),
+        "operations/unseal" => operations::seals::unseal(r).boxed(),
+        "operations/discard-shares" => operations::seals::discard(r).boxed(),
+        "operations/backups" => operations::backups::show(r).boxed(),
+        "operations/schedule" => operations::backups::schedule(r).boxed(),
+        "operations/stop-backups" => operations::backups::stop(r).boxed(),
+        "operations/trust" => operations::trust::show(r).boxed(),
         _ => ready(Err(Problem::no_page())).boxed(),
     }
 }

@@ -4,6 +4,7 @@ pub(super) mod access_points;
 pub(super) mod caller;
 pub(super) mod credentials;
 pub(super) mod editor;
+pub(super) mod issuers;
 pub(super) mod policies;
 pub(super) mod roles;
 

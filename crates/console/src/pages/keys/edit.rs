@@ -70,7 +70,7 @@ fn alias_field() -> Field {
         .reasons(&[ErrorReason::AlreadyExists])
 }
 
-fn alias(r: &Request<'_>) -> String {
+pub(crate) fn alias(r: &Request<'_>) -> String {
     let typed = r.form.text("alias");
     format!("alias/{}", typed.strip_prefix("alias/").unwrap_or(&typed))
 }

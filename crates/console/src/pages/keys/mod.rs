@@ -4,6 +4,7 @@ pub(super) mod bulk;
 pub(super) mod crypto;
 pub(super) mod details;
 pub(super) mod edit;
+pub(super) mod import;
 pub(super) mod lifecycle;
 mod secrets;
 

@@ -1,0 +1,153 @@
+//! JWT issuers: the Kubernetes clusters and OIDC providers whose tokens authenticate callers.
+
+use twinkeep_client::v1;
+use twinkeep_core::access::Permission as P;
+
+use crate::formats::jwt_rules::{Rule, parse_rules};
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request, revoked};
+use crate::view::{Action, Block, Card, Cell, Field, Form, Kind, row, url};
+
+const LIST: &str = "access/issuers";
+
+async fn load(r: &Request<'_>) -> Result<Vec<v1::JwtIssuer>> {
+    r.require(P::ListJwtIssuers, On::Cluster)?;
+    Ok(r.client.list_jwt_issuers(Default::default()).await?.issuers)
+}
+
+/// Writes one rule on each line.
+fn rules_json(issuer: &v1::JwtIssuer) -> String {
+    let line = |rule: &v1::JwtRule| format!("  {}", serde_json::json!(Rule::of(rule.clone())));
+    format!("[\n{}\n]", issuer.rules.iter().map(line).collect::<Vec<_>>().join(",\n"))
+}
+
+pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
+    let line = |one: &v1::JwtIssuer| {
+        let action = |label, path, permission| {
+            r.action(label, url(path, &[("name", &one.name)]), permission, On::Cluster)
+        };
+        row![
+            Cell::name(&one.name, &one.issuer, ""),
+            Cell::Chips(one.audiences.clone()),
+            Cell::Details(t!("operations-rule-count", count = one.rules.len()), rules_json(one)),
+            Cell::Actions(vec![
+                action(t!("edit"), "access/issuer", P::PutJwtIssuer),
+                action(t!("delete"), "access/delete-issuer", P::DeleteJwtIssuer).danger(),
+            ]),
+        ]
+    };
+    let headings = [
+        t!("operations-issuer"),
+        t!("operations-audiences"),
+        t!("operations-rules"),
+        t!("actions"),
+    ];
+    let table = load(r).await.map(|issuers| {
+        let table = Block::table(&headings, issuers.iter().map(line));
+        vec![table.or_empty(t!("operations-no-issuers"), t!("operations-no-issuers-hint"))]
+    });
+    let add = r.action(t!("operations-issuer-add"), "access/issuer", P::PutJwtIssuer, On::Cluster);
+    Ok(super::page(r, LIST, Some(add), vec![Card::loaded("", table)]))
+}
+
+fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
+    let sources =
+        [("fetched", t!("operations-keys-fetched")), ("stored", t!("operations-keys-stored"))];
+    [
+        Field::text("iss", t!("operations-issuer"))
+            .hint(t!("operations-issuer-hint"))
+            .value(&old.issuer)
+            .required(),
+        Field::new(Kind::Area, "audiences", t!("operations-audiences"))
+            .hint(t!("operations-audiences-hint"))
+            .value(old.audiences.join("\n"))
+            .required(),
+        Field::radios("keys", t!("operations-signing-keys"), &sources)
+            .value(if old.jwks.is_empty() { "fetched" } else { "stored" }),
+        Field::text("jwks_url", t!("operations-jwks-url"))
+            .hint(t!("operations-jwks-url-hint"))
+            .value(&old.jwks_url)
+            .when("keys", "fetched"),
+        Field::new(Kind::Area, "ca_certificate_pem", t!("operations-ca"))
+            .hint(t!("operations-ca-hint"))
+            .value(&old.ca_certificate_pem)
+            .when("keys", "fetched"),
+        Field::new(Kind::Area, "jwks", t!("operations-jwks"))
+            .hint(t!("operations-jwks-hint"))
+            .value(&old.jwks)
+            .required()
+            .when("keys", "stored"),
+        Field::new(Kind::Area, "rules", t!("operations-rules"))
+            .hint(t!(
+                "operations-rules-hint",
+                example = r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}"}]"#
+            ))
+            .values((!old.rules.is_empty()).then(|| rules_json(old)))
+            .required(),
+    ]
+}
+
+fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
+    let audiences = r.form.raw("audiences").lines().map(str::trim).filter(|line| !line.is_empty());
+    let mut issuer = v1::JwtIssuer {
+        name,
+        issuer: r.form.text("iss"),
+        audiences: audiences.map(str::to_owned).collect(),
+        rules: parse_rules(&r.form.text("rules"))
+            .map_err(|error| Problem::field("rules", error))?,
+        ..Default::default()
+    };
+    if r.form.raw("keys") == "stored" {
+        issuer.jwks = r.form.text("jwks");
+    } else {
+        issuer.jwks_url = r.form.text("jwks_url");
+        issuer.ca_certificate_pem = r.form.text("ca_certificate_pem");
+    }
+    Ok(issuer)
+}
+
+/// Edits the query's `name`, or adds an issuer.
+pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
+    let is_new = !r.query.has("name");
+    let name = if is_new { &r.form } else { &r.query }.text("name");
+    let old = load(r).await?.into_iter().find(|one| one.name == name);
+    let (back, summary) =
+        (Action::link(t!("operations-issuers"), LIST), t!("operations-issuer-summary"));
+    let form = match &old {
+        _ if is_new => Form::new(t!("operations-issuer-add"), summary, &back)
+            .with([Field::text("name", t!("name")).required()])
+            .with(fields(&v1::JwtIssuer::default())),
+        Some(old) => Form::new(t!("operations-issuer-save"), summary, &back)
+            .titled(&old.name)
+            .with(fields(old)),
+        None => return Err(Problem::not_found(t!("operations-issuer-noun"))),
+    };
+    let action = async {
+        if is_new && old.is_some() {
+            return Err(Problem::field("name", t!("operations-issuer-exists")));
+        }
+        let request =
+            v1::PutJwtIssuerRequest { issuer: Some(submitted(r, name)?), ..Default::default() };
+        let saved = r.client.put_jwt_issuer(request).await?;
+        revoked(LIST, t!("operations-issuer-saved"), saved.effective_everywhere, &saved.pending_in)
+    };
+    form.run(r, action).await
+}
+
+pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
+    let (name, back) = (r.query.text("name"), Action::link(t!("operations-issuers"), LIST));
+    let form =
+        Form::new(t!("operations-issuer-delete"), t!("operations-issuer-delete-summary"), &back)
+            .confirm(&name);
+    let action = async {
+        let request = v1::DeleteJwtIssuerRequest { name, ..Default::default() };
+        let deleted = r.client.delete_jwt_issuer(request).await?;
+        revoked(
+            LIST,
+            t!("operations-issuer-deleted"),
+            deleted.effective_everywhere,
+            &deleted.pending_in,
+        )
+    };
+    form.run(r, action).await
+}

@@ -1,0 +1,122 @@
+//! Importing key material. The console encrypts it to a single-use wrapping key and keeps no copy.
+
+use std::time::Duration;
+
+use twinkeep_client::v1::{self, ErrorReason, InstanceType, KeySpec, KeyUsage};
+use twinkeep_core::access::Permission as P;
+use twinkeep_envelope::SecretBytes;
+
+use super::{href, load, spec_name, usage_name};
+use crate::formats::key_material;
+use crate::pages::directory::Directory;
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request, done};
+use crate::view::{Action, Block, Choice, Field, Form, Kind, Tone, date, url};
+
+/// The node or its HSM first generates an RSA-4096 key.
+const IMPORT_TIME_MAX: Duration = Duration::from_secs(120);
+const SYMMETRIC: [KeySpec; 7] = {
+    use KeySpec as S;
+    [S::Aes256, S::Aes192, S::Aes128, S::Aes256Gcm, S::Hmac256, S::Hmac384, S::Hmac512]
+};
+
+/// Imports into the query's `key`, or else creates a key in its `instance`.
+pub(crate) async fn import(r: &Request<'_>) -> Result<Reply> {
+    if r.query.has("key") { into_key(r).await } else { as_new_key(r).await }
+}
+
+fn material_field() -> Field {
+    Field::new(Kind::File, "file", t!("operations-material"))
+        .hint(t!("operations-material-hint"))
+        .reasons(&[ErrorReason::IncorrectKeyMaterial])
+        .required()
+}
+
+fn expiry_field() -> Field {
+    Field::new(Kind::Date, "expires", t!("expires"))
+        .hint(t!("operations-material-expiry-hint"))
+        .aliases(&["material_expires_unix_ms"])
+}
+
+async fn as_new_key(r: &Request<'_>) -> Result<Reply> {
+    let instance = Directory::load(r).await?.selected(r);
+    r.require(P::ImportKey, On::Instance(&instance.instance_id))?;
+    let specs = SYMMETRIC.map(|spec| Choice::new(spec as i32, spec_name(spec)));
+    let specs = [Choice::new("", t!("operations-spec-detected"))].into_iter().chain(specs);
+    let usages = [KeyUsage::EncryptDecrypt, KeyUsage::SignVerify, KeyUsage::KeyAgreement]
+        .map(|usage| Choice::new(usage as i32, usage_name(usage)));
+    let usages = [Choice::new("", t!("operations-usage-default"))].into_iter().chain(usages);
+    let back = Action::link(t!("keys"), url("keys", &[("instance", &instance.instance_id)]));
+    let form = Form::new(
+        t!("operations-import"),
+        t!("operations-import-summary", instance = instance.name),
+        &back,
+    )
+    .with([
+        material_field(),
+        Field::select("spec", t!("operations-spec"), specs),
+        Field::select("usage", t!("operations-usage"), usages).hint(t!("operations-usage-hint")),
+        Field::text("alias", t!("connect-alias"))
+            .hint(t!("connect-alias-hint"))
+            .reasons(&[ErrorReason::AlreadyExists]),
+        Field::text("description", t!("description")),
+    ])
+    .with((instance.r#type() != InstanceType::Hardware).then(expiry_field));
+    let action = async {
+        let setup = v1::KeySetup { alias: super::edit::alias(r), ..Default::default() };
+        let request = v1::ImportKeyRequest {
+            instance_id: instance.instance_id.clone(),
+            spec: r.form.variant("spec")?,
+            usage: r.form.variant("usage")?,
+            description: r.form.text("description"),
+            material_expires_unix_ms: r.form.unix_ms("expires")?,
+            setup: r.form.has("alias").then_some(setup),
+            ..Default::default()
+        };
+        send(r, request.spec(), request).await
+    };
+    form.run(r, action).await
+}
+
+async fn into_key(r: &Request<'_>) -> Result<Reply> {
+    let (key, back) = load(r).await?;
+    let expiry = expiry_field().value(date(key.material_expires_unix_ms)).tracked();
+    let form = Form::new(t!("operations-reimport"), t!("operations-reimport-summary"), &back)
+        .with([material_field(), expiry]);
+    let action = async {
+        let mut request = v1::ImportKeyRequest {
+            instance_id: key.instance_id.clone(),
+            key_id: key.key_id.clone(),
+            material_expires_unix_ms: key.material_expires_unix_ms,
+            ..Default::default()
+        };
+        if r.form.is_edited("expires") {
+            request.material_expires_unix_ms = r.form.unix_ms("expires")?;
+        }
+        send(r, key.spec(), request).await
+    };
+    form.run(r, action).await
+}
+
+async fn send(r: &Request<'_>, spec: KeySpec, mut request: v1::ImportKeyRequest) -> Result<Reply> {
+    let bytes = SecretBytes::from_vec(r.form.bytes("file")?);
+    let is_text = key_material::is_text(&bytes);
+    let (spec, material) = key_material::check(bytes, spec_name(spec).parse().ok(), "the spec")
+        .map_err(|error| Problem::field("file", error))?;
+    if request.key_id.is_empty() {
+        request.set_spec(KeySpec::from_str_name(&format!("KEY_SPEC_{spec}")).unwrap_or_default());
+    }
+    let client = r.client.with_deadline(IMPORT_TIME_MAX);
+    let begin =
+        v1::BeginImportRequest { instance_id: request.instance_id.clone(), ..Default::default() };
+    let begun = client.begin_import(begin).await?;
+    key_material::wrap_into(&mut request, material, begun).map_err(Problem::unavailable)?;
+    let next = href("view", &client.import_key(request).await?.key.unwrap_or_default());
+    if is_text && !spec.is_asymmetric() {
+        return Ok(Reply::Done(
+            next,
+            Box::new(Block::note(Tone::Warn, t!("operations-imported-text"))),
+        ));
+    }
+    done(&next, t!("operations-imported"))
+}

@@ -1,0 +1,172 @@
+//! The seal of each data node, and unsealing. A share is forwarded to the nodes and never kept.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use twinkeep_client::{Client, Error, Fault, v1};
+use twinkeep_core::access::Permission as P;
+use twinkeep_pki::input::secret_from;
+use zeroize::Zeroizing;
+
+use crate::formats::unseal_secret::Secret;
+use crate::pages::NODE_TIME_MAX;
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request};
+use crate::session;
+use crate::view::{Action, Block, Card, Cell, Field, Form, Kind, Tone, row, sentence};
+
+/// Deriving a key from a passphrase is slow on purpose.
+const UNSEAL_TIME_MAX: Duration = Duration::from_secs(20);
+
+pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
+    let unseal = r.action(t!("operations-unseal"), "operations/unseal", P::Unseal, On::Cluster);
+    let discard =
+        r.action(t!("operations-discard"), "operations/discard-shares", P::Unseal, On::Cluster);
+    let card =
+        Card::loaded(t!("operations-data-nodes"), seals(r).await).with([discard, unseal.primary()]);
+    Ok(super::page("operations", t!("operations-seals-summary"), vec![card]).into())
+}
+
+async fn statuses(
+    r: &Request<'_>,
+) -> Result<Vec<(v1::Endpoint, Result<v1::GetStatusResponse, Error>)>> {
+    r.require(P::GetClusterStatus, On::Cluster)?;
+    let status = |node: Client| async move {
+        node.with_deadline(NODE_TIME_MAX).get_status(Default::default()).await
+    };
+    Ok(r.client.any_state().at_every_node(status).await?)
+}
+
+async fn seals(r: &Request<'_>) -> Result<Vec<Block>> {
+    if r.may(P::Unseal, On::Cluster) && !r.may(P::GetClusterStatus, On::Cluster) {
+        return Ok(vec![Block::note(Tone::Info, t!("operations-unsealer-only"))]);
+    }
+    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    for (node, status) in statuses(r).await? {
+        let Ok(status) = status else {
+            rows.push(row![
+                name(&node),
+                &node.zone,
+                Cell::badge(Tone::Bad, t!("operations-unreachable")),
+                ""
+            ]);
+            notes.push(node_note(&node, t!("operations-unreachable-hint")));
+            continue;
+        };
+        let seal = status.seal.unwrap_or_default();
+        let automatic = if seal.auto_unseal.is_empty() {
+            Cell::on_off(false)
+        } else if seal.sealed_by_operator {
+            t!("operations-auto-suspended").into()
+        } else {
+            Cell::Chips(seal.auto_unseal)
+        };
+        let state = progress(status.sealed, seal.shares_given, seal.shares_needed);
+        rows.push(row![name(&node), &node.zone, state, automatic]);
+        if !seal.problem.is_empty() {
+            notes.push(node_note(&node, &sentence(&seal.problem)));
+        }
+    }
+    let headings = [t!("node"), t!("zone"), t!("status"), t!("operations-auto-unseal")];
+    Ok([Block::table(&headings, rows)].into_iter().chain(notes).collect())
+}
+
+fn name(node: &v1::Endpoint) -> Cell {
+    Cell::name(&t!("operations-node", id = node.node_id.to_string()), &node.address, "")
+}
+
+fn node_note(node: &v1::Endpoint, text: &str) -> Block {
+    Block::Note(Tone::Warn, t!("operations-node", id = node.node_id.to_string()), text.to_owned())
+}
+
+fn progress(is_sealed: bool, given: u32, needed: u32) -> Cell {
+    match (is_sealed, needed) {
+        (false, _) => Cell::badge(Tone::Good, t!("operations-unsealed")),
+        (true, 0) => Cell::badge(Tone::Bad, t!("operations-sealed")),
+        _ => Cell::badge(Tone::Warn, t!("operations-progress", given = given, needed = needed)),
+    }
+}
+
+pub(crate) async fn unseal(r: &Request<'_>) -> Result<Reply> {
+    r.require(P::Unseal, On::Cluster)?;
+    let sources = [("file", t!("operations-from-file")), ("text", t!("operations-from-text"))];
+    let fields = [
+        Field::radios("source", t!("operations-source"), &sources),
+        Field::new(Kind::File, "share_file", t!("operations-share-file"))
+            .hint(t!("operations-share-file-hint"))
+            .required()
+            .when("source", "file"),
+        Field::new(Kind::Password, "share_text", t!("operations-share-text"))
+            .hint(t!("operations-share-text-hint"))
+            .required()
+            .when("source", "text"),
+    ];
+    let action = async {
+        let secret = secret(r)?;
+        let client = if secret.pins.is_empty() {
+            r.client.clone()
+        } else {
+            session::build((r.builder)()?.node_keys(secret.pins.clone()).follow_topology(false))?
+        };
+        submit(r, &client, &secret.request()).await
+    };
+    let back = Action::link(t!("operations-seals"), "operations");
+    Form::new(t!("operations-unseal"), t!("operations-unseal-summary"), &back)
+        .with(fields)
+        .run(r, action)
+        .await
+}
+
+pub(crate) async fn discard(r: &Request<'_>) -> Result<Reply> {
+    let request = v1::UnsealRequest { forget_shares: true, ..Default::default() };
+    let back = Action::link(t!("operations-seals"), "operations");
+    let form = Form::new(t!("operations-discard"), t!("operations-discard-summary"), &back);
+    form.run(r, submit(r, r.client, &request)).await
+}
+
+fn secret(r: &Request<'_>) -> Result<Secret> {
+    let (field, text) = match r.form.raw("source") {
+        "file" => ("share_file", secret_from(&Zeroizing::new(r.form.bytes("share_file")?)[..])),
+        _ => ("share_text", secret_from(r.form.raw("share_text").as_bytes())),
+    };
+    let secret = text.map_err(|error| error.to_string()).and_then(Secret::parse);
+    secret.map_err(|error| Problem::field(field, error))
+}
+
+/// Sends a request to every data node through `client`, and shows each node's progress.
+async fn submit(r: &Request<'_>, client: &Client, request: &v1::UnsealRequest) -> Result<Reply> {
+    let topology = r.client.any_state().watch_topology(Default::default()).await?.next().await?;
+    let nodes = topology.unwrap_or_default().endpoints;
+    let client = client.any_state().with_deadline(UNSEAL_TIME_MAX);
+    let results = join_all(nodes.iter().map(|node| submit_to(&client, node, request))).await;
+    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    for (node, result) in nodes.iter().zip(results) {
+        let state = match result {
+            Ok(now) => progress(now.sealed, now.shares_given, now.shares_needed),
+            Err(problem) => {
+                notes.push(node_note(node, &problem));
+                Cell::badge(Tone::Bad, t!("operations-failed"))
+            }
+        };
+        rows.push(row![name(node), &node.zone, state]);
+    }
+    notes.insert(0, Block::table(&[t!("node"), t!("zone"), t!("status")], rows));
+    Ok(Card::new(t!("operations-data-nodes"), notes).into())
+}
+
+async fn submit_to(
+    client: &Client,
+    node: &v1::Endpoint,
+    request: &v1::UnsealRequest,
+) -> Result<v1::UnsealResponse, String> {
+    let client = client.at(&node.address).ok_or(t!("operations-unreachable-hint"))?;
+    client.unseal(request.clone()).await.map_err(|error| match error {
+        Error::CertificateRefused { refusal, .. } if refusal.fault == Fault::NotPinned => {
+            t!("operations-not-pinned").to_owned()
+        }
+        Error::Unavailable { .. } if error.reason().is_none() => {
+            t!("operations-unreachable-hint").to_owned()
+        }
+        error => sentence(&Problem::from(error).message),
+    })
+}
