@@ -79,10 +79,10 @@ function showResult(page) {
   setTimeout(conceal, REVEAL_MS, all("[data-revealed]"));
 }
 
-async function download(response) {
+function download(name, blob) {
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(await response.blob());
-  link.download = response.headers.get("content-disposition").split('"')[1];
+  link.href = URL.createObjectURL(blob);
+  link.download = name;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 1000);
 }
@@ -105,7 +105,10 @@ async function submit(form) {
       body: new URLSearchParams(new FormData(form)),
     });
     if (response.status === 204) return location.assign(response.headers.get("location"));
-    if (response.headers.has("content-disposition")) await download(response);
+    // A file stays chosen only after an error: it may be an unseal share.
+    if (response.ok) for (const input of all("[type=file]", form)) input.value = "";
+    const attachment = response.headers.get("content-disposition");
+    if (attachment) download(attachment.split('"')[1], await response.blob());
     else if (isHtml(response)) showResult(parse(await response.text()));
     else showAlert(await response.text());
     if (response.status === 403 && !isHtml(response)) await renewToken();
@@ -234,7 +237,10 @@ document.addEventListener("click", async ({ target }) => {
   else if (target.matches(".language")) switchLanguage(target.lang);
   else if (target.matches("[aria-disabled]")) showAlert(`${target.textContent}: ${target.title}`);
   else if (target.dataset.href) location.assign(target.dataset.href);
-  else if (target.matches(".copy")) {
+  else if (target.dataset.file) {
+    const text = one("code", target.closest(".code")).textContent;
+    download(target.dataset.file, new Blob([text], { type: "application/octet-stream" }));
+  } else if (target.matches(".copy")) {
     await navigator.clipboard.writeText(one("code", target.parentElement).textContent);
     target.textContent = message("copied");
     setTimeout(() => (target.textContent = message("copy")), 1500);

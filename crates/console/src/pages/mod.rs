@@ -1,6 +1,7 @@
 //! One function for each page. Those that change something do so only on POST.
 
 mod access;
+mod application;
 mod audit;
 mod directory;
 mod instances;
@@ -32,6 +33,9 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "instances/renew" => instances::terms::renew(r).boxed(),
         "instances/view" => instances::details::show(r).boxed(),
         "instances/ca" => instances::details::ca(r).boxed(),
+        "instances/application" => application::setup::show(r).boxed(),
+        "instances/examples" => application::examples::show(r).boxed(),
+        "instances/take-role" if r.is_post => application::take_role(r).boxed(),
         "instances/enable" => instances::connect::enable(r).boxed(),
         "instances/assign" => instances::connect::assign(r).boxed(),
         "instances/connect" => instances::connect::reconnect(r).boxed(),

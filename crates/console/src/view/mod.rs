@@ -156,6 +156,8 @@ pub(crate) enum Block {
     Code(&'static str, String),
     /// The same, hidden again after a minute.
     Revealed(&'static str, String),
+    /// File name, text to copy or download.
+    File(String, String),
     Actions(Vec<Action>),
     /// A list's total, and the actions on its selected rows.
     Toolbar(String, Vec<Action>),

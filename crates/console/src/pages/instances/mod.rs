@@ -40,7 +40,7 @@ fn href(page: &str, instance: &v1::Instance) -> String {
     url(&format!("instances/{page}"), &[("instance", &instance.instance_id)])
 }
 
-async fn describe(r: &Request<'_>) -> Result<v1::DescribeInstanceResponse> {
+pub(super) async fn describe(r: &Request<'_>) -> Result<v1::DescribeInstanceResponse> {
     Ok(r.client
         .describe_instance(v1::DescribeInstanceRequest {
             instance_id: r.query.text("instance"),

@@ -1,0 +1,86 @@
+//! Watches the audit log for an application's first call.
+
+use std::time::Duration;
+
+use twinkeep_client::v1;
+use twinkeep_core::access::Permission as P;
+use twinkeep_core::name::CallerName;
+
+use super::{EXAMPLES, QUERY, role_offer};
+use crate::problem::Result;
+use crate::request::{On, Request};
+use crate::view::{Action, Block, Card, Cell, Tone, facts, now_ms, time};
+
+/// Each refresh makes every node read this much of its log, so a forgotten tab must stop.
+const WATCH_MS: u64 = 15 * 60_000;
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Returns the card, and whether the page should keep refreshing.
+pub(super) async fn card(r: &Request<'_>, instance_id: &str, caller: &CallerName) -> (Card, bool) {
+    let title = t!("connect-first-call");
+    if !r.may(P::SearchAudit, On::Instance(instance_id)) {
+        let offer = role_offer(r, instance_id, v1::Role::Auditor, t!("connect-needs-auditor"));
+        return (Card::new(title, offer), false);
+    }
+    let since_unix_ms: u64 = r.query.raw("since").parse().unwrap_or(0);
+    let until_unix_ms = since_unix_ms.saturating_add(WATCH_MS);
+    let request = v1::SearchAuditRequest {
+        instance_id: instance_id.to_owned(),
+        caller: caller.to_string(),
+        since_unix_ms,
+        until_unix_ms,
+        ..Default::default()
+    };
+    let mut call = None;
+    let searched = tokio::time::timeout(SEARCH_TIME_MAX, search(r, request, &mut call)).await;
+    let has_succeeded = call.as_ref().is_some_and(|call| call.outcome == "OK");
+    let is_waiting = !has_succeeded && now_ms() < until_unix_ms;
+    let mut blocks = vec![match searched {
+        _ if has_succeeded => {
+            Block::note(Tone::Good, t!("connect-arrived", caller = caller.to_string()))
+        }
+        _ if call.is_some() => Block::note(Tone::Bad, t!("connect-call-failed")),
+        Ok(Err(problem)) => Block::from(&problem),
+        Ok(Ok(false)) | Err(_) => Block::note(Tone::Warn, t!("connect-search-incomplete")),
+        Ok(Ok(true)) if is_waiting => {
+            Block::note(Tone::Info, t!("connect-waiting", caller = caller.to_string()))
+        }
+        Ok(Ok(true)) => Block::note(Tone::Warn, t!("connect-no-call", time = time(until_unix_ms))),
+    }];
+    blocks.extend(call.map(details));
+    let again = (!has_succeeded && !is_waiting).then(|| {
+        let kept: Vec<_> = QUERY.into_iter().filter(|name| *name != "since").collect();
+        Action::link(
+            t!("connect-watch-again"),
+            r.link(EXAMPLES, &kept, &[("since", &now_ms().to_string())]),
+        )
+    });
+    (Card::new(title, blocks).with(again), is_waiting)
+}
+
+/// Sets `call` to the first successful call, or else the last failed one. Tells whether every node responded.
+async fn search(
+    r: &Request<'_>,
+    request: v1::SearchAuditRequest,
+    call: &mut Option<v1::AuditRecord>,
+) -> Result<bool> {
+    let client = r.client.with_deadline(crate::pages::NODE_TIME_MAX);
+    let mut search = client.search_audit_everywhere(request).await?;
+    while let Some(group) = search.next().await {
+        if call.insert(group.record).outcome == "OK" {
+            break;
+        }
+    }
+    Ok(search.nodes().all(|node| node.error.is_none()))
+}
+
+fn details(call: v1::AuditRecord) -> Block {
+    let record: serde_json::Value = call.json.parse().unwrap_or_default();
+    facts![
+        (t!("operations-time"), time(call.time_unix_ns / 1_000_000)),
+        (t!("connect-operation"), call.operation.rsplit('/').next().unwrap_or_default()),
+        (t!("connect-outcome"), &call.outcome),
+        (t!("connect-source"), record["source"].as_str().unwrap_or_default()),
+        (t!("connect-request-id"), Cell::Id(call.request_id.clone())),
+    ]
+}
