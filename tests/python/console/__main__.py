@@ -4,6 +4,7 @@ import argparse
 import importlib
 import time
 
+import application
 import guards
 import instances
 import lists
@@ -27,6 +28,7 @@ STEPS = [
     resources.actions_are_audited_and_exported,
     resources.access_point_gets_a_client_key,
     lists.keys_are_sorted_counted_and_paged_both_ways,
+    application.application_gets_only_the_chosen_access,
     guards.foreign_requests_change_nothing,
     guards.team_console_needs_the_nodes_trust,
     overview.frame_has_regions_themes_and_keyboard_use,
