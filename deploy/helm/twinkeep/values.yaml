@@ -1,0 +1,63 @@
+# See docs/operations/helm.md.
+
+image:
+  # Required. Push the image of `make package` to your own registry.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# Required, and fixed once the cluster is initialized. Zones a and b have the data nodes, and w has the witness.
+# `topologyZone` is the value of the label topology.kubernetes.io/zone. `cidr` contains all pod addresses of that zone, and of no other.
+zones:
+  a: { topologyZone: "", cidr: "" }
+  b: { topologyZone: "", cidr: "" }
+  w: { topologyZone: "", cidr: "" }
+vpc: vpc-main
+clusterDomain: cluster.local
+
+# For all nodes.
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+# Default: the cluster's default class.
+storageClassName: ""
+
+data:
+  # In each zone. Every node needs its own machine.
+  replicas: 2
+  storage: 50Gi
+  resources:
+    requests: { cpu: "2", memory: 2Gi }
+  # Sections of twinkeepd.toml, such as `unseal: { from-peers: true }`.
+  config: {}
+  # A Secret to mount at /run/secrets/twinkeep, for `unseal.credential` or an HTTPS certificate.
+  secretName: ""
+
+witness:
+  storage: 20Gi
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+  config: {}
+
+# A PodMonitor and the alert rules. Needs the Prometheus Operator.
+monitoring:
+  enabled: false
+  # The labels that your Prometheus selects.
+  labels: {}
+
+console:
+  enabled: false
+  # Required: the URL that users open.
+  url: ""
+  # Required: a Secret with the console's tls.crt and tls.key.
+  tlsSecretName: ""
+  # Required: a ConfigMap with the cluster's endpoint-root.pem.
+  rootConfigMapName: ""
+  # Pass users' addresses to the nodes. The console's address must then be in `api.trusted-proxies`.
+  proxyProtocol: false
+  # Further options of `twinkeep console`.
+  extraArgs: []
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
