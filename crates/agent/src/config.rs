@@ -8,7 +8,7 @@ use twinkeep_client::Client;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
-use crate::{monitoring, proxy};
+use crate::{kubernetes, monitoring, proxy, renewal, secrets};
 
 /// The agent's configuration.
 #[derive(Debug, Deserialize)]
@@ -16,6 +16,10 @@ use crate::{monitoring, proxy};
 pub struct Config {
     pub(crate) cluster: Cluster,
     pub(crate) proxy: Option<proxy::Config>,
+    pub(crate) secrets: Option<secrets::Config>,
+    pub(crate) kubernetes: Option<kubernetes::Config>,
+    #[serde(default)]
+    pub(crate) renewal: renewal::Config,
     pub(crate) monitoring: Option<monitoring::Config>,
 }
 
@@ -60,12 +64,30 @@ impl Config {
     fn resolve(&mut self, dir: &Path) {
         self.cluster.resolve(dir);
         self.proxy.iter_mut().for_each(|proxy| proxy.resolve(dir));
+        self.secrets.iter_mut().for_each(|secrets| secrets.resolve(dir));
+        self.kubernetes.iter_mut().for_each(|kubernetes| kubernetes.resolve(dir));
     }
 
     fn check(&self) -> anyhow::Result<()> {
         self.cluster.check()?;
         self.proxy.iter().try_for_each(proxy::Config::check)?;
-        ensure!(self.proxy.is_some(), "the agent has nothing to do; add [proxy]");
+        self.kubernetes.iter().try_for_each(kubernetes::Config::check)?;
+        if let Some(secrets) = &self.secrets {
+            let Cluster { root, certificate, private_key, token_file, memory_file, .. } =
+                &self.cluster;
+            let files = [certificate, private_key, token_file, memory_file].into_iter().flatten();
+            let state_file = self.kubernetes.iter().map(|kubernetes| &kubernetes.state_file);
+            secrets.check(files.chain([root]).chain(state_file))?;
+        }
+        let needs_credential = self.secrets.is_some() || self.kubernetes.is_some();
+        ensure!(
+            !needs_credential || self.cluster.has_credential(),
+            "[secrets] and [kubernetes] need cluster.certificate or cluster.token-file"
+        );
+        ensure!(
+            self.proxy.is_some() || needs_credential,
+            "the agent has nothing to do; add [proxy], [[secrets.file]] or [kubernetes]"
+        );
         Ok(())
     }
 }
@@ -145,6 +167,7 @@ mod tests {
         for (rest, expected) in [
             ("", "nothing to do"),
             ("certificate = 'c'", "cluster.private-key"),
+            ("[[secrets.file]]\nsecret = 's'\npath = 'p'", "need cluster.certificate"),
             ("[proxy]", "proxy.listen"),
             ("[proxy]\nlisten = '0.0.0.0:1'", "proxy.listen must be a loopback"),
             ("[proxy]\ntls-listen = '[::]:1'", "proxy.tls-listen must be a loopback"),

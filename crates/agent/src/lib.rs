@@ -3,12 +3,16 @@
 //! Each section of the [`Config`] starts a module. The modules share one client, and so one view of
 //! the nodes' health.
 
+mod atomic_file;
 mod config;
+mod kubernetes;
 mod listener;
 mod metrics;
 mod module;
 mod monitoring;
 mod proxy;
+mod renewal;
+mod secrets;
 mod socket;
 
 use std::sync::Arc;
@@ -22,11 +26,14 @@ use twinkeep_client::Client;
 use twinkeep_sysmem::signal::Signals;
 
 pub use crate::config::Config;
+use crate::kubernetes::Plugin;
 use crate::module::Module;
 use crate::monitoring::Monitoring;
 use crate::proxy::Proxy;
 #[doc(hidden)]
 pub use crate::proxy::classify::is_repeatable;
+use crate::renewal::Renewal;
+use crate::secrets::SecretFiles;
 
 /// How long modules have to finish their requests at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,6 +70,17 @@ fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Modul
     let mut modules: Vec<Arc<dyn Module>> = Vec::new();
     if let Some(proxy) = &config.proxy {
         modules.push(Arc::new(Proxy::new(proxy, &config.cluster.root, client)?));
+    }
+    if let Some(kubernetes) = &config.kubernetes {
+        modules.push(Arc::new(Plugin::new(kubernetes, client)?));
+    }
+    if let Some(secrets) = &config.secrets {
+        modules.push(Arc::new(SecretFiles::new(secrets, client)?));
+    }
+    if let (Some(certificate), Some(key)) =
+        (&config.cluster.certificate, &config.cluster.private_key)
+    {
+        modules.push(Arc::new(Renewal::new(&config.renewal, certificate, key, client)?));
     }
     // Last, because it reports on the others.
     if let Some(monitoring) = &config.monitoring {

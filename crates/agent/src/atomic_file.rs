@@ -1,0 +1,59 @@
+//! Replaces a file so that readers see the old or the new contents, also after a crash.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+/// The next contents of a file. Dropping it before [`Self::commit`] leaves the file unchanged.
+pub(crate) struct AtomicFile {
+    file: File,
+    temporary: PathBuf,
+    target: PathBuf,
+}
+
+impl AtomicFile {
+    pub(crate) fn create(target: &Path, mode: u32) -> anyhow::Result<Self> {
+        let create = || {
+            if target.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+                return Err(io::Error::other("it is not a regular file; use another path"));
+            }
+            // With a fixed name, the next write removes a secret that a crash left behind.
+            let mut name = OsString::from(".");
+            name.push(target.file_name().unwrap_or_default());
+            name.push(".twinkeep-new");
+            let temporary = target.with_file_name(name);
+            let _ = fs::remove_file(&temporary);
+            let file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+            // Overrides the umask.
+            file.set_permissions(Permissions::from_mode(mode))?;
+            Ok(Self { file, temporary, target: target.to_owned() })
+        };
+        create().with_context(|| format!("cannot write {}", target.display()))
+    }
+
+    /// Writes on another thread, so that a slow disk delays no forwarded call.
+    pub(crate) async fn commit(
+        self,
+        contents: impl AsRef<[u8]> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let failure = format!("cannot write {}", self.target.display());
+        tokio::task::spawn_blocking(move || self.write(contents.as_ref())).await?.context(failure)
+    }
+
+    fn write(mut self, contents: &[u8]) -> io::Result<()> {
+        self.file.write_all(contents)?;
+        self.file.sync_all()?;
+        fs::rename(&self.temporary, &self.target)?;
+        File::open(self.target.with_file_name("."))?.sync_all()
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.temporary);
+    }
+}

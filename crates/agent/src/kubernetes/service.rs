@@ -1,0 +1,153 @@
+//! The three calls of KMS v2.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use tokio::sync::Mutex;
+use tonic::{Code, Request, Response, Status};
+use twinkeep_client::{Client, Error, v1};
+use twinkeep_envelope::ciphertext::Header;
+
+use super::history::History;
+use super::v2::key_management_service_server::KeyManagementService;
+use super::{Config, v2};
+
+/// Kubernetes sends 32 bytes, and stores ciphertexts of at most 1,024.
+const PLAINTEXT_BYTES_MAX: usize = 512;
+
+pub(super) struct Service {
+    /// Ignores the client's state index, which a restored cluster may not have reached.
+    client: Client,
+    key: String,
+    state_file: PathBuf,
+    history: Arc<Mutex<History>>,
+    pub(super) successes: AtomicU64,
+    pub(super) failures: AtomicU64,
+}
+
+impl Service {
+    pub(super) fn new(config: &Config, client: &Client) -> anyhow::Result<Self> {
+        let history = History::load(&config.state_file).context("kubernetes.state-file")?;
+        Ok(Self {
+            client: client.any_state(),
+            key: config.key.clone(),
+            state_file: config.state_file.clone(),
+            history: Arc::new(Mutex::new(history)),
+            successes: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
+        })
+    }
+
+    /// A round trip shows the key's state and both permissions, and needs no other permission.
+    async fn check(&self) -> anyhow::Result<v2::StatusResponse> {
+        let v2::EncryptResponse { ciphertext, key_id } = self.wrap("status".into()).await?;
+        self.unwrap(v2::DecryptRequest { ciphertext, key_id: key_id.clone() }).await?;
+        Ok(v2::StatusResponse { version: "v2".to_owned(), healthz: "ok".to_owned(), key_id })
+    }
+
+    async fn wrap(&self, plaintext: Bytes) -> anyhow::Result<v2::EncryptResponse> {
+        if plaintext.len() > PLAINTEXT_BYTES_MAX {
+            return Err(Error::Invalid(format!(
+                "plaintext: send at most {PLAINTEXT_BYTES_MAX} bytes"
+            ))
+            .into());
+        }
+        let request = v1::EncryptRequest {
+            key_id: self.key.clone(),
+            plaintext,
+            encryption_context: encryption_context(),
+            ..Default::default()
+        };
+        let refusal = match self.report(self.client.encrypt(request.clone()).await?).await {
+            Ok(response) => return Ok(response),
+            Err(refusal) => refusal,
+        };
+        // The node may lag. With the index, the client finds one that does not.
+        let min_state_index = self.history.lock().await.state_index;
+        let retried = self.client.encrypt(v1::EncryptRequest { min_state_index, ..request }).await;
+        self.report(retried.with_context(|| format!("{refusal:#}"))?).await
+    }
+
+    /// Refuses an outdated version, and stores a new one before Kubernetes can see it.
+    async fn report(&self, response: v1::EncryptResponse) -> anyhow::Result<v2::EncryptResponse> {
+        let v1::EncryptResponse { ciphertext, state_index, .. } = response;
+        let (key_id, version) =
+            key_id_of(&ciphertext).context("kubernetes.key: use a key of spec AES_256")?;
+        let mut history = Arc::clone(&self.history).lock_owned().await;
+        let next = history.after(&self.key, version, state_index)?;
+        if next != *history {
+            // The task keeps the lock until the file is written, even if the caller gives up.
+            let path = self.state_file.clone();
+            tokio::spawn(async move { next.save(&path).await.map(|()| *history = next) }).await??;
+            tracing::info!(key_id, "reporting a new key_id to Kubernetes");
+        }
+        Ok(v2::EncryptResponse { ciphertext, key_id })
+    }
+
+    /// Accepts any key that the agent may use, so that objects stay readable after a change of key.
+    async fn unwrap(&self, request: v2::DecryptRequest) -> anyhow::Result<v2::DecryptResponse> {
+        let v2::DecryptRequest { ciphertext, key_id } = request;
+        if key_id_of(&ciphertext).is_none_or(|(own, _)| own != key_id) {
+            let problem = "key_id: send the key_id and ciphertext of one Encrypt response";
+            return Err(Error::Invalid(problem.to_owned()).into());
+        }
+        let encryption_context = encryption_context();
+        let request = v1::DecryptRequest { ciphertext, encryption_context, ..Default::default() };
+        Ok(v2::DecryptResponse { plaintext: self.client.decrypt(request).await?.plaintext })
+    }
+
+    fn respond<T>(&self, call: &str, result: anyhow::Result<T>) -> Result<Response<T>, Status> {
+        let counter = if result.is_ok() { &self.successes } else { &self.failures };
+        counter.fetch_add(1, Relaxed);
+        result.map(Response::new).map_err(|error| {
+            let code = match error.downcast_ref::<Error>() {
+                Some(Error::Invalid(_)) => Code::InvalidArgument,
+                Some(Error::Denied(_)) => Code::PermissionDenied,
+                Some(error) if error.is_retryable() => Code::Unavailable,
+                _ => Code::FailedPrecondition,
+            };
+            let error = format!("{error:#}");
+            tracing::warn!(call, error, "a call from Kubernetes failed");
+            Status::new(code, error)
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl KeyManagementService for Service {
+    async fn status(
+        &self,
+        _: Request<v2::StatusRequest>,
+    ) -> Result<Response<v2::StatusResponse>, Status> {
+        self.respond("Status", self.check().await)
+    }
+
+    async fn encrypt(
+        &self,
+        request: Request<v2::EncryptRequest>,
+    ) -> Result<Response<v2::EncryptResponse>, Status> {
+        self.respond("Encrypt", self.wrap(request.into_inner().plaintext).await)
+    }
+
+    async fn decrypt(
+        &self,
+        request: Request<v2::DecryptRequest>,
+    ) -> Result<Response<v2::DecryptResponse>, Status> {
+        self.respond("Decrypt", self.unwrap(request.into_inner()).await)
+    }
+}
+
+/// Keeps the socket from decrypting other applications' data. Stored objects depend on this pair.
+fn encryption_context() -> Vec<v1::ContextPair> {
+    vec![v1::ContextPair { key: "purpose".to_owned(), value: "kubernetes-kms-v2".to_owned() }]
+}
+
+/// Returns `KEY/VERSION` and the version from a ciphertext's header, which decryption authenticates.
+fn key_id_of(ciphertext: &[u8]) -> Option<(String, u32)> {
+    let header = Header::parse(ciphertext).ok()?;
+    let version = header.version().ok()?.get();
+    Some((format!("{}/{version}", header.key()), version))
+}

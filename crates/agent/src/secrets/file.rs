@@ -1,0 +1,79 @@
+//! Writes a secret's value, or one of its fields, to a file.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+
+use anyhow::{Context as _, bail};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::config::SecretFile;
+use crate::atomic_file::AtomicFile;
+
+const MODE: u32 = 0o600;
+
+impl SecretFile {
+    /// Creates the file's directory if necessary, and fails if the file cannot be written.
+    pub(super) fn create(&self) -> anyhow::Result<AtomicFile> {
+        if let Some(dir) = self.path.parent() {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            created.with_context(|| format!("cannot create {}", dir.display()))?;
+        }
+        AtomicFile::create(&self.path, MODE)
+    }
+
+    /// Returns whether the file had to be replaced.
+    pub(super) async fn update(&self, value: &[u8]) -> anyhow::Result<bool> {
+        let contents = Zeroizing::new(match &self.field {
+            Some(name) => field(value, name)?.into_bytes(),
+            None => value.to_vec(),
+        });
+        if self.contains(&contents) {
+            return Ok(false);
+        }
+        self.create()?.commit(contents).await?;
+        Ok(true)
+    }
+
+    fn contains(&self, contents: &[u8]) -> bool {
+        let Ok(found) = self.path.symlink_metadata() else { return false };
+        found.is_file()
+            && found.permissions().mode() & 0o777 == MODE
+            && found.len() == contents.len() as u64
+            && fs::read(&self.path).is_ok_and(|old| *Zeroizing::new(old) == contents)
+    }
+}
+
+fn field(value: &[u8], name: &str) -> anyhow::Result<String> {
+    let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+    // The parser's error can quote the secret.
+    let Ok(mut object) = serde_json::from_slice::<Map<String, Value>>(value) else {
+        bail!("the secret is not a JSON object; remove `field` to write the whole value");
+    };
+    match object.remove(name) {
+        Some(Value::String(text)) => Ok(text),
+        None | Some(Value::Null) => bail!("the secret has no field {name:?}"),
+        Some(other) => Ok(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_are_unquoted_and_other_fields_stay_json() {
+        let value = "\u{feff}{\"a\": \"x\\\"\\n\", \"b\": [5432]}\r\n".as_bytes();
+        assert_eq!(field(value, "a").unwrap(), "x\"\n");
+        assert_eq!(field(value, "b").unwrap(), "[5432]");
+    }
+
+    #[test]
+    fn errors_do_not_quote_the_secret() {
+        let deep = r#"{"a":"#.repeat(10_000);
+        for value in ["hunter2", r#""hunter2""#, r#"{"hunter2":1}"#, r#"{"a":null}"#, &deep] {
+            let error = field(value.as_bytes(), "a").unwrap_err();
+            assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
+        }
+    }
+}

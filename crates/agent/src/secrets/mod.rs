@@ -1,0 +1,183 @@
+//! Keeps files equal to secrets, by polling.
+//!
+//! Each round reads every secret once, then writes the files, then sends the signals. The fields of
+//! a secret therefore come from one version. No failure changes or removes a file.
+
+mod config;
+mod file;
+mod notify;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use twinkeep_client::{Client, v1};
+
+pub(crate) use self::config::Config;
+use self::config::SecretFile;
+use crate::metrics::Exposition;
+use crate::module::Module;
+use crate::renewal::now_unix;
+
+const CONCURRENT_READS_MAX: usize = 8;
+/// After a failure, the delay starts here and doubles up to the interval.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// A secret's name, instance and stage.
+type Source = [String; 3];
+type Read = Result<v1::GetSecretValueResponse, twinkeep_client::Error>;
+
+pub(crate) struct SecretFiles {
+    client: Client,
+    interval: Duration,
+    entries: Vec<Entry>,
+    failures: AtomicU64,
+    reload: tokio::sync::Notify,
+}
+
+struct Entry {
+    file: SecretFile,
+    source: Source,
+    /// When the file was last known to be current.
+    confirmed_unix: AtomicU64,
+}
+
+impl Entry {
+    fn new(file: &SecretFile) -> anyhow::Result<Self> {
+        file.create().context("secrets.file.path")?;
+        let written = file.path.metadata().ok().and_then(|found| found.mtime().try_into().ok());
+        Ok(Self {
+            file: file.clone(),
+            source: [&file.secret, &file.instance, &file.stage].map(String::clone),
+            confirmed_unix: AtomicU64::new(written.unwrap_or_else(now_unix)),
+        })
+    }
+
+    /// Returns whether the file changed.
+    async fn apply(&self, read: &Read) -> anyhow::Result<bool> {
+        let response = read.as_ref().map_err(Clone::clone)?;
+        // After a restart, the client no longer knows which state the file reflects.
+        ensure!(
+            response.state_age_ms == 0 || !self.file.path.exists(),
+            "the node has lost contact with the leader, so its value may be outdated"
+        );
+        let changed = self.file.update(&response.value).await?;
+        self.confirmed_unix.store(now_unix().saturating_sub(response.state_age_ms / 1000), Relaxed);
+        Ok(changed)
+    }
+}
+
+impl SecretFiles {
+    pub(crate) fn new(config: &Config, client: &Client) -> anyhow::Result<Self> {
+        Ok(Self {
+            client: client.clone(),
+            interval: config.interval,
+            entries: config.files.iter().map(Entry::new).collect::<Result<_, _>>()?,
+            failures: AtomicU64::new(0),
+            reload: tokio::sync::Notify::new(),
+        })
+    }
+
+    async fn keep_current(&self, stop: CancellationToken) {
+        let (mut unsent, mut retry_delay) = (BTreeSet::new(), RETRY_DELAY_MIN);
+        // A stop does not interrupt the loop's body, so a changed file still gets its signal.
+        while let Some(reads) = stop.run_until_cancelled(self.read_all()).await {
+            let failures = self.failures.load(Relaxed);
+            self.write_all(reads, &mut unsent).await;
+            unsent.retain(|notify| !self.signal(notify));
+            let delay;
+            (delay, retry_delay) = match self.failures.load(Relaxed) == failures {
+                true => (self.interval, RETRY_DELAY_MIN),
+                false => (retry_delay, (retry_delay * 2).min(self.interval)),
+            };
+            stop.run_until_cancelled(tokio::time::timeout(delay, self.reload.notified())).await;
+        }
+    }
+
+    async fn read_all(&self) -> BTreeMap<Source, Read> {
+        let sources: BTreeSet<_> = self.entries.iter().map(|entry| entry.source.clone()).collect();
+        let reads = futures::stream::iter(sources).map(|source| async move {
+            let [name, instance_id, stage] = source.clone();
+            let request =
+                v1::GetSecretValueRequest { name, instance_id, stage, ..Default::default() };
+            (source, self.client.get_secret_value(request).await)
+        });
+        reads.buffer_unordered(CONCURRENT_READS_MAX).collect().await
+    }
+
+    async fn write_all(
+        &self,
+        reads: BTreeMap<Source, Read>,
+        unsent: &mut BTreeSet<notify::Notify>,
+    ) {
+        for entry in &self.entries {
+            let SecretFile { secret, path, notify, .. } = &entry.file;
+            match entry.apply(&reads[&entry.source]).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    info!(secret, ?path, "wrote a secret file");
+                    unsent.extend(notify.clone());
+                }
+                Err(error) => {
+                    self.failures.fetch_add(1, Relaxed);
+                    warn!(
+                        secret,
+                        ?path,
+                        error = format!("{error:#}"),
+                        "cannot update a secret file"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns `false` if the next round must try again.
+    fn signal(&self, notify: &notify::Notify) -> bool {
+        let (sent, pid_file) = (notify.send(), &notify.pid_file);
+        match &sent {
+            Ok(true) => info!(?pid_file, "signaled the application"),
+            Ok(false) => info!(?pid_file, "the application is not running"),
+            Err(error) => {
+                self.failures.fetch_add(1, Relaxed);
+                warn!(?pid_file, error = format!("{error:#}"), "cannot signal the application");
+            }
+        }
+        sent.is_ok()
+    }
+}
+
+impl Module for SecretFiles {
+    fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.keep_current(stop).await;
+            Ok(())
+        })
+    }
+
+    /// An old value is not a problem here: an outage of the cluster must not make applications unready.
+    fn problem(&self) -> Option<String> {
+        let missing = self.entries.iter().find(|entry| !entry.file.path.exists())?;
+        Some(format!("{} has not been written; see the agent's log", missing.file.path.display()))
+    }
+
+    fn metrics(&self, out: &mut Exposition) {
+        out.gauge("secret_age_seconds", "Time since the file was last known to be current.");
+        for entry in &self.entries {
+            let age_s = now_unix().saturating_sub(entry.confirmed_unix.load(Relaxed));
+            out.sample(&[("path", &entry.file.path.to_string_lossy())], age_s);
+        }
+        out.counter("secret_failures_total", "Failed file updates and signals.")
+            .sample(&[], self.failures.load(Relaxed));
+    }
+
+    fn reload(&self) {
+        self.reload.notify_one();
+    }
+}
