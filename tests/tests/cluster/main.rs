@@ -23,6 +23,7 @@ mod hsm;
 mod import;
 mod instances;
 mod json_api;
+mod kubernetes;
 mod leadership;
 mod lifecycle;
 mod membership;

@@ -1,0 +1,109 @@
+"""The KMS v2 plug-in, called with gRPC."""
+
+import importlib
+import sys
+from pathlib import Path
+
+import grpc
+from agents import NODES, admin, agent, blocked, configure, metric, refusal
+from harness import REPOSITORY, create_key, eventually, run
+
+run(f"{sys.executable} -m grpc_tools.protoc --python_out=. kms.proto -I", REPOSITORY / "crates/agent/proto")
+sys.path.append(".")
+MESSAGES = vars(importlib.import_module("kms_pb2"))
+
+
+def call(name, **fields):
+    with grpc.insecure_channel("unix:kms.sock", [("grpc.default_authority", "localhost")]) as channel:
+        method = channel.unary_unary(f"/v2.KeyManagementService/{name}")
+        try:
+            response = method(MESSAGES[f"{name}Request"](**fields).SerializeToString(), timeout=30)
+        except grpc.RpcError as error:
+            raise OSError(f"{error.code().name}: {error.details()}") from None
+    return MESSAGES[f"{name}Response"].FromString(response)
+
+
+def failure(name, **fields):
+    try:
+        response = call(name, **fields)
+    except OSError as error:
+        return str(error)
+    raise AssertionError(response)
+
+
+def granted_key(options=""):
+    key = create_key(options)
+    admin(f"access grant kms --role KEY_USER --key {key}")
+    return key
+
+
+def use(key, zone="a"):
+    configure("kms", f'[kubernetes]\nkey = "{key}"\nsocket = "kms.sock"\nstate-file = "kms.json"', zone)
+
+
+def key_id():
+    return eventually(lambda: call("Status").key_id)
+
+
+def check_bad_requests_and_a_disabled_key_are_refused():
+    key = granted_key("--alias alias/kms")
+    use("alias/kms")
+    assert "kubernetes.key: give the key's id" in refusal()
+    use(key)
+    with agent() as process:
+        assert key_id() == f"{key}/1"
+        assert Path("kms.sock").stat().st_mode & 0o777 == 0o600
+        own = call("Encrypt", plaintext=bytes(512)).ciphertext
+        assert len(own) <= 1024
+        assert "at most 512" in failure("Encrypt", plaintext=bytes(513))
+        assert "OUT_OF_RANGE" in failure("Decrypt", ciphertext=bytes(70_000))
+        run(f"twinkeep crypto encrypt --key {key} -o foreign", stdin="another application's")
+        foreign = Path("foreign").read_bytes()
+        assert "key_id" not in failure("Decrypt", ciphertext=foreign, key_id=f"{key}/1")
+        for ciphertext, version in [(own, 2), (own[:-1], 1), (b"", 1)]:
+            assert "INVALID_ARGUMENT" in failure("Decrypt", ciphertext=ciphertext, key_id=f"{key}/{version}")
+        run(f"twinkeep key disable {key}")
+        assert "disabled" in eventually(lambda: failure("Status"))
+        assert metric('kubernetes_calls_total{outcome="error"}') >= 6
+        process.terminate()
+        assert process.wait(30) == 0
+
+
+def check_replaced_key_decrypts_and_returns_only_after_a_rotation():
+    first, second = granted_key(), granted_key()
+    use(first)
+    with agent():
+        old = eventually(lambda: call("Encrypt", plaintext=b"seed"))
+    use(second)
+    with agent():
+        assert key_id() == f"{second}/1"
+        assert call("Decrypt", ciphertext=old.ciphertext, key_id=old.key_id).plaintext == b"seed"
+    use(first)
+    with agent():
+        assert f"twinkeep key rotate {first}" in failure("Status")
+        run(f"twinkeep key rotate {first}")
+        assert key_id() == f"{first}/2"
+
+
+def check_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
+    key = granted_key()
+    use(key, zone="b")
+    with blocked("a", "client"), agent():
+        assert key_id() == f"{key}/1"
+    with blocked("b", "peer"):
+        # Finds the leader first, so that the key is rotated once.
+        eventually(lambda: create_key(f"--endpoint {NODES['a']['client-address']}"))
+        run(f"twinkeep key rotate {key}")
+        with blocked("b", "client"), agent():
+            eventually(lambda: key_id() == f"{key}/2")
+        with agent():
+            for _ in range(5):
+                new = call("Encrypt", plaintext=b"seed")
+                assert new.key_id == call("Status").key_id == f"{key}/2"
+        with blocked("a", "client"):
+            with agent():
+                assert "Kubernetes has seen 2" in failure("Status")
+            # Shows that the node lags, and that only the file prevented the older id.
+            Path("kms.json").unlink()
+            with agent():
+                assert key_id() == f"{key}/1"
