@@ -31,7 +31,7 @@ async fn mariadb() -> Result<()> {
     db.sql(
         "CREATE TABLE items (n INT); GRANT SELECT (n) ON items TO app@'10.%' IDENTIFIED BY 'hidden';
          ALTER USER app REQUIRE SSL WITH MAX_USER_CONNECTIONS 9; GRANT SELECT ON other.* TO app;
-         CREATE ROLE reader WITH ADMIN keeper; GRANT reader TO app; SET DEFAULT ROLE reader FOR app;
+         CREATE ROLE r; GRANT r TO keeper WITH ADMIN OPTION; GRANT r TO app; SET DEFAULT ROLE r FOR app;
          SET GLOBAL sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'",
     )?;
     let copy = async || {
