@@ -62,8 +62,8 @@ use tracing::Level;
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::{
-    access, agent, alias, audit, cluster, console, crypto, dev, drill, file, heal, init, instance,
-    key, migrate, network, offline, recover, seal, secret, testbed,
+    access, agent, alias, audit, cluster, console, crypto, database, dev, drill, file, heal, init,
+    instance, key, migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
 use crate::ui::exit;
@@ -91,6 +91,9 @@ enum Command {
     /// Store and read secrets.
     #[command(subcommand)]
     Secret(secret::Secret),
+    /// Manage the database connections through which secrets rotate passwords.
+    #[command(subcommand)]
+    Database(database::Database),
     /// Record the region, VPCs and vSwitches that instances are enabled in.
     #[command(subcommand)]
     Network(network::Network),
@@ -177,6 +180,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,
         Command::Secret(command) => command.run(context).await?,
+        Command::Database(command) => command.run(context).await?,
         Command::Network(command) => command.run(context).await?,
         Command::Crypto(command) => command.run(context).await?,
         Command::Encrypt(command) => command.run(context).await?,

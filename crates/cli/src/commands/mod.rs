@@ -17,6 +17,7 @@ pub(crate) mod cluster;
 pub(crate) mod console;
 pub(crate) mod context;
 pub(crate) mod crypto;
+pub(crate) mod database;
 pub(crate) mod dev;
 pub(crate) mod drill;
 pub(crate) mod file;

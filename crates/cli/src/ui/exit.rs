@@ -148,11 +148,14 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         (Some(error), _) if error.reason() == Some(ErrorReason::DeletionProtected) => {
             "`twinkeep key unprotect KEY` or `twinkeep instance unprotect INSTANCE` turns it off"
         }
+        (Some(error), _) if error.reason() == Some(ErrorReason::RotationState) => {
+            "`twinkeep secret describe` shows a secret's rotation, and `twinkeep secret set-rotation` sets it up or removes it"
+        }
         // The message names its own command.
         (Some(Error::NotFound(message)), _) if message.contains("see `twinkeep ") => return None,
         (Some(Error::NotFound(_)), _) => {
             "list resources with `twinkeep key list`, `twinkeep secret list`, `twinkeep instance list`, `twinkeep network vswitch list`, \
-             `twinkeep cluster members` or `twinkeep zone list`"
+             `twinkeep database list`, `twinkeep cluster members` or `twinkeep zone list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \

@@ -94,6 +94,8 @@ named! {
     InstanceStatus "INSTANCE_STATUS_" "instance status";
     InstanceState "INSTANCE_STATE_" "instance state";
     SecretVersionState "SECRET_VERSION_STATE_" "version state";
+    SecretRotationStep "SECRET_ROTATION_STEP_" "step";
+    DatabaseEngine "DATABASE_ENGINE_" "engine";
     Durability "DURABILITY_" "durability";
     ReplicationMode "REPLICATION_MODE_" "replication mode";
 }

@@ -173,7 +173,7 @@ impl Command {
 }
 
 /// Reads only the certificates of a file, which may also hold a private key.
-pub(super) fn read_certificates(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn read_certificates(path: &Path) -> anyhow::Result<String> {
     let read = || {
         anyhow::Ok(pem::certificates(&pem::read_certificates(&input::pem(
             path,

@@ -17,6 +17,7 @@ use twinkeep_client::{Client, Error, v1};
 use twinkeep_pki::{PrivateKey, input, pem};
 
 pub(crate) use self::access_points::AccessPoint;
+pub(crate) use self::credentials::read_certificates;
 use self::defaults::Defaults;
 use crate::context::{CallerFiles, Context};
 use crate::service::lookup;

@@ -1,6 +1,7 @@
 //! `twinkeep secret`.
 
 mod exec;
+mod rotation;
 mod settings;
 mod value;
 mod view;
@@ -114,6 +115,10 @@ pub(crate) enum Secret {
         #[command(flatten)]
         settings: Settings,
     },
+    /// Set up, change or remove the rotation of a secret's database password.
+    SetRotation(rotation::SetRotation),
+    /// Rotate a secret's database password now, and wait for the new version.
+    Rotate(rotation::Rotate),
     /// Show or change the default settings of an instance's secrets.
     Defaults(settings::Defaults),
     /// Re-encrypt all versions of a secret under another key. The values do not leave the server.
@@ -367,6 +372,8 @@ impl Secret {
                     ..Changed::of(response.secret, response.durability)?
                 }
             }
+            Self::SetRotation(change) => change.run(&client).await?,
+            Self::Rotate(rotate) => return rotate.run(&client, format).await,
             Self::Defaults(defaults) => return show(format, &defaults.run(&client).await?),
             Self::DeleteVersions(WhichVersions { which, version_ids }) => {
                 let request = about!(which, DeleteSecretVersionsRequest { version_ids });

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
 
+use super::rotation::RotationView;
 use super::settings::SettingsView;
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named as _;
@@ -30,6 +31,7 @@ pub(super) struct View {
     has_policy: bool,
     settings: SettingsView,
     custom_metadata: BTreeMap<String, String>,
+    rotation: Option<RotationView>,
 }
 
 impl View {
@@ -47,6 +49,7 @@ impl View {
             deletion: (secret.deletion_unix_ms != 0).then(|| time(secret.deletion_unix_ms)),
             revision: secret.revision,
             has_policy: secret.has_policy,
+            rotation: secret.rotation.map(RotationView::of),
             settings: SettingsView::of(secret.settings),
             custom_metadata: secret
                 .custom_metadata
@@ -79,6 +82,7 @@ impl View {
                     .iter()
                     .map(|(key, value)| ("metadata", format!("{key}={value}"))),
             )
+            .chain(self.rotation.iter().flat_map(RotationView::lines))
             .filter(|(_, text)| !text.is_empty())
             .try_for_each(|(label, text)| writeln!(out, "{label:12} {}", plain(&text)))
     }
