@@ -29,6 +29,8 @@ table = (Path(__file__).resolve().parents[3] / "docs/reference/alibaba-actions.m
 supported, unsupported = (set(re.findall(r"^\| `(\w+)`", part, re.M)) for part in table.split("\n## ")[1:])
 in_sdk = {name.removesuffix("Response") for name in dir(models) if name.endswith("Response")}
 assert supported | unsupported == in_sdk, (supported | unsupported) ^ in_sdk
+# These need a database: see rds.py.
+supported -= {"RotateSecret", "UpdateSecretRotationPolicy"}
 assert succeeded == supported, succeeded ^ supported
 for action in unsupported:
     fails("UnsupportedOperation", getattr(APP, action))

@@ -125,7 +125,7 @@ def check_errors_name_the_parameter(_):
         (unsupported, new_key, "KeySpec", "EC_SM2", {}),
         (unsupported, APP.GenerateMac, "Algorithm", "HMAC_SM3", {"KeyId": KEY, "Message": "aGk="}),
         (unsupported, APP.GenerateDataKey, "Recipient", "{}", {"KeyId": KEY}),
-        (unsupported, APP.CreateSecret, "SecretType", "Rds", secret),
+        (unsupported, APP.CreateSecret, "SecretType", "Redis", secret),
         (unsupported, APP.CreateSecret, "EnableAutomaticRotation", True, secret),
         (unsupported, APP.CreateSecret, "ExtendedConfig", {"a": "b"}, secret),
         (unsupported, APP.ListKeys, "Filters", '[{"Key":"Color","Values":["red"]}]', {}),

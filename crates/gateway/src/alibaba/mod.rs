@@ -3,6 +3,8 @@
 mod arn;
 pub mod instance;
 pub mod openapi;
+mod secret;
+mod timestamp;
 
 use std::sync::Arc;
 

@@ -308,6 +308,8 @@ pub(super) struct GetSecretValueRequest {
     pub(super) version_stage: String,
     #[prost(string, tag = "3")]
     pub(super) version_id: String,
+    #[prost(bool, tag = "4")]
+    pub(super) fetch_extended_config: bool,
 }
 
 #[derive(prost::Message)]
@@ -329,6 +331,14 @@ pub(super) struct GetSecretValueResponse {
     pub(super) create_time: String,
     #[prost(string, tag = "8")]
     pub(super) request_id: String,
+    #[prost(string, tag = "9")]
+    pub(super) last_rotation_date: String,
+    #[prost(string, tag = "10")]
+    pub(super) next_rotation_date: String,
+    #[prost(string, tag = "11")]
+    pub(super) extended_config: String,
     #[prost(string, tag = "12")]
     pub(super) automatic_rotation: String,
+    #[prost(string, tag = "13")]
+    pub(super) rotation_interval: String,
 }

@@ -4,22 +4,22 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use twinkeep_proto::v1;
 
 use super::error::Error;
 use super::params::{Params, invalid};
 use crate::alibaba::arn::{key_reference, secret_reference};
+pub(super) use crate::alibaba::timestamp::time;
 
 pub(super) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Writes a time in UTC, to the second; 0 becomes the empty string.
-pub(super) fn time(unix_ms: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp((unix_ms / 1000).cast_signed()).ok();
-    time.filter(|_| unix_ms != 0).and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+/// Parses an interval such as `7d` or `604800s`.
+pub(super) fn parse_seconds(text: &str) -> Option<u64> {
+    [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)].into_iter().find_map(|(unit, seconds)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
+    })
 }
 
 /// Returns milliseconds since 1970, rounded down to the second as [`time()`] shows them.

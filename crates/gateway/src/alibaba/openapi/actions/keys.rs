@@ -23,11 +23,7 @@ fn rotation_days(params: &Params<'_>) -> Result<u32, Error> {
         }
         (true, text) => text.ok_or_else(|| missing("RotationInterval"))?,
     };
-    [('d', DAY_S), ('h', 3600), ('m', 60), ('s', 1)]
-        .into_iter()
-        .find_map(|(unit, seconds)| {
-            text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
-        })
+    super::values::parse_seconds(text)
         .filter(|seconds| seconds % DAY_S == 0)
         .and_then(|seconds| u32::try_from(seconds / DAY_S).ok())
         .filter(|days| ROTATION_DAYS.contains(days))

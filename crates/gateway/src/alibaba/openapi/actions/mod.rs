@@ -9,6 +9,7 @@ mod instances;
 mod key_metadata;
 mod keys;
 mod policies;
+mod rotation;
 mod secrets;
 pub(super) mod table;
 mod tags;

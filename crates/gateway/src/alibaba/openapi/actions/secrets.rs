@@ -1,4 +1,4 @@
-//! Secrets of the type Generic. `SecretData` of a binary secret is its value in base64.
+//! Secrets. `SecretData` of a binary secret is its value in base64.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -6,16 +6,18 @@ use serde_json::{Value, json};
 use twinkeep_core::secret::RECOVERY_DAYS;
 use twinkeep_proto::v1;
 
-use super::values::{base64, time};
-use super::{Code, Error, Filters, Page, Params, Property, Reply, Session, fill, invalid, missing};
+use super::values::time;
+use super::{
+    Code, Error, Filters, Page, Params, Property, Reply, Session, fill, invalid, missing, rotation,
+};
 use crate::alibaba::arn::{key_reference, secret_reference};
+use crate::alibaba::secret::{GENERIC, RDS, secret_data, secret_type};
 
-const GENERIC: &str = "Generic";
 const BATCH_MAX: usize = 20;
 const FILTERS: &[Property<v1::Secret>] = &[
     ("SecretName", |secret, value| secret.name == value),
     ("Description", |secret, value| secret.description == value),
-    ("SecretType", |_, value| value == GENERIC),
+    ("SecretType", |secret, value| secret_type(secret.rotation.as_ref()) == value),
     ("Creator", |secret, value| secret.created_by == value),
     ("DKMSInstanceId", |secret, value| secret.instance_id == value),
     ("TagKey", |secret, value| secret.tags.iter().any(|tag| tag.key == value)),
@@ -34,15 +36,14 @@ fn show(session: &Session<'_>, secret: &v1::Secret, with_tags: bool) -> Value {
     let mut shown = json!({
         "SecretName": secret.name,
         "Arn": session.arn(&secret.instance_id, "secret", &secret.name),
-        "SecretType": GENERIC,
         "DKMSInstanceId": secret.instance_id,
         "EncryptionKeyId": secret.key_id,
         "Description": secret.description,
         "CreateTime": time(secret.created_unix_ms),
         "UpdateTime": time(secret.updated_unix_ms),
         "PlannedDeleteTime": time(secret.deletion_unix_ms),
-        "AutomaticRotation": "Disabled",
     });
+    rotation::show(&mut shown, secret.rotation.as_ref(), Some(&secret.custom_metadata));
     if with_tags {
         shown["Tags"]["Tag"] = secret
             .tags
@@ -61,13 +62,23 @@ pub(super) async fn load(
     Ok((out.secret.unwrap_or_default(), out.versions))
 }
 
-pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    params.only("SecretType", GENERIC)?;
-    if params.flag("EnableAutomaticRotation")? {
-        return Err(Code::UNSUPPORTED
-            .with("EnableAutomaticRotation is not supported for secrets; call PutSecretValue"));
+/// Returns the fields of a new secret that depend on its type.
+fn content(params: &Params<'_>) -> Result<v1::CreateSecretRequest, Error> {
+    if params.choice("SecretType", &[(GENERIC, false), (RDS, true)])? == Some(true) {
+        return rotation::content(params);
+    }
+    let rotates = params.flag("EnableAutomaticRotation")?.then_some("EnableAutomaticRotation");
+    let given =
+        ["ExtendedConfig", "RotationInterval"].into_iter().find(|name| params.get(name).is_some());
+    if let Some(name) = rotates.or(given) {
+        return Err(Code::UNSUPPORTED.with(format!("{name} needs the SecretType Rds")));
     }
     let (value, binary) = data(params)?;
+    Ok(v1::CreateSecretRequest { value, binary, ..Default::default() })
+}
+
+pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply {
+    let v1::CreateSecretRequest { value, binary, custom_metadata, rotation, .. } = content(params)?;
     let created = rpc!(
         session,
         CreateSecretRequest {
@@ -79,6 +90,8 @@ pub(super) async fn create(session: &Session<'_>, params: &Params<'_>) -> Reply 
             tags: params.tags()?,
             value,
             binary,
+            custom_metadata,
+            rotation,
         }
     )?;
     let secret = created.secret.unwrap_or_default();
@@ -147,38 +160,35 @@ async fn value(
     secret: &str,
     version_id: String,
     wanted_stage: String,
+    with_config: bool,
 ) -> Reply {
     let (instance_id, name) = secret_reference(secret);
     let stage = if version_id.is_empty() { wanted_stage.clone() } else { String::new() };
     let out = rpc!(session, GetSecretValueRequest { instance_id, name, version_id, stage })?;
+    let (kind, data) = secret_data(&out);
     let version = out.version.unwrap_or_default();
     if !wanted_stage.is_empty() && !version.stages.contains(&wanted_stage) {
         return Err(Code::NO_RESOURCE.with("the version VersionId does not have VersionStage"));
     }
-    let (kind, data) = match std::str::from_utf8(&out.value) {
-        Ok(text) if !version.binary => ("text", text.to_owned()),
-        _ => ("binary", base64(&out.value)),
-    };
-    Ok(json!({
+    let mut shown = json!({
         "SecretName": out.name,
-        "SecretType": GENERIC,
         "SecretData": data,
         "SecretDataType": kind,
         "VersionId": version.version_id,
         "VersionStages": { "VersionStage": version.stages },
         "CreateTime": time(version.created_unix_ms),
-        "AutomaticRotation": "Disabled",
-    }))
+    });
+    rotation::show(&mut shown, out.rotation.as_ref(), with_config.then_some(&out.custom_metadata));
+    Ok(shown)
 }
 
 pub(super) async fn get_value(session: &Session<'_>, params: &Params<'_>) -> Reply {
-    // No secret has an extended configuration to return.
-    params.flag("FetchExtendedConfig")?;
     value(
         session,
         &params.required("SecretName")?,
         params.text("VersionId"),
         params.text("VersionStage"),
+        params.flag("FetchExtendedConfig")?,
     )
     .await
 }
@@ -192,8 +202,8 @@ pub(super) async fn get_values(session: &Session<'_>, params: &Params<'_>) -> Re
         version_id: String,
         #[serde(default)]
         version_stage: String,
-        #[serde(rename = "FetchExtendedConfig")]
-        _fetch_extended_config: Option<Value>,
+        #[serde(default)]
+        fetch_extended_config: Value,
     }
     let items: Vec<Item> = params.json("SecretsList", r#"[{"SecretName":"db"}]"#)?;
     if !(1..=BATCH_MAX).contains(&items.len()) {
@@ -201,7 +211,12 @@ pub(super) async fn get_values(session: &Session<'_>, params: &Params<'_>) -> Re
     }
     let (mut values, mut errors) = (Vec::new(), Vec::new());
     for item in items {
-        match value(session, &item.secret_name, item.version_id, item.version_stage).await {
+        let fetch = item.fetch_extended_config;
+        let with_config =
+            fetch == true || fetch.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        match value(session, &item.secret_name, item.version_id, item.version_stage, with_config)
+            .await
+        {
             Ok(value) => values.push(value),
             Err(error) => {
                 let mut shown = error.to_json();

@@ -2,11 +2,11 @@
 //! `docs/reference/alibaba-actions.md` all use this table.
 
 use super::{
-    Code, Error, access_points, aliases, crypto, import, instances, keys, policies, secrets, tags,
+    Code, Error, access_points, aliases, crypto, import, instances, keys, policies, rotation,
+    secrets, tags,
 };
 use crate::alibaba::openapi::session::{Action, Kind};
 
-const NO_ROTATION: &str = "Twinkeep does not rotate secrets; call PutSecretValue";
 const NO_MANAGED_DATA_KEYS: &str = "Twinkeep stores no data keys; call GenerateDataKey";
 
 /// The other actions, each with the reason.
@@ -14,8 +14,6 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("GetChallenge", "Twinkeep does not attest enclaves"),
     ("GetManagedDataKey", NO_MANAGED_DATA_KEYS),
     ("ListManagedDataKeyVersions", NO_MANAGED_DATA_KEYS),
-    ("RotateSecret", NO_ROTATION),
-    ("UpdateSecretRotationPolicy", NO_ROTATION),
 ];
 
 pub(in super::super) fn find(name: &str) -> Result<&'static Action, Error> {
@@ -110,7 +108,7 @@ actions! {
     Use VerifyMac => crypto::verify_mac, [VerifyMac], "Algorithm DryRun KeyId Mac Message";
 
     Write CreateSecret => secrets::create, [CreateSecret PutPolicy DeleteSecret],
-        "DKMSInstanceId Description EnableAutomaticRotation EncryptionKeyId Policy SecretData SecretDataType SecretName SecretType Tags VersionId";
+        "DKMSInstanceId Description EnableAutomaticRotation EncryptionKeyId ExtendedConfig Policy RotationInterval SecretData SecretDataType SecretName SecretType Tags VersionId";
     Read DescribeSecret => secrets::describe, [DescribeSecret], "FetchTags SecretName";
     Read ListSecrets => secrets::list, [ListSecrets GetCallerIdentity ListInstances], "FetchTags Filters PageNumber PageSize";
     Write UpdateSecret => secrets::update, [UpdateSecret], "Description SecretName";
@@ -126,6 +124,9 @@ actions! {
         "IncludeDeprecated PageNumber PageSize SecretName";
     Write UpdateSecretVersionStage => secrets::update_stage, [UpdateSecretVersionStage DescribeSecret],
         "MoveToVersion RemoveFromVersion SecretName VersionStage";
+    Write RotateSecret => rotation::rotate, [RotateSecret], "SecretName VersionId";
+    Write UpdateSecretRotationPolicy => rotation::update_policy, [UpdateSecretRotationPolicy],
+        "EnableAutomaticRotation RotationInterval SecretName";
     Use GetRandomPassword => secrets::password, [GetRandomPassword],
         "ExcludeCharacters ExcludeLowercase ExcludeNumbers ExcludePunctuation ExcludeUppercase PasswordLength RequireEachIncludedType";
     Write SetSecretPolicy => policies::set, [PutPolicy], "Policy PolicyName SecretName";
