@@ -41,6 +41,7 @@ macro_rules! named {
 }
 named! {
     AuditOverflow: "AUDIT_OVERFLOW_",
+    DatabaseEngine: "DATABASE_ENGINE_",
     InstanceState: "INSTANCE_STATE_",
     InstanceType: "INSTANCE_TYPE_",
     KeySpec: "KEY_SPEC_",

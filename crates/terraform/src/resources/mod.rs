@@ -3,6 +3,7 @@
 mod alias;
 mod checks;
 mod conflicts;
+mod database_connection;
 mod default_instances;
 mod fields;
 pub(crate) mod instance;
@@ -12,6 +13,7 @@ mod policy;
 mod role_binding;
 mod secret;
 mod secret_keys;
+mod secret_rotation;
 
 use anyhow::Result;
 use tokio::sync::Mutex;
@@ -31,13 +33,15 @@ pub(crate) const ALL: &[(&str, &dyn Resource)] = &[
     ("twinkeep_key", &key::Key),
     ("twinkeep_alias", &alias::Alias),
     ("twinkeep_secret", &secret::Secret),
+    ("twinkeep_database_connection", &database_connection::DatabaseConnection),
+    ("twinkeep_secret_rotation", &secret_rotation::SecretRotation),
     ("twinkeep_role_binding", &role_binding::RoleBinding),
     ("twinkeep_policy", &policy::Policy),
     ("twinkeep_default_instances", &default_instances::DefaultInstances),
 ];
 
-/// Serializes changes of roles, policies and aliases. Those of one caller or key compete for one
-/// record, and a creation must see a duplicate from the same apply.
+/// Serializes changes of roles, policies, aliases and database connections. They compete for the record of
+/// their caller, key or instance, and a creation must see a duplicate from the same apply.
 static SHARED_RECORDS: Mutex<()> = Mutex::const_new(());
 
 #[async_trait::async_trait]

@@ -1,4 +1,5 @@
-//! `twinkeep_secret`. A refresh never reads the value: another current version means drift.
+//! `twinkeep_secret`. A refresh never reads the value: another current version means drift,
+//! unless rotation added it.
 
 mod review;
 
@@ -19,6 +20,8 @@ use crate::model::value::{Value, object};
 const VALUE_BYTES_MAX: usize = 65_536;
 /// The attributes that stand for the value in the state.
 const CONTENT: &[&str] = &["value", "value_base64", "value_wo_version"];
+/// The creator of the versions that rotation adds.
+const ROTATION_AUTHOR: &str = "cluster";
 
 pub(super) struct Secret;
 
@@ -124,6 +127,9 @@ impl Resource for Secret {
                 v1::SecretVersionState::Deleted | v1::SecretVersionState::Destroyed
             )
         });
+        // The configured password no longer logs in, even after the rotation is removed.
+        let is_rotated = secret.rotation.is_some()
+            || current.as_ref().is_some_and(|one| one.created_by == ROTATION_AUTHOR);
         let current = current.filter(|one| !one.key_id.is_empty());
         let mut observed = object! {
             id: format!("{}/{}", secret.instance_id, secret.name),
@@ -138,9 +144,9 @@ impl Resource for Secret {
             pending_deletion: secret.deletion_unix_ms != 0,
         };
         // A secret that was deleted and created again repeats the version ids.
-        if is_deleted
-            || (Change { old: state, new: &observed }).affects(&["version_id", "created_at"])
-        {
+        let identity: &[_] =
+            if is_rotated { &["created_at"] } else { &["version_id", "created_at"] };
+        if is_deleted || (Change { old: state, new: &observed }).affects(identity) {
             CONTENT.iter().for_each(|name| observed.set(name, Value::Null));
         }
         Ok(Some(observed))
@@ -199,7 +205,7 @@ impl Resource for Secret {
 }
 
 /// Returns an empty response if the secret does not exist.
-async fn describe(
+pub(super) async fn describe(
     session: &Session,
     (instance_id, name): (String, String),
 ) -> Result<v1::DescribeSecretResponse> {
@@ -280,7 +286,7 @@ fn is_in_state(planned: &Value) -> bool {
 }
 
 /// Returns the instance and the name.
-fn address(state: &Value) -> Result<(String, String)> {
+pub(super) fn address(state: &Value) -> Result<(String, String)> {
     let (instance, name) =
         state["id"].as_str().split_once('/').context("write the id as INSTANCE/NAME")?;
     Ok((instance.to_owned(), name.to_owned()))
