@@ -1,6 +1,8 @@
 //! Listing and reading secrets. A value is fetched only by a POST, never with a page.
 
+pub(super) mod databases;
 pub(super) mod edit;
+pub(super) mod rotation;
 pub(super) mod versions;
 
 use twinkeep_client::v1;
@@ -115,9 +117,11 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         .extend(r.query.has("key_id").then(|| Field::text("key_id", t!("secrets-encryption-key"))));
     let instance = listing.instance.as_deref().unwrap_or("");
     let create = url("secrets/create", &[("instance", instance)]);
-    page.actions =
-        vec![r.action(t!("secrets-create-secret"), create, P::CreateSecret, On::Any).primary()];
-    // A new secret needs one instance.
+    page.actions = vec![
+        databases::link(r, instance),
+        r.action(t!("secrets-create-secret"), create, P::CreateSecret, On::Any).primary(),
+    ];
+    // Both actions need one instance.
     page.actions.retain(|_| listing.instance.is_some());
     page.cards = vec![Form::filter(r, listing.fields(filters)).above(r, find(r, &listing).await)];
     Ok(page.into())
@@ -137,6 +141,9 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         Some(Action::link(t!("secrets"), url("secrets", &[("instance", &secret.instance_id)])));
     page.badge = Some(state(secret));
     page.actions = match secret.deletion_unix_ms {
+        0 if secret.rotation.is_some() => {
+            vec![action(t!("delete"), "delete", "", P::DeleteSecret).danger()]
+        }
         0 => vec![
             action(
                 t!("secrets-store-new-value"),
@@ -188,7 +195,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     ];
     let line = |version: &v1::SecretVersion| {
         let id = &version.version_id;
-        let promote = (*id != secret.current_version_id).then(|| {
+        let promote = (*id != secret.current_version_id && secret.rotation.is_none()).then(|| {
             action(t!("secrets-make-current"), "make-current", id, P::UpdateSecretVersionStage)
         });
         let actions = match version.state() {
@@ -254,6 +261,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         )]),
         policy,
     ];
+    page.cards.insert(2, rotation::card(r, secret));
     Ok(page.into())
 }
 
