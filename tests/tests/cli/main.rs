@@ -12,5 +12,6 @@ mod operations;
 mod other_languages;
 mod pitfalls;
 mod python_client;
+mod slow_databases;
 mod terraform;
 mod tutorial;

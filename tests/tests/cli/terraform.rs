@@ -8,12 +8,12 @@ use twinkeep_tests::{Cluster, in_private_network, tools};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/terraform");
 
-fn terraform() -> anyhow::Result<String> {
+pub(crate) fn terraform() -> anyhow::Result<String> {
     let tofu = tools()?.join("bin/tofu");
     Ok(var("TERRAFORM").unwrap_or_else(|_| tofu.display().to_string()))
 }
 
-fn run(cluster: &Cluster, script: &str, arguments: &str) -> anyhow::Result<()> {
+pub(crate) fn run(cluster: &Cluster, script: &str, arguments: &str) -> anyhow::Result<()> {
     let (a, b) = (cluster.node("a1")?, cluster.node("b1")?);
     let ran = cluster.shell(&format!(
         "TERRAFORM='{}' TWINKEEP_ENDPOINTS={},{} HTTPS_ADDRESS={} python3 '{SCRIPTS}/{script}' {arguments}",

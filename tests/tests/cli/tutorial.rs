@@ -37,9 +37,9 @@ struct Step {
     shown_output: Option<&'static str>,
 }
 
-fn steps() -> anyhow::Result<Vec<Step>> {
+fn steps(page: &'static str) -> anyhow::Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
-    for block in PAGE.split("```").skip(1).step_by(2) {
+    for block in page.split("```").skip(1).step_by(2) {
         let (info, text) = block.split_once('\n').context("a block has no content")?;
         if info == "text" {
             steps.last_mut().context("output without a command")?.shown_output = Some(text);
@@ -76,22 +76,25 @@ fn wheels() -> anyhow::Result<PathBuf> {
 
 #[test]
 fn commands_print_what_the_page_shows() -> anyhow::Result<()> {
+    check_page(PAGE, Command::new("bash").env_clear().env("PATH", env::var("PATH")?))
+}
+
+/// Runs a page's blocks with the given shell.
+pub(crate) fn check_page(page: &'static str, bash: &mut Command) -> anyhow::Result<()> {
     let cli = program("twinkeep")?;
     if !in_private_network(&["python3"])? {
         return Ok(());
     }
-    let steps = steps()?;
+    let steps = steps(page)?;
     let home = tempfile::tempdir()?;
     let mut script = PROLOGUE.to_owned();
     script.extend(steps.iter().map(|step| format!("{}echo '{END_OF_STEP}'\n", step.commands)));
     fs::write(home.path().join("tutorial.sh"), script)?;
 
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let output = Command::new("bash")
+    let output = bash
         .arg("tutorial.sh")
         .current_dir(&home)
-        .env_clear()
-        .env("PATH", env::var("PATH")?)
         .env("HOME", home.path())
         .env("PROGRAMS", cli.parent().context("no directory")?)
         .env("PIP_FIND_LINKS", wheels()?)

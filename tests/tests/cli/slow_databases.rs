@@ -1,0 +1,253 @@
+//! Password rotation against real databases, through the CLI, other clients and the guide.
+
+use std::sync::mpsc;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use twinkeep_testkit::database::{ADMIN, ADMIN_PASSWORD, DATABASE, Database, Kind};
+use twinkeep_tests::{Cluster, eventually, in_private_network, program, tools};
+
+use crate::{terraform, tutorial};
+
+const GUIDE: &str = include_str!("../../../docs/guides/database-rotation.md");
+const TESTS: &str = env!("CARGO_MANIFEST_DIR");
+const PASSWORD: &str = "initial-password";
+
+/// A cluster whose connection `rm-test` lists no accounts yet.
+struct Rig {
+    cluster: Cluster,
+    db: Database,
+}
+
+impl Rig {
+    async fn start(kind: Kind, programs: &[&str]) -> Result<Option<Self>> {
+        if !in_private_network(&[programs, &["jq", "openssl"]].concat())? {
+            return Ok(None);
+        }
+        let Some(db) = Database::start(kind)? else { return Ok(None) };
+        let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
+        std::fs::write(
+            cluster.path("db.pem"),
+            format!("\u{feff}{}", db.ca_pem().replace('\n', "\r\n")),
+        )?;
+        let (engine, address) = (kind.name(), db.address());
+        let create = format!(
+            "twinkeep --as admin database create rm-test --instance main --engine {engine} --address {address} --database {DATABASE}"
+        );
+        cluster.fails(&create, 4, "allow-list")?;
+        cluster.succeeds(&format!(
+            r#"sed -i '/^\[outbound\]/a allow = ["{address}"]' [ab]?/twinkeepd.toml
+            twinkeep --as admin access put-policy --caller admin --template secret-admin
+            printf '{{"username": "{ADMIN}", "password": "{ADMIN_PASSWORD}"}}' | twinkeep secret create db/admin"#
+        ))?;
+        ["a", "b"].into_iter().try_for_each(|zone| cluster.signal(zone, Signal::HUP))?;
+        cluster.until_caught_up().await?;
+        eventually(|| cluster.fails(&create, 4, "unknown CA"))?;
+        eventually(|| {
+            cluster.succeeds(&format!("{create} --ca-file db.pem --admin-secret db/admin"))
+        })?;
+        cluster.until_caught_up().await?;
+        Ok(Some(Self { cluster, db }))
+    }
+
+    /// Creates an account, and lists it and its clone.
+    async fn add_account(&self, name: &str) -> Result<()> {
+        self.db.create_account(name, PASSWORD)?;
+        let accounts = [format!("--account={name}"), format!("--account={name}_clone")];
+        self.cluster.twinkeep(&[
+            "--as=admin",
+            "database",
+            "update",
+            "rm-test",
+            "--instance=main",
+            &accounts[0],
+            &accounts[1],
+        ])?;
+        self.cluster.until_caught_up().await
+    }
+
+    async fn add_secret(&self, secret: &str, account: &str, options: &str) -> Result<()> {
+        self.add_account(account).await?;
+        let value = serde_json::json!({ "username": account, "password": PASSWORD, "port": 7 });
+        std::fs::write(self.cluster.path("value.json"), value.to_string())?;
+        let script = format!(
+            "twinkeep secret create {secret} --file value.json
+             twinkeep secret set-rotation {secret} --connection rm-test {options}"
+        );
+        self.cluster.succeeds(&script).map(drop)
+    }
+
+    /// Reads a secret, logs in with it and runs statements. Returns the account and password.
+    fn use_secret(&self, secret: &str, statements: &str) -> Result<(String, String)> {
+        let printed = self.cluster.succeeds(&format!("twinkeep secret exec --env U={secret}#username --env P={secret}#password -- printenv U P"))?;
+        let (account, password) = printed.trim_end().split_once('\n').context("no password")?;
+        self.db.sql_as(account, password, statements)?;
+        Ok((account.into(), password.into()))
+    }
+
+    fn rotate(&self, secret: &str) -> Result<()> {
+        self.cluster.succeeds(&format!("twinkeep secret rotate {secret}")).map(drop)
+    }
+
+    fn no_login_fails_through_20_rotations(&self) -> Result<()> {
+        self.use_secret("shop", "CREATE TABLE t0 (n INT)")?;
+        std::thread::scope(|scope| {
+            let (sender, logins) = mpsc::channel();
+            scope.spawn(move || {
+                while sender.send(self.use_secret("shop", "INSERT INTO t0 VALUES (1)")).is_ok() {}
+            });
+            let (mut passwords, mut count) =
+                (vec![PASSWORD.to_owned(), ADMIN_PASSWORD.to_owned()], 0);
+            for round in 1..=20 {
+                self.rotate("shop")?;
+                let current = self.use_secret("shop", &format!("CREATE TABLE t{round} (n INT)"))?;
+                ensure!(
+                    current.0 == ["shop", "shop_clone"][round % 2]
+                        && !passwords.contains(&current.1)
+                );
+                let change = format!(
+                    "INSERT INTO t{round} VALUES (1); SELECT n FROM t{round}; DROP TABLE t{round}"
+                );
+                ensure!(self.use_secret("shop:ACSPrevious", &change)?.0 != current.0);
+                // Instead of a minimum interval, wait until the application has the new version.
+                for login in &logins {
+                    count += 1;
+                    if login.context("the application's login failed")? == current {
+                        break;
+                    }
+                }
+                passwords.push(current.1);
+            }
+            println!("{count} logins, none failed");
+            ensure!(self.db.sql_as("shop", PASSWORD, "SELECT 1").is_err());
+            let mut logs = self.db.log()?;
+            ensure!(logs.matches("PASSWORD '").count() >= 20, "statements are not logged");
+            logs.extend(self.cluster.nodes().iter().map(|node| self.cluster.messages(node)));
+            ensure!(
+                !passwords.iter().any(|password| logs.contains(password)),
+                "a password was logged"
+            );
+            Ok(())
+        })
+    }
+
+    async fn special_characters_are_part_of_the_name(&self) -> Result<()> {
+        let name = "订单\\'\"`; DROP USER shop; -- \\";
+        self.add_secret("odd", name, "--two-accounts --min-interval 0s").await?;
+        for expected in [&format!("{name}_clone"), name] {
+            self.rotate("odd")?;
+            ensure!(self.use_secret("odd", "SELECT 1")?.0 == expected);
+        }
+        self.use_secret("shop", "SELECT 1").map(drop)
+    }
+
+    async fn one_account_rotates_without_an_administrator(&self) -> Result<()> {
+        self.cluster.succeeds("for name in shop odd; do twinkeep secret set-rotation $name --remove; done
+            twinkeep --as admin database update rm-test --instance main --no-admin-secret --remove-account shop_clone")?;
+        self.cluster.until_caught_up().await?;
+        self.add_secret("single", "单'\\", "--interval 90d").await?;
+        self.rotate("single")?;
+        self.use_secret("single", "SELECT 1")?;
+        ensure!(self.use_secret("single:ACSPrevious", "SELECT 1").is_err());
+        let shown = self.cluster.succeeds("twinkeep secret describe single; twinkeep --as admin database describe rm-test --instance main")?;
+        ensure!(shown.contains("every 90d") && shown.contains("rotated by single"), "{shown}");
+        ensure!(!shown.contains("shop_clone") && !shown.contains("db/admin"), "{shown}");
+        Ok(())
+    }
+}
+
+async fn command_line(kind: Kind) -> Result<()> {
+    let Some(rig) = Rig::start(kind, &[]).await? else { return Ok(()) };
+    rig.add_secret("shop", "shop", "--two-accounts --min-interval 0s").await?;
+    rig.no_login_fails_through_20_rotations()?;
+    rig.special_characters_are_part_of_the_name().await?;
+    ensure!(rig.cluster.succeeds("twinkeep secret exec --env N=shop#port -- printenv N")? == "7\n");
+    rig.cluster.fails("twinkeep secret exec --env N=shop#none -- true", 2, "member \"none\"")?;
+    rig.cluster.fails(
+        "twinkeep secret set-rotation shop --min-interval 1h; twinkeep secret rotate shop",
+        1,
+        "queued",
+    )?;
+    rig.one_account_rotates_without_an_administrator().await?;
+    let delete = "twinkeep --as admin database delete rm-test --instance main";
+    rig.cluster.fails(delete, 4, "single")?;
+    rig.cluster
+        .succeeds(&format!("twinkeep secret set-rotation single --remove; {delete}"))
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgresql_accounts_rotate_without_a_failed_login() -> Result<()> {
+    command_line(Kind::Postgres).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_accounts_rotate_without_a_failed_login() -> Result<()> {
+    command_line(Kind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alibaba_sdk_creates_and_rotates_rds_secrets() -> Result<()> {
+    let python = format!("{}/alibaba/bin/python", tools()?.display());
+    let Some(rig) = Rig::start(Kind::MariaDb, &[&python]).await? else { return Ok(()) };
+    for account in ["single", "cloned", "blue", "green"] {
+        rig.add_account(account).await?;
+    }
+    let printed = rig.cluster.succeeds(&format!(
+        ". alibaba/env; unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
+         ALIBABA_CLOUD_ECS_METADATA_DISABLED=true '{python}' -B '{TESTS}/python/alibaba_openapi/rds.py'"
+    ))?;
+    for (account, password) in serde_json::from_str::<[(String, String); 3]>(&printed)? {
+        rig.db.sql_as(&account, &password, "SELECT 1")?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn terraform_keeps_rotated_passwords() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::Postgres, &[&terraform::terraform()?]).await? else {
+        return Ok(());
+    };
+    rig.db.create_account("shop", PASSWORD)?;
+    terraform::run(&rig.cluster, "rotation.py", &rig.db.address())?;
+    ensure!(rig.use_secret("shop", "SELECT 1")?.1 != PASSWORD);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_client_rotates_a_secret() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::Postgres, &[]).await? else { return Ok(()) };
+    rig.add_account("shop").await?;
+    let (address, cli) = (rig.cluster.node("a1")?.client_address, program("twinkeep")?);
+    rig.cluster.succeeds(&format!(
+        "ROTATION_ENDPOINT={address} ROTATION_CALLERS=$PWD/callers '{TESTS}/../clients/python/tests/run' '{}' -o python_files=rotation.py",
+        cli.display()
+    ))?;
+    ensure!(rig.use_secret("shop", "SELECT 1")?.0 == "shop_clone");
+    Ok(())
+}
+
+#[test]
+fn browser_sets_up_and_rotates_a_secret() -> Result<()> {
+    let cli = program("twinkeep")?;
+    if !in_private_network(&["chromium", "openssl"])? {
+        return Ok(());
+    }
+    let Some(db) = Database::start(Kind::Postgres)? else { return Ok(()) };
+    db.create_account("<b>订单", PASSWORD)?;
+    let mut browser = std::process::Command::new(tools()?.join("browser/bin/python"));
+    browser.args(["-B", &format!("{TESTS}/python/console")]).arg(cli);
+    browser.args(["--software", "rotation.password_is_rotated"]);
+    ensure!(browser.env("DB_ADDRESS", db.address()).env("DB_CA", db.ca_pem()).status()?.success());
+    Ok(())
+}
+
+#[test]
+fn guide_prints_what_it_shows() -> Result<()> {
+    let Some(environment) = Kind::Postgres.environment() else { return Ok(()) };
+    let example = GUIDE.split("\n## ").nth(1).context("the guide has no example")?;
+    // PostgreSQL refuses to run as root. The PID namespace ends the server if a step fails.
+    let mut bash = std::process::Command::new("unshare");
+    bash.args(["--map-user=65534", "--pid", "--fork", "--mount-proc", "bash"]);
+    tutorial::check_page(example, bash.env_clear().envs(environment))
+}
