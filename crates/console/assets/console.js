@@ -120,12 +120,14 @@ async function submit(form) {
   form.removeAttribute("aria-busy");
 }
 
-// Replaces the parts that changed, and keeps the keyboard focus and the scroll position of tables.
+// Replaces the parts that changed, and keeps the keyboard focus, open details and the scroll position of tables.
 function update(content, fresh) {
   const focused = document.activeElement;
   const twins = () => all(FOCUSABLE, content).filter((other) => other.cloneNode().isEqualNode(focused.cloneNode()));
   const position = twins().indexOf(focused);
   const scrolled = all(".table", content).map((table) => table.scrollLeft);
+  const opened = all("[open] > summary", content).map((summary) => summary.textContent);
+  for (const summary of all("summary", fresh)) summary.parentElement.open = opened.includes(summary.textContent);
   const parts = [...fresh.children];
   if (parts.length !== content.children.length) content.replaceChildren(...parts);
   else parts.forEach((part, index) => part.isEqualNode(content.children[index]) || content.children[index].replaceWith(part));

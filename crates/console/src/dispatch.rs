@@ -116,12 +116,17 @@ impl Console {
                 let query = Input::parse(parts.uri.query().unwrap_or_default().as_bytes())?;
                 query.check_repeats(|_| false)?;
                 let (clusters, is_post) = (&*self.clusters, parts.method == Method::POST);
+                if query.has("instance") && !is_poll {
+                    *session.instance.lock() = query.text("instance");
+                }
+                let last_instance = session.instance.lock().clone();
                 pages::route(
                     path,
                     &Request {
                         client,
                         identity,
                         clusters,
+                        last_instance,
                         csrf: &session.csrf,
                         query,
                         form,
@@ -164,6 +169,7 @@ impl Console {
         let layout = Layout {
             notice: if is_poll { None } else { session.notice.lock().take() },
             caller: connection.as_ref().map_or("", |connection| &connection.identity.caller),
+            region: connection.as_ref().map_or("", |connection| &connection.identity.region),
             section: path.split('/').next().unwrap_or_default(),
             here: parts.uri.path_and_query().map_or("", |here| here.as_str()),
             csrf: &session.csrf,

@@ -13,8 +13,8 @@ pub struct Health {
     pub cluster_version: u32,
     /// The name of the timing profile.
     pub timing_profile: String,
-    /// The rate limits of control calls, as text.
-    pub rate_limits: String,
+    /// Control writes and reads per second, for each instance and then for each caller.
+    pub rate_limits: [[Option<u32>; 2]; 2],
     /// How the cluster is backed up.
     pub backup: Backup,
     /// The zones, including the witness's.
@@ -103,22 +103,35 @@ pub enum State {
 #[derive(Debug)]
 pub struct Loss {
     /// What would be lost.
-    pub what: String,
-    /// Whether that is exactly one data zone.
-    pub is_zone: bool,
+    pub what: Lost,
     /// Whether all keys would stay usable, at least for their grace period.
     pub keys: bool,
     /// Whether writes would continue.
     pub writes: bool,
     /// Whether every acknowledged write would be kept.
     pub durable: bool,
-    /// The same as a sentence.
-    pub sentence: String,
+}
+
+/// A part of the cluster that may fail.
+#[derive(Debug)]
+pub enum Lost {
+    /// One node, whichever it is.
+    AnyNode,
+    /// The node with this id.
+    Node(String),
+    /// A data zone.
+    Zone(String),
+    /// The witness.
+    Witness,
+    /// A data zone together with the witness.
+    ZoneAndWitness(String),
 }
 
 /// A finding of `twinkeep doctor`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Finding {
+    /// Its kind, as in the JSON output.
+    pub code: &'static str,
     /// Whether it needs action.
     pub is_warning: bool,
     /// What was found.

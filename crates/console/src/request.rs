@@ -14,6 +14,8 @@ pub(crate) struct Request<'a> {
     pub(crate) identity: &'a v1::GetCallerIdentityResponse,
     pub(crate) clusters: &'a dyn Clusters,
     pub(crate) csrf: &'a str,
+    /// The id or name that the session last had in a query.
+    pub(crate) last_instance: String,
     pub(crate) query: Input,
     /// Empty unless `is_post`.
     pub(crate) form: Input,

@@ -100,6 +100,8 @@ pub(crate) struct Session {
     pub(crate) csrf: String,
     /// By context.
     pub(crate) connections: Mutex<HashMap<String, Connection>>,
+    /// The instance that a page was last opened for.
+    pub(crate) instance: Mutex<String>,
     /// The result of the last action, for the next page.
     pub(crate) notice: Mutex<Option<Block>>,
 }
@@ -166,6 +168,7 @@ impl Sessions {
             used: Mutex::new(Moment::now()),
             csrf: random(),
             connections: Mutex::default(),
+            instance: Mutex::default(),
             notice: Mutex::default(),
         });
         open.push(Arc::clone(&session));

@@ -64,6 +64,7 @@ seconds =
 
 frame-skip = Skip to content
 frame-region = Region
+frame-context = Context
 frame-sections = Sections
 frame-theme = Switch between light and dark theme
 frame-sign-out = Sign out

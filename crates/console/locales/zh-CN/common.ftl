@@ -50,6 +50,7 @@ seconds = { $count } 秒
 
 frame-skip = 跳到正文
 frame-region = 地域
+frame-context = 上下文
 frame-sections = 栏目
 frame-theme = 切换浅色或深色主题
 frame-sign-out = 退出登录

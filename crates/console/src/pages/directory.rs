@@ -1,6 +1,6 @@
 //! The instances that a caller knows of.
 
-use twinkeep_client::v1;
+use twinkeep_client::{Client, v1};
 use twinkeep_core::access::Permission;
 
 use crate::problem::Result;
@@ -14,7 +14,7 @@ impl Directory {
     /// Instances that the caller cannot list are known by the ids in its roles and policies.
     pub(super) async fn load(r: &Request<'_>) -> Result<Self> {
         let mut all = if r.may(Permission::ListInstances, On::Any) {
-            Self::listed(r).await?
+            Self::listed(r.client).await?.into_iter().map(|(instance, _)| instance).collect()
         } else {
             Vec::new()
         };
@@ -34,13 +34,17 @@ impl Directory {
         Ok(Self(all))
     }
 
-    async fn listed(r: &Request<'_>) -> Result<Vec<v1::Instance>> {
+    /// Returns the instances that the caller can list. Older nodes report no health.
+    pub(super) async fn listed(
+        client: &Client,
+    ) -> Result<Vec<(v1::Instance, Option<v1::InstanceHealth>)>> {
         let (mut all, mut page_token) = (Vec::new(), String::new());
         loop {
             let request =
                 v1::ListInstancesRequest { page_size: 1000, page_token, ..Default::default() };
-            let page = r.client.list_instances(request).await?;
-            all.extend(page.instances);
+            let page = client.list_instances(request).await?;
+            let mut health = page.health.into_iter();
+            all.extend(page.instances.into_iter().map(|instance| (instance, health.next())));
             page_token = page.next_page_token;
             if page_token.is_empty() {
                 return Ok(all);
@@ -48,7 +52,8 @@ impl Directory {
         }
     }
 
-    /// Returns the query's `instance`, or else the oldest one that serves, preferring the caller's defaults.
+    /// Returns the query's `instance`, or else the session's last one, or else the oldest one that
+    /// serves, preferring the caller's defaults.
     pub(super) fn selected(&self, r: &Request<'_>) -> v1::Instance {
         let named = r.query.text("instance");
         let matching = self
@@ -57,9 +62,16 @@ impl Directory {
             .filter(|one| named.is_empty() || one.instance_id == named || one.name == named);
         let is_default =
             |one: &v1::Instance| r.identity.default_instance_ids.contains(&one.instance_id);
+        let is_last =
+            |one: &v1::Instance| [&one.instance_id, &one.name].contains(&&r.last_instance);
         let found = matching
             .min_by_key(|one| {
-                (!is_default(one), one.state() != v1::InstanceState::Enabled, one.created_unix_ms)
+                (
+                    !is_last(one),
+                    !is_default(one),
+                    one.state() != v1::InstanceState::Enabled,
+                    one.created_unix_ms,
+                )
             })
             .cloned();
         found.unwrap_or_else(|| v1::Instance {

@@ -4,6 +4,7 @@ mod access;
 mod application;
 mod audit;
 mod directory;
+mod help;
 mod instances;
 mod keys;
 mod listing;
@@ -27,6 +28,7 @@ const NODE_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<Reply>> {
     match path {
         "" => overview::show(r).boxed(),
+        "help" => help::show(r).boxed(),
         "instances" => instances::list(r).boxed(),
         "instances/create" => instances::terms::create(r).boxed(),
         "instances/upgrade" => instances::terms::upgrade(r).boxed(),

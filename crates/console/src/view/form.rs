@@ -27,6 +27,8 @@ pub(crate) enum Kind {
     Check,
     Hidden,
     Heading,
+    /// Stands for a list without choices: the hint says why, and the one choice is a link.
+    Unavailable,
 }
 
 pub(crate) struct Choice {
@@ -307,6 +309,7 @@ impl Form {
                     Some(t!("form-mismatch").to_owned())
                 }
                 _ if !field.is_shown(input) => None,
+                _ if field.kind == Kind::Unavailable => Some(std::mem::take(&mut field.hint)),
                 _ if field.is_required && !input.has(field.name) => {
                     Some(t!("form-required", label = field.label))
                 }

@@ -1,10 +1,12 @@
 //! The parts that pages are made of. Each holds plain text, and its template escapes it.
 
+mod advice;
 pub(crate) mod assets;
 mod chart;
 mod form;
 mod text;
 
+pub(crate) use advice::Advice;
 use askama::Template;
 use askama::filters::HtmlSafe;
 pub(crate) use chart::{Chart, Series};
@@ -19,6 +21,7 @@ use crate::problem::{Problem, Result};
 
 // Only templates may be nested without escaping. No template uses the `safe` filter.
 impl HtmlSafe for Action {}
+impl HtmlSafe for Advice {}
 impl HtmlSafe for Block {}
 impl HtmlSafe for Cell {}
 impl HtmlSafe for Chart {}
@@ -45,6 +48,8 @@ pub(crate) struct Layout<'a> {
     pub(crate) base: &'a str,
     pub(crate) here: &'a str,
     pub(crate) section: &'a str,
+    /// Empty if the node does not report it.
+    pub(crate) region: &'a str,
     pub(crate) context: &'a str,
     pub(crate) contexts: &'a [String],
     pub(crate) caller: &'a str,
@@ -143,6 +148,9 @@ impl Tone {
 pub(crate) enum Block {
     /// A heading, which may be empty, and a text in which backticks mark code.
     Note(Tone, String, String),
+    Advice(Advice),
+    /// A paragraph of the English manual.
+    Manual(String),
     /// What is missing, and what to do next.
     Empty(String, String),
     Facts(Vec<(&'static str, Cell)>),
@@ -226,6 +234,8 @@ pub(crate) enum Cell {
     /// Name, identifier below it, link. The last two may be empty.
     Name(String, String, String),
     Badge(Tone, String),
+    /// A badge, and below it the reason.
+    Explained(Tone, &'static str, String),
     Chips(Vec<String>),
     /// Chips, which are links unless their `href` is empty.
     Links(Vec<Action>),

@@ -1,6 +1,5 @@
 //! `twinkeep cluster rate-limits`.
 
-use std::fmt;
 use std::io::{self, Write};
 
 use serde::Serialize;
@@ -92,6 +91,14 @@ impl RateLimitsView {
         }
     }
 
+    /// Returns the writes and reads of each instance, then of each caller.
+    pub(super) const fn rates(&self) -> [[Option<u32>; 2]; 2] {
+        [
+            [self.instance_writes_per_s, self.instance_reads_per_s],
+            [self.caller_writes_per_s, self.caller_reads_per_s],
+        ]
+    }
+
     /// Returns the scope, the writes and the reads.
     fn rows(&self) -> [[String; 3]; 2] {
         let text =
@@ -110,19 +117,6 @@ impl RateLimitsView {
 impl Show for RateLimitsView {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         columns(out, ["EACH", "WRITES/S", "READS/S"], &self.rows())
-    }
-}
-
-/// One line, for the console.
-impl fmt::Display for RateLimitsView {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Self::default() {
-            return f.write_str("Off");
-        }
-        let [instance, caller] = self
-            .rows()
-            .map(|[scope, writes, reads]| format!("{scope}: {writes} writes/s, {reads} reads/s"));
-        write!(f, "Each {instance}. Each {caller}.")
     }
 }
 

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use twinkeep_client::v1::{self, ErrorReason, InstanceType};
 
+use super::errors::refusal;
 use super::{external, hsm, load};
 use crate::pages::networks::data_zones;
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request, done, revoked};
-use crate::view::{Choice, Field, Form, number};
+use crate::view::{Choice, Field, Form};
 
 /// Probing an HSM generates a key of every type.
 pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// The fields of each zone: its name, its vSwitch, and the start of their labels.
-const SITES: [(&str, &str, &str); 2] =
-    [("zone1", "vswitch1", "First"), ("zone2", "vswitch2", "Second")];
+/// The fields of each zone: its name and its vSwitch.
+const SITES: [(&str, &str); 2] = [("zone1", "vswitch1"), ("zone2", "vswitch2")];
 
 async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field>> {
     let (zones, mut vpcs) =
@@ -31,42 +31,39 @@ async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field
             !vpc.cidrs.iter().chain(vpc.vswitches.iter().map(|one| &one.cidr)).any(has_user),
         )
     });
-    let needed = if instance.r#type() == InstanceType::Hardware {
-        "four free addresses"
-    } else {
-        "one free address"
-    };
-    let vpc = Field::select("vpc", "VPC", vpcs.iter().map(|vpc| Choice::same(&vpc.name)))
-        .value(&instance.vpc)
-        .required();
-    let vpc = vpc.hint(format!(
-        "It needs a vSwitch with {needed} in each zone. Both are created under Networks."
-    ));
+    let needed: u32 = if instance.r#type() == InstanceType::Hardware { 4 } else { 1 };
+    let vpc =
+        Field::select("vpc", t!("networks-vpc"), vpcs.iter().map(|vpc| Choice::same(&vpc.name)))
+            .value(&instance.vpc)
+            .required();
+    let vpc = vpc.hint(t!("instances-vpc-hint", count = needed));
     let mut fields = vec![
-        Field::heading("Network"),
+        Field::heading(t!("instances-network")),
         vpc.reasons(&[ErrorReason::NetworkConflict, ErrorReason::AddressesExhausted]),
     ];
-    for (index, (zone, vswitch, label)) in SITES.into_iter().enumerate() {
+    let labels = [
+        (t!("networks-zone1"), t!("instances-vswitch1")),
+        (t!("networks-zone2"), t!("instances-vswitch2")),
+    ];
+    for (index, (zone, vswitch)) in SITES.into_iter().enumerate() {
         let choices = vpcs.iter().flat_map(|vpc| {
             vpc.vswitches.iter().map(|one| {
-                let label = format!(
-                    "{} · {} · {} addresses free",
-                    one.name,
-                    one.cidr,
-                    number(one.free_addresses)
+                let label = t!(
+                    "instances-vswitch-choice",
+                    name = one.name,
+                    cidr = one.cidr,
+                    count = one.free_addresses
                 );
                 Choice::new(&one.name, label).when(&[("vpc", &vpc.name), (zone, &one.zone)])
             })
         });
         fields.push(
-            Field::select(zone, &format!("{label} zone"), zones.iter().map(Choice::same))
+            Field::select(zone, labels[index].0, zones.iter().map(Choice::same))
                 .values(zones.get(index).cloned())
                 .required(),
         );
         fields.push(
-            Field::select(vswitch, &format!("{label} vSwitch"), choices)
-                .aliases(&["vswitches"])
-                .required(),
+            Field::select(vswitch, labels[index].1, choices).aliases(&["vswitches"]).required(),
         );
     }
     Ok(fields)
@@ -74,9 +71,9 @@ async fn placement(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field
 
 pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
-    let summary = "The instance is served in two zones, and its keys can be used only from its associated VPCs.";
+    let summary = t!("instances-enable-summary");
     let mut form =
-        Form::new("Enable instance", summary, &back).with(placement(r, &instance).await?);
+        Form::new(t!("instances-enable"), summary, &back).with(placement(r, &instance).await?);
     let connects =
         |kind| instance.r#type() == kind && instance.status() != v1::InstanceStatus::Connected;
     if connects(InstanceType::Hardware) {
@@ -91,7 +88,7 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
     let action = async {
         let zones = SITES.map(|(zone, ..)| r.form.text(zone));
         if zones[0] == zones[1] {
-            return Err(Problem::field("zone2", "Choose two different zones."));
+            return Err(Problem::field("zone2", t!("instances-same-zone")));
         }
         let proxy = match connects(InstanceType::External) {
             true => Some(external::request(r, &instance).await?),
@@ -102,7 +99,7 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
         let request = v1::EnableInstanceRequest {
             instance_id: instance.instance_id.clone(),
             vpc: r.form.text("vpc"),
-            vswitches: SITES.map(|(_, vswitch, _)| r.form.text(vswitch)).into(),
+            vswitches: SITES.map(|(_, vswitch)| r.form.text(vswitch)).into(),
             zones: sites
                 .map(|site| v1::InstanceHsmZone { zone: site.zone, endpoints: site.endpoints })
                 .collect(),
@@ -114,13 +111,13 @@ pub(crate) async fn enable(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let client = r.client.with_deadline(CONNECT_TIME_MAX);
-        let enabled = client.enable_instance(request).await?;
+        let enabled = client.enable_instance(request).await.map_err(refusal)?;
         if let Some(proxy) = proxy {
-            client.connect_external(proxy).await?;
+            client.connect_external(proxy).await.map_err(refusal)?;
         }
         revoked(
             &back.href,
-            "The instance is enabled.",
+            t!("instances-enabled"),
             enabled.effective_everywhere,
             &enabled.pending_in,
         )
@@ -139,13 +136,10 @@ pub(crate) async fn assign(r: &Request<'_>) -> Result<Reply> {
         let request =
             v1::AssignHsmRequest { instance_id, zones, user, withdraw, ..Default::default() };
         r.client.assign_hsm(request).await?;
-        done(
-            &back.href,
-            if withdraw { "The assignment is withdrawn." } else { "The HSM is assigned." },
-        )
+        done(&back.href, if withdraw { t!("hsm-withdrawn") } else { t!("hsm-assigned") })
     };
-    let summary = "The instance's own admins can connect it only to these endpoints, as this user. Choose no endpoint to withdraw the assignment. The current connection stays.";
-    Form::new("Assign HSM", summary, &back).with(fields).run(r, action).await
+    let summary = t!("hsm-assign-summary");
+    Form::new(t!("hsm-assign-title"), summary, &back).with(fields).run(r, action).await
 }
 
 pub(crate) async fn reconnect(r: &Request<'_>) -> Result<Reply> {
@@ -158,15 +152,16 @@ pub(crate) async fn reconnect(r: &Request<'_>) -> Result<Reply> {
     };
     let action = async {
         let (client, message) =
-            (r.client.with_deadline(CONNECT_TIME_MAX), "The instance is connected.");
+            (r.client.with_deadline(CONNECT_TIME_MAX), t!("instances-connected"));
         if is_hardware {
-            client.connect_hsm(hsm::request(&r.form, &instance)?).await?;
+            client.connect_hsm(hsm::request(&r.form, &instance)?).await.map_err(refusal)?;
             return done(&back.href, message);
         }
-        let changed = client.connect_external(external::request(r, &instance).await?).await?;
+        let request = external::request(r, &instance).await?;
+        let changed = client.connect_external(request).await.map_err(refusal)?;
         revoked(&back.href, message, changed.effective_everywhere, &changed.pending_in)
     };
-    Form::new("Connect", "The settings are tested before they are saved.", &back)
+    Form::new(t!("instances-connect"), t!("instances-connect-summary"), &back)
         .with(fields)
         .run(r, action)
         .await
@@ -175,8 +170,7 @@ pub(crate) async fn reconnect(r: &Request<'_>) -> Result<Reply> {
 pub(crate) async fn disconnect(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
     let action = async {
-        let (instance_id, message) =
-            (instance.instance_id.clone(), "The instance is disconnected.");
+        let (instance_id, message) = (instance.instance_id.clone(), t!("instances-disconnected"));
         if instance.r#type() == InstanceType::Hardware {
             let ended = r
                 .client
@@ -193,6 +187,9 @@ pub(crate) async fn disconnect(r: &Request<'_>) -> Result<Reply> {
             .await?;
         revoked(&back.href, message, ended.effective_everywhere, &ended.pending_in)
     };
-    let warning = "All use of the instance's keys stops, and the stored credential is deleted. The keys are kept. You need the credential to reconnect.";
-    Form::new("Disconnect", warning, &back).confirm(&instance.name).run(r, action).await
+    let warning = t!("instances-disconnect-summary");
+    Form::new(t!("instances-disconnect"), warning, &back)
+        .confirm(&instance.name)
+        .run(r, action)
+        .await
 }

@@ -5,6 +5,7 @@ use twinkeep_core::access::Permission as P;
 use twinkeep_xks::ConfigFile;
 use zeroize::Zeroizing;
 
+use super::errors::plain;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Request};
 use crate::view::{Block, Cell, Choice, Field, Kind, Tone, facts, row};
@@ -29,16 +30,20 @@ async fn describe(
 }
 
 async fn service_field(r: &Request<'_>, instance: &v1::Instance) -> Result<Field> {
+    let field = |kind| {
+        Field::new(kind, "endpoint_service", t!("xks-service-name")).hint(t!("xks-service-hint"))
+    };
     if !r.may(P::DescribeNetwork, On::Cluster) {
-        return Ok(Field::text("endpoint_service", "Service name"));
+        return Ok(field(Kind::Text));
     }
     let all = r.client.describe_network(Default::default()).await?.endpoint_services;
     let allowed = all.iter().filter(|one| one.allowed_instances.contains(&instance.instance_id));
-    Ok(Field::select(
-        "endpoint_service",
-        "Service name",
-        allowed.map(|one| Choice::same(&one.name)),
-    ))
+    let choices: Vec<_> = allowed.map(|one| Choice::same(&one.name)).collect();
+    if choices.is_empty() {
+        let link = Choice::new("networks", t!("xks-open-networks"));
+        return Ok(field(Kind::Unavailable).hint(t!("xks-no-service")).choices([link]));
+    }
+    Ok(field(Kind::Select).choices(choices))
 }
 
 pub(super) async fn fields(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Field>> {
@@ -47,44 +52,80 @@ pub(super) async fn fields(r: &Request<'_>, instance: &v1::Instance) -> Result<V
     let manual = |field: Field| field.when("method", "manual");
     let mutual = |field: Field| field.when("tls", "mutual");
     let mut fields = vec![
-        Field::heading("Key manager"),
-        Field::radios("route", "Connectivity", &[("public", "Public endpoint"), ("service", "Endpoint service")]).value(route),
-        Field::text("endpoint", "Domain name").hint("`HOST` or `HOST:PORT`. A configuration file can supply it.").value(old.endpoint).when("route", "public").reasons(UNREACHED),
-        service_field(r, instance).await?.hint("The service must allow this instance. Change that under Networks.").value(old.endpoint_service).required().when("route", "service").reasons(UNREACHED),
-        Field::radios("method", "Proxy settings", &[("manual", "Enter manually"), ("file", "Upload a file")]),
-        manual(Field::text("path", "Path").hint("Default: `/kms/xks/v1`.").value(old.path).reasons(&[Reason::ExternalProxyPathInvalid])),
-        manual(Field::text("access_key_id", "AccessKey ID").value(old.access_key_id).required()),
-        manual(Field::new(Kind::Password, "secret_access_key", "AccessKey secret").required().reasons(&[Reason::ExternalProxyAuthenticationFailed])),
-        Field::new(Kind::File, "config", "Configuration file")
-            .hint("The JSON file from your proxy, with its path and AccessKey. Its values replace those on this page.")
-            .required().when("method", "file")
+        Field::heading(t!("xks-manager")),
+        Field::radios(
+            "route",
+            t!("xks-route"),
+            &[("public", t!("xks-public")), ("service", t!("xks-service"))],
+        )
+        .value(route),
+        Field::text("endpoint", t!("xks-domain"))
+            .hint(t!("xks-domain-hint"))
+            .value(old.endpoint)
+            .when("route", "public")
+            .reasons(UNREACHED),
+        service_field(r, instance)
+            .await?
+            .value(old.endpoint_service)
+            .required()
+            .when("route", "service")
+            .reasons(UNREACHED),
+        Field::radios(
+            "method",
+            t!("xks-method"),
+            &[("manual", t!("xks-manual")), ("file", t!("xks-upload"))],
+        ),
+        manual(
+            Field::text("path", t!("xks-path"))
+                .hint(t!("xks-path-hint"))
+                .value(old.path)
+                .reasons(&[Reason::ExternalProxyPathInvalid]),
+        ),
+        manual(Field::text("access_key_id", t!("xks-key-id")).value(old.access_key_id).required()),
+        manual(
+            Field::new(Kind::Password, "secret_access_key", t!("xks-key-secret"))
+                .required()
+                .reasons(&[Reason::ExternalProxyAuthenticationFailed]),
+        ),
+        Field::new(Kind::File, "config", t!("xks-file"))
+            .hint(t!("xks-file-hint"))
+            .required()
+            .when("method", "file")
             .aliases(&["path", "access_key_id", "secret_access_key"])
-            .reasons(&[Reason::ExternalProxyPathInvalid, Reason::ExternalProxyAuthenticationFailed]),
-        Field::new(Kind::Number, "timeout_ms", "Timeout in milliseconds").hint("10 to 10000. Default: 250.").nonzero(old.timeout_ms),
+            .reasons(&[
+                Reason::ExternalProxyPathInvalid,
+                Reason::ExternalProxyAuthenticationFailed,
+            ]),
+        Field::new(Kind::Number, "timeout_ms", t!("xks-timeout-ms"))
+            .hint(t!("xks-timeout-hint"))
+            .nonzero(old.timeout_ms),
         Field::heading("TLS"),
-        Field::text("fingerprints", "Fingerprints").hint("Up to four SHA-256 fingerprints of the proxy's certificate or its CA, separated by commas.").value(old.fingerprints.join(", ")).reasons(&[Reason::ExternalProxyTlsFailed]),
-        Field::new(Kind::File, "ca_certificate_pem", "CA certificate").hint("In PEM. Needed without fingerprints, or if the proxy does not send its CA."),
+        Field::text("fingerprints", t!("xks-fingerprints"))
+            .hint(t!("xks-fingerprints-hint"))
+            .value(old.fingerprints.join(", "))
+            .reasons(&[Reason::ExternalProxyTlsFailed]),
+        Field::new(Kind::File, "ca_certificate_pem", t!("xks-ca")).hint(t!("xks-ca-hint")),
     ];
     if !old.ca_certificate_pem.is_empty() {
-        fields.push(Field::check("keep_ca", "Without a new file, keep the stored CA", true));
+        fields.push(Field::check("keep_ca", t!("xks-keep-ca"), true));
     }
     let (has_certificate, certificate) = (
         !old.client_certificate_pem.is_empty(),
-        Field::new(Kind::File, "client_certificate_pem", "Client certificate"),
+        Field::new(Kind::File, "client_certificate_pem", t!("xks-certificate")),
     );
     fields.extend([
         Field::radios(
             "tls",
-            "Client authentication",
-            &[("plain", "AccessKey only"), ("mutual", "AccessKey and mutual TLS")],
+            t!("xks-authentication"),
+            &[("plain", t!("xks-plain")), ("mutual", t!("xks-mutual"))],
         )
         .value(if has_certificate { "mutual" } else { "plain" }),
         mutual(if has_certificate {
-            certificate.hint("Choose a file only to replace the stored certificate.")
+            certificate.hint(t!("instances-replace-hint"))
         } else {
             certificate.required()
         }),
-        mutual(Field::new(Kind::File, "client_key_pem", "Client private key").required()),
+        mutual(Field::new(Kind::File, "client_key_pem", t!("xks-private-key")).required()),
     ]);
     Ok(fields)
 }
@@ -140,28 +181,35 @@ pub(super) async fn status(r: &Request<'_>, instance: &v1::Instance) -> Result<V
     let v1::DescribeExternalResponse { proxy: Some(proxy), endpoints, .. } =
         describe(r, instance).await?
     else {
-        return Ok(vec![Block::empty(
-            "Not connected",
-            "Enable the instance to connect it to your key manager's proxy.",
-        )]);
+        return Ok(vec![Block::empty(t!("instances-not-connected"), t!("xks-next"))]);
     };
     let route = match proxy.endpoint.is_empty() {
-        true => format!("Endpoint service {}", proxy.endpoint_service),
-        false => format!("Public endpoint {}", proxy.endpoint),
+        true => format!("{} {}", t!("xks-service"), proxy.endpoint_service),
+        false => format!("{} {}", t!("xks-public"), proxy.endpoint),
     };
     let line = |one: &v1::ExternalEndpoint| match one.problem.is_empty() {
-        true => row![&one.endpoint, &one.zone, Cell::badge(Tone::Good, "Healthy"), &one.product],
-        false => row![&one.endpoint, &one.zone, Cell::badge(Tone::Bad, "Failing"), &one.problem],
+        true => {
+            row![&one.endpoint, &one.zone, Cell::badge(Tone::Good, t!("xks-healthy")), &one.product]
+        }
+        false => row![
+            &one.endpoint,
+            &one.zone,
+            Cell::badge(Tone::Bad, t!("xks-failing")),
+            plain(&one.problem)
+        ],
     };
     Ok(vec![
         facts![
-            ("Connectivity", route),
-            ("Path", proxy.path),
-            ("AccessKey ID", proxy.access_key_id),
-            ("Mutual TLS", Cell::on_off(!proxy.client_certificate_pem.is_empty())),
-            ("Timeout", format!("{} ms", proxy.timeout_ms)),
+            (t!("xks-route"), route),
+            (t!("xks-path"), proxy.path),
+            (t!("xks-key-id"), proxy.access_key_id),
+            (t!("xks-mutual-tls"), Cell::on_off(!proxy.client_certificate_pem.is_empty())),
+            (t!("xks-timeout"), format!("{} ms", proxy.timeout_ms)),
         ],
-        Block::table(&["Endpoint", "Zone", "Status", "Details"], endpoints.iter().map(line))
-            .or_empty("Disconnected", "Reconnect to use the instance's keys again."),
+        Block::table(
+            &[t!("endpoint"), t!("zone"), t!("status"), t!("details")],
+            endpoints.iter().map(line),
+        )
+        .or_empty(t!("xks-disconnected"), t!("xks-disconnected-next")),
     ])
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use twinkeep_client::v1::{self, ErrorReason};
 
+use super::errors::plain;
 use crate::input::Input;
 use crate::pages::NODE_TIME_MAX;
 use crate::problem::{Problem, Result};
 use crate::request::Request;
-use crate::view::{Block, Cell, Choice, Field, Kind, Tone, date, facts, row, sentence};
+use crate::view::{Block, Cell, Choice, Field, Kind, Tone, date, facts, row};
 
 /// Returns what each node knows, and the most recent of those responses.
 async fn survey(
@@ -56,20 +57,20 @@ fn login_fields(
     offered.sort_by_key(|(zone, _)| *zone);
     let hint = match offered.is_empty() {
         true => {
-            "No endpoint is available. It needs a file in `hsm.endpoints-dir` on every data node, and a cluster admin must assign it before an instance's admin can use it."
+            t!("hsm-no-endpoint")
         }
-        false => "Choose 1 to 4 in each zone, all of the same HSM cluster.",
+        false => t!("hsm-endpoint-hint"),
     };
-    let choices = offered
-        .iter()
-        .map(|(zone, name)| Choice::new(format!("{zone}={name}"), format!("Zone {zone}: {name}")));
+    let choices = offered.iter().map(|(zone, name)| {
+        Choice::new(format!("{zone}={name}"), t!("hsm-endpoint-choice", zone = zone, name = name))
+    });
     [
-        Field::new(Kind::Checks, "zones", "HSM endpoint")
+        Field::new(Kind::Checks, "zones", t!("hsm-endpoint"))
             .choices(choices)
             .values(endpoints(&before.zones).map(|(zone, name)| format!("{zone}={name}")))
             .hint(hint)
             .reasons(&[ErrorReason::NotAssigned, ErrorReason::InUse]),
-        Field::text("user", "User")
+        Field::text("user", t!("hsm-user"))
             .value(if before.user.is_empty() { "kmsuser" } else { before.user.as_str() })
             .required(),
     ]
@@ -96,20 +97,18 @@ pub(super) async fn fields(r: &Request<'_>, instance: &v1::Instance) -> Result<V
         None => assigned.clone(),
     };
     let [zones, user] = login_fields(&nodes, &before, &assigned.zones);
-    let domain = Field::new(Kind::File, "security_domain_pem", "Security domain certificate");
+    let domain = Field::new(Kind::File, "security_domain_pem", t!("hsm-domain-file"));
     Ok(vec![
-        Field::heading("HSM cluster"),
+        Field::heading(t!("hsm-cluster")),
         zones.required(),
         user,
-        Field::new(Kind::Password, "password", "Password")
-            .hint("It is tried once. HSMs lock a user out after several failures.")
+        Field::new(Kind::Password, "password", t!("hsm-password"))
+            .hint(t!("hsm-password-hint"))
             .required()
             .reasons(&[ErrorReason::HsmRejected]),
         match is_first {
-            true => {
-                domain.hint("The root certificate of the HSM cluster's owner, in PEM.").required()
-            }
-            false => domain.hint("Choose a file only to replace the stored certificate."),
+            true => domain.hint(t!("hsm-domain-hint")).required(),
+            false => domain.hint(t!("instances-replace-hint")),
         },
     ])
 }
@@ -120,7 +119,7 @@ pub(super) fn request(form: &Input, instance: &v1::Instance) -> Result<v1::Conne
         zones.entry(zone.to_owned()).or_default().push(name.to_owned());
     }
     if zones.len() == 1 {
-        return Err(Problem::field("zones", "Choose an endpoint in each of the two zones."));
+        return Err(Problem::field("zones", t!("hsm-one-zone")));
     }
     Ok(v1::ConnectHsmRequest {
         instance_id: instance.instance_id.clone(),
@@ -138,48 +137,52 @@ pub(super) fn request(form: &Input, instance: &v1::Instance) -> Result<v1::Conne
 pub(super) async fn status(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Block>> {
     let (nodes, v1::DescribeHsmResponse { cluster, reason, assignment, .. }) =
         survey(r, instance).await?;
-    let mut blocks: Vec<_> = (!reason.is_empty())
-        .then(|| Block::note(Tone::Warn, sentence(&reason)))
-        .into_iter()
-        .collect();
+    let mut blocks: Vec<_> =
+        (!reason.is_empty()).then(|| Block::note(Tone::Warn, plain(&reason))).into_iter().collect();
     if let Some(v1::HsmAssignment { zones, user }) = assignment {
         let names = endpoints(&zones).map(|(zone, name)| format!("{zone}: {name}"));
         blocks.push(facts![
-            ("Assigned endpoints", Cell::Chips(names.collect())),
-            ("Assigned user", user)
+            (t!("hsm-assigned-endpoints"), Cell::Chips(names.collect())),
+            (t!("hsm-assigned-user"), user)
         ]);
     }
     let Some(cluster) = cluster else {
-        blocks
-            .push(Block::empty("Not connected", "Enable the instance to choose its HSM cluster."));
+        blocks.push(Block::empty(t!("instances-not-connected"), t!("hsm-next")));
         return Ok(blocks);
     };
     let domain = cluster.security_domain.unwrap_or_default();
     blocks.push(facts![
-        ("Token", cluster.token),
-        ("User", cluster.user),
-        ("Security domain", domain.subject),
-        ("Certificate expires", date(domain.not_after_unix_ms))
+        (t!("hsm-token"), cluster.token),
+        (t!("hsm-user"), cluster.user),
+        (t!("hsm-domain"), domain.subject),
+        (t!("hsm-domain-expires"), date(domain.not_after_unix_ms))
     ]);
     let mut rows = Vec::new();
     for (node, seen) in &nodes {
-        let name = format!("Node {} in zone {}", node.node_id, node.zone);
+        let name = t!("overview-node-in", id = node.node_id.to_string(), zone = node.zone);
         let Some(seen) = seen else {
-            rows.push(row![name, "", Cell::badge(Tone::Bad, "Node unreachable"), ""]);
+            rows.push(row![name, "", Cell::badge(Tone::Bad, t!("hsm-node-unreachable")), ""]);
             continue;
         };
         rows.extend(seen.endpoints.iter().map(|one| match one.serving {
             true => row![
                 &name,
                 &one.name,
-                Cell::badge(Tone::Good, "Connected"),
-                format!("{} sessions", one.sessions)
+                Cell::badge(Tone::Good, t!("hsm-connected")),
+                t!("hsm-sessions", count = one.sessions)
             ],
-            false => row![&name, &one.name, Cell::badge(Tone::Bad, "Not serving"), &one.problem],
+            false => row![
+                &name,
+                &one.name,
+                Cell::badge(Tone::Bad, t!("health-down")),
+                plain(&one.problem)
+            ],
         }));
     }
     blocks.extend(
-        (!rows.is_empty()).then(|| Block::table(&["Node", "Endpoint", "Status", "Details"], rows)),
+        (!rows.is_empty()).then(|| {
+            Block::table(&[t!("node"), t!("endpoint"), t!("status"), t!("details")], rows)
+        }),
     );
     Ok(blocks)
 }

@@ -10,26 +10,25 @@ use crate::request::{On, Reply, Request, done, revoked};
 use crate::view::{Choice, Field, Form, Kind};
 
 /// The form field of each engine's mounts, and its label.
-const MOUNT_FIELDS: [(v1::MountEngine, &str, &str); 2] = [
-    (v1::MountEngine::Transit, "transit_mounts", "Vault transit mounts"),
-    (v1::MountEngine::Kv, "kv_mounts", "Vault KV mounts"),
-];
+fn engines() -> [(v1::MountEngine, &'static str, &'static str); 2] {
+    [
+        (v1::MountEngine::Transit, "transit_mounts", t!("instances-transit-mounts")),
+        (v1::MountEngine::Kv, "kv_mounts", t!("instances-kv-mounts")),
+    ]
+}
 
 fn mount_fields(instance: &v1::Instance) -> [Field; 2] {
-    MOUNT_FIELDS.map(|(engine, name, label)| {
+    engines().map(|(engine, name, label)| {
         let mounts = instance.mounts.iter().filter(|mount| mount.engine() == engine);
         let paths: Vec<_> = mounts.map(|mount| mount.path.as_str()).collect();
-        Field::text(name, label)
-            .hint("Paths, separated by commas. Removing a mount keeps its contents.")
-            .value(paths.join(", "))
-            .tracked()
+        Field::text(name, label).hint(t!("instances-mounts-hint")).value(paths.join(", ")).tracked()
     })
 }
 
 /// Returns the mounts that the form adds, and the paths that it removes.
 fn mount_changes(form: &Input) -> (Vec<v1::Mount>, Vec<String>) {
     let (mut added, mut removed) = (Vec::new(), Vec::new());
-    for (engine, name, _) in MOUNT_FIELDS {
+    for (engine, name, _) in engines() {
         let (new, gone) = Input::changes(form.list(name), &form.list(&format!("{name}_before")));
         added.extend(new.into_iter().map(|path| v1::Mount { path, engine: engine.into() }));
         removed.extend(gone);
@@ -46,31 +45,29 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         let all = r.client.describe_network(Default::default()).await?.vpcs;
         let choices =
             all.iter().filter(|vpc| vpc.name != instance.vpc).map(|vpc| Choice::same(&vpc.name));
-        Field::new(Kind::Checks, "vpcs", "Other associated VPCs").choices(choices).values(others)
+        Field::new(Kind::Checks, "vpcs", t!("instances-other-vpcs")).choices(choices).values(others)
     } else {
-        Field::text("vpcs", "Other associated VPCs").value(others.join(", "))
+        Field::text("vpcs", t!("instances-other-vpcs")).value(others.join(", "))
     };
-    let vpcs = vpcs.hint(format!(
-        "Keys can be used from `{}` and from these. VPCs are created under Networks.",
-        instance.vpc
-    ));
+    let vpcs = vpcs.hint(t!("instances-other-vpcs-hint", vpc = instance.vpc));
     let vpcs = vpcs
         .tracked()
         .aliases(&["associate_vpcs"])
         .reasons(&[ErrorReason::QuotaExceeded, ErrorReason::NotFound]);
-    let form = Form::new("Save instance", "", &back).with([
+    let form = Form::new(t!("instances-save"), "", &back).titled(t!("instances-edit")).with([
         Field::new(
             if r.may(P::UpdateInstance, On::Cluster) { Kind::Text } else { Kind::Hidden },
             "name",
-            "Name",
+            t!("name"),
         )
-        .hint("References by the old name stop working.")
+        .hint(t!("instances-rename-hint"))
         .value(&instance.name)
         .tracked()
         .required()
         .reasons(&[ErrorReason::AlreadyExists]),
         Field::tags(&instance.tags),
-        Field::check("protected", "Deletion protection", instance.deletion_protection).tracked(),
+        Field::check("protected", t!("instances-protection"), instance.deletion_protection)
+            .tracked(),
     ]);
     let action = async {
         let (tags, remove_tag_keys) = r.form.tag_changes();
@@ -90,12 +87,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let saved = r.client.update_instance(request).await?;
-        revoked(
-            &back.href,
-            "The instance was saved.",
-            saved.effective_everywhere,
-            &saved.pending_in,
-        )
+        revoked(&back.href, t!("instances-saved"), saved.effective_everywhere, &saved.pending_in)
     };
     form.with((!instance.vpc.is_empty()).then_some(vpcs))
         .with(mount_fields(&instance))
@@ -105,7 +97,7 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
 
 pub(crate) async fn release(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
-    let warning = "All use of the instance stops now. After the waiting period its keys and secrets are destroyed, and data encrypted under them is lost.";
+    let warning = t!("instances-release-summary");
     let action = async {
         let pending_window_days = r.form.count("pending_window_days")?;
         let request = v1::ReleaseInstanceRequest {
@@ -116,12 +108,12 @@ pub(crate) async fn release(r: &Request<'_>) -> Result<Reply> {
         let released = r.client.release_instance(request).await?;
         revoked(
             &back.href,
-            "The release is scheduled.",
+            t!("instances-release-scheduled"),
             released.effective_everywhere,
             &released.pending_in,
         )
     };
-    let form = Form::new("Release instance", warning, &back)
+    let form = Form::new(t!("instances-release-title"), warning, &back)
         .with([crate::pages::keys::lifecycle::waiting_period()]);
     form.confirm(&back.label).run(r, action).await
 }
@@ -135,9 +127,7 @@ pub(crate) async fn cancel_release(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(&back.href, "The release was cancelled.")
+        done(&back.href, t!("instances-kept"))
     };
-    Form::new("Keep instance", "The instance returns to its state before the release.", &back)
-        .run(r, action)
-        .await
+    Form::new(t!("instances-keep"), t!("instances-keep-summary"), &back).run(r, action).await
 }

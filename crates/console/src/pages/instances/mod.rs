@@ -2,7 +2,9 @@
 
 pub(super) mod connect;
 pub(super) mod details;
+pub(super) mod errors;
 mod external;
+mod health;
 mod hsm;
 pub(super) mod manage;
 pub(super) mod terms;
@@ -10,19 +12,23 @@ pub(super) mod terms;
 use twinkeep_client::v1::{self, InstanceState, InstanceType};
 use twinkeep_core::access::Permission as P;
 
+use self::health::Verdict;
 use super::PAGE_SIZE;
 use super::directory::Directory;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
-use crate::view::{
-    Action, Block, Card, Cell, DAY_MS, Page, Tone, counted, now_ms, number, row, url, words,
-};
+use crate::view::{Action, Block, Card, Cell, DAY_MS, Page, Tone, now_ms, number, row, url, words};
 
 const TYPES: [InstanceType; 3] =
     [InstanceType::Software, InstanceType::Hardware, InstanceType::External];
 
-fn type_name(kind: InstanceType) -> String {
-    words(kind.as_str_name(), "INSTANCE_TYPE_")
+/// The type's name in URLs and forms.
+fn type_name(kind: InstanceType) -> &'static str {
+    match kind {
+        InstanceType::Hardware => "Hardware",
+        InstanceType::External => "External",
+        _ => "Software",
+    }
 }
 
 fn type_named(name: &str) -> InstanceType {
@@ -30,10 +36,12 @@ fn type_named(name: &str) -> InstanceType {
 }
 
 fn tab(kind: InstanceType) -> Action {
-    Action::link(
-        format!("{} Key Management", type_name(kind)),
-        url("instances", &[("type", &type_name(kind))]),
-    )
+    let label = match kind {
+        InstanceType::Hardware => t!("instances-hardware"),
+        InstanceType::External => t!("instances-external"),
+        _ => t!("instances-software"),
+    };
+    Action::link(label, url("instances", &[("type", type_name(kind))]))
 }
 
 fn href(page: &str, instance: &v1::Instance) -> String {
@@ -56,26 +64,26 @@ pub(super) async fn load(r: &Request<'_>) -> Result<(v1::Instance, Action)> {
     Ok((instance, back))
 }
 
-fn status(instance: &v1::Instance) -> Cell {
-    let tone = match instance.state() {
-        InstanceState::Enabled => Tone::Good,
-        InstanceState::Creating | InstanceState::Disabled => Tone::Warn,
-        InstanceState::Unspecified | InstanceState::NotEnabled | InstanceState::Released => {
-            Tone::Info
-        }
-        _ => Tone::Bad,
-    };
-    Cell::badge(tone, words(instance.state().as_str_name(), "INSTANCE_STATE_"))
+fn status(instance: &v1::Instance) -> String {
+    words(instance.state().as_str_name(), "INSTANCE_STATE_")
+}
+
+fn networks(instance: &v1::Instance) -> Cell {
+    match instance.state() {
+        _ if !instance.vpc.is_empty() => Cell::Chips(instance.associated_vpcs.clone()),
+        InstanceState::NotEnabled => t!("none").into(),
+        _ => t!("instances-any-network").into(),
+    }
 }
 
 fn remaining(instance: &v1::Instance) -> Cell {
     match instance.expires_unix_ms.saturating_sub(now_ms()).div_ceil(DAY_MS) {
-        _ if instance.expires_unix_ms == 0 => "No end date".into(),
-        0 => Cell::badge(Tone::Bad, "Expired"),
+        _ if instance.expires_unix_ms == 0 => t!("instances-no-end").into(),
+        0 => Cell::badge(Tone::Bad, t!("INSTANCE_STATE_EXPIRED")),
         days @ ..=30 if instance.auto_renew_months == 0 => {
-            Cell::badge(Tone::Warn, counted(days, "day"))
+            Cell::badge(Tone::Warn, t!("days", count = days))
         }
-        days => counted(days, "day").into(),
+        days => t!("days", count = days).into(),
     }
 }
 
@@ -85,64 +93,87 @@ fn actions(r: &Request<'_>, instance: &v1::Instance) -> Vec<Action> {
         |label, page, permission| r.action(label, href(page, instance), permission, On::Cluster);
     let awaits = instance.state() == InstanceState::NotEnabled
         || (instance.state() == InstanceState::Failed && instance.vpc.is_empty());
+    let is_disconnected =
+        !awaits && matches!(instance.state(), InstanceState::Disabled | InstanceState::Failed);
+    let connect = if instance.r#type() == InstanceType::External {
+        P::ConnectExternal
+    } else {
+        P::ConnectHsm
+    };
+    let on = On::Instance(&instance.instance_id);
     let all = [
-        awaits.then(|| action("Enable", "enable", P::EnableInstance).primary()),
-        Some(action("Upgrade", "upgrade", P::UpgradeInstance)),
-        (instance.expires_unix_ms > 0).then(|| action("Renew", "renew", P::RenewInstance)),
+        is_disconnected
+            .then(|| r.action(t!("enable"), href("connect", instance), connect, on).primary()),
+        awaits.then(|| action(t!("enable"), "enable", P::EnableInstance).primary()),
+        Some(action(t!("instances-upgrade"), "upgrade", P::UpgradeInstance)),
+        (instance.expires_unix_ms > 0)
+            .then(|| action(t!("instances-renew"), "renew", P::RenewInstance)),
     ];
     all.into_iter().flatten().filter(|_| instance.release_unix_ms == 0).collect()
 }
 
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     r.require(P::ListInstances, On::Any)?;
-    let (Directory(all), kind) = (Directory::load(r).await?, type_named(r.query.raw("type")));
-    let line = |one: &v1::Instance| {
+    let (mut all, kind) = (Directory::listed(r.client).await?, type_named(r.query.raw("type")));
+    all.sort_by(|a, b| a.0.name.cmp(&b.0.name));
+    let line = |(one, health): &(v1::Instance, Option<v1::InstanceHealth>)| {
+        let Verdict { tone, label, reason } = Verdict::of(one, *health);
         let manage = r.action(
-            "Manage",
+            t!("instances-manage"),
             href("view", one),
             P::DescribeInstance,
             On::Instance(&one.instance_id),
         );
         let quotas = one.specification.unwrap_or_default();
         let limit = |quota: Option<i32>| {
-            quota.map_or_else(|| "No limit".to_owned(), |limit| number(limit.unsigned_abs().into()))
+            quota.map_or_else(
+                || t!("instances-no-limit").to_owned(),
+                |limit| number(limit.unsigned_abs().into()),
+            )
         };
         row![
             Cell::name(&one.name, &one.instance_id, &href("view", one)),
             status(one),
-            Cell::Chips(one.associated_vpcs.clone()),
+            Cell::Explained(tone, label, reason),
+            networks(one),
             limit(quotas.qps),
             limit(quotas.keys),
             remaining(one),
             Cell::Actions([vec![manage], actions(r, one)].concat()),
         ]
     };
-    let mut matching =
-        all.iter().filter(|one| one.r#type() == kind && one.name.as_str() >= r.query.raw("page"));
+    let mut matching = all
+        .iter()
+        .filter(|(one, _)| one.r#type() == kind && one.name.as_str() >= r.query.raw("page"));
     let rows = matching.by_ref().take(PAGE_SIZE as usize).map(line);
     let next_step = match kind {
         InstanceType::Hardware => {
-            "Create one, then enable it with an HSM cluster that the nodes have configured."
+            t!("instances-hardware-next")
         }
         InstanceType::External => {
-            "Create one, then enable it with the XKS proxy of your own key manager."
+            t!("instances-external-next")
         }
-        _ => "Create one, then enable it in a VPC. The cluster stores its keys, encrypted.",
+        _ => t!("instances-software-next"),
     };
     let table = Block::table(
-        &["Instance", "Status", "VPCs", "QPS", "Key quota", "Remaining", "Actions"],
+        &[
+            t!("instance"),
+            t!("status"),
+            t!("health"),
+            t!("networks-vpcs"),
+            "QPS",
+            t!("instances-key-quota"),
+            t!("instances-remaining"),
+            t!("actions"),
+        ],
         rows,
     );
-    let table =
-        table.or_empty(&format!("No {} instances", type_name(kind).to_lowercase()), next_step);
-    let pager = r.pager("instances", &["type"], matching.next().map_or("", |next| &next.name));
-    let mut page = Page::new(
-        "Instances",
-        "Each instance has its own keys, secrets, quotas and network rules.",
-    );
+    let table = table.or_empty(t!("instances-empty"), next_step);
+    let pager = r.pager("instances", &["type"], matching.next().map_or("", |next| &next.0.name));
+    let mut page = Page::new(t!("instances"), t!("instances-summary"));
     page.actions = vec![
         r.action(
-            "Create instance",
+            t!("instances-create"),
             r.link("instances/create", &["type"], &[]),
             P::CreateInstance,
             On::Cluster,

@@ -16,18 +16,18 @@ fn fields(instance: &v1::Instance) -> [Field; 8] {
         Field::new(Kind::Number, name, label).values(limit.map(|limit| limit.to_string())).tracked()
     };
     [
-        Field::heading("Quotas (empty for no limit)"),
-        quota("qps", "Operations per second", now.qps).reasons(&[ErrorReason::BelowUsage]),
-        quota("keys", "Keys", now.keys),
-        quota("secrets", "Secrets", now.secrets),
-        quota("vpcs", "Associated VPCs", now.vpcs),
-        Field::heading("Subscription"),
-        Field::new(Kind::Date, "expires_unix_ms", "End date")
-            .hint("Optional. The instance stops serving at 00:00 UTC and keeps its keys.")
+        Field::heading(t!("instances-quotas-heading")),
+        quota("qps", t!("instances-qps"), now.qps).reasons(&[ErrorReason::BelowUsage]),
+        quota("keys", t!("keys"), now.keys),
+        quota("secrets", t!("secrets"), now.secrets),
+        quota("vpcs", t!("instances-vpcs"), now.vpcs),
+        Field::heading(t!("instances-subscription")),
+        Field::new(Kind::Date, "expires_unix_ms", t!("instances-end"))
+            .hint(t!("instances-end-hint"))
             .value(date(instance.expires_unix_ms))
             .tracked(),
-        Field::new(Kind::Number, "auto_renew_months", "Auto-renewal in months")
-            .hint("Optional, at most 120. Renews a week before the end date.")
+        Field::new(Kind::Number, "auto_renew_months", t!("instances-renewal-months"))
+            .hint(t!("instances-renewal-hint"))
             .nonzero(instance.auto_renew_months)
             .tracked(),
     ]
@@ -37,10 +37,9 @@ fn fields(instance: &v1::Instance) -> [Field; 8] {
 fn specification(form: &Input, usage: v1::InstanceUsage) -> Result<v1::InstanceSpecification> {
     let quota = |name, used: u64| match form.number(name)? {
         _ if !form.is_edited(name) => Ok(None),
-        Some(limit) if u64::from(limit) < used => Err(Problem::field(
-            name,
-            format!("The instance already uses {used}. Enter at least that."),
-        )),
+        Some(limit) if u64::from(limit) < used => {
+            Err(Problem::field(name, t!("instances-below-usage", count = used)))
+        }
         limit => Ok(Some(limit.map_or(UNLIMITED, u32::cast_signed))),
     };
     Ok(v1::InstanceSpecification {
@@ -54,20 +53,18 @@ fn specification(form: &Input, usage: v1::InstanceUsage) -> Result<v1::InstanceS
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
     let kind = type_named(r.query.raw("type"));
     let types = [
-        ("Software", "Software: encrypted in the cluster"),
-        ("Hardware", "Hardware: in an HSM cluster"),
-        ("External", "External: in your own key manager"),
+        ("Software", t!("instances-storage-software")),
+        ("Hardware", t!("instances-storage-hardware")),
+        ("External", t!("instances-storage-external")),
     ];
     let form =
-        Form::new("Create instance", "A new instance serves once you enable it.", &tab(kind)).with(
-            [
-                Field::text("name", "Name")
-                    .hint("Up to 64 lower-case letters, digits, hyphens, dots and underscores.")
-                    .required()
-                    .reasons(&[ErrorReason::AlreadyExists]),
-                Field::radios("type", "Key storage", &types).value(type_name(kind)),
-            ],
-        );
+        Form::new(t!("instances-create"), t!("instances-create-summary"), &tab(kind)).with([
+            Field::text("name", t!("name"))
+                .hint(t!("instances-name-hint"))
+                .required()
+                .reasons(&[ErrorReason::AlreadyExists]),
+            Field::radios("type", t!("instances-storage"), &types).value(type_name(kind)),
+        ]);
     let action = async {
         let request = v1::CreateInstanceRequest {
             name: r.form.text("name"),
@@ -79,7 +76,7 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let created = r.client.create_instance(request).await?.instance.unwrap_or_default();
-        done(&href("view", &created), "The instance was created. Enable it next.")
+        done(&href("view", &created), t!("instances-created"))
     };
     form.with(fields(&Default::default())).run(r, action).await
 }
@@ -100,9 +97,9 @@ pub(crate) async fn upgrade(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         r.client.upgrade_instance(request).await?;
-        done(&back.href, "The instance was upgraded.")
+        done(&back.href, t!("instances-upgraded"))
     };
-    Form::new("Upgrade instance", "Changes apply at once, without interruption.", &back)
+    Form::new(t!("instances-upgrade-title"), t!("instances-upgrade-summary"), &back)
         .with(fields(&instance))
         .run(r, action)
         .await
@@ -110,11 +107,11 @@ pub(crate) async fn upgrade(r: &Request<'_>) -> Result<Reply> {
 
 pub(crate) async fn renew(r: &Request<'_>) -> Result<Reply> {
     let (instance, back) = load(r).await?;
-    let months = Field::new(Kind::Number, "months", "Months")
-        .hint("1 to 120, counted from the end date, or from today if that has passed.");
+    let months = Field::new(Kind::Number, "months", t!("instances-months"))
+        .hint(t!("instances-months-hint"));
     let form = Form::new(
-        "Renew instance",
-        format!("The current end date is {}.", time(instance.expires_unix_ms)),
+        t!("instances-renew-title"),
+        t!("instances-renew-summary", time = time(instance.expires_unix_ms)),
         &back,
     );
     let action = async {
@@ -124,10 +121,7 @@ pub(crate) async fn renew(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let renewed = r.client.renew_instance(request).await?.instance.unwrap_or_default();
-        done(
-            &back.href,
-            format!("The instance was renewed until {}.", date(renewed.expires_unix_ms)),
-        )
+        done(&back.href, t!("instances-renewed", date = date(renewed.expires_unix_ms)))
     };
     form.with([months.value(12).required()]).run(r, action).await
 }

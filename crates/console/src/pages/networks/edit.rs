@@ -12,16 +12,16 @@ use crate::view::{Action, Choice, Field, Form, Kind};
 const LIST: &str = "networks";
 
 fn form(title: &str, summary: &str) -> Form {
-    Form::new(title, summary, &Action::link("Networks", LIST))
+    Form::new(title, summary, &Action::link(t!("networks"), LIST))
 }
 
 fn name_field(name: &'static str) -> Field {
-    Field::text(name, "Name").required().reasons(&[ErrorReason::AlreadyExists])
+    Field::text(name, t!("name")).required().reasons(&[ErrorReason::AlreadyExists])
 }
 
 pub(crate) async fn vpc(r: &Request<'_>) -> Result<Reply> {
-    let cidrs = Field::new(Kind::Area, "cidrs", "CIDRs")
-        .hint("Up to 32 ranges such as `10.80.0.0/16`, one on each line. VPCs cannot overlap.");
+    let cidrs =
+        Field::new(Kind::Area, "cidrs", t!("networks-cidrs")).hint(t!("networks-cidrs-hint"));
     let cidrs =
         cidrs.aliases(&["add_cidrs", "remove_cidrs"]).reasons(&[ErrorReason::NetworkConflict]);
     if !r.query.has("name") {
@@ -33,9 +33,9 @@ pub(crate) async fn vpc(r: &Request<'_>) -> Result<Reply> {
                     ..Default::default()
                 })
                 .await?;
-            done(LIST, "The VPC was created.")
+            done(LIST, t!("networks-vpc-created"))
         };
-        return form("Create VPC", "")
+        return form(t!("networks-vpc-create"), "")
             .with([name_field("vpc"), cidrs.required()])
             .run(r, action)
             .await;
@@ -44,12 +44,12 @@ pub(crate) async fn vpc(r: &Request<'_>) -> Result<Reply> {
     let vpc = all
         .into_iter()
         .find(|one| one.name == r.query.raw("name"))
-        .ok_or_else(|| Problem::not_found("VPC"))?;
+        .ok_or_else(|| Problem::not_found(t!("networks-vpc")))?;
     let action = async {
         let (add_cidrs, remove_cidrs) =
             Input::changes(r.form.list("cidrs"), &r.form.list("cidrs_before"));
         if add_cidrs.is_empty() && remove_cidrs.is_empty() {
-            return done(LIST, "Nothing was changed.");
+            return done(LIST, t!("networks-unchanged"));
         }
         let saved = r
             .client
@@ -60,13 +60,11 @@ pub(crate) async fn vpc(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        revoked(LIST, "The VPC was saved.", saved.effective_everywhere, &saved.pending_in)
+        revoked(LIST, t!("networks-vpc-saved"), saved.effective_everywhere, &saved.pending_in)
     };
-    let summary = format!(
-        "Callers in a range that you remove from `{}` lose access to its instances.",
-        vpc.name
-    );
-    form("Save VPC", &summary)
+    let summary = t!("networks-vpc-edit-summary", name = vpc.name);
+    form(t!("networks-vpc-save"), &summary)
+        .titled(t!("networks-vpc-edit"))
         .with([cidrs.value(vpc.cidrs.join("\n")).tracked()])
         .run(r, action)
         .await
@@ -79,15 +77,15 @@ pub(crate) async fn vswitch(r: &Request<'_>) -> Result<Reply> {
         name_field("vswitch"),
         Field::select(
             "vpc",
-            "VPC",
+            t!("networks-vpc"),
             vpcs.iter().map(|vpc| {
                 Choice::new(&vpc.name, format!("{} {}", vpc.name, vpc.cidrs.join(", ")))
             }),
         )
         .required(),
-        Field::select("zone", "Zone", zones.iter().map(Choice::same)).required(),
-        Field::text("cidr", "CIDR")
-            .hint("A range inside one of the VPC's CIDRs.")
+        Field::select("zone", t!("zone"), zones.iter().map(Choice::same)).required(),
+        Field::text("cidr", t!("networks-cidr"))
+            .hint(t!("networks-cidr-hint"))
             .required()
             .reasons(&[ErrorReason::NetworkConflict]),
     ];
@@ -103,19 +101,23 @@ pub(crate) async fn vswitch(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(LIST, "The vSwitch was created.")
+        done(LIST, t!("networks-vswitch-created"))
     };
-    form("Create vSwitch", "").with(fields).run(r, action).await
+    form(t!("networks-vswitch-create"), "").with(fields).run(r, action).await
 }
 
 fn admission(directory: &Directory, allowed: Vec<String>, accepts: bool) -> [Field; 2] {
     [
-        Field::new(Kind::Checks, "allowed", "Allowed instances")
-            .hint("The external instances that may connect.")
+        Field::new(Kind::Checks, "allowed", t!("networks-allowed"))
+            .hint(if directory.0.is_empty() {
+                t!("networks-allowed-none")
+            } else {
+                t!("networks-allowed-hint")
+            })
             .choices(directory.choices())
             .values(allowed)
             .tracked(),
-        Field::check("accepts", "Accept new connections", accepts).tracked(),
+        Field::check("accepts", t!("networks-accepts"), accepts).tracked(),
     ]
 }
 
@@ -129,23 +131,21 @@ pub(crate) async fn service(r: &Request<'_>) -> Result<Reply> {
     let service = all
         .into_iter()
         .find(|one| one.name == r.query.raw("name"))
-        .ok_or_else(|| Problem::not_found("endpoint service"))?;
+        .ok_or_else(|| Problem::not_found(t!("networks-noun-service")))?;
     directory.0.retain(|one| {
         one.r#type() == v1::InstanceType::External
             || service.allowed_instances.contains(&one.instance_id)
     });
-    let form = form("Save endpoint service", &service.name).with(admission(
-        &directory,
-        service.allowed_instances,
-        service.auto_accept,
-    ));
+    let form = form(t!("networks-service-save"), &service.name)
+        .titled(t!("networks-service-edit"))
+        .with(admission(&directory, service.allowed_instances, service.auto_accept));
     let action = async {
         let (allow_instances, disallow_instances) =
             Input::changes(r.form.all("allowed"), &r.form.list("allowed_before"));
         let (name, auto_accept) =
             (service.name, r.form.is_edited("accepts").then_some(r.form.has("accepts")));
         if auto_accept.is_none() && allow_instances.is_empty() && disallow_instances.is_empty() {
-            return done(LIST, "Nothing was changed.");
+            return done(LIST, t!("networks-unchanged"));
         }
         r.client
             .update_endpoint_service(v1::UpdateEndpointServiceRequest {
@@ -156,34 +156,31 @@ pub(crate) async fn service(r: &Request<'_>) -> Result<Reply> {
                 ..Default::default()
             })
             .await?;
-        done(LIST, "The endpoint service was saved.")
+        done(LIST, t!("networks-service-saved"))
     };
     form.run(r, action).await
 }
 
 async fn create_service(r: &Request<'_>, directory: &Directory) -> Result<Reply> {
-    const SITES: [(&str, &str, &str); 2] =
-        [("zone1", "endpoint1", "First"), ("zone2", "endpoint2", "Second")];
+    let sites = [
+        ("zone1", "endpoint1", [t!("networks-zone1"), t!("networks-endpoint1")]),
+        ("zone2", "endpoint2", [t!("networks-zone2"), t!("networks-endpoint2")]),
+    ];
     let zones = data_zones(r).await?;
-    let mut form = form(
-        "Create endpoint service",
-        "A key manager's proxy with one private endpoint in each zone.",
-    )
-    .with([name_field("name")]);
-    for (index, (zone, endpoint, label)) in SITES.into_iter().enumerate() {
+    let mut form = form(t!("networks-service-create"), t!("networks-service-summary"))
+        .with([name_field("name")]);
+    for (index, (zone, endpoint, labels)) in sites.into_iter().enumerate() {
         form = form.with([
-            Field::select(zone, &format!("{label} zone"), zones.iter().map(Choice::same))
+            Field::select(zone, labels[0], zones.iter().map(Choice::same))
                 .values(zones.get(index).cloned())
                 .required(),
-            Field::text(endpoint, &format!("{label} endpoint"))
-                .hint("`HOST` or `HOST:PORT`")
-                .required(),
+            Field::text(endpoint, labels[1]).hint(t!("networks-endpoint-hint")).required(),
         ]);
     }
     let action = async {
         let request = v1::CreateEndpointServiceRequest {
             name: r.form.text("name"),
-            endpoints: SITES
+            endpoints: sites
                 .map(|(zone, endpoint, _)| v1::ZoneEndpoint {
                     zone: r.form.text(zone),
                     endpoint: r.form.text(endpoint),
@@ -194,43 +191,41 @@ async fn create_service(r: &Request<'_>, directory: &Directory) -> Result<Reply>
             ..Default::default()
         };
         r.client.create_endpoint_service(request).await?;
-        done(LIST, "The endpoint service was created.")
+        done(LIST, t!("networks-service-created"))
     };
     form.with(admission(directory, Vec::new(), true)).run(r, action).await
 }
 
 pub(crate) async fn delete(r: &Request<'_>) -> Result<Reply> {
     let name = r.query.text("name");
-    let confirmed = |title| {
-        form(title, "Only a record that nothing uses can be deleted.").confirm(r.query.raw("name"))
-    };
+    let confirmed = |title| form(title, t!("networks-delete-summary")).confirm(r.query.raw("name"));
     match r.query.raw("kind") {
-        "vpc" => confirmed("Delete VPC").run(r, async {
+        "vpc" => confirmed(t!("networks-vpc-delete")).run(r, async {
             r.client.delete_vpc(v1::DeleteVpcRequest { vpc: name, ..Default::default() }).await?;
-            done(LIST, "The VPC was deleted.")
+            done(LIST, t!("networks-vpc-deleted"))
         }),
-        "vswitch" => confirmed("Delete vSwitch").run(r, async {
+        "vswitch" => confirmed(t!("networks-vswitch-delete")).run(r, async {
             let deleted = r
                 .client
                 .delete_vswitch(v1::DeleteVswitchRequest { vswitch: name, ..Default::default() })
                 .await?;
             revoked(
                 LIST,
-                "The vSwitch was deleted.",
+                t!("networks-vswitch-deleted"),
                 deleted.effective_everywhere,
                 &deleted.pending_in,
             )
         }),
-        "service" => confirmed("Delete endpoint service").run(r, async {
+        "service" => confirmed(t!("networks-service-delete")).run(r, async {
             r.client
                 .delete_endpoint_service(v1::DeleteEndpointServiceRequest {
                     name,
                     ..Default::default()
                 })
                 .await?;
-            done(LIST, "The endpoint service was deleted.")
+            done(LIST, t!("networks-service-deleted"))
         }),
-        _ => return Err(Problem::not_found("page")),
+        _ => return Err(Problem::no_page()),
     }
     .await
 }

@@ -41,7 +41,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     };
     let delete = |kind, name: &str, permission| {
         r.action(
-            "Delete",
+            t!("delete"),
             url("networks/delete", &[("kind", kind), ("name", name)]),
             permission,
             On::Cluster,
@@ -50,7 +50,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     };
     let vpcs = network.vpcs.iter().map(|vpc| {
         let actions = vec![
-            open("Edit", "vpc", &vpc.name, P::UpdateVpc),
+            open(t!("edit"), "vpc", &vpc.name, P::UpdateVpc),
             delete("vpc", &vpc.name, P::DeleteVpc),
         ];
         row![
@@ -78,7 +78,7 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let services = network.endpoint_services.iter().map(|one| {
         let endpoints = one.endpoints.iter().map(|at| format!("{}: {}", at.zone, at.endpoint));
         let actions = vec![
-            open("Edit", "service", &one.name, P::UpdateEndpointService),
+            open(t!("edit"), "service", &one.name, P::UpdateEndpointService),
             delete("service", &one.name, P::DeleteEndpointService),
         ];
         row![
@@ -90,35 +90,56 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         ]
     });
     let services = Block::table(
-        &["Service", "Endpoints", "Allowed instances", "Connected", "Actions"],
+        &[
+            t!("networks-service"),
+            t!("networks-endpoints"),
+            t!("networks-allowed"),
+            t!("networks-connected"),
+            t!("actions"),
+        ],
         services,
     );
-    let mut page = Page::new(
-        "Networks",
-        "These records decide from where instances can be used. They change no real network.",
-    );
+    let mut page = Page::new(t!("networks"), t!("networks-summary"));
     page.cards = vec![
         Card::new(
-            "VPCs",
-            [Block::table(&["VPC", "CIDRs", "vSwitches", "Instances", "Actions"], vpcs)],
-        )
-        .with([open("Create VPC", "vpc", "", P::CreateVpc)]),
-        Card::new(
-            "vSwitches",
+            t!("networks-vpcs"),
             [Block::table(
-                &["vSwitch", "VPC", "Zone", "CIDR", "Free addresses", "Actions"],
+                &[
+                    t!("networks-vpc"),
+                    t!("networks-cidrs"),
+                    t!("networks-vswitches"),
+                    t!("networks-instances"),
+                    t!("actions"),
+                ],
+                vpcs,
+            )],
+        )
+        .with([open(t!("networks-vpc-create"), "vpc", "", P::CreateVpc)]),
+        Card::new(
+            t!("networks-vswitches"),
+            [Block::table(
+                &[
+                    t!("networks-vswitch"),
+                    t!("networks-vpc"),
+                    t!("zone"),
+                    t!("networks-cidr"),
+                    t!("networks-free"),
+                    t!("actions"),
+                ],
                 vswitches,
             )],
         )
-        .with([open("Create vSwitch", "vswitch", "", P::CreateVswitch)]),
+        .with([open(t!("networks-vswitch-create"), "vswitch", "", P::CreateVswitch)]),
         Card::new(
-            "Endpoint services",
-            [services.or_empty(
-                "No endpoint services",
-                "Create one to reach a key manager's proxy privately from both zones.",
-            )],
+            t!("networks-services"),
+            [services.or_empty(t!("networks-no-services"), t!("networks-no-services-next"))],
         )
-        .with([open("Create endpoint service", "service", "", P::CreateEndpointService)]),
+        .with([open(
+            t!("networks-service-create"),
+            "service",
+            "",
+            P::CreateEndpointService,
+        )]),
     ];
     Ok(page.into())
 }

@@ -1,7 +1,7 @@
 //! The doctor's report in the form that the console shows.
 
 use twinkeep_client::Client;
-use twinkeep_console::health::{Backup, Finding, Health, Loss, Node, Role, State, Zone};
+use twinkeep_console::health::{Backup, Finding, Health, Loss, Lost, Node, Role, State, Zone};
 
 use super::super::snapshot::ScheduleView;
 use super::super::status::{self, Status};
@@ -20,14 +20,13 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
         nodes: zone.nodes.iter().map(node).collect(),
     });
     let losses = survives.into_iter().map(|one| Loss {
-        is_zone: status.zones.iter().any(|zone| one.loss == format!("zone {}", zone.zone)),
-        what: one.loss,
+        what: lost(&one.loss),
         keys: one.keys && one.without_hsm.is_empty(),
         writes: one.changes,
         durable: one.durable,
-        sentence: one.sentence,
     });
     let findings = findings.into_iter().map(|one| Finding {
+        code: one.code,
         is_warning: one.level == Level::Warning,
         text: one.text,
         remedy: one.hint,
@@ -42,13 +41,24 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
             .map_or("", |one| one.mode),
         cluster_version: status.cluster_version,
         timing_profile: status.timing_profile.clone(),
-        rate_limits: status.rate_limits.unwrap_or_default().to_string(),
+        rate_limits: status.rate_limits.unwrap_or_default().rates(),
         backup: backup(status.snapshot_schedule.as_ref()),
         zones: zones.collect(),
         losses: losses.collect(),
         findings: findings.collect(),
         traffic: diagnoses.into_iter().map(|one| one.traffic).collect(),
     })
+}
+
+/// Reads the `loss` of the doctor's JSON output.
+fn lost(loss: &str) -> Lost {
+    match loss.split(' ').collect::<Vec<_>>()[..] {
+        ["node", id] => Lost::Node(id.to_owned()),
+        ["zone", zone] => Lost::Zone(zone.to_owned()),
+        ["zone", zone, ..] => Lost::ZoneAndWitness(zone.to_owned()),
+        [.., "witness"] => Lost::Witness,
+        _ => Lost::AnyNode,
+    }
 }
 
 fn backup(schedule: Option<&ScheduleView>) -> Backup {

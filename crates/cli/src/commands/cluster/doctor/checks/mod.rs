@@ -476,7 +476,7 @@ fn clocks(facts: &Facts) -> Vec<Finding> {
     let paused: Vec<_> = paused.map(|node| node.id.to_string()).collect();
     if !paused.is_empty() {
         let text = format!(
-            "nodes on a hypervisor without a pause-aware clock: {}. A paused VM may use a key \
+            "nodes that cannot detect when their VM is paused: {}. A paused VM may use a key \
              based on state older than its freshness lease, until its wall clock is corrected",
             paused.join(", ")
         );

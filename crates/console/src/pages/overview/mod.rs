@@ -1,0 +1,207 @@
+//! The overview: what needs action, and whether the service would survive a zone loss right now.
+
+mod findings;
+mod traffic;
+
+use std::time::Duration;
+
+use twinkeep_core::access::Permission;
+
+use super::directory::Directory;
+use crate::health::{Backup, Health, Loss, Lost, Node, Role, State, Zone};
+use crate::problem::{Problem, Result};
+use crate::request::{On, Reply, Request};
+use crate::view::{Action, Block, Card, Cell, Page, Tone, facts, number, row, words};
+
+pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
+    let mut page = Page::new(t!("overview"), "");
+    if let Err(problem) = r.require(Permission::Diagnose, On::Cluster) {
+        let links = [
+            (t!("keys"), "keys"),
+            (t!("secrets"), "secrets"),
+            (t!("operations"), "operations"),
+            (t!("overview-your-access"), "access/me"),
+        ];
+        let links = Block::Actions(links.map(|(label, href)| Action::link(label, href)).into());
+        page.cards = vec![Card::new(t!("overview-health"), [Block::from(&problem), links])];
+        return Ok(page.into());
+    }
+    let client = r.client.any_state().with_deadline(Duration::from_secs(4));
+    let instances = async {
+        match r.may(Permission::ListInstances, On::Any) {
+            true => Directory::listed(&client).await.unwrap_or_default(),
+            false => Vec::new(),
+        }
+    };
+    let (health, instances) = tokio::join!(r.clusters.health(&client), instances);
+    let health = health.map_err(Problem::unavailable)?;
+    let instances: Vec<_> = instances.into_iter().map(|(instance, _)| instance).collect();
+    let (warnings, notes) = findings::cards(&health, &instances);
+    page.is_live = true;
+    page.cards = match outage(&health) {
+        Some((title, text)) => vec![banner(Tone::Bad, &title, text), warnings],
+        None => vec![warnings, readiness(&health)],
+    };
+    page.cards.push(summary(&health));
+    page.cards.extend(health.zones.iter().map(|one| zone(one, health.takes_writes)));
+    page.cards.extend(traffic::charts(&health.traffic));
+    page.cards.extend(health.takes_writes.then(|| losses(&health.losses)));
+    page.cards.extend(notes);
+    Ok(page.into())
+}
+
+fn banner(tone: Tone, title: &str, text: &str) -> Card {
+    Card::bare([Block::Note(tone, title.to_owned(), text.to_owned())])
+}
+
+/// Returns the states of a zone's data nodes.
+fn states(zone: &Zone) -> impl Iterator<Item = State> {
+    zone.nodes.iter().filter(|node| node.role != Role::Witness).map(|node| node.state)
+}
+
+fn is_sealed(health: &Health) -> bool {
+    health.findings.iter().any(|one| one.code == "all-sealed")
+}
+
+/// Describes what does not work right now.
+fn outage(health: &Health) -> Option<(String, &'static str)> {
+    if is_sealed(health) {
+        return Some((t!("overview-sealed").to_owned(), t!("overview-sealed-text")));
+    }
+    if health.zones.iter().flat_map(states).all(|state| state != State::Up) {
+        return Some((t!("overview-down").to_owned(), t!("overview-down-text")));
+    }
+    if !health.takes_writes {
+        return Some((t!("overview-no-writes").to_owned(), t!("overview-no-writes-text")));
+    }
+    let is_down = |zone: &&Zone| {
+        states(zone).next().is_some() && states(zone).all(|state| state != State::Up)
+    };
+    let down = health.zones.iter().find(is_down)?;
+    Some((t!("overview-zone-down", zone = down.name), t!("overview-zone-down-text")))
+}
+
+fn readiness(health: &Health) -> Card {
+    let zones = || health.losses.iter().filter(|loss| matches!(loss.what, Lost::Zone(_)));
+    match zones().next().is_some() && zones().all(|loss| loss.keys && loss.writes && loss.durable) {
+        true => banner(Tone::Good, t!("overview-ready"), t!("overview-ready-text")),
+        false => banner(Tone::Warn, t!("overview-at-risk"), t!("overview-at-risk-text")),
+    }
+}
+
+fn rates(limits: [Option<u32>; 2]) -> String {
+    if limits == [None, None] {
+        return t!("off").to_owned();
+    }
+    let [writes, reads] =
+        limits.map(|limit| limit.map_or("∞".to_owned(), |rate| number(rate.into())));
+    t!("overview-rates", writes = writes, reads = reads)
+}
+
+fn summary(health: &Health) -> Card {
+    let nodes =
+        || health.zones.iter().flat_map(|zone| zone.nodes.iter().map(move |node| (zone, node)));
+    let leader = match nodes().find(|(_, node)| health.takes_writes && node.role == Role::Leader) {
+        Some((zone, node)) => {
+            t!("overview-node-in", id = node.id.to_string(), zone = zone.name).into()
+        }
+        None if is_sealed(health) => t!("overview-no-leader-sealed").into(),
+        None => Cell::badge(Tone::Bad, t!("overview-no-leader")),
+    };
+    let replication = match health.replication {
+        "" => Cell::from(t!("unknown")),
+        "SYNC" => Cell::badge(Tone::Good, t!("REPLICATION_SYNC")),
+        other => Cell::badge(Tone::Warn, words(&format!("REPLICATION_{other}"), "REPLICATION_")),
+    };
+    let backup = match &health.backup {
+        Backup::Unscheduled => Cell::badge(Tone::Warn, t!("overview-backup-none")),
+        Backup::Paused => Cell::badge(Tone::Warn, t!("overview-backup-paused")),
+        Backup::Snapshots => Cell::from(t!("overview-backup-snapshots")),
+        Backup::AwaitsSnapshot => Cell::badge(Tone::Warn, t!("overview-backup-waiting")),
+        Backup::Continuous { lag, is_healthy } => {
+            let tone = if *is_healthy { Tone::Good } else { Tone::Warn };
+            Cell::badge(tone, t!("overview-backup-continuous", lag = lag))
+        }
+    };
+    let count = |state| nodes().filter(|(_, node)| node.state == state).count();
+    let total = nodes().count();
+    let running = total - count(State::Unreachable) - count(State::Unknown);
+    let up = match count(State::Sealed) {
+        0 => t!("count-of", count = running, total = total),
+        sealed => t!("overview-nodes-sealed", count = running, total = total, sealed = sealed),
+    };
+    Card::new(
+        "",
+        [facts![
+            (t!("overview-replication"), replication),
+            (t!("overview-leader"), leader),
+            (t!("overview-nodes-up"), up),
+            (t!("overview-backup"), backup),
+            (t!("overview-version"), health.cluster_version.to_string()),
+            (t!("overview-timing"), health.timing_profile.clone()),
+            (t!("overview-instance-limit"), rates(health.rate_limits[0])),
+            (t!("overview-caller-limit"), rates(health.rate_limits[1])),
+        ]],
+    )
+}
+
+fn zone(zone: &Zone, has_leader: bool) -> Card {
+    let node = |node: &Node| {
+        let state = match node.state {
+            State::Up => Cell::badge(Tone::Good, t!("overview-node-up")),
+            State::Sealed => Cell::badge(Tone::Warn, t!("overview-node-sealed")),
+            State::Unconfirmed => Cell::badge(Tone::Warn, t!("overview-node-unconfirmed")),
+            State::Unreachable => Cell::badge(Tone::Bad, t!("overview-node-unreachable")),
+            State::Unknown => Cell::badge(Tone::Info, t!("unknown")),
+        };
+        let role = match node.role {
+            // Nodes remember the last leader after it has stopped leading.
+            Role::Leader | Role::Follower if !has_leader => t!("overview-data-node"),
+            Role::Leader => t!("overview-leader"),
+            Role::Follower => t!("overview-follower"),
+            Role::Learner => t!("overview-learner"),
+            Role::Witness => t!("overview-witness"),
+        };
+        let name = t!("overview-node", id = node.id.to_string());
+        (Cell::name(&format!("{name} · {role}"), &node.address, ""), state)
+    };
+    Card::new(
+        format!("{} · {}", t!("overview-zone", zone = zone.name), zone.cidr),
+        [Block::List(zone.nodes.iter().map(node).collect())],
+    )
+    .third()
+}
+
+fn losses(losses: &[Loss]) -> Card {
+    let cell = |is_good, good, bad| {
+        if is_good { Cell::badge(Tone::Good, good) } else { Cell::badge(Tone::Bad, bad) }
+    };
+    let line = |loss: &Loss| {
+        let keys = if loss.keys && !loss.writes {
+            Cell::badge(Tone::Warn, t!("loss-grace"))
+        } else {
+            cell(loss.keys, t!("loss-usable"), t!("loss-unusable"))
+        };
+        let what = match &loss.what {
+            Lost::AnyNode => t!("loss-any-node").to_owned(),
+            Lost::Node(id) => t!("overview-node", id = id),
+            Lost::Zone(zone) => t!("overview-zone", zone = zone),
+            Lost::Witness => t!("overview-witness").to_owned(),
+            Lost::ZoneAndWitness(zone) => t!("loss-zone-and-witness", zone = zone),
+        };
+        row![
+            what,
+            keys,
+            cell(loss.writes, t!("loss-continue"), t!("loss-stop")),
+            cell(loss.durable, t!("loss-safe"), t!("loss-at-risk"))
+        ]
+    };
+    Card::new(
+        t!("loss-title"),
+        [Block::table(
+            &[t!("loss-what"), t!("keys"), t!("loss-writes"), t!("loss-data")],
+            losses.iter().map(line),
+        )],
+    )
+    .half()
+}
