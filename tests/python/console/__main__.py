@@ -6,7 +6,9 @@ import time
 
 import application
 import guards
+import health
 import instances
+import languages
 import lists
 import overview
 import resources
@@ -15,6 +17,7 @@ from rig import User, started
 # Each step uses what earlier ones created.
 STEPS = [
     guards.link_works_once,
+    overview.missing_backup_comes_first,
     instances.networks_are_recorded,
     instances.software_instance_is_enabled_upgraded_and_renewed,
     instances.audit_is_delivered_to_a_new_bucket,
@@ -33,12 +36,19 @@ STEPS = [
     guards.team_console_needs_the_nodes_trust,
     overview.frame_has_regions_themes_and_keyboard_use,
     overview.denied_diagnosis_is_not_shown_as_an_outage,
+    overview.chosen_instance_is_remembered,
+    languages.browser_or_switch_chooses_the_language,
 ]
 # The full tier runs these next. Each leaves the cluster healthy.
 SLOW_STEPS = [
     lists.selected_keys_are_tagged_and_disabled,
     lists.audit_is_filtered_by_secret_and_request,
-    lists.policy_is_previewed_and_shown_with_its_caller,]
+    lists.policy_is_previewed_and_shown_with_its_caller,
+    health.dead_proxy_is_shown,
+    health.disconnected_hsm_is_shown,
+    health.sealed_cluster_is_shown,
+    languages.every_page_is_accessible_and_translated,
+]
 LAST_STEPS = [
     overview.zone_loss_is_shown_and_survived,
     guards.team_members_act_as_themselves,

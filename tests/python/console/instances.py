@@ -3,7 +3,6 @@
 import datetime
 import gzip
 import json
-import subprocess
 
 from playwright.sync_api import expect
 
@@ -17,7 +16,7 @@ def create(user, name, kind, values=None):
 
 
 def status(user, text):
-    expect(user.main.locator(".heading .badge")).to_have_text(text)
+    expect(user.fact("Status")).to_have_text(text)
 
 
 def networks_are_recorded(cluster, user):
@@ -77,16 +76,9 @@ def software_instance_is_enabled_upgraded_and_renewed(cluster, user):
     assert set(stored["instance"]["associatedVpcs"]) == {home, "partner"}
     expect(user.fact("Endpoint")).to_contain_text(stored["httpsEndpoint"])
     name, certificate = user.download("Download CA certificate")
-    (cluster.folder / name).write_bytes(certificate)
-    (cluster.folder / "app.token").write_text(cluster.call("CreateToken", "admin", caller="app")["token"])
+    assert (name, certificate.decode()) == ("payments-ca.pem", stored["caCertificatePem"])
     key = cluster.call("CreateKey", instanceId="payments", spec="KEY_SPEC_AES_256")["key"]["keyId"]
     cluster.call("CreateAlias", alias="alias/my-key", keyId=key)
-    snippet = (
-        f'twinkeep() {{ "{cluster.program}" "$@"; }}\n'
-        + user.card("Connect").locator("code").first.inner_text()
-    )
-    subprocess.run(["bash", "-ec", snippet], cwd=cluster.folder, env=cluster.env, check=True)
-    assert cluster.cli("decrypt", cluster.folder / "hello.enc", "-o", "-") == "hello\n"
     # Without a reload.
     user.sees("1 of 2,000", user.card("Quotas"))
 

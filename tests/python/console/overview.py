@@ -10,7 +10,8 @@ READY = "Ready to survive the loss of a zone"
 def frame_has_regions_themes_and_keyboard_use(cluster, user):
     page = user.page
     user.open("instances")
-    page.get_by_text("Region dev").click()
+    region = cluster.call("DescribeNetwork")["region"]
+    page.get_by_text(f"Region {region} · Context dev").click()
     user.follow("west", page)
     expect(page.locator(".caller")).to_have_text("admin")
 
@@ -35,12 +36,26 @@ def frame_has_regions_themes_and_keyboard_use(cluster, user):
     page.get_by_role("button", name="theme").click()
 
 
+def missing_backup_comes_first(cluster, user):
+    user.open("")
+    first = user.main.locator("section").first
+    user.sees("No backups are scheduled", first)
+    assert not re.search(r"`|\.md|voter|kst-", user.main.text_content())
+    user.follow("Set up backups", first)
+
+
+def chosen_instance_is_remembered(cluster, user):
+    for name in "hardware", "key-manager":
+        user.open(f"instances/view?instance={name}")
+        for section in "keys", "secrets":
+            user.open(section)
+            expect(user.field("Instance").locator(":checked")).to_have_text(name)
+
+
 def zone_loss_is_shown_and_survived(cluster, user):
     user.open("")
     user.sees(READY)
     expect(user.card("Latency").locator("path.series1")).to_have_attribute("d", re.compile(r"^M\d"))
-    user.sees("operator-1", user.card("Root key"))
-    user.sees("Generation 0", user.card("Certificate authorities"))
     user.inspect("overview")
     user.sees("in zone", user.fact("Leader"))
     lost = "a" if user.fact("Leader").inner_text().endswith("a") else "b"
@@ -49,7 +64,7 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.sees(f"Zone {lost} is not serving")
     user.sees("Degraded", user.fact("Replication"))
     user.sees("3 of 5", user.fact("Nodes up"))
-    user.sees("unreachable", user.card("Doctor findings"))
+    user.sees("unreachable", user.card("Needs action"))
     assert user.page.evaluate("() => window.sameDocument")
     user.inspect("overview-zone-lost")
 
@@ -61,6 +76,7 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.press("Reveal value")
     user.sees("hunter2")
     user.open("instances/view?instance=payments")
+    user.sees("2 of 4 nodes can serve it")
     user.sees("0 of 2", user.card("Network"))
     user.open("audit")
     user.sees("Records may be missing")

@@ -1,0 +1,95 @@
+"""English and Chinese."""
+
+import re
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+from playwright.sync_api import expect
+from rig import User
+
+ROUTES = Path(__file__).parents[3] / "crates/console/src/pages/mod.rs"
+LABELS = "h1, h2, h3, th, dt, label, legend, option, button, .button, .badge, .hint, .empty, .label, nav a"
+# Product names, which are the same in Chinese.
+NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|PostgreSQL|MySQL|MariaDB|Redis")
+# Pages that are linked only in some states.
+UNLINKED = [
+    "instances/cancel-release?instance=payments",
+    "instances/connect?instance=external",
+    "instances/view?instance=external",
+    "instances/view?instance=hardware",
+    "help?page=incidents.md&section=the-seal",
+    "keys?instance=payments",
+    "secrets?instance=payments",
+    "nowhere",
+]
+
+
+def browser_or_switch_chooses_the_language(cluster, user):
+    chinese = User(user.context.browser, locale="zh-CN", storage_state=user.context.storage_state())
+    page = chinese.page
+    page.goto(user.base + "instances/create")
+    expect(page.locator("html")).to_have_attribute("lang", "zh-CN")
+    chinese.sees("翻译由模型生成", page.locator(".side"))
+    chinese.refused("创建实例", {}, "名称", "必填项")
+    chinese.press("English", page)
+    expect(page.locator("h1")).to_have_text("Create instance")
+    chinese.context.close()
+
+
+def layout(link):
+    """Name a page by the parts of its link that decide its layout."""
+    parts = urlsplit(link)
+    fields = [value if name in ("kind", "type") else name for name, value in parse_qsl(parts.query)]
+    shown = [field for field in fields if field not in ("instance", "page", "sort", "order")]
+    return "-".join([parts.path.replace("/", "-") or "overview", *shown])
+
+
+def crawl(user):
+    """Open each layout that links lead to, and yield its name, link and status."""
+    queue = [("overview", "")] + [(re.sub(r"\W+", "-", link), link) for link in UNLINKED]
+    for name, link in queue:
+        response = user.context.request.get(user.base + link)
+        if "content-disposition" in response.headers:
+            continue
+        user.open(link)
+        yield name, link, response.status
+        targets = user.page.locator("a[href], [data-href]").evaluate_all(
+            "all => all.map(one => new URL(one.dataset.href ?? one.href, document.baseURI).href)"
+        )
+        for found in (target.removeprefix(user.base) for target in targets if target.startswith(user.base)):
+            if "#" not in found and layout(found) not in dict(queue):
+                queue.append((layout(found), found))
+
+
+def untranslated(page):
+    latin = [text for text in page.locator(LABELS).all_text_contents() if not re.search("[\u4e00-\u9fff]", text)]
+    return [text for text in latin if re.search(r"\b[A-Z][a-z]+\b|[a-z] [a-z]", NAMES.sub("", text))]
+
+
+def every_page_is_accessible_and_translated(cluster, user):
+    chinese = User(user.context.browser, locale="zh-CN", storage_state=user.context.storage_state())
+    faults, opened = [], set()
+
+    def check(name):
+        chinese.page.goto(user.page.url)
+        for language, reader in ("en", user), ("zh", chinese):
+            try:
+                reader.inspect(f"{language}-{name}")
+            except AssertionError as error:
+                faults.append(str(error))
+            if "`" in reader.main.inner_text():
+                faults.append(f"{language}-{name}: a raw backtick")
+        if not name.startswith("help") and (english := untranslated(chinese.page)):
+            faults.append(f"{name}: not translated: {english}")
+
+    for name, link, status in crawl(user):
+        opened.add(urlsplit(link).path)
+        if status != (404 if link == "nowhere" else 200):
+            faults.append(f"{link}: status {status}")
+        check(name)
+    user.page.goto(urlsplit(user.base)._replace(path="/sign-in").geturl())
+    check("sign-in")
+    chinese.context.close()
+    routes = set(re.findall(r'"([a-z/-]*)"(?= =>| \|)', ROUTES.read_text()))
+    faults += [f"{route}: not reached; add it to UNLINKED" for route in sorted(routes - opened - {"instances/ca"})]
+    assert not faults, "\n".join(faults)
