@@ -72,7 +72,10 @@ options = parser.parse_intermixed_args()
 steps = [step for name in options.names for step in named(name)]
 steps = steps or STEPS + (SLOW_STEPS if options.slow else LAST_STEPS)
 
-with started(options.program, ["software"] if options.software else ["hsm", "external"]) as (cluster, browser):
+with started(options.program, ["software"] if options.software else ["hsm", "external"]) as (
+    cluster,
+    browser,
+):
     user = User(browser)
     if steps[0] is not guards.link_works_once:
         user.sign_in(cluster.link())

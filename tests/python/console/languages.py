@@ -62,7 +62,9 @@ def crawl(user):
 
 
 def untranslated(page):
-    latin = [text for text in page.locator(LABELS).all_text_contents() if not re.search("[\u4e00-\u9fff]", text)]
+    latin = [
+        text for text in page.locator(LABELS).all_text_contents() if not re.search("[\u4e00-\u9fff]", text)
+    ]
     return [text for text in latin if re.search(r"\b[A-Z][a-z]+\b|[a-z] [a-z]", NAMES.sub("", text))]
 
 
@@ -91,5 +93,7 @@ def every_page_is_accessible_and_translated(cluster, user):
     check("sign-in")
     chinese.context.close()
     routes = set(re.findall(r'"([a-z/-]*)"(?= =>| \|)', ROUTES.read_text()))
-    faults += [f"{route}: not reached; add it to UNLINKED" for route in sorted(routes - opened - {"instances/ca"})]
+    faults += [
+        f"{route}: not reached; add it to UNLINKED" for route in sorted(routes - opened - {"instances/ca"})
+    ]
     assert not faults, "\n".join(faults)
