@@ -116,7 +116,7 @@ impl Console {
                 let query = Input::parse(parts.uri.query().unwrap_or_default().as_bytes())?;
                 query.check_repeats(|_| false)?;
                 let (clusters, is_post) = (&*self.clusters, parts.method == Method::POST);
-                if query.has("instance") && !is_poll {
+                if !["", "*"].contains(&query.raw("instance")) && !is_poll {
                     *session.instance.lock() = query.text("instance");
                 }
                 let last_instance = session.instance.lock().clone();

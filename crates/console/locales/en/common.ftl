@@ -26,7 +26,6 @@ expires = Expires
 instance = Instance
 key = Key
 name = Name
-never = Never
 node = Node
 none = None
 off = Off

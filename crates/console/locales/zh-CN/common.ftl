@@ -28,7 +28,6 @@ expires = 到期时间
 instance = 实例
 key = 密钥
 name = 名称
-never = 永不
 node = 节点
 none = 无
 off = 关闭

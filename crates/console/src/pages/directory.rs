@@ -55,6 +55,15 @@ impl Directory {
     /// Returns the query's `instance`, or else the session's last one, or else the oldest one that
     /// serves, preferring the caller's defaults.
     pub(super) fn selected(&self, r: &Request<'_>) -> v1::Instance {
+        self.choose(r, &r.last_instance)
+    }
+
+    /// The same for a form without an instance field. Another tab must not change its target.
+    pub(super) fn target(&self, r: &Request<'_>) -> v1::Instance {
+        self.choose(r, "")
+    }
+
+    fn choose(&self, r: &Request<'_>, last: &str) -> v1::Instance {
         let named = r.query.text("instance");
         let matching = self
             .0
@@ -62,8 +71,7 @@ impl Directory {
             .filter(|one| named.is_empty() || one.instance_id == named || one.name == named);
         let is_default =
             |one: &v1::Instance| r.identity.default_instance_ids.contains(&one.instance_id);
-        let is_last =
-            |one: &v1::Instance| [&one.instance_id, &one.name].contains(&&r.last_instance);
+        let is_last = |one: &v1::Instance| one.instance_id == last || one.name == last;
         let found = matching
             .min_by_key(|one| {
                 (

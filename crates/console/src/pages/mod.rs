@@ -12,7 +12,6 @@ mod networks;
 mod operations;
 mod overview;
 mod secrets;
-mod trust;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};

@@ -213,7 +213,7 @@ impl Form {
     pub(crate) fn new(title: &str, summary: impl Into<String>, parent: &Action) -> Self {
         Self {
             button: title.to_owned(),
-            title: title.replacen("Save ", "Edit ", 1),
+            title: title.to_owned(),
             summary: summary.into(),
             parent: parent.clone(),
             ..Self::default()

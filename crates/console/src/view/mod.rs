@@ -13,8 +13,8 @@ pub(crate) use chart::{Chart, Series};
 pub(crate) use form::{Choice, Field, Form, Kind};
 use http::StatusCode;
 pub(crate) use text::{
-    DAY_MS, counted, date, duration, now_ms, number, pretty, sentence, shortened, tag_texts, time,
-    url, words,
+    DAY_MS, date, duration, now_ms, number, pretty, sentence, shortened, tag_texts, time, url,
+    words,
 };
 
 use crate::problem::{Problem, Result};

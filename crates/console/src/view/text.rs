@@ -35,12 +35,6 @@ pub(crate) fn number(value: u64) -> String {
     }
 }
 
-/// Writes `1 day` or `2 days`.
-pub(crate) fn counted(count: impl Into<u64>, noun: &str) -> String {
-    let count = count.into();
-    format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
-}
-
 /// Writes a period in the largest unit that divides it.
 pub(crate) fn duration(seconds: u64) -> String {
     match [86_400, 3600, 60].into_iter().find(|unit| seconds > 0 && seconds.is_multiple_of(*unit)) {

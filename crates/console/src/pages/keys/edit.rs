@@ -88,7 +88,7 @@ async fn add_alias(r: &Request<'_>, key: &v1::Key) -> Result<Vec<v1::PendingZone
 }
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
-    let instance = Directory::load(r).await?.selected(r);
+    let instance = Directory::load(r).await?.target(r);
     let offers = offers(r, &instance).await?;
     let usages: std::collections::BTreeSet<_> = offers.iter().map(|(_, usage)| *usage).collect();
     let spec = |(spec, usage): &(KeySpec, KeyUsage)| {

@@ -39,7 +39,7 @@ fn expiry_field() -> Field {
 }
 
 async fn as_new_key(r: &Request<'_>) -> Result<Reply> {
-    let instance = Directory::load(r).await?.selected(r);
+    let instance = Directory::load(r).await?.target(r);
     r.require(P::ImportKey, On::Instance(&instance.instance_id))?;
     let specs = SYMMETRIC.map(|spec| Choice::new(spec as i32, spec_name(spec)));
     let specs = [Choice::new("", t!("operations-spec-detected"))].into_iter().chain(specs);

@@ -56,7 +56,7 @@ async fn value(r: &Request<'_>) -> Result<(Bytes, bool)> {
 }
 
 pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
-    let instance = Directory::load(r).await?.selected(r);
+    let instance = Directory::load(r).await?.target(r);
     let back = Action::link(t!("secrets"), url("secrets", &[("instance", &instance.instance_id)]));
     let summary = if instance.name.is_empty() {
         String::new()
