@@ -284,8 +284,32 @@ groups:
         annotations:
           summary: Log entries never reached the backup's bucket
           runbook_url: docs/runbook.md#backup-gap
+      - alert: TwinkeepRotationFailing
+        expr: max(twinkeep_api_rotation_problem_secrets{job="twinkeep", problem="failing"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The rotation of a database password keeps failing
+          runbook_url: docs/runbook.md#rotation-failing
+      - alert: TwinkeepRotationPaused
+        expr: max(twinkeep_api_rotation_problem_secrets{job="twinkeep", problem="paused"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Database passwords have not rotated since a restore
+          runbook_url: docs/runbook.md#rotation-paused
+      - alert: TwinkeepRotationOverdue
+        expr: max(twinkeep_api_rotation_problem_secrets{job="twinkeep", problem="overdue"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The rotation of a database password is overdue
+          runbook_url: docs/runbook.md#rotation-overdue
       - alert: TwinkeepScheduledWorkFails
-        expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", outcome="failed"}[5m])) > 0
+        expr: sum by (task) (increase(twinkeep_api_scheduled_tasks_total{job="twinkeep", task!="rotate-secret", outcome="failed"}[5m])) > 0
         for: 15m
         labels:
           severity: warning

@@ -267,6 +267,32 @@ tests:
           - exp_labels: { task: rotate, severity: warning }
             exp_annotations: { summary: The scheduled task rotate keeps failing, runbook_url: docs/runbook.md#scheduled-work-fails }
 
+  - name: rotations of secrets fail, are paused and are overdue
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="failing"}', values: '1 1 0 2x17' }
+      - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="paused"}', values: '1 1 0 2x17' }
+      - { series: 'twinkeep_api_rotation_problem_secrets{job="twinkeep", node="a1", problem="overdue"}', values: '1 1 0 2x17' }
+      - { series: 'twinkeep_api_scheduled_tasks_total{job="twinkeep", node="a1", task="rotate-secret", outcome="failed"}', values: '0+2x20' }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: TwinkeepRotationFailing, exp_alerts: [] }
+      - { eval_time: 20m, alertname: TwinkeepScheduledWorkFails, exp_alerts: [] }
+      - eval_time: 10m
+        alertname: TwinkeepRotationFailing
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: The rotation of a database password keeps failing, runbook_url: docs/runbook.md#rotation-failing }
+      - eval_time: 10m
+        alertname: TwinkeepRotationPaused
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: Database passwords have not rotated since a restore, runbook_url: docs/runbook.md#rotation-paused }
+      - eval_time: 10m
+        alertname: TwinkeepRotationOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: The rotation of a database password is overdue, runbook_url: docs/runbook.md#rotation-overdue }
+
   - name: snapshots stop while two nodes have an old state
     interval: 1m
     input_series:

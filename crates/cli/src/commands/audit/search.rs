@@ -65,6 +65,7 @@ pub(crate) struct Search {
 fn operation(text: &str) -> Result<String, &'static str> {
     const INTERNAL: &str = "HsmConnect HsmMakeSeal HsmGenerateKey HsmUnwrapKey HsmDestroyObject ScheduledRotation ScheduledDeletion \
         ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation RetireRoot \
+        SecretRotation SecretLoginCheck \
         ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
         ClusterRestored BackupChainStarted BackupLogDeletion";
     let name = text.trim().replace(['-', '_'], "");

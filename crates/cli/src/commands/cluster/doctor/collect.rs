@@ -149,6 +149,7 @@ fn own(response: &v1::DiagnoseResponse) -> NodeReport {
         deletions_held: response.deletion_hold.as_ref().map(|hold| hold.cause.clone()),
         secret_keys_due: response.secret_keys_due.clone(),
         external_problems: response.external_problems.clone(),
+        rotation_problems: response.rotation_problems.clone(),
         instance_warnings: response.instance_warnings.clone(),
         audit_problem: response.audit_problem.clone(),
         audit_segments_lost: response.audit_segments_lost,

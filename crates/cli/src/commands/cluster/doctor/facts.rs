@@ -101,6 +101,7 @@ pub(super) struct NodeReport {
     pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
     /// Proxy endpoints that it has stopped using.
     pub(super) external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
+    pub(super) rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
     pub(super) audit_segments_lost: u64,
     pub(super) audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
     /// Whether nothing limits the size of its audit log.

@@ -8,6 +8,7 @@ mod hsms;
 mod rate_limits;
 mod root_age;
 mod root_ceremony;
+mod rotation;
 mod settings;
 mod timing;
 
@@ -88,6 +89,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(secret_keys(facts));
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
+    all.extend(rotation::findings(facts));
     all.extend(rate_limits::finding(facts));
     all.extend(timing::findings(facts));
     all.extend(settings::findings(facts));

@@ -46,6 +46,7 @@ fn own() -> NodeReport {
         secret_keys_due: Vec::new(),
         instance_warnings: Vec::new(),
         external_problems: Vec::new(),
+        rotation_problems: Vec::new(),
         audit_segments_lost: 0,
         audit_destinations: Vec::new(),
         audit_unlimited: false,
