@@ -10,6 +10,7 @@ pub mod network;
 mod process;
 mod programs;
 pub mod prometheus;
+pub mod rotating;
 pub mod shamir;
 mod shell;
 pub mod writes;

@@ -10,6 +10,7 @@ mod revocation;
 mod rollback;
 mod root_key;
 mod saturation;
+mod slow_secret_rotation;
 mod stalled_disk;
 mod stream_storm;
 mod upgrade;
