@@ -8,6 +8,7 @@ mod erasure;
 mod neighbor;
 mod rates;
 mod rewrap;
+mod rotation;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -29,7 +30,7 @@ pub struct ScaleOptions {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "rates,records,instances,neighbor,rewrap,backup,idle"
+        default_value = "rates,records,instances,neighbor,rewrap,backup,idle,rotation"
     )]
     only: Vec<Part>,
     /// Rounds of two seconds for each kind of write in `rates`, and for CreateKey in `backup`.
@@ -53,6 +54,9 @@ pub struct ScaleOptions {
     /// The number of changes that the restore of `backup` replays.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     changes: u32,
+    /// The number of secrets that are due together in `rotation`.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(20..=10_000))]
+    rotating_secrets: u32,
     /// The nodes of each cluster, as for `twinkeep dev up`. 1+1+1 fills up sooner.
     #[arg(long, default_value = "2+2+1")]
     topology: String,
@@ -77,6 +81,8 @@ enum Part {
     Backup,
     /// Continuous backup's uploads on an idle cluster; takes over two minutes
     Idle,
+    /// The rotation of database passwords; needs PostgreSQL
+    Rotation,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -124,6 +130,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Neighbor => neighbor::run(&nodes, options, report).await,
         Part::Rewrap => rewrap::run(&nodes, options, report).await,
         Part::Backup => backup::run(&nodes, options, report).await,
+        Part::Rotation => rotation::run(&nodes, options.rotating_secrets, report).await,
         Part::Idle => backup::idle(&nodes, report).await,
     }
 }

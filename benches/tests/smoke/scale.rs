@@ -9,7 +9,8 @@ fn slow_every_part_reports_its_ratios() -> anyhow::Result<()> {
     let reports = tempfile::tempdir()?;
     let output = Command::new(env!("CARGO_BIN_EXE_twinkeep-bench"))
         .args(["scale", "--topology=1+1+1", "--rounds=1", "--records=1000", "--instances=20"])
-        .args(["--only=rates,records,instances,neighbor,rewrap,backup", "--changes=200"])
+        .args(["--only=rates,records,instances,neighbor,rewrap,backup,rotation", "--changes=200"])
+        .args(["--rotating-secrets=20"])
         .args(["--seconds=1", "--write-rate=20", "--rewrap-keys=500", "--reports"])
         .arg(reports.path())
         .output()?;
