@@ -50,6 +50,10 @@ where
     assert_eq!(minicbor::decode::<T>(&bytes).unwrap(), *value, "{name} does not come back");
 }
 
+fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+    text.parse().unwrap()
+}
+
 fn check_bytes(name: &str, bytes: &[u8]) {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let path =
@@ -767,9 +771,6 @@ fn instance_and_network_commands_and_records_keep_their_encoding() {
         self, InstanceChange, InstanceEdit, KeyCount, Properties, Release, Settings, Subnet, Terms,
     };
     use twinkeep_core::network::{Cidr, Network, Vpc, Vswitch};
-    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
-        text.parse().unwrap()
-    }
     let (instance, expected) = (InstanceId::from_bytes([0x20; 16]), Revision::FIRST);
     let terms = Terms {
         qps: Some(1),
@@ -1018,9 +1019,6 @@ fn external_commands_and_records_keep_their_encoding() {
         Connectivity, ExternalChange, ExternalEdit, ExternalRefusal, Fingerprint, KeyLink, Proxy,
     };
     use twinkeep_core::network::{EndpointService, ServiceEdit};
-    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
-        text.parse().unwrap()
-    }
     let (instance, key, expected) =
         (InstanceId::from_bytes([0x20; 16]), KeyId::from_bytes([0xa0; 16]), Revision::FIRST);
     let id = AccessKeyId::from_random([1; 22]);
@@ -1130,9 +1128,6 @@ fn secrets_policies_and_credentials() {
         SecretInstances, Stage, Value, Version,
     };
 
-    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
-        text.parse().unwrap()
-    }
     let (instance, key, id, revision) = (
         InstanceId::from_bytes([0x20; 16]),
         KeyId::from_bytes([0xa0; 16]),
@@ -1368,9 +1363,6 @@ fn secret_versions_and_settings_keep_their_encoding() {
         SecretSettings, Selection, SettingsChange, Version, VersionState,
     };
 
-    fn name<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
-        text.parse().unwrap()
-    }
     let (instance, key) = (InstanceId::from_bytes([0x20; 16]), KeyId::from_bytes([0xa0; 16]));
     let (origin, revision) = (ValueId::from_bytes([3; 16]), Revision::FIRST);
     let change = SettingsChange {
@@ -1695,4 +1687,151 @@ fn every_sealed_record_of_a_command_is_checked() {
         }
     }
     assert!(checked >= 20, "only {checked} records were found");
+}
+
+#[test]
+fn secret_rotation_keeps_its_encoding() {
+    use twinkeep_core::id::ValueId;
+    use twinkeep_core::record::Record as _;
+    use twinkeep_core::secret::{
+        AdminUses, Connection, Database, DatabaseEngine, Intervals, NewSecret, Phase, Previous,
+        Rotation, RotationChange, RotationDue, RotationEdit, RotationFailure, RotationRefusal,
+        RotationRequest, RotationSetup, RotationStep, Secret, SecretChange, SecretEdit, Value,
+    };
+
+    let (instance, key) = (InstanceId::from_bytes([1; 16]), KeyId::from_bytes([2; 16]));
+    let (origin, revision) = (ValueId::from_bytes([3; 16]), Revision::FIRST);
+    let blob = |byte| SealedBlob::from_envelope(vec![byte]);
+    let database = Database {
+        engine: DatabaseEngine::Postgres,
+        address: "db:5".into(),
+        name: "d".into(),
+        ca_pem: "p".into(),
+        admin: Some(name("root")),
+        accounts: [name("a"), name("b")].into(),
+    };
+    let intervals = Intervals { interval_s: Some(60), min_interval_s: Some(7) };
+    let setup = RotationSetup {
+        connection: name("c"),
+        accounts: vec![name("a")],
+        intervals,
+        tested: origin,
+    };
+    let request = RotationRequest { version: Some(name("v")), is_forced: true };
+    let new = NewSecret {
+        instance,
+        name: name("s"),
+        origin,
+        key,
+        description: Default::default(),
+        tags: Default::default(),
+        version: None,
+        metadata: None,
+    };
+    let mut commands: Vec<Command> = vec![
+        SecretChange::CreateRotating(new, revision, setup.clone()).into(),
+        RotationChange::Connection {
+            instance,
+            name: name("c"),
+            database: Some(database.clone()),
+            expected: revision,
+        }
+        .into(),
+    ];
+    for edit in [
+        RotationEdit::SetUp(setup),
+        RotationEdit::Schedule(intervals),
+        RotationEdit::Request(request.clone()),
+        RotationEdit::Remove,
+    ] {
+        let (expected, precondition, edit) =
+            ((origin, revision), Default::default(), SecretEdit::Rotation(edit));
+        commands.push(
+            SecretChange::Edit { instance, name: name("s"), expected, precondition, edit }.into(),
+        );
+    }
+    for step in [
+        RotationStep::Store(key, Value { id: origin, data_key: blob(4), ciphertext: blob(5) }),
+        RotationStep::Confirm(revision),
+        RotationStep::Finish,
+        RotationStep::Retire,
+        RotationStep::Checked,
+        RotationStep::Fail { message: "m".into(), is_undone: true },
+    ] {
+        commands.push(RotationChange::Step { instance, name: name("s"), expected: 6, step }.into());
+    }
+    assert!(commands.iter().all(|one| one.min_version() == ClusterVersion::SECRET_ROTATION));
+    check("secret-rotation-commands", &commands);
+
+    let rotation = Rotation {
+        connection: name("c"),
+        accounts: vec![name("a"), name("b")],
+        interval_s: 60,
+        min_interval_s: 7,
+        index: 8,
+        phase: Phase::Setting,
+        request: Some(request),
+        previous: Previous::RetiredAt(9),
+        completed: 10,
+        last_ms: 11,
+        changed_ms: 12,
+        failure: Some(RotationFailure { count: 13, message: "m".into(), retry_ms: 14 }),
+        is_paused: false,
+        needs_check: true,
+    };
+    let secret = Secret {
+        instance,
+        name: name("s"),
+        origin,
+        key,
+        description: Default::default(),
+        tags: Default::default(),
+        versions: Vec::new(),
+        stages: Default::default(),
+        versions_added: 0,
+        created_by: caller(),
+        created_ms: 1,
+        updated_ms: 2,
+        revision,
+        deletion_ms: None,
+        policy: None,
+        metadata: Default::default(),
+        rotation: Some(Box::new(rotation)),
+    };
+    let connection = Connection {
+        instance,
+        name: name("c"),
+        database,
+        revision,
+        claims: [(name("a"), name("s"))].into(),
+    };
+    let uses = AdminUses { instance, secret: name("root"), connections: [name("c")].into() };
+    let due = RotationDue::of(&secret).unwrap();
+    check_bytes(
+        "secret-rotation-rows",
+        &[connection.own_row(), uses.own_row(), due.own_row()].concat(),
+    );
+    let refusals = [
+        RotationRefusal::NoConnection(name("c")),
+        RotationRefusal::ConnectionExists(name("c")),
+        RotationRefusal::NotListed(name("c"), name("a")),
+        RotationRefusal::ListedTwice(name("c"), name("a")),
+        RotationRefusal::Claimed(name("c"), name("a")),
+        RotationRefusal::NeedsAdmin(name("c")),
+        RotationRefusal::IsAdmin(name("s"), name("c")),
+        RotationRefusal::NotRotating(name("s")),
+        RotationRefusal::Rotating(name("s")),
+        RotationRefusal::InProgress(name("s")),
+        RotationRefusal::StaleStep,
+    ];
+    let variants = (
+        [Phase::Idle, Phase::Stored],
+        [Previous::Unused, Previous::Served],
+        DatabaseEngine::MariaDb,
+    );
+    let applied = Applied::Connection(Box::new(connection));
+    check(
+        "secret-rotation-records",
+        &(secret, applied, uses, due, variants, refusals.map(Refusal::from)),
+    );
 }
