@@ -109,6 +109,7 @@ operations-ca-switched = Switched; retire next
 
 operations-import = Import key
 operations-import-summary = Creates a key in the instance { $instance }. The console encrypts your material to a single-use wrapping key, and does not store it.
+operations-import-external = An external instance holds no key material. Import the key at your key manager.
 operations-reimport = Import key material
 operations-reimport-summary = A key that has had material accepts only the same material again. The console does not store it.
 operations-material = Key material

@@ -111,6 +111,7 @@ operations-ca-switched = 已切换，待停用旧 CA
 
 operations-import = 导入密钥
 operations-import-summary = 在实例 { $instance } 中创建密钥。控制台使用一次性包装公钥加密您的密钥材料，且不会保存。
+operations-import-external = 外部密钥管理实例不保存密钥材料。请在您的密钥管理设施中导入密钥。
 operations-reimport = 导入密钥材料
 operations-reimport-summary = 导入过密钥材料的密钥只能再次导入相同的材料。控制台不会保存密钥材料。
 operations-material = 密钥材料

@@ -15,6 +15,16 @@ async fn load(r: &Request<'_>) -> Result<Vec<v1::JwtIssuer>> {
     Ok(r.client.list_jwt_issuers(Default::default()).await?.issuers)
 }
 
+/// Shows each rule's caller, with all of its conditions below it.
+fn rules_text(issuer: &v1::JwtIssuer) -> String {
+    let mut lines = Vec::new();
+    for rule in &issuer.rules {
+        lines.push(rule.caller.clone());
+        lines.extend(rule.claims.iter().map(|claim| format!("  {}={}", claim.name, claim.pattern)));
+    }
+    lines.join("\n")
+}
+
 /// Writes one rule on each line.
 fn rules_json(issuer: &v1::JwtIssuer) -> String {
     let line = |rule: &v1::JwtRule| format!("  {}", serde_json::json!(Rule::of(rule.clone())));
@@ -29,7 +39,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
         row![
             Cell::name(&one.name, &one.issuer, ""),
             Cell::Chips(one.audiences.clone()),
-            Cell::Details(t!("operations-rule-count", count = one.rules.len()), rules_json(one)),
+            Cell::Details(t!("operations-rule-count", count = one.rules.len()), rules_text(one)),
             Cell::Actions(vec![
                 action(t!("edit"), "access/issuer", P::PutJwtIssuer),
                 action(t!("delete"), "access/delete-issuer", P::DeleteJwtIssuer).danger(),

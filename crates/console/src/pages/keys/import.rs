@@ -11,7 +11,7 @@ use crate::formats::key_material;
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
-use crate::view::{Action, Block, Choice, Field, Form, Kind, Tone, date, url};
+use crate::view::{Action, Block, Card, Choice, Field, Form, Kind, Page, Tone, date, url};
 
 /// The node or its HSM first generates an RSA-4096 key.
 const IMPORT_TIME_MAX: Duration = Duration::from_secs(120);
@@ -41,6 +41,10 @@ fn expiry_field() -> Field {
 async fn as_new_key(r: &Request<'_>) -> Result<Reply> {
     let instance = Directory::load(r).await?.target(r);
     r.require(P::ImportKey, On::Instance(&instance.instance_id))?;
+    if instance.r#type() == InstanceType::External {
+        let cards = vec![Card::bare([Block::note(Tone::Info, t!("operations-import-external"))])];
+        return Ok(Page { cards, ..Page::new(t!("operations-import"), "") }.into());
+    }
     let specs = SYMMETRIC.map(|spec| Choice::new(spec as i32, spec_name(spec)));
     let specs = [Choice::new("", t!("operations-spec-detected"))].into_iter().chain(specs);
     let usages = [KeyUsage::EncryptDecrypt, KeyUsage::SignVerify, KeyUsage::KeyAgreement]

@@ -161,9 +161,11 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         ]),
     );
     let found = find(r, &listing).await.map(|found| results(r, &listing, &found));
-    let create = url("keys/create", &[("instance", listing.instance.as_deref().unwrap_or(""))]);
-    page.actions =
-        vec![r.action(t!("keys-create-key"), create, P::CreateKey, listing.on()).primary()];
+    let link = |path| url(path, &[("instance", listing.instance.as_deref().unwrap_or(""))]);
+    page.actions = vec![
+        r.action(t!("operations-import"), link("keys/import"), P::ImportKey, listing.on()),
+        r.action(t!("keys-create-key"), link("keys/create"), P::CreateKey, listing.on()).primary(),
+    ];
     // A new key needs one instance.
     page.actions.retain(|_| listing.instance.is_some());
     page.cards = vec![filter.above(r, found)];
