@@ -23,6 +23,8 @@ pub(crate) struct State {
     pub(crate) log: Vec<String>,
     /// The operation that would get this position in the log fails.
     pub(crate) fault: Option<(usize, Fault)>,
+    /// Whether any password logs in.
+    pub(crate) trusts_all: bool,
     /// Connections to this address wait.
     pub(crate) hanging: Option<String>,
 }
@@ -71,8 +73,10 @@ impl Databases for FakeDatabase {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         self.run("login", login.account, |state| match state.passwords.get(login.account) {
-            Some(password) if password == login.password => Ok(()),
-            _ => Err(Error::WrongPassword(login.account.to_owned())),
+            Some(password) if password == login.password || state.trusts_all => Ok(()),
+            // As PostgreSQL does if pg_hba.conf names roles.
+            None => Err(Error::Rejected("no pg_hba.conf entry".to_owned())),
+            Some(_) => Err(Error::WrongPassword(login.account.to_owned())),
         })
     }
 

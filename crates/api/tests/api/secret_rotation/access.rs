@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use twinkeep_api::ports::ControlPlane as _;
-use twinkeep_core::access::Role;
+use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::instance::Release;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
 use twinkeep_core::state::Table;
@@ -211,4 +211,27 @@ async fn release_of_the_instance_leaves_no_row() {
     node.control
         .apply(None, InstanceChange::Edit { instance: MAIN, edit, expected: main.revision }.into());
     assert_eq!(rows(), [0, 0]);
+}
+
+#[tokio::test]
+async fn moving_a_connection_needs_read_access_to_its_secrets() {
+    let node = start_rotating(json!({})).await;
+    node.bind("blind", &[Grant { role: Role::Admin, scope: Scope::Cluster }]);
+    let moved = connection(json!({"address": "other.invalid:5432", "adminSecret": ""}));
+    node.fails("blind", PUT, moved.clone(), "PERMISSION_DENIED", "GET_SECRET_VALUE").await;
+    node.ok("admin", PUT, moved).await;
+}
+
+#[tokio::test]
+async fn database_that_accepts_any_password_is_refused() {
+    let node = start().await;
+    node.database.0.lock().trusts_all = true;
+    node.fails(
+        "app",
+        "CreateSecret",
+        new_secret("db", "app", json!({})),
+        "DATABASE_REJECTED",
+        "any password",
+    )
+    .await;
 }

@@ -11,7 +11,9 @@ use twinkeep_core::id::{NodeId, Revision};
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Mode, Record as _, ReplicationRecord};
-use twinkeep_core::secret::{Phase, Previous, RotationChange, RotationStep};
+use twinkeep_core::secret::{
+    Phase, Previous, RotationChange, RotationEdit, RotationStep, Secret, SecretChange, SecretEdit,
+};
 
 use super::{
     FIRST_PASSWORD, PUT, UPDATE, advance, connection, db, logs_in, new_secret, read, rotate,
@@ -253,6 +255,7 @@ async fn restore_pauses_and_adopts_a_pending_password_that_logs_in() {
     restore(&node);
     until(&node, |rotation| !rotation.needs_check).await;
     assert!(logs_in(&node, "ACSCurrent").await);
+    node.ok("app", UPDATE, db(json!({"rotation": {"intervalSeconds": 60}}))).await;
     advance(&node, 60);
     assert_no_change(&node).await;
     assert_eq!(problems(&node, "admin").await[0]["kind"], "paused");
@@ -297,4 +300,31 @@ async fn rotation_follows_the_key_the_settings_and_a_rotating_administrator() {
         assert!(logs_in(&node, "ACSCurrent").await);
     }
     assert_eq!(stored(&node.control).versions.len(), 2);
+}
+
+#[tokio::test]
+async fn first_rotation_resumes_before_the_second_account_exists() {
+    let node = start_rotating(json!({"twoAccounts": true})).await;
+    take_log(&node);
+    node.database.0.lock().fault = Some((3, Fault::RequestLost));
+    assert_rotation_fails(&node, "creating the second account").await;
+    assert_eq!(rotate(&node, json!({})).await["versionId"], "v2");
+}
+
+#[tokio::test]
+async fn rotation_cannot_be_removed_while_a_retry_sets_the_password() {
+    let node = start_rotating(json!({})).await;
+    take_log(&node);
+    node.database.0.lock().fault = Some((0, Fault::RequestLost));
+    assert_rotation_fails(&node, "broke").await;
+    in_phase(&node.control, Phase::Setting, |control| {
+        let Secret { instance, name, origin, revision, .. } = stored(control);
+        let (expected, edit) = ((origin, revision), SecretEdit::Rotation(RotationEdit::Remove));
+        let remove =
+            SecretChange::Edit { instance, name, expected, precondition: Default::default(), edit };
+        control.apply(Some("app"), remove.into());
+    });
+    advance(&node, 1);
+    until(&node, |rotation| rotation.completed == 1).await;
+    assert!(logs_in(&node, "ACSCurrent").await);
 }
