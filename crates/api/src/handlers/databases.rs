@@ -214,6 +214,12 @@ impl Put {
             return Err(CallError::NotAssigned(NOT_ASSIGNED));
         }
         self.admin(call)?;
+        // The leader will send these passwords to the new address.
+        for secret in old.iter().filter(|old| !has_address(old)).flat_map(|old| old.claims.values())
+        {
+            call.on_secret(Some(instance.into()), secret)?
+                .also_require(Permission::GetSecretValue)?;
+        }
         let (database, expected) =
             (Some(self.database.clone()), SecretCount::of(view, instance)?.revision);
         Ok(RotationChange::Connection { instance, name, database, expected }.into())

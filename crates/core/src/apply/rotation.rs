@@ -91,7 +91,10 @@ impl<S: Write> Apply<'_, S> {
                 }
                 value.store(self.state);
             }
-            RotationStep::Confirm(_) => rotation.phase = Phase::Setting,
+            RotationStep::Confirm(_) => {
+                rotation.phase = Phase::Setting;
+                rotation.failure.iter_mut().for_each(|failure| failure.retry_ms = 0);
+            }
             RotationStep::Finish => secret.finish_rotation(context)?,
             RotationStep::Retire => {
                 (rotation.previous, rotation.failure) =

@@ -33,11 +33,13 @@ impl Secret {
         if conflicts { Err(RotationRefusal::Rotating(self.name.clone())) } else { Ok(()) }
     }
 
-    /// Refuses to stop a rotation that is changing the database. A failing one can be stopped,
-    /// because its database may never return; the pending version keeps the new password.
+    /// Refuses to stop a rotation that is changing the database. Between failed attempts it can be
+    /// stopped, because its database may never return; the pending version keeps the new password.
     pub(crate) fn check_not_setting(&self) -> Result<(), RotationRefusal> {
         match self.rotation.as_deref() {
-            Some(Rotation { phase: Phase::Setting, failure: None, is_paused: false, .. }) => {
+            Some(rotation @ Rotation { phase: Phase::Setting, is_paused: false, .. })
+                if rotation.retry_ms() == 0 =>
+            {
                 Err(RotationRefusal::InProgress(self.name.clone()))
             }
             _ => Ok(()),
@@ -88,7 +90,9 @@ impl Secret {
     }
 
     pub(crate) fn schedule_rotation(&mut self, new: Intervals, now: UnixMs) -> Result<(), Refusal> {
-        let rotation = self.resume_rotation(now)?;
+        let rotation = self.end_backoff(now)?;
+        // A tool that applies its settings to a restored copy must not resume rotation there.
+        rotation.is_paused &= new != Intervals::default();
         rotation.interval_s = new.interval_s.unwrap_or(rotation.interval_s);
         rotation.min_interval_s = new.min_interval_s.unwrap_or(rotation.min_interval_s);
         Ok(())
@@ -112,17 +116,19 @@ impl Secret {
                 return Err(RotationRefusal::InProgress(self.name.clone()).into());
             }
         }
-        self.resume_rotation(now)?.request = Some(RotationRequest {
+        let rotation = self.end_backoff(now)?;
+        rotation.is_paused = false;
+        rotation.request = Some(RotationRequest {
             version: planned.or(new.version),
             is_forced: requested.is_forced || new.is_forced,
         });
         Ok(())
     }
 
-    /// Ends a pause and a backoff. Also corrects times from a clock that was ahead.
-    fn resume_rotation(&mut self, now: UnixMs) -> Result<&mut Rotation, RotationRefusal> {
+    /// Forgets earlier failures. Also corrects times from a clock that was ahead.
+    fn end_backoff(&mut self, now: UnixMs) -> Result<&mut Rotation, RotationRefusal> {
         let rotation = self.rotation_mut()?;
-        (rotation.is_paused, rotation.failure, rotation.changed_ms) = (false, None, now);
+        (rotation.failure, rotation.changed_ms) = (None, now);
         rotation.last_ms = rotation.last_ms.min(now);
         if let Previous::RetiredAt(at_ms) = &mut rotation.previous {
             *at_ms = now.min(*at_ms);

@@ -110,7 +110,7 @@ pub struct RotationFailure {
     /// The cause, without any password.
     #[n(1)]
     pub message: String,
-    /// When the next attempt is due.
+    /// When the next attempt is due; 0 once that attempt may change the database.
     #[n(2)]
     pub retry_ms: UnixMs,
 }
@@ -173,7 +173,7 @@ impl Rotation {
         }
     }
 
-    fn retry_ms(&self) -> UnixMs {
+    pub(crate) fn retry_ms(&self) -> UnixMs {
         self.failure.as_ref().map_or(0, |failure| failure.retry_ms)
     }
 

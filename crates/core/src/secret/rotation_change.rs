@@ -91,7 +91,7 @@ pub enum RotationEdit {
     /// Sets up rotation.
     #[n(1)]
     SetUp(#[n(0)] RotationSetup),
-    /// Changes the intervals, and resumes a paused rotation.
+    /// Changes the intervals. Without any interval, it resumes a paused rotation.
     #[n(2)]
     Schedule(#[n(0)] Intervals),
     /// Requests a rotation, and resumes a paused one.

@@ -104,7 +104,10 @@ impl Secrets {
 
     fn waiting_reason(&self, rotation: &Rotation) -> Option<String> {
         if rotation.is_paused {
-            return Some("paused after a restore or recovery; rotate the secret or update its rotation to resume".to_owned());
+            return Some(
+                "paused after a restore or recovery; run `twinkeep secret set-rotation --resume`"
+                    .to_owned(),
+            );
         }
         if let Some(zone) = self.changes.control().missing_zone() {
             return Some(format!("zone {zone} is unavailable or catching up"));

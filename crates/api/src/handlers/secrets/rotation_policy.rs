@@ -5,10 +5,10 @@ use twinkeep_core::id::{InstanceId, ValueId};
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
-    AccountName, Intervals, Precondition, Rotation, RotationEdit, RotationRefusal, RotationSetup,
-    SecretEdit, SecretName, VALUE_BYTES_MAX,
+    AccountName, Database, Intervals, Precondition, Rotation, RotationEdit, RotationRefusal,
+    RotationSetup, SecretEdit, SecretName, VALUE_BYTES_MAX,
 };
-use twinkeep_database::Login;
+use twinkeep_database::{Error as DatabaseError, Login};
 use twinkeep_proto::v1;
 
 use super::write::Write;
@@ -139,7 +139,7 @@ impl Secrets {
             }),
         );
         for login in logins {
-            let tested = self.databases.test_login(&connection.database, login).await;
+            let tested = self.prove_password(&connection.database, login).await;
             tested.map_err(CallError::database("the login test"))?;
         }
         Ok(RotationSetup {
@@ -148,6 +148,26 @@ impl Secrets {
             intervals: policy.intervals,
             tested,
         })
+    }
+
+    /// Tests a login, and that it depends on the password. The wrong password comes first, so that
+    /// the right one resets the database's count of failed logins.
+    async fn prove_password(
+        &self,
+        database: &Database,
+        login: Login<'_>,
+    ) -> Result<(), DatabaseError> {
+        let wrong = Login { password: "twinkeep-expects-this-login-to-fail", ..login };
+        match self.databases.test_login(database, wrong).await {
+            Err(DatabaseError::WrongPassword(_)) => {
+                self.databases.test_login(database, login).await
+            }
+            Err(error) => Err(error),
+            Ok(()) => Err(DatabaseError::Rejected(format!(
+                "the database accepts any password for `{}`; require password authentication",
+                login.account
+            ))),
+        }
     }
 }
 

@@ -319,6 +319,8 @@ impl<'a> Attempt<'a> {
         match self.test(pending).await {
             Ok(()) => Ok(true),
             Err(DatabaseError::WrongPassword(_)) => Ok(false),
+            // The second account may not exist yet, and databases report that in several ways.
+            Err(DatabaseError::Rejected(_)) if self.rotation().accounts.len() > 1 => Ok(false),
             Err(error) => Err(CallError::database("the login with the new password")(error)),
         }
     }

@@ -1,7 +1,7 @@
 //! Rotates database passwords on the leader (ADR 79).
 //!
 //! Each connection and each instance has its own limit of concurrent attempts, so a database that
-//! hangs delays only its own secrets.
+//! hangs cannot keep others from rotating.
 
 mod attempt;
 mod problems;
@@ -84,22 +84,26 @@ impl Queue {
         let mut due: Vec<_> = due.into_iter().map(|entry| (retry_at(&entry), entry)).collect();
         due.sort_by_key(|(at, _)| *at);
         let (now, before) = (Instant::now(), self.running.len());
-        for (at, entry) in due {
-            if at.is_none_or(|at| at <= now) && self.has_room(&entry) {
-                self.running.push(entry);
-            } else if let Some(at) = at {
-                self.deferred.insert((entry.instance, entry.name), at);
-            }
+        // Connections with fewer attempts come first, because several may lead to one hanging server.
+        for limit in 1..=CONNECTION_ATTEMPTS_MAX {
+            due.retain(|(at, entry)| {
+                let starts = at.is_none_or(|at| at <= now) && self.has_room(entry, limit);
+                self.running.extend(starts.then(|| entry.clone()));
+                !starts
+            });
         }
+        self.deferred.extend(
+            due.into_iter().filter_map(|(at, entry)| Some(((entry.instance, entry.name), at?))),
+        );
         self.running[before..].to_vec()
     }
 
-    fn has_room(&self, entry: &RotationDue) -> bool {
+    fn has_room(&self, entry: &RotationDue, connection_limit: usize) -> bool {
         let same_instance = || self.running.iter().filter(|one| one.instance == entry.instance);
         self.running.len() < ATTEMPTS_MAX
             && same_instance().count() < INSTANCE_ATTEMPTS_MAX
             && same_instance().filter(|one| one.connection == entry.connection).count()
-                < CONNECTION_ATTEMPTS_MAX
+                < connection_limit
             && same_instance().all(|one| one.name != entry.name)
     }
 
