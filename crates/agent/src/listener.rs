@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,4 +131,10 @@ async fn serve(
 /// these headers.
 pub(crate) fn is_from_browser(headers: &http::HeaderMap) -> bool {
     headers.contains_key(http::header::ORIGIN) || headers.contains_key("sec-fetch-site")
+}
+
+/// Tells whether a host is one that no web page can rebind.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 import uuid
+from contextlib import suppress
 from os import environ as env
 
 PLAINTEXT = b"attack at dawn"
@@ -82,7 +83,7 @@ def hvac():
 
 
 def curl():
-    def call(name, **request):
+    def call(name, /, **request):
         command = ["curl", "-sS", "--fail-with-body", "--cacert", CA, "-H", "@-", "--json"]
         command += [json.dumps(request), f"{env['URL']}/v1/{name}"]
         header = f"Authorization: Bearer {env['TOKEN']}"
@@ -119,6 +120,14 @@ def change():
         report["written"].append(label)
 
 
+def change_eventually():
+    """Any election may fail a write."""
+    for _ in range(2):
+        with suppress(Exception):
+            return change()
+    change()
+
+
 def repeat(step, pause, failures):
     while not stop.wait(pause):
         try:
@@ -130,7 +139,7 @@ def repeat(step, pause, failures):
 report = {"calls": 0, "slowest": 0, "retries": 0, "failed": [], "written": [], "failed_writes": []}
 encrypt, decrypt, read_secret, write = globals()[sys.argv[1]]()
 use()
-change()
+change_eventually()
 report["slowest"] = 0
 print("calling", flush=True)
 stop = threading.Event()
@@ -142,4 +151,7 @@ sys.stdin.read()
 stop.set()
 for thread in threads:
     thread.join()
+# Whatever was lost, the client must work again by now.
+use()
+change_eventually()
 print(json.dumps(report))

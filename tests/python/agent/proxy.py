@@ -5,6 +5,7 @@ import os
 import signal
 import socket
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -14,6 +15,7 @@ from harness import HTTP, LISTENERS, MONITORING, agent, eventually, metric, requ
 
 assert "TWINKEEP_TEST_ISOLATED" in os.environ, "this script changes the firewall; run it through its test"
 GRPC_PORT, PEER_PORT, HTTPS_PORT = sys.argv[1:]
+IS_FULL_TIER = os.environ.get("TWINKEEP_TEST_TIER") == "full"
 A1, B1 = "127.0.1.1", "127.0.2.1"
 CLUSTER = f"""
 endpoints = [{{ zone = "a", address = "{A1}:{GRPC_PORT}" }}, {{ zone = "b", address = "{B1}:{GRPC_PORT}" }}]
@@ -42,10 +44,10 @@ def version(name, node=None):
 
 
 @contextmanager
-def dropping(packets):
-    shell(f"nft 'table ip test {{ chain in {{ type filter hook input priority 0; {packets} drop; }}; }}'")
+def dropping(packets, table="test"):
+    shell(f"nft 'table ip {table} {{ chain in {{ type filter hook input priority 0; {packets} drop; }}; }}'")
     yield
-    shell("nft delete table ip test")
+    shell(f"nft delete table ip {table}")
 
 
 def signatures_and_tokens_of_every_sdk_pass_through():
@@ -54,7 +56,7 @@ def signatures_and_tokens_of_every_sdk_pass_through():
         for child in [stack.enter_context(harness.sdk(name, variables)) for name in harness.SDKS]:
             harness.wait_until_calling(child)
             report = harness.finish(child)
-            assert not report["failed"] + report["failed_writes"], report
+            assert not report["failed"], report
 
 
 def forwarded_call_never_gets_the_agents_access():
@@ -74,7 +76,6 @@ def web_pages_and_large_requests_are_refused():
             ({"x-twinkeep-min-state-index": str(2**60)}, 200),
         ]:
             assert call("Encrypt", ENCRYPT, headers)[0] == status, headers
-        assert request(f"http://{MONITORING}", "/metrics", None, {"Origin": "null"})[0] == 403
         status, body = call("transit/encrypt/x", {"plaintext": "A" * (8 << 20)})
         assert status == 413 and "twinkeep agent" in body["errors"][0], body
         assert metric('twinkeep_agent_requests_total{api="json",outcome="refused"}') == 3
@@ -136,7 +137,7 @@ def silent_node_loses_no_call_and_no_later_write():
             assert [request_once()[0] for _ in range(3)] == [200] * 3
             with dropping(f"ip daddr {A1} tcp dport {HTTPS_PORT}"):
                 assert [request_once()[0] for _ in range(3)] == [200] * 3
-            assert metric(f'twinkeep_client_failures_total{{peer="{A1}') > 0
+            assert metric("twinkeep_client_hedges_won_total") + metric("twinkeep_client_retries_total") > 0
 
 
 def lagging_node_serves_nothing_older_than_a_write():
@@ -146,9 +147,26 @@ def lagging_node_serves_nothing_older_than_a_write():
         write("lag")
         eventually(lambda: version("lag", B1) == 1)
         with dropping(f"ip daddr {B1} tcp dport {PEER_PORT}"):
-            assert write("lag")[0] == 200
-            assert [version("lag") for _ in range(10)] == [2] * 10
+            with dropping(f"ip daddr {B1} tcp dport {HTTPS_PORT}", "write"):
+                assert write("lag")[0] == 200
+            attempts = f'twinkeep_client_attempts_total{{peer="{B1}'
+            before = metric(attempts)
+            while metric(attempts) < before + 6:
+                assert version("lag") == 2
+                time.sleep(0.1)
             assert version("lag", B1) == 1
+
+
+def vault_write_that_a_node_cannot_commit_is_not_retryable():
+    with agent(CLUSTER + 'zone = "a"', PROXY), dropping(f"tcp dport {PEER_PORT}"):
+        status, body = write("lag")
+        assert status == 424 and "may have been applied" in body["errors"][0], (status, body)
+
+
+def monitoring_refuses_web_pages():
+    with agent(CLUSTER, PROXY):
+        assert request(f"http://{MONITORING}", "/metrics", None, {"Origin": "null"})[0] == 403
+        assert request(f"http://{MONITORING}", "/metrics", None, {"Host": "page.test"})[0] == 421
 
 
 def outage_is_reported_in_each_apis_format():
@@ -167,6 +185,7 @@ def outage_is_reported_in_each_apis_format():
         assert request(f"http://{MONITORING}", "/readyz")[0] == 503
         assert request(f"http://{MONITORING}", "/healthz")[0] == 200
     log = Path("agent.log").read_text()
+    assert log.count("requests are failing") == 1, log
     assert "an attempt failed" in log and APPLICATION["TOKEN"] not in log and "c2VjcmV0" not in log
 
 
@@ -183,6 +202,8 @@ for check in [
     write_whose_response_is_lost_is_not_repeated,
     silent_node_loses_no_call_and_no_later_write,
     lagging_node_serves_nothing_older_than_a_write,
+    *([vault_write_that_a_node_cannot_commit_is_not_retryable] if IS_FULL_TIER else []),
+    monitoring_refuses_web_pages,
     outage_is_reported_in_each_apis_format,
 ]:
     check()

@@ -177,6 +177,7 @@ pub(super) static RPCS: LazyLock<Table> = LazyLock::new(|| {
     twinkeep_proto::credential_service_rpcs!(add { table });
     twinkeep_proto::crypto_service_rpcs!(add { table });
     twinkeep_proto::data_key_service_rpcs!(add { table });
+    twinkeep_proto::database_service_rpcs!(add { table });
     twinkeep_proto::external_service_rpcs!(add { table });
     twinkeep_proto::hsm_service_rpcs!(add { table });
     twinkeep_proto::instance_service_rpcs!(add { table });

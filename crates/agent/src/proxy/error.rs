@@ -15,7 +15,7 @@ pub(super) enum Error {
     Refused(StatusCode, &'static str),
     /// No node ran the request.
     Unavailable(String),
-    /// A write was sent, and no response arrived.
+    /// A write was sent, and no response says whether it was applied.
     OutcomeUnknown(String),
 }
 
@@ -34,14 +34,17 @@ impl From<twinkeep_client::Error> for Error {
     fn from(error: twinkeep_client::Error) -> Self {
         match error.outcome() {
             Outcome::NotDone => Self::Unavailable(format!("no node served the request: {error}")),
-            Outcome::Unknown => Self::OutcomeUnknown(format!(
-                "the change may have been applied; check before repeating it: {error}"
-            )),
+            Outcome::Unknown => Self::outcome_unknown(&error.to_string()),
         }
     }
 }
 
 impl Error {
+    pub(super) fn outcome_unknown(cause: &str) -> Self {
+        let advice = "the change may have been applied; check before repeating it";
+        Self::OutcomeUnknown(format!("{advice}: {cause}"))
+    }
+
     pub(super) fn into_response(self, api: Api) -> Response<Bytes> {
         let (status, reason, message) = match &self {
             Self::Refused(status @ StatusCode::PAYLOAD_TOO_LARGE, why) => {

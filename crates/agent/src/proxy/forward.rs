@@ -127,6 +127,11 @@ impl Forwarder {
         };
         let index = number(response.headers(), STATE_INDEX).unwrap_or(0);
         self.state_index.fetch_max(index, Ordering::Relaxed);
+        // The node may have replicated the write before it lost its leader.
+        let may_be_applied = matches!(response.status().as_u16(), 500 | 503);
+        if api == Api::Vault && class == Class::Write && may_be_applied {
+            return Err(Error::outcome_unknown(String::from_utf8_lossy(response.body()).trim()));
+        }
         *response.version_mut() = Version::HTTP_11;
         Ok(response)
     }
@@ -135,7 +140,7 @@ impl Forwarder {
 impl Call {
     async fn attempt(self: Arc<Self>, target: Target) -> Result<Routed<Response<Bytes>>, Status> {
         if self.started.elapsed() > RETRY_FOR || self.nonce_used_at.lock().contains(&target.0) {
-            // This code ends the retries, and does not count against the node.
+            // This code ends a write, uses up a read's attempts, and does not eject the node.
             return Err(Status::aborted(self.last_error.lock().clone()));
         }
         let _exclusive = match self.class {
@@ -177,7 +182,9 @@ async fn check_ready(connection: &mut Connection) -> Result<(), Status> {
     match timeout(READY_TIMEOUT, connection.send(request)).await {
         Ok(Ok(response)) if response.status().is_success() => Ok(()),
         Ok(Ok(_)) => Err(not_done("the node is sealed or not ready")),
-        Ok(Err(_)) | Err(_) => Err(never_sent("the node does not respond")),
+        Ok(Err(_)) => Err(never_sent("the connection to the node has closed")),
+        // The node is not ejected, because all streams of the connection may just be busy.
+        Err(_) => Err(not_done("the node does not respond")),
     }
 }
 

@@ -1,6 +1,5 @@
 //! Refuses requests from web pages, and limits the memory of request bodies.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tokio::time::timeout;
 use twinkeep_pki::sni::is_instance_name;
 
 use super::error::Error;
-use crate::listener::is_from_browser;
+use crate::listener::{is_from_browser, is_loopback};
 
 /// Largest request body, as on the nodes.
 pub(super) const BODY_BYTES_MAX: usize = 2 << 20;
@@ -96,9 +95,4 @@ fn absolute_uri(head: &Parts) -> Option<Uri> {
         && head.uri.path().starts_with('/');
     let path = head.uri.path_and_query().filter(|_| is_plain)?.clone();
     Uri::builder().scheme("https").authority(host).path_and_query(path).build().ok()
-}
-
-fn is_loopback(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost")
-        || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

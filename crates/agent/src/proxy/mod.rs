@@ -20,6 +20,7 @@ mod upstream;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use futures::future::{BoxFuture, join_all};
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
@@ -48,6 +50,7 @@ use crate::socket::UnixSocket;
 
 /// The socket grants no access of its own, so the agent's group may use it.
 const SOCKET_MODE: u32 = 0o660;
+const WARN_EVERY: Duration = Duration::from_secs(10);
 const OUTCOMES: [&str; 4] = ["forwarded", "refused", "unavailable", "unknown"];
 
 pub(crate) struct Proxy {
@@ -57,6 +60,7 @@ pub(crate) struct Proxy {
     guard: Guard,
     forwarder: Arc<Forwarder>,
     requests: [[AtomicU64; OUTCOMES.len()]; Api::ALL.len()],
+    last_warning: Mutex<Option<Instant>>,
 }
 
 impl Proxy {
@@ -84,6 +88,7 @@ impl Proxy {
             guard: Guard::new(&config.hosts),
             forwarder: Arc::new(Forwarder::new(client.clone(), upstream)),
             requests: Default::default(),
+            last_warning: Mutex::default(),
         })
     }
 
@@ -98,6 +103,13 @@ impl Proxy {
             Err(Error::OutcomeUnknown(_)) => 3,
         };
         self.requests[api as usize][outcome].fetch_add(1, Ordering::Relaxed);
+        if let Err(Error::Unavailable(cause)) = &result {
+            let mut last = self.last_warning.lock();
+            if last.is_none_or(|last| last.elapsed() > WARN_EVERY) {
+                *last = Some(Instant::now());
+                tracing::warn!(cause, "requests are failing");
+            }
+        }
         result.unwrap_or_else(|error| error.into_response(api))
     }
 
