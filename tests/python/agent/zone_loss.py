@@ -57,7 +57,7 @@ def agent(token):
 @contextmanager
 def haproxy(token):
     config = (REPOSITORY / "deploy/haproxy/haproxy.cfg").read_text().replace("/etc/haproxy", "callers")
-    addresses = iter(nodes())
+    addresses = (nodes()[index] for index in (0, 2, 1, 3))
     Path("haproxy.cfg").write_text(re.sub(r"10\.66\.\d\.\d+", lambda _: next(addresses), config))
     env = {"LD_LIBRARY_PATH": ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-*")))}
     variables, bearer = by_name(["127.0.0.1"], 8443), {"Authorization": f"Bearer {token}"}
@@ -128,6 +128,9 @@ def lose_zone(route, fault, application):
     for name, report in reports.items():
         assert all(label in applied for label in report["written"]), f"{name} lost a write"
         assert route is not agent or not (report["failed"] or report["retries"]), (name, report["failed"])
+        # HAProxy must close a silent node's connections before the shortest SDK timeout.
+        # A client can lose its call in flight, and one connect as each node is marked down.
+        assert route is not haproxy or (len(report["failed"]) <= 3 and report["slowest"] < 10), (name, report)
 
 
 def inside(routes):
