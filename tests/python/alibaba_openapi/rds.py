@@ -3,7 +3,7 @@
 import json
 import os
 
-from harness import APP, CA, eventually, fails, filters, has
+from harness import APP, CA, cli, eventually, fails, filters, has
 from openapi.models import Config
 from sdk.client import Client
 from sdk.models import GetSecretValueRequest
@@ -86,6 +86,19 @@ def instance_api_returns_the_same_fields():
     has(actual.to_map(), **expected)
 
 
+def members_survive_a_change_of_type():
+    before = APP.GetSecretValue(SecretName="single")["SecretData"]
+    account, password = login("single")
+    assert json.loads(before) == {"AccountName": account, "AccountPassword": password}
+    cli("secret set-rotation single --remove")
+    eventually(lambda: has(APP.GetSecretValue(SecretName="single"), SecretType="Generic", SecretData=before))
+    own = {"username": account, "password": password}
+    APP.CreateSecret(SecretName="own", VersionId="1", SecretData=json.dumps(own))
+    eventually(lambda: cli("secret set-rotation own --connection rm-test"))
+    assert eventually(lambda: login("own")) == (account, password)
+    has(json.loads(APP.GetSecretValue(SecretName="own")["SecretData"]), **own)
+
+
 errors_name_the_cause()
 logins = [
     create_and_rotate("SingleUser", ["single"], "single"),
@@ -94,4 +107,5 @@ logins = [
 ]
 schedule_is_changed()
 eventually(instance_api_returns_the_same_fields)
+members_survive_a_change_of_type()
 print(json.dumps(logins))

@@ -12,6 +12,8 @@ use zeroize::Zeroize as _;
 
 pub(super) const GENERIC: &str = "Generic";
 pub(super) const RDS: &str = "Rds";
+/// A member of values that were created as Rds. They keep that shape even if their rotation is removed.
+pub(super) const RDS_MARKER: &str = "twinkeep_alibaba_rds";
 
 /// The `ExtendedConfig` of an Rds secret.
 #[derive(Deserialize, Serialize)]
@@ -65,23 +67,29 @@ pub(super) fn secret_data(secret: &v1::GetSecretValueResponse) -> (&'static str,
     let is_binary = secret.version.as_ref().is_some_and(|version| version.binary);
     match str::from_utf8(&secret.value) {
         Ok(text) if !is_binary => {
-            let account = secret.rotation.as_ref().and_then(|_| rds_account(text));
+            let account = rds_account(text, secret.rotation.is_some());
             ("text", account.unwrap_or_else(|| text.to_owned()))
         }
         _ => ("binary", STANDARD.encode(&secret.value)),
     }
 }
 
-/// Renames the credential's members. A version from before the rotation was set up may have none.
-fn rds_account(value: &str) -> Option<String> {
+/// Gives a credential the members that Alibaba's clients read. A secret that was Generic before keeps its own too.
+fn rds_account(value: &str, rotates: bool) -> Option<String> {
+    if !rotates && !value.contains(RDS_MARKER) {
+        return None;
+    }
     let mut members: Map<_, _> = serde_json::from_str(without_bom(value)).ok()?;
+    let is_marked = members.remove(RDS_MARKER).is_some();
     for (ours, theirs) in [("username", "AccountName"), ("password", "AccountPassword")] {
-        let member = members.remove(ours)?;
+        let member = if is_marked { members.remove(ours)? } else { members.get(ours)?.clone() };
         members.insert(theirs.to_owned(), member);
     }
-    let renamed = serde_json::to_string(&members).ok();
-    if let Some(serde_json::Value::String(password)) = members.get_mut("AccountPassword") {
-        password.zeroize();
+    let shown = serde_json::to_string(&members).ok().filter(|_| rotates || is_marked);
+    for member in members.values_mut() {
+        if let serde_json::Value::String(text) = member {
+            text.zeroize();
+        }
     }
-    renamed
+    shown
 }

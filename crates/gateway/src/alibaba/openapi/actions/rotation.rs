@@ -37,7 +37,11 @@ pub(super) fn content(params: &Params<'_>) -> Result<v1::CreateSecretRequest, Er
         [first, second] if two_accounts => (first, second),
         _ => return Err(invalid("SecretData", "one account, or up to two for DoubleUsers")),
     };
-    let value = json!({ "username": first.account_name, "password": first.account_password });
+    let value = json!({
+        "username": first.account_name,
+        "password": first.account_password,
+        (secret::RDS_MARKER): true,
+    });
     Ok(v1::CreateSecretRequest {
         value: value.to_string().into(),
         custom_metadata: config
