@@ -90,12 +90,14 @@ impl Session {
     }
 
     pub(crate) async fn create_account(&self, new: Login<'_>, like: &str) -> Result<(), Error> {
-        if self.client.execute("SELECT FROM pg_roles WHERE rolname = $1", &[&new.account]).await?
-            > 0
-        {
-            return Ok(());
-        }
         let (role, original) = (escape_identifier(new.account), escape_identifier(like));
+        let query = "SELECT pg_has_role(oid, $2::name, 'member') FROM pg_roles WHERE rolname = $1";
+        if let Some(existing) = self.client.query_opt(query, &[&new.account, &like]).await? {
+            let unrelated = format!(
+                "role {role} exists and is not a member of {original}; drop it or grant the membership"
+            );
+            return if existing.try_get(0)? { Ok(()) } else { Err(Error::Rejected(unrelated)) };
+        }
         // The new role acts as the original, which therefore owns the tables that either creates.
         let mut statements = vec![
             format!("CREATE ROLE {role} LOGIN IN ROLE {original} PASSWORD {}", verifier(new)),

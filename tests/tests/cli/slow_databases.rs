@@ -159,6 +159,13 @@ impl Rig {
 async fn command_line(kind: Kind) -> Result<()> {
     let Some(rig) = Rig::start(kind, &[]).await? else { return Ok(()) };
     rig.add_secret("shop", "shop", "--two-accounts --min-interval 0s").await?;
+    if kind == Kind::Postgres {
+        // With the guide's rule, a missing clone is rejected before its password is checked.
+        let rules = "hostssl all +shop 127.0.0.1/32 scram-sha-256\nhostssl all shop_clone 127.0.0.1/32 reject\n";
+        let path = rig.db.sql("SHOW hba_file")?;
+        std::fs::write(&path, rules.to_owned() + &std::fs::read_to_string(&path)?)?;
+        rig.db.sql("SELECT pg_reload_conf()")?;
+    }
     rig.no_login_fails_through_20_rotations()?;
     rig.special_characters_are_part_of_the_name().await?;
     ensure!(rig.cluster.succeeds("twinkeep secret exec --env N=shop#port -- printenv N")? == "7\n");

@@ -7,7 +7,12 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, digest};
 
 use self::parse::account;
 use self::wire::Connection;
+use crate::error::sanitize;
 use crate::{Error, IDLE_MAX, LOCK_WAIT, Login, Server, short_hash};
+
+/// A new password would replace such an account's plugins, and its clone would not be locked.
+const IS_RESTRICTED: &str = "JSON_VALUE(Priv, '$.plugin') NOT IN ('', 'mysql_native_password') \
+    OR JSON_EXISTS(Priv, '$.auth_or') OR JSON_CONTAINS(Priv, 'true', '$.account_locked')";
 
 pub(crate) struct Session {
     connection: Box<Connection>,
@@ -38,7 +43,7 @@ impl Session {
         let mut global = grants.iter().filter_map(|line| line.split_once(" ON *.* TO "));
         let may_alter =
             global.any(|(list, _)| list.contains("CREATE USER") || list.contains("ALL PRIVILEGES"));
-        match self.hosts("").await {
+        match self.hosts("", "TRUE").await {
             Ok(_) if may_alter => Ok(()),
             Ok(_) | Err(Error::Rejected(_)) => Err(Error::Rejected(
                 "the administrator account needs CREATE USER on *.* and SELECT on mysql.*".into(),
@@ -54,7 +59,7 @@ impl Session {
 
     /// Account statements are not transactional, so the account has a temporary name until it has every privilege.
     pub(crate) async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
-        if !self.hosts(new.account).await?.is_empty() {
+        if !self.hosts(new.account, "TRUE").await?.is_empty() {
             return Ok(());
         }
         let mut renames = Vec::new();
@@ -116,17 +121,23 @@ impl Session {
         self.connection.close().await
     }
 
-    async fn hosts(&mut self, user: &str) -> Result<Vec<String>, Error> {
+    async fn hosts(&mut self, user: &str, condition: &str) -> Result<Vec<String>, Error> {
         // Roles have no host.
         let query = format!(
-            "SELECT Host FROM mysql.global_priv WHERE Host <> '' AND User = X'{}'",
+            "SELECT Host FROM mysql.global_priv WHERE Host <> '' AND User = X'{}' AND ({condition})",
             hex::encode(user)
         );
         self.connection.query(&query).await
     }
 
     async fn existing_hosts(&mut self, user: &str) -> Result<Vec<String>, Error> {
-        let hosts = Some(self.hosts(user).await?).filter(|hosts| !hosts.is_empty());
+        if let Some(host) = self.hosts(user, IS_RESTRICTED).await?.first() {
+            let account = sanitize(&account(user, host));
+            return Err(Error::Rejected(format!(
+                "{account} must be unlocked and use only mysql_native_password"
+            )));
+        }
+        let hosts = Some(self.hosts(user, "TRUE").await?).filter(|hosts| !hosts.is_empty());
         hosts.ok_or_else(|| Error::Rejected(format!("account {user:?} does not exist")))
     }
 }

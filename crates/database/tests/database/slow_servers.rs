@@ -16,6 +16,8 @@ async fn postgresql() -> Result<()> {
     db.sql("ALTER ROLE app SET search_path = \"a;'b\", public; ALTER ROLE app IN DATABASE shop SET work_mem = '7MB'")?;
     let mut admin = server.connect(login(ADMIN, ADMIN_PASSWORD)).await?;
     admin.create_account(login("copy", "hidden"), "app").await?;
+    db.create_account("unrelated", "hidden")?;
+    assert_fails(admin.create_account(login("unrelated", "hidden"), "app").await, "not a member");
     assert_eq!(
         db.sql_as("copy", "hidden", "SHOW search_path; SHOW work_mem")?,
         "\"a;'b\", public\n7MB"
@@ -39,6 +41,15 @@ async fn mariadb() -> Result<()> {
         admin.create_account(login("copy", "hidden-draft"), "app").await?;
         admin.set_password(login("copy", "hidden")).await
     };
+    for restriction in [
+        "ACCOUNT LOCK",
+        "IDENTIFIED VIA unix_socket",
+        "IDENTIFIED VIA unix_socket OR mysql_native_password",
+    ] {
+        db.sql(&format!("CREATE USER app@localhost {restriction}"))?;
+        assert_fails(copy().await, "`app`@`localhost` must be unlocked");
+        db.sql("DROP USER app@localhost")?;
+    }
     assert_fails(copy().await, "WITH GRANT OPTION");
     assert_eq!(db.sql("SELECT User FROM mysql.user WHERE User RLIKE 'copy|twinkeep'")?, "");
     db.sql(
