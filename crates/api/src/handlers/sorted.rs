@@ -118,20 +118,26 @@ impl<R: Listed> SortedList<'_, R> {
             true => None,
             false => Some(self.call.orders().current::<R>(&**control, self.instance, sort).await?),
         };
+        // By date, the prefix is a filter like any other, within the limits of a scan.
+        let start = [sort.tag(), if sort == Sort::Name { self.prefix } else { "" }].concat();
         let chunk = |after: Option<String>, limit: usize| -> Result<Vec<_>, CallError> {
             let from = match &after {
                 Some(at) => Excluded(at.as_str()),
                 None => from,
             };
             let positions = match &order {
-                Some(order) => order.walk(from, descends, self.prefix, limit),
+                Some(order) => order.walk(from, descends, &start, limit),
                 None => self.stored_secrets(from, limit)?,
             };
             let (view, mut rows) = (control.view(), Vec::new());
             for position in positions {
                 let found = R::find(&*view, self.instance, id_in(&position))?;
                 let row = match found.filter(|entry| self.call.allows(entry.subject())) {
-                    Some(entry) if (self.takes)(&entry) => Row::Shown(keep(entry)),
+                    Some(entry)
+                        if id_in(&position).starts_with(self.prefix) && (self.takes)(&entry) =>
+                    {
+                        Row::Shown(keep(entry))
+                    }
                     Some(_) => Row::Excluded,
                     None => Row::Hidden,
                 };

@@ -5,7 +5,7 @@
 //! groups, and only a group whose stamp has changed is read again.
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{self, Unbounded};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -61,12 +61,12 @@ pub(crate) trait Listed: Sized + Send + Sync {
     /// Returns a mark for each group. It changes at least when the group's positions do.
     fn marks(instance: InstanceId) -> Vec<RowMark>;
 
-    /// Reads the next [`CHUNK_ROWS`] entries of a group, or fewer at its end.
+    /// Reads [`CHUNK_ROWS`] entries of a group after an id, or fewer at its end.
     fn chunk(
         view: &dyn Read,
         instance: InstanceId,
         group: u8,
-        after: Option<&Self>,
+        after: Option<&str>,
     ) -> Result<Vec<Self>, Fault>;
 
     fn position(&self, sort: Sort) -> String;
@@ -90,11 +90,16 @@ impl Listed for KeyRecord {
         view: &dyn Read,
         instance: InstanceId,
         group: u8,
-        after: Option<&Self>,
+        after: Option<&str>,
     ) -> Result<Vec<Self>, Fault> {
         let before_group = (u128::from(group) << 120).checked_sub(1);
         let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
-        let ids = keys_of(view, instance, after.map(|key| key.id).or(before_group), CHUNK_ROWS)?;
+        let ids = keys_of(
+            view,
+            instance,
+            after.and_then(|id| id.parse().ok()).or(before_group),
+            CHUNK_ROWS,
+        )?;
         let in_group = ids.iter().filter(|id| id.as_bytes()[0] == group);
         in_group.filter_map(|id| Self::load(view, id).transpose()).collect()
     }
@@ -134,9 +139,10 @@ impl Listed for Secret {
         view: &dyn Read,
         instance: InstanceId,
         _: u8,
-        after: Option<&Self>,
+        after: Option<&str>,
     ) -> Result<Vec<Self>, Fault> {
-        Self::page(view, instance, "", after.map(|secret| &secret.name), CHUNK_ROWS)
+        let after = after.and_then(|name| name.parse().ok());
+        Self::page(view, instance, "", after.as_ref(), CHUNK_ROWS)
     }
 
     fn position(&self, sort: Sort) -> String {
@@ -161,9 +167,12 @@ impl Listed for Secret {
 
 #[derive(Default)]
 struct Group {
-    /// The stamp before the group was read.
+    /// The stamp before the group's first entry was read.
     stamp: Option<u64>,
+    /// In the order of the store.
     positions: Vec<Arc<str>>,
+    /// Whether more entries follow the last position.
+    is_partial: bool,
 }
 
 /// One list in one order.
@@ -174,7 +183,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Returns up to `limit` positions from a bound on, of the entries whose id has a prefix.
+    /// Returns up to `limit` positions that have a prefix, from a bound on.
     pub(crate) fn walk(
         &self,
         from: Bound<&str>,
@@ -182,10 +191,16 @@ impl Order {
         prefix: &str,
         limit: usize,
     ) -> Vec<String> {
-        let range = if descends { (Unbounded, from) } else { (from, Unbounded) };
-        let found = self.positions.range::<str, _>(range);
-        let found = found.filter(|at| id_in(at).starts_with(prefix)).map(ToString::to_string);
-        if descends { found.rev().take(limit).collect() } else { found.take(limit).collect() }
+        let end = format!("{prefix}{}", char::MAX);
+        let range = match (from, descends) {
+            (Included(at) | Excluded(at), false) if at >= prefix => (from, Unbounded),
+            (Included(at) | Excluded(at), true) if at < end.as_str() => (Unbounded, from),
+            (_, false) => (Included(prefix), Unbounded),
+            (_, true) => (Unbounded, Excluded(end.as_str())),
+        };
+        let mut range = self.positions.range::<str, _>(range);
+        let found = std::iter::from_fn(|| if descends { range.next_back() } else { range.next() });
+        found.take_while(|at| at.starts_with(prefix)).take(limit).map(ToString::to_string).collect()
     }
 }
 
@@ -193,13 +208,18 @@ type OrderId = (&'static str, InstanceId, Sort);
 /// An order, and the memory of its positions.
 type SharedOrder = (Arc<AsyncMutex<Order>>, Arc<AtomicUsize>);
 
-/// The node's orders, least recently used first.
+/// The node's orders.
 #[derive(Default)]
-pub(crate) struct Orders(Mutex<IndexMap<OrderId, SharedOrder>>);
+pub(crate) struct Orders {
+    /// Least recently used first.
+    all: Mutex<IndexMap<OrderId, SharedOrder>>,
+    /// Builds take turns, one chunk each, so that together they use at most one core.
+    building: AsyncMutex<()>,
+}
 
 impl Orders {
     /// Returns an order that is at least as new as this node's applied index. Calls for one order
-    /// take turns, and a cancelled call leaves the groups that it has read to the next.
+    /// take turns, and a cancelled call leaves what it has read to the next.
     pub(crate) async fn current<R: Listed>(
         &self,
         control: &dyn ControlPlane,
@@ -212,31 +232,28 @@ impl Orders {
         groups.resize_with(marks.len(), Group::default);
         for (number, mark) in (0..=u8::MAX).zip(marks) {
             let (group, stamp) = (&mut groups[usize::from(number)], Some(control.changed_at(mark)));
-            if group.stamp == stamp {
-                continue;
-            }
-            group.stamp = None;
-            while let Some(former) = group.positions.pop() {
-                positions.remove(&former);
-                bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
-                tokio::task::consume_budget().await;
-            }
-            let mut last = None;
-            loop {
-                let mut chunk = R::chunk(&*control.view(), instance, number, last.as_ref())?;
-                for entry in &chunk {
-                    let position: Arc<str> = entry.position(sort).into();
-                    bytes.fetch_add(POSITION_BYTES + position.len(), Relaxed);
-                    group.positions.push(Arc::clone(&position));
-                    positions.insert(position);
+            while group.is_partial || group.stamp != stamp {
+                let _turn = self.building.lock().await;
+                if group.is_partial {
+                    let after = group.positions.last().map(|at| id_in(at));
+                    let chunk = R::chunk(&*control.view(), instance, number, after)?;
+                    for entry in &chunk {
+                        let position: Arc<str> = entry.position(sort).into();
+                        bytes.fetch_add(POSITION_BYTES + position.len(), Relaxed);
+                        group.positions.push(Arc::clone(&position));
+                        positions.insert(position);
+                    }
+                    group.is_partial = chunk.len() == CHUNK_ROWS;
+                } else {
+                    let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
+                    for former in group.positions.drain(kept..) {
+                        positions.remove(&former);
+                        bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
+                    }
+                    (group.stamp, group.is_partial) = (stamp.filter(|_| kept == 0), kept == 0);
                 }
                 tokio::task::yield_now().await;
-                if chunk.len() < CHUNK_ROWS {
-                    break;
-                }
-                last = chunk.pop();
             }
-            group.stamp = stamp;
         }
         Ok(order)
     }
@@ -246,7 +263,7 @@ impl Orders {
         let size = |(_, bytes): &SharedOrder| 256 * size_of::<Group>() + bytes.load(Relaxed);
         // Freed after the lock is released.
         let mut dropped = Vec::new();
-        let mut all = self.0.lock();
+        let mut all = self.all.lock();
         let order = all.shift_remove(&id).unwrap_or_default();
         let mut total = size(&order) + all.values().map(size).sum::<usize>();
         while total > ORDERS_BYTES_MAX

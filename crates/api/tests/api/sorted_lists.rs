@@ -79,10 +79,12 @@ async fn every_order_has_the_same_pages_in_both_directions() {
             assert_eq!(names(&follow(&node, rpc, body, NEXT).await), names(&pages[1..]));
         }
     }
-    let mut body = request("NEWEST");
-    (body["namePrefix"], body["pageSize"]) = (json!("a"), json!(1));
-    let pages = follow(&node, "ListSecrets", body, NEXT).await;
-    assert_eq!((&*names(&pages), &pages[0]["sorted"]["total"]), ("a a-1", &json!("2")));
+    for (order, expected) in ORDERS.into_iter().zip(["a a-1", "a-1 a", "a-1 a", "a a-1"]) {
+        let mut body = request(order);
+        (body["namePrefix"], body["pageSize"]) = (json!("a"), json!(1));
+        let pages = follow(&node, "ListSecrets", body, NEXT).await;
+        assert_eq!((&*names(&pages), &pages[0]["sorted"]["total"]), (expected, &json!("2")));
+    }
 }
 
 #[tokio::test]
