@@ -17,7 +17,9 @@ def create_keys(cluster, instance_name, aliases):
     with contextlib.closing(cluster.connect()) as connection:
         for alias in aliases:
             body = {"instanceId": instance_name, "spec": "KEY_SPEC_AES_256", "setup": {"alias": alias}}
-            connection.request("POST", "/v1/CreateKey", json.dumps(body), {"Content-Type": "application/json"})
+            connection.request(
+                "POST", "/v1/CreateKey", json.dumps(body), {"Content-Type": "application/json"}
+            )
             response = connection.getresponse().read()
             assert b"keyId" in response, response
     cluster.call("GetStatus")
@@ -47,7 +49,7 @@ def keys_are_sorted_counted_and_paged_both_ways(cluster, user):
     # The nodes have built both orders, and must now update them.
     cluster.call("CreateAlias", alias="sorted/alias/first", keyId="sorted/alias/item-51")
     create_keys(cluster, "sorted", ["alias/newest"])
-    user.page.reload()
+    user.open("keys?instance=sorted&order=1")
     assert names(user)[:2] == ["alias/first", "alias/item-00"]
     choose(user, "Sort by", "Newest first")
     assert names(user)[0] == "alias/newest"
@@ -77,13 +79,13 @@ def selected_keys_are_tagged_and_disabled(cluster, user):
     user.fill({"Select all on this page": True})
     user.inspect("keys-selected")
     user.follow("Add tags")
-    user.refused("Add tags", {"Tags": MARKUP, aliases[0]: False}, "Tags", "Tags: ")
+    user.refused("Add tags", {"Tags": MARKUP, "bulk/alias/bulk-a": False}, "Tags", "Tags: ")
     user.submit("Add tags", {"Tags": "env=old"})
     user.fill({aliases[0]: True, aliases[1]: True})
     user.follow("Disable keys")
     user.sees("alias/bulk-a (used by 1 secret)")
     user.submit("Disable keys", {"Confirm": "disable"})
-    user.sees("Changed 1 of 2 keys. alias/bulk-b: ")
+    user.sees("Changed 1 of 2 keys. bulk/alias/bulk-b: ")
     keys = cluster.call("ListKeys", instanceId="bulk", order="LIST_ORDER_NAME")["keys"]
     found = [(key["state"].removeprefix("KEY_STATE_"), len(key["tags"])) for key in keys]
     assert found == [("DISABLED", 0), ("ENABLED", 1), ("ENABLED", 1)]

@@ -1,6 +1,7 @@
 keys-add-tags = Add tags
 keys-disable-keys = Disable keys
 keys-bulk-limit = Select at most { $count } keys.
+keys-bulk-unchecked = { $name } (its secrets could not be checked)
 keys-bulk-used =
     { $name } (used by { $count } { $count ->
         [one] secret

@@ -3,6 +3,7 @@
 keys-add-tags = 添加标签
 keys-disable-keys = 批量禁用
 keys-bulk-limit = 最多选择 { $count } 个密钥。
+keys-bulk-unchecked = { $name }（无法检查使用它的凭据）
 keys-bulk-used = { $name }（{ $count } 个凭据正在使用）
 keys-bulk-empty = 请先在列表中选择密钥。
 keys-bulk-done = 已更改 { $count } 个密钥，共选择 { $total } 个。

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use twinkeep_client::v1::{self, ListOrder};
 use twinkeep_core::access::Permission;
 
@@ -51,6 +52,8 @@ pub(super) struct Listing<'a> {
     pub(super) instance: Option<String>,
     order: i32,
     deadline: Instant,
+    /// The instances that refused a search of all instances.
+    skipped: Mutex<Vec<String>>,
 }
 
 impl<'a> Listing<'a> {
@@ -58,7 +61,14 @@ impl<'a> Listing<'a> {
         let directory = Directory::load(r).await?;
         let instance = (r.query.raw("instance") != ALL).then(|| directory.selected(r).instance_id);
         let order = if r.query.has("order") { r.query.variant("order")? } else { default.into() };
-        Ok(Self { r, directory, instance, order, deadline: Instant::now() + SEARCH_TIME_MAX })
+        Ok(Self {
+            r,
+            directory,
+            instance,
+            order,
+            skipped: Mutex::default(),
+            deadline: Instant::now() + SEARCH_TIME_MAX,
+        })
     }
 
     pub(super) fn has_no_instance(&self) -> bool {
@@ -116,7 +126,12 @@ impl<'a> Listing<'a> {
                 .fill(instance_id, if name == start { inner } else { "" }, room, &fetch)
                 .await
             {
-                Err(problem) if problem.status == StatusCode::FORBIDDEN => continue,
+                Err(problem)
+                    if [StatusCode::FORBIDDEN, StatusCode::NOT_FOUND].contains(&problem.status) =>
+                {
+                    self.skipped.lock().push(name.clone());
+                    continue;
+                }
                 found => found?,
             };
             entries.extend(found.entries);
@@ -215,6 +230,10 @@ impl<'a> Listing<'a> {
             _ if is_whole && !filters.iter().any(|name| r.query.has(name)) => vec![empty],
             _ => vec![Block::empty(t!("list-no-match"), t!("list-no-match-next"))],
         };
+        let skipped = self.skipped.lock().join(", ");
+        if !skipped.is_empty() {
+            blocks.insert(0, Block::note(Tone::Warn, t!("list-skipped", names = skipped)));
+        }
         if found.sorted.is_none() {
             blocks.insert(0, Block::note(Tone::Info, t!("list-unsorted")));
         }

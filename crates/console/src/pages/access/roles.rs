@@ -26,15 +26,25 @@ pub(super) fn scope(directory: &Directory, grant: &v1::Grant) -> String {
 
 pub(super) async fn bindings(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
     r.require(P::ListRoleBindings, On::Cluster)?;
-    let request = v1::ListRoleBindingsRequest {
+    let mut request = v1::ListRoleBindingsRequest {
         caller: r.query.text("caller"),
         page_size: PAGE_SIZE,
         page_token: r.query.text("page"),
         ..Default::default()
     };
-    let mut found = r.client.list_role_bindings(request).await?;
-    // An older node ignores the filter.
-    found.bindings.retain(|one| !r.query.has("caller") || one.caller == r.query.text("caller"));
+    let found = loop {
+        let mut found = r.client.list_role_bindings(request.clone()).await?;
+        if request.caller.is_empty() {
+            break found;
+        }
+        // An older node ignores the filter.
+        found.bindings.retain(|one| one.caller == request.caller);
+        (request.page_token, request.page_size) =
+            (std::mem::take(&mut found.next_page_token), 1000);
+        if !found.bindings.is_empty() || request.page_token.is_empty() {
+            break found;
+        }
+    };
     let line = |binding: &v1::RoleBinding, grant: &v1::Grant| {
         let caller = binding.caller.as_str();
         let href = url(

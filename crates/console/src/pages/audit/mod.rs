@@ -154,7 +154,7 @@ async fn scan(
     tokio::time::timeout(SEARCH_TIME_MAX, work).await.map_err(|_| too_long())?
 }
 
-/// Returns a caller's newest calls of the last day. Short ranges come first, because nodes send the
+/// Returns a caller's newest calls of the last hour. Short ranges come first, because nodes send the
 /// oldest record first and a busy caller has millions.
 pub(super) async fn recent(
     r: &Request<'_>,
@@ -163,7 +163,7 @@ pub(super) async fn recent(
 ) -> Result<Vec<Block>> {
     let deadline = tokio::time::Instant::now() + RECENT_TIME_MAX;
     let (mut calls, mut note) = (VecDeque::new(), None);
-    for seconds in [5, 60, 3600, 86_400] {
+    for seconds in [5, 60, 3600] {
         let since_unix_ms = now_ms().saturating_sub(seconds * 1000);
         let request = v1::SearchAuditRequest {
             caller: caller.to_owned(),

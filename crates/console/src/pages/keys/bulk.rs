@@ -6,6 +6,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::{FILTERS, name};
 use crate::pages::PAGE_SIZE;
+use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, revoked};
 use crate::view::{Action, Block, Choice, Field, Form, Kind, Tone, sentence};
@@ -32,6 +33,7 @@ impl Selection {
         if ids.len() > PAGE_SIZE as usize {
             return Err(Problem::field("", t!("keys-bulk-limit", count = PAGE_SIZE)));
         }
+        let directory = &Directory::load(r).await?;
         let labelled = |id: String| async move {
             let request = v1::DescribeKeyRequest {
                 key_id: id.clone(),
@@ -40,10 +42,15 @@ impl Selection {
             };
             // A policy may allow the change without DescribeKey.
             let described = r.client.describe_key(request).await.unwrap_or_default();
-            let name = described.key.as_ref().map_or(id.as_str(), name);
-            let label = match described.secrets.map_or(0, |secrets| secrets.count) {
-                0 => name.to_owned(),
-                count => t!("keys-bulk-used", name = name, count = count),
+            let name = match &described.key {
+                // Instances can have the same alias.
+                Some(key) => format!("{}/{}", directory.name(&key.instance_id), name(key)),
+                None => id.clone(),
+            };
+            let label = match described.secrets.map(|secrets| secrets.count) {
+                None if include_secrets => t!("keys-bulk-unchecked", name = name),
+                None | Some(0) => name,
+                Some(count) => t!("keys-bulk-used", name = name, count = count),
             };
             (id, label)
         };
