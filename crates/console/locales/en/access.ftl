@@ -109,7 +109,7 @@ access-denies-count =
         [one] action
        *[other] actions
     }
-access-all-resources = All keys and secrets in the scope
+access-all-resources = All in the scope
 access-only-if = Only if
 access-no-preview = Nothing to preview yet
 access-no-preview-next = Fill in the form to see what the policy allows.
