@@ -98,6 +98,9 @@ def disconnected_hsm_is_shown(cluster, user):
     user.follow("Enable", user.row("hardware"))
     user.refused("Connect", {"Password": "wrong-password"}, "Password", "refused the user or password")
     assert "CKR_" not in user.main.inner_text()
+    user.open("")
+    user.sees("No key of hardware can be used", finding(user, "An HSM is disconnected"))
+    user.open("instances/connect?instance=hardware")
     user.submit("Connect", {"Password": (cluster.home / "hsm/password").read_text()})
     expect(user.main.locator(".heading .badge.good")).to_have_text("Serving")
 

@@ -11,6 +11,10 @@ ROUTES = Path(__file__).parents[3] / "crates/console/src/pages/mod.rs"
 LABELS = "h1, h2, h3, th, dt, label, legend, option, button, .button, .badge, .hint, .empty, .label, nav a"
 # Product names, which are the same in Chinese.
 NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|PostgreSQL|MySQL|MariaDB|Redis")
+# A download, and the pages that need the database of rotation.py.
+ELSEWHERE = {"instances/ca"} | {
+    f"secrets/{page}" for page in ("database", "delete-database", "rotate", "remove-rotation")
+}
 # Pages that are linked only in some states.
 UNLINKED = [
     "instances/cancel-release?instance=payments",
@@ -20,12 +24,44 @@ UNLINKED = [
     "help?page=incidents.md&section=the-seal",
     "keys?instance=payments",
     "secrets?instance=payments",
+    "instances/examples?instance=payments&key=alias/my-key&caller=app",
+    *(f"keys/{page}?key=payments/alias/my-key" for page in ("view", "enable", "cancel-deletion")),
+    *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "disable")),
+    "access/delete-issuer?name=staff",
+    "keys/delete-policy?key=payments/alias/my-key",
+    *(
+        f"secrets/{page}?instance=payments&secret=sample&version=v1"
+        for page in ("view", "restore", "make-current", "delete-policy", "settings")
+    ),
+    *(
+        f"secrets/{verb}-version?instance=payments&secret=sample&version=v1"
+        for verb in ("delete", "undelete", "destroy")
+    ),
+    "operations/unseal",
+    "operations/discard-shares",
+    "operations/stop-backups",
     "nowhere",
 ]
 
 
+def in_chinese(user):
+    return User(user.context.browser, locale="zh-CN", storage_state=user.context.storage_state())
+
+
+def later_pages_are_also_checked_in_chinese(cluster, user):
+    chinese, inspect = in_chinese(user), user.inspect
+
+    def both(name):
+        inspect(name)
+        chinese.page.goto(user.page.url)
+        chinese.inspect(f"zh-{name}")
+        assert not untranslated(chinese.page), untranslated(chinese.page)
+
+    user.inspect = both
+
+
 def browser_or_switch_chooses_the_language(cluster, user):
-    chinese = User(user.context.browser, locale="zh-CN", storage_state=user.context.storage_state())
+    chinese = in_chinese(user)
     page = chinese.page
     page.goto(user.base + "instances/create")
     expect(page.locator("html")).to_have_attribute("lang", "zh-CN")
@@ -69,8 +105,10 @@ def untranslated(page):
 
 
 def every_page_is_accessible_and_translated(cluster, user):
-    chinese = User(user.context.browser, locale="zh-CN", storage_state=user.context.storage_state())
+    chinese = in_chinese(user)
     faults, opened = [], set()
+    user.open("secrets/create?instance=payments")
+    user.submit("Create secret", {"Name": "sample", "Value": "text"})
 
     def check(name):
         chinese.page.goto(user.page.url)
@@ -93,7 +131,5 @@ def every_page_is_accessible_and_translated(cluster, user):
     check("sign-in")
     chinese.context.close()
     routes = set(re.findall(r'"([a-z/-]*)"(?= =>| \|)', ROUTES.read_text()))
-    faults += [
-        f"{route}: not reached; add it to UNLINKED" for route in sorted(routes - opened - {"instances/ca"})
-    ]
+    faults += [f"{route}: not reached; add it to UNLINKED" for route in sorted(routes - opened - ELSEWHERE)]
     assert not faults, "\n".join(faults)

@@ -76,7 +76,7 @@ def zone_loss_is_shown_and_survived(cluster, user):
     user.press("Reveal value")
     user.sees("hunter2")
     user.open("instances/view?instance=payments")
-    user.sees("2 of 4 nodes can serve it")
+    user.sees("Sealed or unreachable: 2 of 4 nodes")
     user.sees("0 of 2", user.card("Network"))
     user.open("audit")
     user.sees("Records may be missing")

@@ -47,9 +47,11 @@ health-no-nodes = No node in its zones is ready.
 health-no-hsm = No node can reach the HSM.
 health-no-proxy = No node can use the XKS proxy.
 health-backlog = The audit delivery backlog is full.
-health-fail-closed = The cluster has no leader, and the instance has no grace period.
-health-grace = The cluster has no leader. Keys work only until their grace period ends.
-health-some-nodes = { $count } of { $total } nodes can serve it.
+health-fail-closed = The reachable nodes have no leader, and the instance has no grace period.
+health-grace = The reachable nodes have no leader. Keys work only until their grace period ends.
+health-some-down = Sealed or unreachable: { $count } of { $total } nodes.
+health-some-backend = { $count } of { $total } nodes cannot reach its HSM or XKS proxy.
+health-some-stale = { $count } of { $total } nodes cannot reach the leader.
 
 ## Details
 

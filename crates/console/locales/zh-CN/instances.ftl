@@ -49,9 +49,11 @@ health-no-nodes = 其可用区内没有就绪的节点。
 health-no-hsm = 所有节点都无法访问密码机。
 health-no-proxy = 所有节点都无法使用 XKS 代理。
 health-backlog = 审计日志的投递积压已满。
-health-fail-closed = 集群没有主节点，且该实例没有宽限期。
-health-grace = 集群没有主节点，密钥仅在宽限期内可用。
-health-some-nodes = { $total } 个节点中有 { $count } 个可以提供服务。
+health-fail-closed = 可达的节点均联系不到主节点，且该实例没有宽限期。
+health-grace = 可达的节点均联系不到主节点，密钥仅在宽限期内可用。
+health-some-down = { $total } 个节点中有 { $count } 个已封存或不可达。
+health-some-backend = { $total } 个节点中有 { $count } 个无法访问其密码机或 XKS 代理。
+health-some-stale = { $total } 个节点中有 { $count } 个联系不到主节点。
 
 ## Details
 

@@ -49,8 +49,16 @@ impl Verdict {
             Health { audit_backlog_full: true, .. } => Self::down(t!("health-backlog")),
             Health { fresh_nodes: 0, .. } if fails_closed => Self::down(t!("health-fail-closed")),
             Health { fresh_nodes: 0, .. } => Self::degraded(t!("health-grace")),
-            Health { healthy_nodes, nodes, .. } if healthy_nodes < nodes => {
-                Self::degraded(&t!("health-some-nodes", count = healthy_nodes, total = nodes))
+            Health { ready_nodes, nodes, .. } if ready_nodes < nodes => {
+                Self::degraded(&t!("health-some-down", count = nodes - ready_nodes, total = nodes))
+            }
+            Health { healthy_nodes, nodes, .. } if healthy_nodes < nodes => Self::degraded(&t!(
+                "health-some-backend",
+                count = nodes - healthy_nodes,
+                total = nodes
+            )),
+            Health { fresh_nodes, nodes, .. } if fresh_nodes < nodes => {
+                Self::degraded(&t!("health-some-stale", count = nodes - fresh_nodes, total = nodes))
             }
             _ => Self { tone: Tone::Good, label: t!("health-serving"), reason: String::new() },
         }
@@ -88,6 +96,7 @@ mod tests {
             (Some(all), "Serving"),
             (None, "Unknown"),
             (Some(stale), "Degraded"),
+            (Some(v1::InstanceHealth { fresh_nodes: 3, ..all }), "Degraded"),
             (Some(v1::InstanceHealth { healthy_nodes: 3, sealed: true, ..all }), "Degraded"),
             (Some(v1::InstanceHealth { healthy_nodes: 0, ..stale }), "Not serving"),
             (Some(v1::InstanceHealth { audit_backlog_full: true, ..all }), "Not serving"),

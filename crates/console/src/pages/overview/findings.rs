@@ -76,12 +76,18 @@ fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
         Action::link(t!("findings-open", name = one.name), href)
     };
     let mut actions: Vec<_> = named.iter().take(LINKS_MAX).map(open).chain(page(code)).collect();
-    let mut lines: Vec<_> = merged(kind).iter().map(|text| plain(text)).collect();
-    // A form replaces the command.
-    if named.is_empty() && !code.ends_with("-sealed") {
-        let remedies = grouped(kind.iter().map(|one| (help::split(&one.remedy).0, ())));
-        lines.extend(remedies.iter().map(|(remedy, _)| sentence(remedy)));
-    }
+    let explained = |text: &String| match text.split_once(": ") {
+        Some((subject, cause)) if cause.contains("CKR_PIN_") => {
+            format!("{} {}", sentence(subject), plain(cause))
+        }
+        _ => plain(text),
+    };
+    let mut lines: Vec<_> = merged(kind).iter().map(explained).collect();
+    let has_form = |remedy: &str| {
+        code.ends_with("-sealed") || (!named.is_empty() && remedy.contains("`twinkeep instance "))
+    };
+    let remedies = grouped(kind.iter().map(|one| (help::split(&one.remedy).0, ())));
+    lines.extend(remedies.iter().filter(|one| !has_form(one.0)).map(|one| sentence(one.0)));
     actions.extend(help::split(remedy).1.or_else(|| help::runbook(topic(code))));
     let readable = |line: &String| {
         let line = line
