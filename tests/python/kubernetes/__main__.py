@@ -1,13 +1,15 @@
-"""usage: kubernetes MODULE...
+"""usage: kubernetes MODULE[.PREFIX]...
 
-Runs the modules' `check_` functions in the working directory.
+Runs the modules' functions with that prefix, by default `check`, in the working directory.
 """
 
 import importlib
 import sys
 
-for module in sys.argv[1:]:
-    checks = [v for k, v in vars(importlib.import_module(module)).items() if k.startswith("check_")]
+for selection in sys.argv[1:]:
+    module, _, prefix = selection.partition(".")
+    members = vars(importlib.import_module(module))
+    checks = [members[name] for name in members if name.startswith(prefix or "check")]
     assert checks, module
     for check in checks:
         check()

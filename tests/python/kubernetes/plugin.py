@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 import grpc
-from agents import NODES, admin, agent, blocked, configure, metric, refusal
+from agents import NODES, admin, agent, blocked, configure, is_ready, metric, refusal
 from harness import REPOSITORY, create_key, eventually, run
 
 run(f"{sys.executable} -m grpc_tools.protoc --python_out=. kms.proto -I", REPOSITORY / "crates/agent/proto")
@@ -51,6 +51,7 @@ def check_bad_requests_and_a_disabled_key_are_refused():
     assert "kubernetes.key: give the key's id" in refusal()
     use(key)
     with agent() as process:
+        eventually(is_ready)
         assert key_id() == f"{key}/1"
         assert Path("kms.sock").stat().st_mode & 0o777 == 0o600
         own = call("Encrypt", plaintext=bytes(512)).ciphertext
@@ -63,7 +64,8 @@ def check_bad_requests_and_a_disabled_key_are_refused():
         for ciphertext, version in [(own, 2), (own[:-1], 1), (b"", 1)]:
             assert "INVALID_ARGUMENT" in failure("Decrypt", ciphertext=ciphertext, key_id=f"{key}/{version}")
         run(f"twinkeep key disable {key}")
-        assert "disabled" in eventually(lambda: failure("Status"))
+        assert "KEY_DISABLED" in eventually(lambda: failure("Status"))
+        assert not is_ready()
         assert metric('kubernetes_calls_total{outcome="error"}') >= 6
         process.terminate()
         assert process.wait(30) == 0
@@ -85,7 +87,7 @@ def check_replaced_key_decrypts_and_returns_only_after_a_rotation():
         assert key_id() == f"{first}/2"
 
 
-def check_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
+def slow_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
     key = granted_key()
     use(key, zone="b")
     with blocked("a", "client"), agent():

@@ -36,13 +36,19 @@ def check_files_follow_the_secret_with_one_signal_per_change():
         assert is_ready()
         assert [p.stat().st_mode & 0o777 for p in [Path("out"), *files]] == [0o700, 0o600, 0o600]
 
+        # No signal is sent while only one of the files has the new version.
+        run("twinkeep secret put db/billing", stdin="{}")
+        process.send_signal(signal.SIGHUP)
+        eventually(lambda: log().count("has no field") >= 2)
+        assert len(seen) == 1, seen
+
         # A signal that cannot be sent is sent later.
         Path("billing.pid").write_text("starting")
         with files[0].open() as reader:
             run("twinkeep secret put db/billing", stdin=account("b"))
             process.send_signal(signal.SIGHUP)
             eventually(lambda: "cannot signal" in log())
-            assert reader.read() == account("a")
+            assert reader.read() == "{}"
         Path("billing.pid").write_text(str(os.getpid()))
         eventually(lambda: len(seen) == 2)
     assert "hunter2" not in log()
@@ -95,7 +101,7 @@ def check_certificate_is_renewed_and_used():
         assert 0 < metric("certificate_left_seconds") <= 16
 
 
-def check_last_value_outlasts_an_outage_and_a_lagging_node():
+def slow_last_value_outlasts_an_outage_and_a_lagging_node():
     file = Path("lag")
     run("twinkeep secret create db/lag", stdin="old")
     sections = '[secrets]\ninterval = "1s"\n' + entry("db/lag", file)

@@ -48,6 +48,11 @@ async fn agent_keeps_files_certificate_and_key_id_current() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_files_and_key_id_do_not_go_back_at_a_lagging_node() -> anyhow::Result<()> {
+    run_with_cluster("secret_files.slow plugin.slow", &[PYTHON]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_apiserver_reads_secrets_after_rotation_restart_and_zone_loss() -> anyhow::Result<()> {
     run_with_cluster("encryption", &[PYTHON, APISERVER]).await
 }

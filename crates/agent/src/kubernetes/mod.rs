@@ -31,6 +31,7 @@ use crate::socket::UnixSocket;
 
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const CALLS_PER_CONNECTION_MAX: u32 = 128;
+const CHECK_RETRY_DELAY: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The section `[kubernetes]`.
@@ -70,6 +71,18 @@ impl Plugin {
         Ok(Self { socket, service: Arc::new(Service::new(config, client)?) })
     }
 
+    /// Lets an operator verify the setup before an API server depends on it.
+    async fn check_while_failing(&self) -> Infallible {
+        loop {
+            if !self.service.is_working.load(Relaxed)
+                && let Err(error) = Box::pin(self.service.check()).await
+            {
+                tracing::warn!(error = format!("{error:#}"), "cannot use kubernetes.key");
+            }
+            tokio::time::sleep(CHECK_RETRY_DELAY).await;
+        }
+    }
+
     async fn accept(&self) -> UnixStream {
         loop {
             match self.socket.accept().await {
@@ -85,14 +98,24 @@ impl Module for Plugin {
     fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
         let service = KeyManagementServiceServer::from_arc(Arc::clone(&self.service))
             .max_decoding_message_size(REQUEST_BYTES_MAX);
-        let connections = futures::stream::unfold(self, |plugin| async move {
+        let connections = futures::stream::unfold(Arc::clone(&self), |plugin| async move {
             Some((Ok::<_, Infallible>(plugin.accept().await), plugin))
         });
         let server = Server::builder()
             .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
             .add_service(service)
             .serve_with_incoming_shutdown(connections, stop.cancelled_owned());
-        Box::pin(async move { Ok(server.await?) })
+        Box::pin(async move {
+            tokio::select! {
+                served = server => Ok(served?),
+                never = self.check_while_failing() => match never {},
+            }
+        })
+    }
+
+    fn problem(&self) -> Option<String> {
+        let problem = "kubernetes.key has not passed its check; see the agent's log";
+        (!self.service.is_working.load(Relaxed)).then(|| problem.to_owned())
     }
 
     fn metrics(&self, out: &mut Exposition) {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -19,11 +19,13 @@ use super::{Config, v2};
 const PLAINTEXT_BYTES_MAX: usize = 512;
 
 pub(super) struct Service {
-    /// Ignores the client's state index, which a restored cluster may not have reached.
+    /// Ignores the client's state index, so that any node with the key's version can serve.
     client: Client,
     key: String,
     state_file: PathBuf,
     history: Arc<Mutex<History>>,
+    /// Whether the last check passed.
+    pub(super) is_working: AtomicBool,
     pub(super) successes: AtomicU64,
     pub(super) failures: AtomicU64,
 }
@@ -36,13 +38,20 @@ impl Service {
             key: config.key.clone(),
             state_file: config.state_file.clone(),
             history: Arc::new(Mutex::new(history)),
+            is_working: AtomicBool::new(false),
             successes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
         })
     }
 
-    /// A round trip shows the key's state and both permissions, and needs no other permission.
-    async fn check(&self) -> anyhow::Result<v2::StatusResponse> {
+    pub(super) async fn check(&self) -> anyhow::Result<v2::StatusResponse> {
+        let result = self.round_trip().await;
+        self.is_working.store(result.is_ok(), Relaxed);
+        result
+    }
+
+    /// Shows the key's state and both permissions, and needs no other permission.
+    async fn round_trip(&self) -> anyhow::Result<v2::StatusResponse> {
         let v2::EncryptResponse { ciphertext, key_id } = self.wrap("status".into()).await?;
         self.unwrap(v2::DecryptRequest { ciphertext, key_id: key_id.clone() }).await?;
         Ok(v2::StatusResponse { version: "v2".to_owned(), healthz: "ok".to_owned(), key_id })

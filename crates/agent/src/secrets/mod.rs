@@ -1,7 +1,7 @@
 //! Keeps files equal to secrets, by polling.
 //!
-//! Each round reads every secret once, then writes the files, then sends the signals. The fields of
-//! a secret therefore come from one version. No failure changes or removes a file.
+//! Each round reads every secret once, then writes the files, then sends the signals. A signal
+//! waits until all files of its secret have the same version. No failure changes or removes a file.
 
 mod config;
 mod file;
@@ -32,6 +32,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// A secret's name, instance and stage.
 type Source = [String; 3];
+/// The signals to send, each with the secrets that changed.
+type Unsent = BTreeMap<notify::Notify, BTreeSet<Source>>;
 type Read = Result<v1::GetSecretValueResponse, twinkeep_client::Error>;
 
 pub(crate) struct SecretFiles {
@@ -61,11 +63,11 @@ impl Entry {
     }
 
     /// Returns whether the file changed.
-    async fn apply(&self, read: &Read) -> anyhow::Result<bool> {
+    async fn apply(&self, read: &Read, has_files: bool) -> anyhow::Result<bool> {
         let response = read.as_ref().map_err(Clone::clone)?;
         // After a restart, the client no longer knows which state the file reflects.
         ensure!(
-            response.state_age_ms == 0 || !self.file.path.exists(),
+            response.state_age_ms == 0 || !has_files,
             "the node has lost contact with the leader, so its value may be outdated"
         );
         let changed = self.file.update(&response.value).await?;
@@ -86,12 +88,12 @@ impl SecretFiles {
     }
 
     async fn keep_current(&self, stop: CancellationToken) {
-        let (mut unsent, mut retry_delay) = (BTreeSet::new(), RETRY_DELAY_MIN);
+        let (mut unsent, mut retry_delay) = (Unsent::new(), RETRY_DELAY_MIN);
         // A stop does not interrupt the loop's body, so a changed file still gets its signal.
         while let Some(reads) = stop.run_until_cancelled(self.read_all()).await {
             let failures = self.failures.load(Relaxed);
-            self.write_all(reads, &mut unsent).await;
-            unsent.retain(|notify| !self.signal(notify));
+            let failed = self.write_all(reads, &mut unsent).await;
+            unsent.retain(|notify, changed| !changed.is_disjoint(&failed) || !self.signal(notify));
             let delay;
             (delay, retry_delay) = match self.failures.load(Relaxed) == failures {
                 true => (self.interval, RETRY_DELAY_MIN),
@@ -112,20 +114,31 @@ impl SecretFiles {
         reads.buffer_unordered(CONCURRENT_READS_MAX).collect().await
     }
 
+    /// Returns the secrets of which a file was not updated.
     async fn write_all(
         &self,
         reads: BTreeMap<Source, Read>,
-        unsent: &mut BTreeSet<notify::Notify>,
-    ) {
+        unsent: &mut Unsent,
+    ) -> BTreeSet<Source> {
+        let on_disk: BTreeSet<_> = self
+            .entries
+            .iter()
+            .filter(|entry| entry.file.path.exists())
+            .map(|entry| &entry.source)
+            .collect();
+        let mut failed = BTreeSet::new();
         for entry in &self.entries {
             let SecretFile { secret, path, notify, .. } = &entry.file;
-            match entry.apply(&reads[&entry.source]).await {
+            match entry.apply(&reads[&entry.source], on_disk.contains(&entry.source)).await {
                 Ok(false) => {}
                 Ok(true) => {
                     info!(secret, ?path, "wrote a secret file");
-                    unsent.extend(notify.clone());
+                    if let Some(notify) = notify {
+                        unsent.entry(notify.clone()).or_default().insert(entry.source.clone());
+                    }
                 }
                 Err(error) => {
+                    failed.insert(entry.source.clone());
                     self.failures.fetch_add(1, Relaxed);
                     warn!(
                         secret,
@@ -136,6 +149,7 @@ impl SecretFiles {
                 }
             }
         }
+        failed
     }
 
     /// Returns `false` if the next round must try again.
