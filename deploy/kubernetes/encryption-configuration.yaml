@@ -1,4 +1,5 @@
 # For kube-apiserver's --encryption-provider-config. See docs/guides/kubernetes.md.
+# If you already have such a file, add the `kms` entry to it and keep its providers.
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
 resources:

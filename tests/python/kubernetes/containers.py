@@ -3,12 +3,13 @@
 import re
 import secrets
 import shutil
+import tomllib
 from pathlib import Path
 
 import yaml
 from chart import CHART, CREDENTIAL, EXTRAS
 from harness import certificate, create_key, eventually, run
-from pods import DOMAIN, PREFIX, Pods
+from pods import DOMAIN, NETWORK, PREFIX, Pods
 
 FIRST_ADDRESS = {"a": 32, "b": 64, "w": 96}
 ADMIN, OPS, APP = (f"twinkeep --config {n}.toml" for n in ["prod/admin/admin", "prod/ops/ops", "app/app"])
@@ -102,6 +103,8 @@ def check_cluster_encrypts_and_survives_the_loss_of_each_zone():
 
         # The witness is replaced, with an empty volume.
         run(f"{OPS} cluster remove 5 --yes")
+        stop = tomllib.loads(pods.files["kms"]["cluster.toml"])["hosts"]["stop"]
+        assert "delete pod" in run(f"docker exec {NETWORK}-kms-w-0 sh -c", stop, code=1)
         pods.kill("kms-w-0")
         shutil.rmtree("volumes/kms-w-0")
         start_zone(pods, workloads, "w", 6)

@@ -59,7 +59,11 @@ data:
     config-dir = "/var/lib/twinkeep/bootstrap"
     data-dir = "/var/lib/twinkeep/data"
     start = "touch /var/lib/twinkeep/enabled && sync /var/lib/twinkeep"
-    stop = "rm -f /var/lib/twinkeep/enabled"
+    # Stopping the node would also end the shell.
+    stop = """
+    rm -f /var/lib/twinkeep/enabled
+    if grep -qx twinkeepd /proc/1/comm; then echo 'delete pod {host} to stop its node' >&2; exit 1; fi
+    """
     logs = "echo see kubectl logs -n {{ .Release.Namespace }} {host}"
 
     [zones]
