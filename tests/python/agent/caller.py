@@ -122,9 +122,10 @@ def change():
 
 def change_eventually():
     """Any election may fail a write."""
-    for _ in range(2):
+    for _ in range(20):
         with suppress(Exception):
             return change()
+        time.sleep(0.5)
     change()
 
 

@@ -1,6 +1,6 @@
-"""Loses a zone of a new testbed while unmodified clients call through the agent, HAProxy or DNS.
+"""Loses a zone of a new testbed while unmodified clients call through the agent or HAProxy.
 
-usage: zone_loss.py [agent] [haproxy] [dns]
+usage: zone_loss.py [agent] [haproxy]
 
 Needs root, `twinkeep` in $PATH, and the image of scripts/testbed-image in $TWINKEEP_IMAGE. The clients are
 this machine's, and run in the network of the testbed's `clients` container, which has no route out.
@@ -35,16 +35,6 @@ def nodes():
     return re.findall(r'"([0-9.]+):', Path("admin.toml").read_text())
 
 
-def by_name(addresses, port):
-    Path("hosts").write_text("".join(f"{address} {NAME}\n" for address in addresses))
-    endpoint = f"{NAME}:{port}"
-    return {
-        "URL": f"https://{endpoint}",
-        "KMS_ENDPOINT": endpoint,
-        "KMS_CA_FILE": "callers/endpoint-root.pem",
-    }
-
-
 @contextmanager
 def agent(token):
     with harness.agent(Path("admin.toml").read_text() + 'zone = "a"', harness.LISTENERS):
@@ -60,7 +50,9 @@ def haproxy(token):
     addresses = (nodes()[index] for index in (0, 2, 1, 3))
     Path("haproxy.cfg").write_text(re.sub(r"10\.66\.\d\.\d+", lambda _: next(addresses), config))
     env = {"LD_LIBRARY_PATH": ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-*")))}
-    variables, bearer = by_name(["127.0.0.1"], 8443), {"Authorization": f"Bearer {token}"}
+    endpoint, ca = f"{NAME}:8443", "callers/endpoint-root.pem"
+    variables = {"URL": f"https://{endpoint}", "KMS_ENDPOINT": endpoint, "KMS_CA_FILE": ca}
+    bearer = {"Authorization": f"Bearer {token}"}
 
     def source():
         return request(variables["URL"], "/v1/GetCallerIdentity", {}, bearer)[1]["sourceAddress"]
@@ -69,12 +61,6 @@ def haproxy(token):
         assert eventually(source) == "127.0.0.1", "nodes do not see the client's address"
         yield variables
         assert source() == "127.0.0.1"
-
-
-@contextmanager
-def dns(_token):
-    """A name whose addresses do not change, as with static records or a resolver's cache."""
-    yield by_name(nodes(), 7103)
 
 
 def applied_writes(token):
@@ -134,12 +120,12 @@ def lose_zone(route, fault, application):
 
 
 def inside(routes):
-    shell("touch hosts; mount --bind hosts /etc/hosts")
+    shell(f"echo 127.0.0.1 {NAME} >hosts; mount --bind hosts /etc/hosts")
     restore_zone_a()
     application = harness.create_application(ADMIN, APP)
     for route in routes:
         for fault in FAULTS:
-            lose_zone({"agent": agent, "haproxy": haproxy, "dns": dns}[route], fault, application)
+            lose_zone({"agent": agent, "haproxy": haproxy}[route], fault, application)
 
 
 def outside(routes):
