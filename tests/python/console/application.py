@@ -46,7 +46,8 @@ def run(cluster, *command, check=True):
 def application_gets_only_the_chosen_access(cluster, user):
     keys = [cluster.call("CreateKey", instanceId="main", spec="KEY_SPEC_AES_256") for _ in range(2)]
     key, other = (one["key"]["keyId"] for one in keys)
-    user.open(f"instances/application?instance=main&key={key}")
+    user.open("instances/application?instance=main")
+    user.fill({"Key": "other", "Key ID or alias": key})
     connect(cluster, user, {"Caller": "ingest", "Encrypt only": True}, "ingest.token")
     script = example(user, "CLI")
     # The example also works beside another caller's context, and leaves that one current.
@@ -61,7 +62,7 @@ def application_gets_only_the_chosen_access(cluster, user):
 
     link = user.page.url
     assert user.page.goto(link.replace("=ingest", "=two+words")).status == 404
-    assert user.page.goto(link + "&access_key_id=two+words").status == 404
+    assert user.page.goto(link.replace("=tok-", "=two+words")).status == 404
 
 
 def admin_gets_from_nothing_to_a_first_call(cluster, user):
@@ -118,8 +119,19 @@ def every_example_encrypts(cluster, user):
     values = {"Key": "alias/orders", "Caller": "reports", "AccessKey: Alibaba Cloud and AWS SDKs": True}
     connect(cluster, user, values, "reports.secret")
     expect(user.card("First call")).to_contain_text("Waiting for a call from reports")
-    ciphertexts += [base64.b64decode(python("alibaba", "Alibaba Cloud")), bytes.fromhex(python("aws", "AWS"))]
+    ciphertexts += [base64.b64decode(python("alibaba", "Alibaba Cloud"))]
     user.sees("reports is connected")
+    ciphertexts += [bytes.fromhex(python("aws", "AWS"))]
     for ciphertext in ciphertexts:
         (cluster.folder / "hello.enc").write_bytes(ciphertext)
         assert cluster.shell("twinkeep --token-file app/billing.token crypto decrypt <hello.enc") == "hello"
+
+
+def existing_credentials_are_told_apart(cluster, user):
+    cluster.shell("twinkeep access create-token legacy -o old.token")
+    user.open("instances/application?instance=shop")
+    user.refused("Create credential", {"Key": "alias/orders", "Caller": "legacy"}, "Caller", "caller exists")
+    connect(cluster, user, {"Reuse an existing caller": True}, "legacy.token")
+    cluster.shell("twinkeep --token-file old.token crypto decrypt <hello.enc")
+    run(cluster, *SHELL, example(user, "curl"))
+    expect(user.fact("Operation")).to_have_text("Encrypt")

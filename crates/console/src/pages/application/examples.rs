@@ -36,10 +36,9 @@ struct Example<'a> {
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let caller: CallerName = r.query.raw("caller").parse().map_err(|_| Problem::no_page())?;
-    let access_key_id = r.query.raw("access_key_id");
-    let clients = match access_key_id {
-        "" => &TOKEN_CLIENTS[..],
-        id if id.parse::<AccessKeyId>().is_ok() => &ACCESS_KEY_CLIENTS,
+    let (clients, access_key_id) = match r.query.raw("credential") {
+        id if id.starts_with("tok-") => (&TOKEN_CLIENTS[..], ""),
+        id if id.parse::<AccessKeyId>().is_ok() => (&ACCESS_KEY_CLIENTS[..], id),
         _ => return Err(Problem::no_page()),
     };
     let client =

@@ -45,7 +45,7 @@ impl Wanted {
         caller: &str,
         key: &v1::Key,
     ) -> Result<Reply> {
-        let (file, access_key_id, created_ms) = match self {
+        let (file, id, created_ms) = match self {
             Self::Token { lifetime_s } => {
                 let request = v1::CreateTokenRequest {
                     caller: caller.to_owned(),
@@ -53,8 +53,12 @@ impl Wanted {
                     ..Default::default()
                 };
                 let created = r.client.create_token(request).await?;
-                let created_ms = created.credential.unwrap_or_default().created_unix_ms;
-                (Block::File(format!("{caller}.token"), created.token), String::new(), created_ms)
+                let record = created.credential.unwrap_or_default();
+                (
+                    Block::File(format!("{caller}.token"), created.token),
+                    record.id,
+                    record.created_unix_ms,
+                )
             }
             Self::AccessKey => {
                 let request =
@@ -69,7 +73,7 @@ impl Wanted {
             ("instance", key.instance_id.as_str()),
             ("key", &key.key_id),
             ("caller", caller),
-            ("access_key_id", &access_key_id),
+            ("credential", &id),
             ("since", &created_ms.to_string()),
         ];
         let next = Action::link(t!("connect-continue"), url(EXAMPLES, &query)).primary();

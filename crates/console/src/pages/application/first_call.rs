@@ -7,12 +7,13 @@ use twinkeep_core::access::Permission as P;
 use twinkeep_core::name::CallerName;
 
 use super::{EXAMPLES, QUERY, role_offer};
+use crate::pages::{NODE_TIME_MAX, audit};
 use crate::problem::Result;
 use crate::request::{On, Request};
 use crate::view::{Action, Block, Card, Cell, Tone, facts, now_ms, time};
 
 /// Each refresh makes every node read this much of its log, so a forgotten tab must stop.
-const WATCH_MS: u64 = 15 * 60_000;
+const WATCH_MS: u64 = 5 * 60_000;
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the card, and whether the page should keep refreshing.
@@ -64,10 +65,14 @@ async fn search(
     request: v1::SearchAuditRequest,
     call: &mut Option<v1::AuditRecord>,
 ) -> Result<bool> {
-    let client = r.client.with_deadline(crate::pages::NODE_TIME_MAX);
+    let _permit = audit::SEARCHES.acquire().await;
+    let client = r.client.with_deadline(NODE_TIME_MAX);
     let mut search = client.search_audit_everywhere(request).await?;
     while let Some(group) = search.next().await {
-        if call.insert(group.record).outcome == "OK" {
+        // A caller that is reused may already be calling with another credential.
+        let is_new =
+            group.record.resources.iter().any(|name| name.ends_with(r.query.raw("credential")));
+        if is_new && call.insert(group.record).outcome == "OK" {
             break;
         }
     }

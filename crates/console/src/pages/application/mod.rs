@@ -16,7 +16,7 @@ use crate::view::{Block, Tone};
 const SETUP: &str = "instances/application";
 const EXAMPLES: &str = "instances/examples";
 /// The query of these pages. No field is secret.
-const QUERY: [&str; 6] = ["instance", "key", "caller", "access_key_id", "since", "client"];
+const QUERY: [&str; 6] = ["instance", "key", "caller", "credential", "since", "client"];
 
 /// Explains that a step needs a role, and lets an admin take it. A new cluster's admin has no other role.
 fn role_offer(r: &Request<'_>, instance_id: &str, role: Role, why: &str) -> Vec<Block> {

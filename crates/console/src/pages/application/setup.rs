@@ -48,11 +48,8 @@ async fn key_fields(r: &Request<'_>, instance: &v1::Instance) -> Result<Vec<Fiel
         .chain(named.into_iter().map(|(name, id)| Choice::new(id, name)))
         .chain([Choice::new("other", t!("connect-key-other"))]);
     let mut fields = vec![
-        Field::select("key", t!("key"), choices)
-            .value(if r.query.has("key") { "other" } else { "new" })
-            .required(),
+        Field::select("key", t!("key"), choices).required(),
         Field::text("key_id", t!("connect-key-name"))
-            .value(r.query.text("key"))
             .reasons(&[ErrorReason::NotFound])
             .required()
             .when("key", "other"),
@@ -86,7 +83,9 @@ async fn connect(r: &Request<'_>, instance: &v1::Instance) -> Result<Reply> {
     let wanted = files::Wanted::read(&r.form)?;
     let caller = r.form.text("caller");
     caller.parse::<CallerName>().map_err(|error| Problem::field("caller", error.to_string()))?;
-    if !r.form.has("existing") && has_access(r, &caller).await? {
+    if !r.form.has("existing")
+        && (has_access(r, &caller).await? || has_credentials(r, &caller).await?)
+    {
         return Err(Problem::field("caller", t!("connect-caller-exists")));
     }
     let key = match r.form.raw("key") {
@@ -119,6 +118,27 @@ async fn has_access(r: &Request<'_>, caller: &str) -> Result<bool> {
         let is_found = page.bindings.iter().any(|binding| binding.caller == caller);
         if is_found || page.next_page_token.is_empty() {
             return Ok(is_found);
+        }
+        page_token = page.next_page_token;
+    }
+}
+
+/// Tells whether a caller has credentials, whose holders would gain the new access.
+async fn has_credentials(r: &Request<'_>, caller: &str) -> Result<bool> {
+    let request = v1::ListAccessKeysRequest { caller: caller.to_owned(), ..Default::default() };
+    if !r.client.list_access_keys(request).await?.access_keys.is_empty() {
+        return Ok(true);
+    }
+    let mut page_token = String::new();
+    loop {
+        let request = v1::ListCredentialsRequest {
+            caller: caller.to_owned(),
+            page_token,
+            ..Default::default()
+        };
+        let page = r.client.list_credentials(request).await?;
+        if !page.credentials.is_empty() || page.next_page_token.is_empty() {
+            return Ok(!page.credentials.is_empty());
         }
         page_token = page.next_page_token;
     }

@@ -40,7 +40,7 @@ const RECENT_TIME_MAX: Duration = Duration::from_secs(5);
 const PAGES_MAX: u32 = 20;
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 /// Each search buffers records, so this bounds the console's memory.
-static SEARCHES: Semaphore = Semaphore::const_new(4);
+pub(super) static SEARCHES: Semaphore = Semaphore::const_new(4);
 
 fn page(path: &str) -> Page {
     let tabs = [(t!("search"), "audit"), (t!("audit-delivery"), "audit/delivery")]
