@@ -1,5 +1,6 @@
 //! JWT issuers: the Kubernetes clusters and OIDC providers whose tokens authenticate callers.
 
+use ring::digest::{SHA256, digest};
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
@@ -97,6 +98,11 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
     ]
 }
 
+/// Identifies an issuer's settings. Saving an old form could bring back a removed rule or key.
+fn fingerprint(issuer: &v1::JwtIssuer) -> String {
+    hex::encode(digest(&SHA256, format!("{issuer:?}").as_bytes()))
+}
+
 fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
     let audiences = r.form.raw("audiences").lines().map(str::trim).filter(|line| !line.is_empty());
     let mut issuer = v1::JwtIssuer {
@@ -129,12 +135,16 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
             .with(fields(&v1::JwtIssuer::default())),
         Some(old) => Form::new(t!("operations-issuer-save"), summary, &back)
             .titled(&old.name)
-            .with(fields(old)),
+            .with(fields(old))
+            .with([Field::new(Kind::Hidden, "opened", "").value(fingerprint(old))]),
         None => return Err(Problem::not_found(t!("operations-issuer-noun"))),
     };
     let action = async {
         if is_new && old.is_some() {
             return Err(Problem::field("name", t!("operations-issuer-exists")));
+        }
+        if old.as_ref().is_some_and(|old| fingerprint(old) != r.form.raw("opened")) {
+            return Err(Problem::new(http::StatusCode::CONFLICT, t!("operations-issuer-changed")));
         }
         let request =
             v1::PutJwtIssuerRequest { issuer: Some(submitted(r, name)?), ..Default::default() };

@@ -174,10 +174,9 @@ pub(crate) async fn schedule(r: &Request<'_>) -> Result<Reply> {
         Ok(Reply::Done(PAGE.to_owned(), Box::new(Block::note(Tone::Warn, warning))))
     };
     let back = Action::link(t!("operations-backups"), PAGE);
-    Form::new(t!("operations-schedule"), t!("operations-schedule-summary"), &back)
-        .with(fields(&old))
-        .run(r, action)
-        .await
+    let summary =
+        if old.paused { t!("operations-paused-hint") } else { t!("operations-schedule-summary") };
+    Form::new(t!("operations-schedule"), summary, &back).with(fields(&old)).run(r, action).await
 }
 
 /// Returns the time that the kept snapshots cover.

@@ -130,13 +130,18 @@ fn secret(r: &Request<'_>) -> Result<Secret> {
         _ => ("share_text", secret_from(r.form.raw("share_text").as_bytes())),
     };
     let secret = text.map_err(|error| error.to_string()).and_then(Secret::parse);
-    secret.map_err(|error| Problem::field(field, error))
+    let secret = secret.map_err(|error| Problem::field(field, error))?;
+    // A password field drops line breaks, so a leading comment swallows the share.
+    if secret.share().is_none() && secret.first_line().contains("tkshare1") {
+        return Err(Problem::field(field, t!("operations-share-not-first")));
+    }
+    Ok(secret)
 }
 
 /// Sends a request to every data node through `client`, and shows each node's progress.
 async fn submit(r: &Request<'_>, client: &Client, request: &v1::UnsealRequest) -> Result<Reply> {
     let topology = r.client.any_state().watch_topology(Default::default()).await?.next().await?;
-    let nodes = topology.unwrap_or_default().endpoints;
+    let nodes = topology.ok_or_else(|| Problem::unavailable(t!("sign-in-no-node")))?.endpoints;
     let client = client.any_state().with_deadline(UNSEAL_TIME_MAX);
     let results = join_all(nodes.iter().map(|node| submit_to(&client, node, request))).await;
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
