@@ -151,6 +151,7 @@ pub fn fuzz(encoded: &[u8]) {
         assert!(input.tags(name).iter().all(|tag| !tag.key.contains(['=', '\n'])));
         assert_eq!(input.unix_ms(name).ok() == Some(0), input.text(name).is_empty());
         drop(input.text_file(name));
+        crate::sso::fuzz(input.raw(name));
     }
 }
 

@@ -210,6 +210,16 @@ impl Registration {
     }
 }
 
+/// Offers a text as a cookie, an ID token and an issuer.
+pub(crate) fn fuzz(text: &str) {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, b"fuzz");
+    assert!(Attempt::resume(&key, text, text, 1).is_none());
+    let (issuer, client_id) = (issuer(text).unwrap_or_default(), "kms".to_owned());
+    let registration = Registration { issuer, client_id, client_secret: None, scopes: Vec::new() };
+    // No token contains itself as its nonce.
+    assert!(registration.check(text, text).is_err());
+}
+
 /// Reports the provider's error code, such as `access_denied`.
 pub(crate) fn refusal(code: &str) -> Problem {
     refused(t!("sign-in-provider-refused", code = format!("{code:.64}")))
