@@ -24,7 +24,9 @@ from rig import Cluster, User, eventually
 STEPS = [
     application.admin_gets_from_nothing_to_a_first_call,
     application.every_example_encrypts,
+    application.existing_credentials_are_told_apart,
     sso.provider_is_trusted,
+    sso.outdated_issuer_form_is_refused,
     sso.wrong_responses_are_refused,
     sso.session_ends_with_its_token,
     operations.backups_are_scheduled,
@@ -142,7 +144,7 @@ def main(program, libraries, *names):
                 assert not user.errors, user.errors
                 print(f"ok {step.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
         except Exception:
-            print(cluster.run("grep -E -m 5 'ERROR|rror:' *.log").stdout, file=sys.stderr)
+            print(cluster.run("grep -E -m 5 'ERROR|^error|^twinkeep' *.log").stdout, file=sys.stderr)
             raise
 
 

@@ -101,8 +101,10 @@ def unseal(cluster, user):
     user.send("Unseal", {"Share file": b"\xef\xbb\xbf" + ann.replace(b"\n", b"\r\n")})
     nodes_show(user, "1 of 2 shares")
     expect(user.field("Share file")).to_have_value("")
+    label = "Share or passphrase"
+    user.refused("Unseal", {"Paste text": True, label: f"# Bob\n{bob.decode()}"}, label, "Remove the text")
     for text, shown in (bob.split()[0] + b"q", "Failed"), (bob, "Unsealed"):
-        user.send("Unseal", {"Paste text": True, "Share or passphrase": text.decode()})
+        user.send("Unseal", {label: text.decode()})
         nodes_show(user, shown)
 
 

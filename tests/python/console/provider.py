@@ -5,13 +5,9 @@ from urllib.parse import parse_qs, urlsplit
 
 import oidc_provider_mock
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
-from authlib.oidc.core import OpenIDCode
 from flask import request
 
 app = oidc_provider_mock.app(require_client_registration=True, require_nonce=True)
-# A user's claims may replace `aud` and `exp`.
-standard_claims = OpenIDCode.get_compatible_claims
-OpenIDCode.get_compatible_claims = lambda self, asked: standard_claims(self, asked) | asked.user.claims
 # The provider ignores PKCE, so these hooks enforce it.
 challenges = {}
 

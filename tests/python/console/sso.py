@@ -104,6 +104,18 @@ def provider_is_trusted(cluster, user):
     ann.context.close()
 
 
+def outdated_issuer_form_is_refused(cluster, user):
+    other = visitor(user)
+    other.sign_in(cluster.link())
+    for admin in user, other:
+        admin.open("access/issuer?name=sso")
+    other.submit("Save issuer", {"Key set URL": f"{ISSUER}/jwks"})
+    user.send("Save issuer")
+    assert f"{ISSUER}/jwks" in cluster.cli("access", "list-jwt-issuers")
+    user.sees("changed after you opened")
+    other.context.close()
+
+
 def wrong_responses_are_refused(cluster, user):
     ann, other = visitor(user), visitor(user)
     for change, why in [
@@ -127,7 +139,7 @@ def wrong_responses_are_refused(cluster, user):
 
 def session_ends_with_its_token(cluster, user):
     restart_console(cluster)
-    ann, end = visitor(user), int(time.time()) + 20
+    ann, end = visitor(user), int(time.time()) + 30
     sign_in(cluster, ann, "ann", exp=end)
     ann.arrive()
     ann.open("operations")

@@ -10,21 +10,28 @@ const RUN: &str =
 
 #[test]
 fn browser_manages_a_cluster_through_a_zone_loss() -> anyhow::Result<()> {
-    browse(&[])
+    browse("", &[])
 }
 
 #[test]
 fn slow_browser_shows_outages_and_every_page_in_both_languages() -> anyhow::Result<()> {
-    browse(&["--slow"])
+    browse("", &["--slow"])
 }
 
-fn browse(flags: &[&str]) -> anyhow::Result<()> {
+#[test]
+fn slow_browser_connects_signs_on_and_unseals_on_a_new_cluster() -> anyhow::Result<()> {
+    // The Rust example links against the libraries beside this test.
+    let libraries = std::env::current_exe()?.with_file_name("");
+    browse("new_cluster.py", &[&libraries.to_string_lossy()])
+}
+
+fn browse(script: &str, flags: &[&str]) -> anyhow::Result<()> {
     let cli = program("twinkeep")?;
     if !in_private_network(&["chromium", "openssl", "pkcs11-tool"])? {
         return Ok(());
     }
-    let steps = concat!(env!("CARGO_MANIFEST_DIR"), "/python/console");
-    let status = Command::new("sh").args(["-c", RUN, steps]).arg(cli).args(flags).status()?;
+    let steps = format!("{}/python/console/{script}", env!("CARGO_MANIFEST_DIR"));
+    let status = Command::new("sh").args(["-c", RUN, &steps]).arg(cli).args(flags).status()?;
     ensure!(status.success(), "the browser test failed: {status}");
     Ok(())
 }
