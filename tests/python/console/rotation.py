@@ -27,7 +27,7 @@ def create_connection(user):
     user.open("secrets")
     user.follow("Database connections")
     user.follow("Create connection")
-    user.refused("Test and save", {"Name": "orders", "Address": "no port"}, "Address", "(?i)port")
+    user.refused("Test and save", {"Name": "orders", "Address": "no port"}, "Address", "PORT|port")
     user.send("Test and save", {"Address": os.environ["DB_ADDRESS"], "Administrator secret": "dba"})
     user.sees("unknown CA")
     user.submit("Test and save", {"CA certificates": os.environ["DB_CA"]})

@@ -177,7 +177,7 @@ async fn command_line(kind: Kind) -> Result<()> {
     )?;
     rig.one_account_rotates_without_an_administrator().await?;
     let delete = "twinkeep --as admin database delete rm-test --instance main";
-    rig.cluster.fails(delete, 4, "single")?;
+    rig.cluster.fails(delete, 4, "IN_USE")?;
     rig.cluster
         .succeeds(&format!("twinkeep secret set-rotation single --remove; {delete}"))
         .map(drop)
