@@ -50,6 +50,8 @@ REQUIRED = {
 }
 # Optional fields whose empty value drops a check: they can only be omitted.
 NOT_EMPTY = re.compile(r"\w+\.(expected_\w+|source_key_id)|(Decrypt|ExportDataKey)Request\.key_id")
+# Messages that are None if absent, instead of empty. _convert.py has the same list.
+OPTIONAL_MESSAGES = ("SecretRotation",)
 # RETRY_NEVER is absent because the client repeats every call. Such a method fails the build.
 KINDS = {
     "RETRY_READ": "READ",
@@ -181,9 +183,10 @@ class Generator:
         options = ["repr=False"] if self.option(field, "secret") else []
         if not is_required:
             options.append("kw_only=True")
-            if field.containing_oneof:
+            is_optional = field.containing_oneof or name in OPTIONAL_MESSAGES
+            if is_optional:
                 name += " | None"
-            if default == "None" and not field.containing_oneof:
+            if default == "None" and not is_optional:
                 options.append(f"default_factory={'dict' if name.startswith('Mapping') else name}")
             else:
                 options.append(f"default={default}")

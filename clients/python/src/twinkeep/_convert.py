@@ -12,6 +12,7 @@ from ._schema import enum_names, message_class
 from .errors import InvalidArgument
 
 _PAIRS = ("ContextPair", "Tag")
+_OPTIONAL_MESSAGES = ("SecretRotation",)
 
 
 def to_message(descriptor: Any, values: Mapping[str, Any]) -> Any:
@@ -111,7 +112,8 @@ def _encode_message(field: Any, value: Any) -> Any:
 
 def _decode_field(field: Any, message: Any) -> Any:
     value = getattr(message, field.name)
-    if field.containing_oneof and not message.HasField(field.name):
+    is_optional = field.message_type and field.message_type.name in _OPTIONAL_MESSAGES
+    if (is_optional or field.containing_oneof) and not message.HasField(field.name):
         return None
     if field.message_type and field.message_type.name in _PAIRS:
         return {pair.key: pair.value for pair in value}
