@@ -18,6 +18,7 @@ const READS: &[&str] = &[
     "GetSecretValue",
     "DescribeSecret",
     "ListSecrets",
+    "ListDatabaseConnections",
     "GetRandomPassword",
     "ListPolicies",
     "ExplainAccess",

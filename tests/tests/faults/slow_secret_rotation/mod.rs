@@ -3,6 +3,7 @@
 //! Four secrets rotate together: with one and with two accounts, in PostgreSQL and in MariaDB. The
 //! databases' own clients test the logins.
 
+mod keys;
 mod relay;
 
 use std::sync::Arc;
@@ -73,7 +74,7 @@ async fn restore_pauses_rotation_and_reports_the_secret_that_no_longer_logs_in()
     let a1 = cluster.node("a1")?;
     cluster.restart_after(a1, "")?;
     let twinkeep = format!("twinkeep --as admin --endpoint {}", a1.client_address);
-    let doctor = || cluster.succeeds(&format!("{twinkeep} doctor --output json || true"));
+    let doctor = || cluster.succeeds("twinkeep --as admin doctor --output json 2>&1 || true");
     let failing = format!("rotation is failing for 1 secret: {}/{lost}", cluster.first_instance()?);
     eventually(|| {
         let report = doctor()?;
@@ -122,7 +123,9 @@ impl Setup {
         let kinds = [Kind::Postgres, Kind::MariaDb];
         let started: Result<Option<Vec<_>>> = kinds.into_iter().map(Database::start).collect();
         let Some(databases) = started? else { return Ok(None) };
-        let cluster = Cluster::start_with(&["--topology", topology]).await?;
+        // An unplanned election on a busy machine would move the rotation past its step.
+        let cluster =
+            Cluster::start_with(&["--topology", topology, "--timing-profile", "wide-area"]).await?;
         let rotating = Rotating::new(&cluster, ADMIN, ADMIN_PASSWORD).await?;
         let mut secrets = Vec::new();
         for (database, two_accounts) in [(0, false), (0, true), (1, false), (1, true)] {

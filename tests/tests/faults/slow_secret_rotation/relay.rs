@@ -50,8 +50,11 @@ impl Relay {
         let shared = Arc::clone(&relay);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                shared.gate.send_modify(|gate| gate.connections += 1);
-                let number = shared.gate.borrow().connections;
+                let mut number = 0;
+                shared.gate.send_modify(|gate| {
+                    gate.connections += 1;
+                    number = gate.connections;
+                });
                 tokio::spawn(Arc::clone(&shared).forward(number, client, database.clone()));
             }
         });
@@ -103,8 +106,11 @@ impl Relay {
                 break;
             }
         }
-        if number == 3 {
-            self.pass(Step::Tested).await;
+        match number {
+            // The attempt is over, so a retry counts from the start.
+            1 => self.gate.send_modify(|gate| gate.connections = 0),
+            3 => self.pass(Step::Tested).await,
+            _ => {}
         }
         Ok(())
     }
