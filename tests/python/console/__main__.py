@@ -47,7 +47,6 @@ SLOW_STEPS = [
     health.dead_proxy_is_shown,
     health.disconnected_hsm_is_shown,
     health.sealed_cluster_is_shown,
-    languages.every_page_is_accessible_and_translated,
 ]
 LAST_STEPS = [
     overview.zone_loss_is_shown_and_survived,
@@ -72,14 +71,15 @@ options = parser.parse_intermixed_args()
 steps = [step for name in options.names for step in named(name)]
 steps = steps or STEPS + (SLOW_STEPS if options.slow else LAST_STEPS)
 
-with started(options.program, ["software"] if options.software else ["hsm", "external"]) as (
-    cluster,
-    browser,
-):
+backends = ["software"] if options.software else ["software", "hsm", "external"]
+
+with started(options.program, backends) as (cluster, browser):
     user = User(browser)
     if steps[0] is not guards.link_works_once:
         user.sign_in(cluster.link())
     for step in steps:
+        # The quick tier inspects the pages of its own steps.
+        User.is_preparing = options.slow and step in STEPS
         began = time.monotonic()
         step(cluster, user)
         assert not user.errors, user.errors

@@ -1,9 +1,11 @@
 """Instances that cannot serve, in the list, on their page and in the overview."""
 
 import contextlib
+import hashlib
 import select
 import socket
 import socketserver
+import ssl
 import threading
 
 from instances import create
@@ -73,7 +75,8 @@ def dead_proxy_is_shown(cluster, user):
         }
         user.refused("Enable instance", values, "Fingerprints", "Check the fingerprints")
         assert "twinkeep instance" not in user.main.inner_text()
-        trust = {"Fingerprints": "", "CA certificate": proxy["caCertificatePem"].encode()}
+        leaf = ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(tuple(address.split(":"))))
+        trust = {"Fingerprints": hashlib.sha256(leaf).hexdigest()}
         user.submit("Enable instance", {"AccessKey secret": secret, **trust})
         expect(user.main.locator(".heading .badge.good")).to_have_text("Serving")
     is_down(user, "remote", "External", "No node can use the XKS proxy")

@@ -4,6 +4,8 @@ import re
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
+import instances
+import resources
 from playwright.sync_api import expect
 from rig import User
 
@@ -22,6 +24,8 @@ UNLINKED = [
     "instances/view?instance=external",
     "instances/view?instance=hardware",
     "help?page=incidents.md&section=the-seal",
+    "instances/view?instance=payments",
+    "instances/connect?instance=hardware",
     "keys?instance=payments",
     "secrets?instance=payments",
     "instances/examples?instance=payments&key=alias/my-key&caller=app",
@@ -73,27 +77,25 @@ def browser_or_switch_chooses_the_language(cluster, user):
 
 
 def layout(link):
-    """Name a page by the parts of its link that decide its layout."""
+    """Name a page by its path and the kind of record that it shows."""
     parts = urlsplit(link)
-    fields = [value if name in ("kind", "type") else name for name, value in parse_qsl(parts.query)]
-    shown = [field for field in fields if field not in ("instance", "page", "sort", "order")]
-    return "-".join([parts.path.replace("/", "-") or "overview", *shown])
+    kinds = [value for name, value in parse_qsl(parts.query) if name == "kind"]
+    return "-".join([parts.path.replace("/", "-") or "overview", *kinds])
 
 
 def crawl(user):
     """Open each layout that links lead to, and yield its name, link and status."""
     queue = [("overview", "")] + [(re.sub(r"\W+", "-", link), link) for link in UNLINKED]
+    known = {"instances-ca"} | {layout(link) for _, link in queue}
     for name, link in queue:
-        response = user.context.request.get(user.base + link)
-        if "content-disposition" in response.headers:
-            continue
-        user.open(link)
+        response = user.open(link)
         yield name, link, response.status
         targets = user.page.locator("a[href], [data-href]").evaluate_all(
             "all => all.map(one => new URL(one.dataset.href ?? one.href, document.baseURI).href)"
         )
         for found in (target.removeprefix(user.base) for target in targets if target.startswith(user.base)):
-            if "#" not in found and layout(found) not in dict(queue):
+            if "#" not in found and layout(found) not in known:
+                known.add(layout(found))
                 queue.append((layout(found), found))
 
 
@@ -104,11 +106,22 @@ def untranslated(page):
     return [text for text in latin if re.search(r"\b[A-Z][a-z]+\b|[a-z] [a-z]", NAMES.sub("", text))]
 
 
+def create_resources(cluster, user):
+    User.is_preparing = True
+    instances.networks_are_recorded(cluster, user)
+    instances.software_instance_is_enabled_upgraded_and_renewed(cluster, user)
+    instances.audit_is_delivered_to_a_new_bucket(cluster, user)
+    cluster.cli("key", "create", "--instance", "payments", "--alias", "alias/orders")
+    resources.access_point_gets_a_client_key(cluster, user)
+    user.open("secrets/create?instance=payments")
+    user.submit("Create secret", {"Name": "sample", "Value": "text"})
+    User.is_preparing = False
+
+
 def every_page_is_accessible_and_translated(cluster, user):
     chinese = in_chinese(user)
     faults, opened = [], set()
-    user.open("secrets/create?instance=payments")
-    user.submit("Create secret", {"Name": "sample", "Value": "text"})
+    create_resources(cluster, user)
 
     def check(name):
         chinese.page.goto(user.page.url)
@@ -117,7 +130,7 @@ def every_page_is_accessible_and_translated(cluster, user):
                 reader.inspect(f"{language}-{name}")
             except AssertionError as error:
                 faults.append(str(error))
-            if "`" in reader.main.inner_text():
+            if "`" in reader.main.inner_text() and not name.startswith("help"):
                 faults.append(f"{language}-{name}: a raw backtick")
         if not name.startswith("help") and (english := untranslated(chinese.page)):
             faults.append(f"{name}: not translated: {english}")

@@ -89,6 +89,7 @@ class User:
     """One browser profile. It finds controls by role and label, as a screen reader does."""
 
     inspected = set()
+    is_preparing = False
 
     def __init__(self, browser, **options):
         self.context = browser.new_context(viewport={"width": 1440, "height": 900}, **options)
@@ -174,7 +175,7 @@ class User:
     def inspect(self, name):
         """Check a page once for accessibility and overflow. $SCREENSHOTS names a folder for its picture."""
         assert not self.errors, self.errors
-        if name in User.inspected:
+        if name in User.inspected or User.is_preparing:
             return
         User.inspected.add(name)
         if folder := os.environ.get("SCREENSHOTS"):

@@ -14,7 +14,12 @@ fn browser_manages_a_cluster_through_a_zone_loss() -> anyhow::Result<()> {
 }
 
 #[test]
-fn slow_browser_shows_outages_and_every_page_in_both_languages() -> anyhow::Result<()> {
+fn slow_browser_shows_every_page_in_both_languages() -> anyhow::Result<()> {
+    browse(&["languages.every_page_is_accessible_and_translated"])
+}
+
+#[test]
+fn slow_browser_shows_outages_and_edits_in_bulk() -> anyhow::Result<()> {
     browse("", &["--slow"])
 }
 

@@ -244,7 +244,8 @@ fn browser_sets_up_and_rotates_a_secret() -> Result<()> {
     db.create_account("<b>订单", PASSWORD)?;
     let mut browser = std::process::Command::new(tools()?.join("browser/bin/python"));
     browser.args(["-B", &format!("{TESTS}/python/console")]).arg(cli);
-    browser.args(["--software", "rotation.password_is_rotated"]);
+    browser.args(["--software", "languages.later_pages_are_also_checked_in_chinese"]);
+    browser.arg("rotation.password_is_rotated");
     ensure!(browser.env("DB_ADDRESS", db.address()).env("DB_CA", db.ca_pem()).status()?.success());
     Ok(())
 }
