@@ -85,6 +85,7 @@ findings-delivery = View delivery
 findings-trust = View root key
 findings-open = Open { $name }
 help = Runbook
+help-example = Example
 help-source = From `docs/{ $path }` of this release.
 
 ## The title of each code of `twinkeep doctor`

@@ -87,6 +87,7 @@ findings-delivery = 查看投递
 findings-trust = 查看根密钥
 findings-open = 查看 { $name }
 help = 处理手册
+help-example = 示例
 help-source = 摘自此版本的 `docs/{ $path }`，仅提供英文版。
 
 ## The title of each code of `twinkeep doctor`

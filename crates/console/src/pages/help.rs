@@ -69,9 +69,8 @@ impl Section {
                     }
                 }
                 Event::End(TagEnd::Link) => text += &take(&mut after_link),
-                Event::End(TagEnd::CodeBlock) => {
-                    blocks.push(Block::Code("", take(&mut text).trim_end().to_owned()))
-                }
+                Event::End(TagEnd::CodeBlock) => blocks
+                    .push(Block::Code(t!("help-example"), take(&mut text).trim_end().to_owned())),
                 _ => {}
             }
         }

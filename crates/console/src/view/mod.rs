@@ -259,7 +259,7 @@ impl Cell {
     fn columns(&self) -> usize {
         match self {
             Self::Text(text) | Self::Id(text) | Self::Name(text, ..) => {
-                text.len().div_ceil(28).clamp(1, 3)
+                text.len().div_ceil(28).clamp(1, 4)
             }
             _ => 1,
         }

@@ -75,12 +75,12 @@ fn basics(
     };
     let facts = facts![
         (t!("instances-id"), Cell::Id(instance.instance_id.clone())),
-        (t!("status"), status(instance)),
         (
             t!("instances-dns"),
             Cell::Id(described.endpoint.trim_start_matches("https://").to_owned())
         ),
         (t!("endpoint"), endpoint),
+        (t!("status"), status(instance)),
         (t!("instances-region"), &described.region),
         (t!("created"), time(instance.created_unix_ms)),
         (t!("instances-subscription-left"), remaining(instance)),

@@ -202,7 +202,7 @@ pub(super) async fn status(r: &Request<'_>, instance: &v1::Instance) -> Result<V
         facts![
             (t!("xks-route"), route),
             (t!("xks-path"), proxy.path),
-            (t!("xks-key-id"), proxy.access_key_id),
+            (t!("xks-key-id"), Cell::Id(proxy.access_key_id)),
             (t!("xks-mutual-tls"), Cell::on_off(!proxy.client_certificate_pem.is_empty())),
             (t!("xks-timeout"), format!("{} ms", proxy.timeout_ms)),
         ],
