@@ -66,6 +66,7 @@ fn is_routine(record: &v1::AuditRecord) -> bool {
         "Diagnose",
         "WatchTopology",
         "ValidatePolicy",
+        "SearchAudit",
     ];
     record.outcome == "OK" && reads.iter().any(|start| operation(record).starts_with(start))
 }
