@@ -243,6 +243,15 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                 ];
                 !name.ends_with("UnixMs") && !varies.contains(&name.as_str())
             });
+            // ListInstances has an entry in `health` for each instance, in the same order.
+            if let Some(Value::Array(instances)) = fields.get("instances").cloned()
+                && let Some(Value::Array(health)) = fields.get_mut("health")
+            {
+                let mut texts = instances.iter().map(Value::to_string);
+                health.retain(|_| {
+                    texts.next().is_none_or(|text| !foreign.iter().any(|id| text.contains(id)))
+                });
+            }
             for (name, field) in fields {
                 if let ("grants" | "policies" | "instances", Value::Array(list)) =
                     (name.as_str(), &mut *field)
