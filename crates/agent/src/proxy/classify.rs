@@ -152,11 +152,11 @@ macro_rules! add {
     (
         { $table:ident }
         unary { $($(#[$doc:meta])* $call:ident $name:ident $method:ident $request:ident $response:ident $audit:ident $retry:ident;)* }
-        batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $($b_rest:ident)*;)* }
+        batch { $($(#[$b_doc:meta])* $b_call:ident $item:ident $b_method:ident $($b_rest:ident)*;)* }
         stream { $($stream:tt)* }
     ) => {
         $($table.insert(stringify!($name), by_retry(stringify!($retry)));)*
-        $($table.insert(stringify!($b_name), Class::Batch);)*
+        $($table.insert(twinkeep_proto::v1::method::$b_method.name, Class::Batch);)*
     };
 }
 
