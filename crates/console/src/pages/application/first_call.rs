@@ -23,7 +23,8 @@ pub(super) async fn card(r: &Request<'_>, instance_id: &str, caller: &CallerName
         let offer = role_offer(r, instance_id, v1::Role::Auditor, t!("connect-needs-auditor"));
         return (Card::new(title, offer), false);
     }
-    let since_unix_ms: u64 = r.query.raw("since").parse().unwrap_or(0);
+    let since_unix_ms: u64 =
+        r.query.raw("since").parse().unwrap_or(now_ms().saturating_sub(WATCH_MS));
     let until_unix_ms = since_unix_ms.saturating_add(WATCH_MS);
     let request = v1::SearchAuditRequest {
         instance_id: instance_id.to_owned(),
