@@ -144,7 +144,7 @@ def main(program, libraries, *names):
                 assert not user.errors, user.errors
                 print(f"ok {step.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
         except Exception:
-            print(cluster.run("grep -E -m 5 'ERROR|^error|^twinkeep' *.log").stdout, file=sys.stderr)
+            print(cluster.run("grep -E -m 5 '[^_]ERROR|^error|^twinkeep' *.log").stdout, file=sys.stderr)
             raise
 
 

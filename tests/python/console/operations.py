@@ -153,6 +153,7 @@ def secrets_leave_no_trace(cluster, user):
 
 def share_holders_sign_in_to_a_sealed_cluster(cluster, user):
     cluster.shell("""for who in sso.ann bob; do twinkeep access grant $who --role UNSEALER; done
+                     twinkeep access grant admin --role AUDITOR
                      twinkeep access create-token bob -o bob.token""")
     for action in cluster.stop, cluster.start_node:
         for zone in "abw":
@@ -163,7 +164,7 @@ def share_holders_sign_in_to_a_sealed_cluster(cluster, user):
     ann, bob = sso.visitor(user), sso.visitor(user)
     sso.sign_in(cluster, ann, "ann")
     ann.arrive()
-    ann.follow("Operations", ann.page)
+    ann.follow("Operations")
     ann.follow("Unseal")
     ann.send("Unseal", {"Share file": share(cluster, "ann")})
     nodes_show(ann, "1 of 2 shares")
