@@ -67,7 +67,7 @@ fn duration_text(seconds: u32) -> String {
 }
 
 /// Reads a field that [`duration_text`] filled; `None` if the form has no such field.
-fn seconds(r: &Request<'_>, field: &str) -> Result<Option<u32>> {
+fn seconds(r: &Request<'_>, field: &str, min: u32) -> Result<Option<u32>> {
     let text = r.form.text(field).to_lowercase();
     let scaled =
         |(unit, size)| text.strip_suffix(unit)?.trim().parse::<u32>().ok()?.checked_mul(size);
@@ -77,8 +77,11 @@ fn seconds(r: &Request<'_>, field: &str) -> Result<Option<u32>> {
         _ => UNITS
             .into_iter()
             .find_map(scaled)
+            .filter(|seconds| *seconds == 0 || (min..=365 * 86_400).contains(seconds))
             .map(Some)
-            .ok_or_else(|| Problem::field(field, t!("rotation-bad-duration"))),
+            .ok_or_else(|| {
+                Problem::field(field, t!("rotation-bad-duration", min = duration_text(min)))
+            }),
     }
 }
 
@@ -87,7 +90,6 @@ fn interval_field(seconds: u32) -> Field {
         .hint(t!("rotation-interval-hint"))
         .value(duration_text(seconds))
         .required()
-        .aliases(&["rotation.interval_seconds"])
 }
 
 fn min_interval_field(seconds: u32) -> Field {
@@ -95,7 +97,6 @@ fn min_interval_field(seconds: u32) -> Field {
         .hint(t!("rotation-min-interval-hint"))
         .value(duration_text(seconds))
         .required()
-        .aliases(&["rotation.min_interval_seconds"])
 }
 
 async fn setup_fields(r: &Request<'_>, instance: &str) -> [Field; 6] {
@@ -112,7 +113,6 @@ async fn setup_fields(r: &Request<'_>, instance: &str) -> [Field; 6] {
             .choices(known.iter().map(|one| Choice::same(&one.name)))
             .hint(t!("rotation-connection-hint"))
             .required()
-            .aliases(&["rotation.connection"])
             .reasons(&[ErrorReason::NotFound, ErrorReason::NotAssigned]),
         Field::radios(
             "accounts",
@@ -122,11 +122,9 @@ async fn setup_fields(r: &Request<'_>, instance: &str) -> [Field; 6] {
         .hint(t!("rotation-mode-hint")),
         Field::text("second_account", t!("rotation-second-account"))
             .hint(t!("rotation-second-account-hint"))
-            .when("accounts", "two")
-            .aliases(&["rotation.second_account"]),
+            .when("accounts", "two"),
         Field::new(Kind::Password, "second_password", t!("rotation-second-password"))
-            .when("accounts", "two")
-            .aliases(&["rotation.second_password"]),
+            .when("accounts", "two"),
         interval_field(30 * 86_400),
         min_interval_field(3600).when("accounts", "two"),
     ]
@@ -146,8 +144,8 @@ pub(crate) async fn edit(r: &Request<'_>) -> Result<Reply> {
         let mut policy = v1::SecretRotationPolicy {
             connection: r.form.text("connection"),
             two_accounts: r.form.raw("accounts") == "two",
-            interval_seconds: seconds(r, "interval")?,
-            min_interval_seconds: seconds(r, "min_interval")?,
+            interval_seconds: seconds(r, "interval", 60)?,
+            min_interval_seconds: seconds(r, "min_interval", 1)?,
             ..Default::default()
         };
         if policy.two_accounts {
