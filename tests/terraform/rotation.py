@@ -33,7 +33,7 @@ workspace.set(instance=instance, address=sys.argv[1], ca_file=str(HOME / "db.pem
 source = workspace.folder / "rotation.tf"
 source.write_text(EXAMPLE)
 workspace.apply()
-shell("twinkeep secret rotate shop", "every 30d")
+shell("twinkeep secret rotate shop --version-id second", "every 30d")
 workspace.plans()
 
 source.write_text(EXAMPLE.replace("30 *", "7 *").replace('["shop"', '["other", "shop"'))
@@ -48,7 +48,8 @@ for address in ["twinkeep_secret_rotation.shop", "twinkeep_database_connection.o
 workspace.apply()
 
 # Terraform has not seen this version, and must not put the initial password back.
-shell("twinkeep secret rotate shop --force && twinkeep secret set-rotation shop --remove", "every 7d")
+shell("twinkeep secret rotate shop --force --version-id third", "every 7d")
+shell("twinkeep secret set-rotation shop --remove")
 workspace.plans(create="secret_rotation.shop")
 workspace.apply("plan")
 

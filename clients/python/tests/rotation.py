@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from pathlib import Path
 
 import twinkeep
@@ -19,7 +20,10 @@ def test_secret_is_created_rotated_and_rescheduled():
         value = json.dumps({"username": "shop", "password": "initial-password"}).encode()
         policy = SecretRotationPolicy(connection="rm-test", two_accounts=True, interval_seconds=86400)
         assert kms.create_secret("shop", value, rotation=policy).secret.rotation.interval_seconds == 86400
-        assert kms.rotate_secret("shop").completed
+        deadline = time.monotonic() + 40
+        while not kms.rotate_secret("shop", version_id="second").completed:
+            assert time.monotonic() < deadline
+            time.sleep(0.2)
         assert json.loads(kms.get_secret_value("shop").value)["username"] == "shop_clone"
         changed = kms.update_secret_rotation_policy("shop", rotation=SecretRotationPolicy(interval_seconds=0))
         rotation = changed.secret.rotation

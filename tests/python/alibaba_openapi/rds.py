@@ -54,7 +54,7 @@ def create_and_rotate(subtype, accounts, next_account):
     assert created["NextRotationDate"] and json.loads(created["ExtendedConfig"]) == config(subtype)
     assert login(name) == (name, PASSWORD)
     has(APP.RotateSecret(SecretName=name, VersionId="second"), VersionId="second", Arn=created["Arn"])
-    account, password = login(name, VersionId="second", VersionStage="ACSCurrent")
+    account, password = eventually(lambda: login(name, VersionId="second", VersionStage="ACSCurrent"))
     assert account == next_account and password != PASSWORD
     APP.RotateSecret(SecretName=name, VersionId="second")
     assert login(name, VersionStage="ACSPrevious") == (name, PASSWORD)

@@ -4,6 +4,8 @@ import json
 import os
 import signal
 
+from rig import eventually
+
 ACCOUNT = "<b>订单"
 
 
@@ -13,7 +15,6 @@ def prepare(cluster):
         config = cluster.home / node["name"] / "twinkeepd.toml"
         config.write_text(config.read_text().replace("[outbound]", allow))
         os.kill(int(config.with_name("pid").read_text()), signal.SIGHUP)
-    cluster.cli("--as=admin", "access", "put-policy", "--caller=admin", "--template=secret-admin")
     for name, account, password in [
         ("dba", "keeper", "keeper-password"),
         ("shop", ACCOUNT, "initial-password"),
@@ -45,11 +46,11 @@ def password_is_rotated(cluster, user):
     user.follow("shop")
     user.follow("Set up rotation")
     user.refused("Set up rotation", {"Database connection": "orders", "Interval": "30"}, "Interval", "unit")
-    user.refused("Set up rotation", {"Interval": "400d"}, "Interval", "365 days")
+    user.refused("Set up rotation", {"Interval": "400d"}, "Interval", "a duration from")
     user.submit("Set up rotation", {"Interval": "7d"})
     user.follow("Rotate now")
     user.submit("Rotate now")
-    assert json.loads(cluster.cli("secret", "get", "shop"))["username"] == f"{ACCOUNT}_clone"
+    eventually(lambda: json.loads(cluster.cli("secret", "get", "shop"))["username"] == f"{ACCOUNT}_clone")
     user.follow("Edit rotation")
     user.submit("Save rotation", {"Interval": "36h"})
     user.sees("36 hours", user.fact("Interval"))

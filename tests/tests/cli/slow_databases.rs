@@ -85,8 +85,16 @@ impl Rig {
         Ok((account.into(), password.into()))
     }
 
-    fn rotate(&self, secret: &str) -> Result<()> {
-        self.cluster.succeeds(&format!("twinkeep secret rotate {secret}")).map(drop)
+    /// On a busy machine a zone can lag, which queues the rotation. The version id makes it safe to ask again.
+    fn rotate(&self, secret: &str, round: usize) -> Result<()> {
+        let command = format!("twinkeep secret rotate {secret} --version-id round-{round}");
+        let ran = eventually(|| {
+            let ran = self.cluster.shell(&command)?;
+            ensure!(!ran.err.contains("is queued"), "{ran:?}");
+            Ok(ran)
+        })?;
+        ensure!(ran.code == 0, "{ran:?}");
+        Ok(())
     }
 
     fn no_login_fails_through_20_rotations(&self) -> Result<()> {
@@ -99,7 +107,7 @@ impl Rig {
             let (mut passwords, mut count) =
                 (vec![PASSWORD.to_owned(), ADMIN_PASSWORD.to_owned()], 0);
             for round in 1..=20 {
-                self.rotate("shop")?;
+                self.rotate("shop", round)?;
                 let current = self.use_secret("shop", &format!("CREATE TABLE t{round} (n INT)"))?;
                 ensure!(
                     current.0 == ["shop", "shop_clone"][round % 2]
@@ -134,8 +142,8 @@ impl Rig {
     async fn special_characters_are_part_of_the_name(&self) -> Result<()> {
         let name = "订单\\'\"`; DROP USER shop; -- \\";
         self.add_secret("odd", name, "--two-accounts --min-interval 0s").await?;
-        for expected in [&format!("{name}_clone"), name] {
-            self.rotate("odd")?;
+        for (round, expected) in [(1, format!("{name}_clone")), (2, name.to_owned())] {
+            self.rotate("odd", round)?;
             ensure!(self.use_secret("odd", "SELECT 1")?.0 == expected);
         }
         self.use_secret("shop", "SELECT 1").map(drop)
@@ -146,7 +154,7 @@ impl Rig {
             twinkeep --as admin database update rm-test --instance main --no-admin-secret --remove-account shop_clone")?;
         self.cluster.until_caught_up().await?;
         self.add_secret("single", "单'\\", "--interval 90d").await?;
-        self.rotate("single")?;
+        self.rotate("single", 1)?;
         self.use_secret("single", "SELECT 1")?;
         ensure!(self.use_secret("single:ACSPrevious", "SELECT 1").is_err());
         let shown = self.cluster.succeeds("twinkeep secret describe single; twinkeep --as admin database describe rm-test --instance main")?;
