@@ -11,8 +11,8 @@ from rig import User
 
 ROUTES = Path(__file__).parents[3] / "crates/console/src/pages/mod.rs"
 LABELS = "h1, h2, h3, th, dt, label, legend, option, button, .button, .badge, .hint, .empty, .label, nav a"
-# Product names, which are the same in Chinese.
-NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|PostgreSQL|MySQL|MariaDB|Redis")
+# Product names, and the language switch.
+NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|English")
 # A download, and the pages that need the database of rotation.py.
 ELSEWHERE = {"instances/ca"} | {
     f"secrets/{page}" for page in ("database", "delete-database", "rotate", "remove-rotation")
