@@ -15,7 +15,7 @@ fn browser_manages_a_cluster_through_a_zone_loss() -> anyhow::Result<()> {
 
 #[test]
 fn slow_browser_shows_every_page_in_both_languages() -> anyhow::Result<()> {
-    browse(&["languages.every_page_is_accessible_and_translated"])
+    browse("", &["languages.every_page_is_accessible_and_translated"])
 }
 
 #[test]
