@@ -57,12 +57,13 @@ def keys_are_sorted_counted_and_paged_both_ways(cluster, user):
     listed = json.loads(cluster.cli("key", "list", *flags.split()))["keys"]
     assert [key["aliases"] for key in listed] == [["alias/newest"], ["alias/item-50"]]
 
-    create_keys(cluster, "main", ["alias/item-main"])
+    instance(cluster, "second")
+    create_keys(cluster, "second", ["alias/item-other"])
     user.fill({"ID, alias or description": "item-"})
     choose(user, "Instance", "All instances")
     first = names(user)
     user.follow("Next page")
-    assert sorted(first + names(user)) == ["alias/first", *aliases[:51], "alias/item-main"]
+    assert sorted(first + names(user)) == ["alias/first", *aliases[:51], "alias/item-other"]
     user.inspect("keys-all-instances")
     user.follow("Previous page")
     assert names(user) == first
