@@ -1,6 +1,7 @@
 """English and Chinese."""
 
 import re
+import time
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
@@ -10,7 +11,9 @@ from playwright.sync_api import expect
 from rig import User
 
 ROUTES = Path(__file__).parents[3] / "crates/console/src/pages/mod.rs"
-LABELS = "h1, h2, h3, th, dt, label, legend, option, button, .button, .badge, .hint, .empty, .label, nav a"
+LABELS = "h1, h2, h3, th, dt, label, legend, button, .button, .badge, .hint, .empty, .label, nav a"
+# Actions keep the names that policies use.
+LABELS += ", select:not([name=operation]) option"
 # Product names, and the language switch.
 NAMES = re.compile(r"AccessKey( Secret)?|ClientKey|Python|Rust|Vault|Base64|English")
 # A download, and the pages that need the database of rotation.py.
@@ -28,7 +31,8 @@ UNLINKED = [
     "instances/connect?instance=hardware",
     "keys?instance=payments",
     "secrets?instance=payments",
-    "instances/examples?instance=payments&key=alias/my-key&caller=app",
+    "instances/examples?instance=payments&key=alias/my-key&caller=app"
+    f"&credential=tok-{'0' * 32}&since={int(time.time())}000",
     *(f"keys/{page}?key=payments/alias/my-key" for page in ("view", "enable", "cancel-deletion")),
     *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "disable")),
     "access/delete-issuer?name=staff",

@@ -3,7 +3,7 @@
 ## Sections
 
 overview = 概览
-instances = 实例管理
+instances = 实例
 keys = 密钥
 secrets = 凭据
 access = 访问控制
@@ -109,7 +109,7 @@ pending-zone = 可用区 { $zone } 在 { $time } 之前可能仍使用原状态�
 ## Choosing an instance
 
 directory-empty = 暂无实例
-directory-empty-next = 密钥和凭据都属于某个实例。请先在“实例管理”中创建实例。
+directory-empty-next = 密钥和凭据都属于某个实例。请先在“实例”中创建实例。
 directory-cluster = 整个集群
 directory-instance = 实例 { $name }
 

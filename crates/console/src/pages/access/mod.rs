@@ -87,7 +87,7 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
     .with([
         caller_field().value(r.query.text("for")),
         Field::select("operation", t!("access-action"), actions.iter().map(Choice::same))
-            .value(t!("keys-decrypt")),
+            .value("Decrypt"),
         Field::text("key_id", t!("key")).hint(t!("access-check-key-hint")),
         directory.field(Some(t!("none"))).hint(t!("access-check-instance-hint")),
         Field::text("secret_name", t!("secret")),
