@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 
 from rig import eventually
@@ -56,7 +57,7 @@ def password_is_rotated(cluster, user):
     user.sees("36 hours", user.fact("Interval"))
     user.follow("Rotate now")
     user.submit("Rotate now")
-    user.sees("must keep working until", user.card("Rotation"))
+    user.sees(re.compile("Queued.*(must keep working until|catching up)"), user.card("Rotation"))
     user.inspect("secrets-rotating")
     user.follow("Remove rotation")
     user.submit("Remove rotation")
