@@ -167,7 +167,12 @@ impl Console {
             Err(problem) => Page::failed(&problem),
         };
         let layout = Layout {
-            notice: if is_poll { None } else { session.notice.lock().take() },
+            // The script shows only part of a response, so it would lose the notice.
+            notice: if parts.headers.contains_key(SCRIPT) {
+                None
+            } else {
+                session.notice.lock().take()
+            },
             caller: connection.as_ref().map_or("", |connection| &connection.identity.caller),
             region: connection.as_ref().map_or("", |connection| &connection.identity.region),
             section: path.split('/').next().unwrap_or_default(),

@@ -1,7 +1,9 @@
 """Sorted lists, bulk changes, the caller's page, audit filters and the policy editor."""
 
+import base64
 import contextlib
 import json
+import os
 
 from playwright.sync_api import expect
 from resources import MARKUP, stays_text
@@ -17,10 +19,14 @@ def create_keys(cluster, instance_name, aliases):
     with contextlib.closing(cluster.connect()) as connection:
         for alias in aliases:
             body = {"instanceId": instance_name, "spec": "KEY_SPEC_AES_256", "setup": {"alias": alias}}
-            connection.request(
-                "POST", "/v1/CreateKey", json.dumps(body), {"Content-Type": "application/json"}
-            )
-            response = connection.getresponse().read()
+            body["idempotencyToken"] = base64.b64encode(os.urandom(16)).decode()
+            # A busy machine can cause an election.
+            for _ in range(5):
+                connection.request(
+                    "POST", "/v1/CreateKey", json.dumps(body), {"Content-Type": "application/json"}
+                )
+                if b"UNAVAILABLE" not in (response := connection.getresponse().read()):
+                    break
             assert b"keyId" in response, response
     cluster.call("GetStatus")
 
