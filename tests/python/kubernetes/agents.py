@@ -67,5 +67,15 @@ def blocked(zone, kind):
         run(f"nft delete table ip {kind}_{zone}")
 
 
+@contextlib.contextmanager
+def zone_b_lagging():
+    # A leader would keep replicating over its outgoing connections.
+    eventually(lambda: run("twinkeep zone drain b"))
+    with blocked("b", "peer"):
+        eventually(lambda: run("twinkeep zone undrain b"))
+        yield
+    until_healthy()
+
+
 def until_healthy():
     eventually(lambda: "any one zone may be lost" in admin("cluster watch --count 1"))

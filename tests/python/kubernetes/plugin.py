@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 import grpc
-from agents import NODES, admin, agent, blocked, configure, is_ready, metric, refusal
+from agents import admin, agent, blocked, configure, is_ready, metric, refusal, zone_b_lagging
 from harness import REPOSITORY, create_key, eventually, run
 
 run(f"{sys.executable} -m grpc_tools.protoc --python_out=. kms.proto -I", REPOSITORY / "crates/agent/proto")
@@ -92,9 +92,7 @@ def slow_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
     use(key, zone="b")
     with blocked("a", "client"), agent():
         assert key_id() == f"{key}/1"
-    with blocked("b", "peer"):
-        # Finds the leader first, so that the key is rotated once.
-        eventually(lambda: create_key(f"--endpoint {NODES['a']['client-address']}"))
+    with zone_b_lagging():
         run(f"twinkeep key rotate {key}")
         with blocked("b", "client"), agent():
             eventually(lambda: key_id() == f"{key}/2")

@@ -5,7 +5,7 @@ import os
 import signal
 from pathlib import Path
 
-from agents import NODES, admin, agent, blocked, configure, is_ready, log, metric, refusal, until_healthy
+from agents import NODES, admin, agent, blocked, configure, is_ready, log, metric, refusal, zone_b_lagging
 from harness import eventually, example, run
 
 for caller in ["billing", "brief"]:
@@ -108,7 +108,7 @@ def slow_last_value_outlasts_an_outage_and_a_lagging_node():
     configure("billing", sections)
     at_b = f"twinkeep --endpoint {NODES['b']['client-address']} secret get db/lag"
     eventually(lambda: run(at_b) == "old")
-    with blocked("b", "peer"):
+    with zone_b_lagging():
         with agent():
             eventually(lambda: run("twinkeep secret put db/lag", stdin="new"))
             eventually(lambda: file.read_text() == "new")
@@ -120,4 +120,3 @@ def slow_last_value_outlasts_an_outage_and_a_lagging_node():
             eventually(lambda: "lost contact with the leader" in log())
             assert (run(at_b), file.read_text()) == ("old", "new")
             assert metric("secret_age_seconds") >= 3
-    until_healthy()
