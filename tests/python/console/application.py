@@ -59,7 +59,7 @@ def application_gets_only_the_chosen_access(cluster, user):
     decrypt = script.replace(f"hello | twinkeep encrypt --key {key}", '"$0" | base64 -d | twinkeep decrypt')
     for denied in script.replace(key, other), decrypt:
         printed = run(cluster, *SHELL, denied, encrypted, check=False)
-        assert "permission denied" in printed, printed
+        assert "[PERMISSION_DENIED]" in printed, printed
 
     link = user.page.url
     assert user.page.goto(link.replace("=ingest", "=two+words")).status == 404
