@@ -190,4 +190,4 @@ def share_holders_sign_in_to_a_sealed_cluster(cluster, user):
     log = (cluster.folder / "team.log").read_bytes()
     assert b"single sign-on failed" in log and b"eyJ" not in log
     assert not any(one in log for holder in ("ann", "bob") for one in spellings(share(cluster, holder)))
-    assert {"sso.ann", "bob"} <= {one["caller"] for one in cluster.audit("--operation", "Unseal")}
+    assert all(cluster.audit("--operation", "Unseal", "--caller", name) for name in ("sso.ann", "bob"))
