@@ -46,7 +46,9 @@ impl Agents {
         let token = shell(&format!(
             "export TWINKEEP_CONFIG=admin.toml
              twinkeep instance create {INSTANCE} >&2
-             twinkeep access create-token app --ttl 30d -o app.token >&2
+             for _ in 1 2 3 4 5; do
+               twinkeep access create-token app --ttl 30d -o app.token >&2 && break
+             done
              cat app.token"
         ))?;
         experiment.until_healthy().await.map_err(anyhow::Error::msg)?;
