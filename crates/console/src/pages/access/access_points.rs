@@ -175,7 +175,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
 /// Returns the record that the query names, or an empty one to create.
 fn stored<T: Default>(r: &Request<'_>, all: Vec<T>, name: fn(&T) -> &str) -> Result<T> {
     let found = all.into_iter().find(|one| name(one) == r.query.raw("name"));
-    if r.query.has("name") { found.ok_or_else(|| Problem::no_page()) } else { Ok(T::default()) }
+    if r.query.has("name") { found.ok_or_else(Problem::no_page) } else { Ok(T::default()) }
 }
 
 fn form(r: &Request<'_>, [create, edit, save]: [&str; 3], description: &str) -> Form {
