@@ -59,6 +59,7 @@ def password_is_rotated(cluster, user):
     user.submit("Rotate now")
     user.sees(re.compile("Queued.*(must keep working until|catching up)"), user.card("Rotation"))
     user.inspect("secrets-rotating")
+    assert "Delete version" not in user.main.get_by_role("row").filter(has_text="ACSCurrent").inner_text()
     user.follow("Remove rotation")
     user.submit("Remove rotation")
     user.page.goto(connection)

@@ -26,10 +26,10 @@ fn href(page: &str, secret: &v1::Secret, version: &str) -> String {
 }
 
 fn state(secret: &v1::Secret) -> Cell {
-    if secret.deletion_unix_ms == 0 {
-        Cell::badge(Tone::Good, t!("secrets-active"))
-    } else {
-        Cell::badge(Tone::Bad, t!("secrets-pending-deletion"))
+    match &secret.rotation {
+        _ if secret.deletion_unix_ms != 0 => Cell::badge(Tone::Bad, t!("secrets-pending-deletion")),
+        Some(rotation) if rotation.failures > 0 || rotation.paused => rotation::status(rotation),
+        _ => Cell::badge(Tone::Good, t!("secrets-active")),
     }
 }
 
@@ -211,10 +211,11 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
                     id,
                     P::UpdateSecretVersionStage,
                 );
+                let is_in_use = secret.rotation.is_some() && *id == secret.current_version_id;
                 [read(t!("secrets-reveal"), "view", id)]
                     .into_iter()
                     .chain(promote)
-                    .chain([delete])
+                    .chain((!is_in_use).then_some(delete))
                     .collect()
             }
         };
@@ -272,4 +273,20 @@ pub(super) async fn download(r: &Request<'_>) -> Result<Reply> {
         media_type: "application/octet-stream",
         content: secret.value.into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secret_is_not_green_while_its_rotation_needs_action() {
+        for (failures, paused, tone) in
+            [(0, false, Tone::Good), (1, false, Tone::Bad), (0, true, Tone::Warn)]
+        {
+            let rotation = Some(v1::SecretRotation { failures, paused, ..Default::default() });
+            let badge = state(&v1::Secret { rotation, ..Default::default() });
+            assert!(matches!(badge, Cell::Badge(shown, _) if shown == tone), "{failures} {paused}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use crate::view::{
 
 const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
 
-fn status(rotation: &v1::SecretRotation) -> Cell {
+pub(super) fn status(rotation: &v1::SecretRotation) -> Cell {
     match rotation.step() {
         _ if rotation.failures > 0 => Cell::badge(Tone::Bad, t!("rotation-failing")),
         _ if rotation.paused => Cell::badge(Tone::Warn, t!("rotation-paused")),
