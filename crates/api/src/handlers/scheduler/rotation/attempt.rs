@@ -44,10 +44,11 @@ fn tasks(outcome: &'static str) -> Counter {
     counter!(SCHEDULED_TASKS_TOTAL, "task" => "rotate-secret", "outcome" => outcome)
 }
 
-/// Registers the counters at zero, so that the first event shows as an increase.
+/// Registers the metrics at zero, so that the first event shows as an increase.
 pub(super) fn register_metrics() {
     tasks("done").increment(0);
     tasks("failed").increment(0);
+    drop(histogram!(ROTATION_SECONDS));
 }
 
 impl Scheduler {
