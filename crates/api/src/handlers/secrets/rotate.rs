@@ -105,7 +105,8 @@ impl Secrets {
     fn waiting_reason(&self, rotation: &Rotation) -> Option<String> {
         if rotation.is_paused {
             return Some(
-                "paused after a restore or recovery; run `twinkeep secret set-rotation --resume`"
+                "paused after a restore or recovery; run `twinkeep secret set-rotation --resume`, \
+                 or `twinkeep secret rotate --force` if the secret no longer logs in"
                     .to_owned(),
             );
         }
