@@ -313,10 +313,11 @@ impl Log {
     pub fn status(&self) -> Status {
         let counters = &self.shared.counters;
         let queue = &self.shared.queue;
+        let head = queue.progress().head;
         Status {
-            head: queue.progress().head,
+            head,
             outage: queue.outage(self.shared.clock.elapsed()),
-            waiting_records: queue.len(),
+            waiting_records: queue.waiting_after(head),
             commits: counters.commits.load(Ordering::Relaxed),
             records: counters.records.load(Ordering::Relaxed),
             bytes: counters.bytes.load(Ordering::Relaxed),

@@ -396,10 +396,14 @@ impl Queue {
         self.state.lock().next_sequence
     }
 
-    /// Returns how many records are not on the disk yet.
-    pub(crate) fn len(&self) -> usize {
+    /// Returns how many queued records come after `head`. Counting from the published head means
+    /// that a tail can read every record that no longer counts.
+    pub(crate) fn waiting_after(&self, head: Head) -> usize {
         let state = self.state.lock();
-        state.pending.len() + state.in_commit
+        match state.ended {
+            true => state.in_commit,
+            false => (state.next_sequence - 1).saturating_sub(head.sequence) as usize,
+        }
     }
 
     pub(crate) fn progress(&self) -> Progress {
@@ -460,6 +464,25 @@ mod tests {
         push(&queue);
         commit(300 * MS..301 * MS);
         assert!(!is_slow(301 * MS), "one fast commit shows that the disk has recovered");
+    }
+
+    /// The count used to drop before the head was published, so a reader that had waited for zero
+    /// could miss the last record.
+    #[test]
+    fn record_counts_as_waiting_until_its_head_is_published() {
+        let queue = queue();
+        let head = Head { sequence: push(&queue), ..Head::START };
+        queue.take_now(&mut VecDeque::new());
+        std::thread::scope(|scope| {
+            // Holds the commit back between its two steps.
+            let published = queue.progress.borrow();
+            scope.spawn(|| queue.committed(head, 1, None, Duration::ZERO..MS));
+            while queue.state.lock().in_commit > 0 {
+                std::thread::yield_now();
+            }
+            assert_eq!(queue.waiting_after(published.head), 1);
+        });
+        assert_eq!(queue.waiting_after(queue.progress().head), 0);
     }
 
     #[test]
