@@ -20,8 +20,10 @@ use std::fs::File;
 use std::io::{self, BufRead, Write};
 use std::os::unix::fs::FileExt as _;
 
+use zstd::bulk::Compressor;
+
 use crate::frame::{self, Head, Parsed};
-use crate::record::{RECORD_BYTES_MAX, Record};
+use crate::record::{self, RECORD_BYTES_MAX};
 use crate::segment::{self, Header, SEGMENT_BYTES_MAX};
 
 const MAGIC: &[u8; 4] = b"TKZ1";
@@ -29,7 +31,8 @@ const HEADER_BYTES: usize = 40;
 /// A block ends once it has this many bytes before compression.
 const BLOCK_BYTES: usize = 256 * 1024;
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + 8 + RECORD_BYTES_MAX;
-const LEVEL: i32 = 3;
+/// Records repeat most of their predecessor, so higher levels take longer and save little.
+const LEVEL: i32 = 1;
 
 fn invalid(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
@@ -54,9 +57,7 @@ impl Times {
     const NONE: Self = Self(u64::MAX, 0);
 
     fn add(&mut self, record: &[u8]) -> io::Result<()> {
-        let record =
-            Record::from_bytes(record).map_err(|_| invalid("a record cannot be decoded"))?;
-        let time = record.entry.time_unix_ns();
+        let time = record::time_of(record).ok_or_else(|| invalid("a record cannot be decoded"))?;
         *self = Self(self.0.min(time), self.1.max(time));
         Ok(())
     }
@@ -138,6 +139,7 @@ pub(crate) fn compress(mut from: impl BufRead, to: &mut impl Write) -> io::Resul
     to.write_all(&bytes)?;
     let mut head = Head { sequence: header.first_sequence - 1, chain: header.chain() };
     let (mut block, mut times) = (Vec::with_capacity(BLOCK_BYTES_MAX), Times::NONE);
+    let mut compressor = Compressor::new(LEVEL)?;
     while next_frame(&mut from, &mut bytes)? {
         let frame = match frame::parse(&bytes) {
             Parsed::Frame(frame)
@@ -154,12 +156,13 @@ pub(crate) fn compress(mut from: impl BufRead, to: &mut impl Write) -> io::Resul
         block.extend_from_slice(&frame.place.to_be_bytes());
         block.extend_from_slice(frame.record);
         if block.len() >= BLOCK_BYTES {
-            write_block(to, &block, head, std::mem::replace(&mut times, Times::NONE))?;
+            let times = std::mem::replace(&mut times, Times::NONE);
+            write_block(to, &compressor.compress(&block)?, head, times)?;
             block.clear();
         }
     }
     if !block.is_empty() {
-        write_block(to, &block, head, times)?;
+        write_block(to, &compressor.compress(&block)?, head, times)?;
     }
     Ok(head)
 }
@@ -168,6 +171,14 @@ pub(crate) fn compress(mut from: impl BufRead, to: &mut impl Write) -> io::Resul
 fn next_frame(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<bool> {
     use std::io::Read as _;
     bytes.clear();
+    let buffered = from.fill_buf()?;
+    if let Some(len @ 1..) = buffered.first_chunk().map(|len| u32::from_be_bytes(*len) as usize)
+        && let Some(whole) = buffered.get(..frame::HEADER_BYTES + len)
+    {
+        bytes.extend_from_slice(whole);
+        from.consume(bytes.len());
+        return Ok(true);
+    }
     from.by_ref().take(4).read_to_end(bytes)?;
     let len = bytes.iter().fold(0, |len, byte| len << 8 | usize::from(*byte));
     if len == 0 {
@@ -184,15 +195,14 @@ fn next_frame(from: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<bool> 
     Ok(true)
 }
 
-fn write_block(to: &mut impl Write, block: &[u8], last: Head, times: Times) -> io::Result<()> {
-    let payload = zstd::bulk::compress(block, LEVEL)?;
+fn write_block(to: &mut impl Write, payload: &[u8], last: Head, times: Times) -> io::Result<()> {
     let mut header = MAGIC.to_vec();
     header.extend((payload.len() as u32).to_be_bytes());
     header.extend([last.sequence + 1, times.0, times.1].map(u64::to_be_bytes).concat());
-    header.extend(crc32c::crc32c(&payload).to_be_bytes());
+    header.extend(crc32c::crc32c(payload).to_be_bytes());
     header.extend(crc32c::crc32c(&header).to_be_bytes());
     to.write_all(&header)?;
-    to.write_all(&payload)
+    to.write_all(payload)
 }
 
 /// Returns the bytes that a segment had before compression. Checks the block headers too, since

@@ -186,6 +186,22 @@ impl Entry {
     }
 }
 
+/// Returns the time of a record without decoding the rest: it is field 0 of every kind of entry.
+pub(crate) fn time_of(record: &[u8]) -> Option<u64> {
+    let mut decoder = minicbor::Decoder::new(record);
+    let mut read = || {
+        // `[stamp, [variant, [{0: time, …}]]]`
+        decoder.array()?;
+        decoder.skip()?;
+        decoder.array()?;
+        decoder.u32()?;
+        decoder.array()?;
+        decoder.map()?;
+        Ok::<_, minicbor::decode::Error>((decoder.u32()?, decoder.u64()?))
+    };
+    read().ok().filter(|(field, _)| *field == 0).map(|(_, time)| time)
+}
+
 /// Returns what [`Entry::to_bytes`] returns of a call, without moving it into an [`Entry`].
 pub(crate) fn call_entry(call: &Call) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ENTRY_BYTES_USUAL);

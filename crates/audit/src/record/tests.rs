@@ -37,6 +37,16 @@ fn record_put_together_from_its_parts_has_the_bytes_of_the_whole() {
     assert_eq!(written, minicbor::to_vec(Record { stamp, entry }).unwrap());
 }
 
+#[test]
+fn time_is_read_from_each_kind_of_entry() {
+    let mark = Mark { time_unix_ns: 9, event: MarkEvent::Opened };
+    for entry in [Entry::Call(call(CALL)), Entry::Mark(mark)] {
+        let record = bytes(&stamp(7), &entry);
+        assert_eq!(time_of(&record), Some(entry.time_unix_ns()));
+        assert_eq!(time_of(&record[..record.len().min(50)]), None);
+    }
+}
+
 /// The stored form. A change here is a change of format, and of every hash in every log.
 #[test]
 fn canonical_bytes_stay_as_they_are() {
