@@ -17,11 +17,13 @@
 //! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
 //! | [`limits`]            | sizes and timeouts                                                |
+//! | `encoding`            | base64, and buffers that are wiped                                |
 
 pub mod alibaba;
 pub mod aws;
 mod client;
 mod drain;
+mod encoding;
 mod error;
 mod http;
 pub mod json;
@@ -44,7 +46,7 @@ mod tests {
         twinkeep_testkit::layers::assert_layered(
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
-                &["limits"],
+                &["limits", "encoding"],
                 &["json", "http", "routing"],
                 &["client", "signed_body"],
                 &["openapi"],

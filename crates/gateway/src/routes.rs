@@ -1,7 +1,7 @@
 //! The routes, and the translation of one JSON call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -13,19 +13,18 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use prost_reflect::MessageDescriptor;
 use twinkeep_api::{EncodedRpc, Operations, Peer};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
-use zeroize::Zeroizing;
 
 use crate::alibaba::Alibaba;
 use crate::aws::{self, Aws};
 use crate::client::LocalClient;
+use crate::encoding::wiped;
 use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
-use crate::json::{self, PATH_PREFIX, TIMEOUT_HEADER};
+use crate::json::{self, PATH_PREFIX, Schema, TIMEOUT_HEADER};
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
 use crate::{openapi, routing, vault, xks};
 
@@ -72,13 +71,8 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     let root = move |request: Request| async move { routing::serve(&node, request, root).await };
     router = router.route("/", any(root));
     for rpc in EncodedRpc::all() {
-        let descriptor = json::descriptor(rpc.method);
-        let route = Arc::new(Route {
-            operations: Arc::clone(operations),
-            rpc,
-            input: descriptor.input(),
-            output: descriptor.output(),
-        });
+        let route =
+            Arc::new(Route { operations: Arc::clone(operations), rpc, schemas: OnceLock::new() });
         let handler = move |request: Request| async move {
             let call = |request| route.call(request).map(Result::into_response);
             routing::serve(&route.operations, request, call).await
@@ -116,8 +110,8 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
 struct Route {
     operations: Arc<Operations>,
     rpc: EncodedRpc,
-    input: MessageDescriptor,
-    output: MessageDescriptor,
+    /// Of the request and the response, from the first call on.
+    schemas: OnceLock<[Schema; 2]>,
 }
 
 impl Route {
@@ -129,6 +123,10 @@ impl Route {
                 VERSION_TOO_LOW.to_owned(),
             ));
         }
+        let [input, output] = self.schemas.get_or_init(|| {
+            let descriptor = json::descriptor(self.rpc.method);
+            [descriptor.input(), descriptor.output()].map(Schema::of)
+        });
         let (mut head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "content-type", TIMEOUT_HEADER])
             .map_err(invalid)?;
@@ -143,7 +141,7 @@ impl Route {
         let message = if self.operations.accepts(&peer).await {
             let body = read(body).await?;
             check_content_type(&head.headers)?;
-            json::to_protobuf(&self.input, &body).map_err(invalid)?
+            json::to_protobuf(input, &body).map_err(invalid)?
         } else {
             // The call will be refused and audited. A stranger's body gets no memory.
             Vec::new()
@@ -154,11 +152,11 @@ impl Route {
             .with_timeout(call_timeout(&head.headers)?)
             .with_trace(trace);
         let (id, response) = client
-            .call_encoded(&self.rpc, Bytes::from_owner(Zeroizing::new(message)))
+            .call_encoded(&self.rpc, wiped(message))
             .await
             .map_err(|_| invalid("the request cannot be decoded".to_owned()))?
             .map_err(Error::Call)?;
-        let body = json::from_protobuf(&self.output, &response).ok_or_else(|| {
+        let body = json::from_protobuf(output, &response).ok_or_else(|| {
             tracing::error!(request = %id, "a response cannot be written as JSON");
             Error::Request(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -166,7 +164,7 @@ impl Route {
                 format!("the service failed; request id {id}"),
             )
         })?;
-        let mut response = json_response(StatusCode::OK, Bytes::from_owner(Zeroizing::new(body)));
+        let mut response = json_response(StatusCode::OK, wiped(body));
         response.headers_mut().insert(
             metadata::REQUEST_ID,
             HeaderValue::try_from(id.to_string()).expect("an id is ASCII"),

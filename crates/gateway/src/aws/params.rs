@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use twinkeep_core::tag::{InvalidTag, KEY_TAGS_MAX, Tags};
@@ -13,6 +12,7 @@ use twinkeep_xks::messages::printable;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::{Code, Error};
+use crate::encoding::BASE64;
 use crate::json::check_shape;
 
 pub(super) const NO_GRANTS: &str =
@@ -120,7 +120,7 @@ impl Params {
     }
 
     pub(super) fn blob(&self, name: &str, bytes_max: usize) -> Result<Bytes, Error> {
-        let bytes = self.typed(name, "base64", |value| STANDARD.decode(value.as_str()?).ok())?;
+        let bytes = self.typed(name, "base64", |value| BASE64.decode(value.as_str()?).ok())?;
         let bytes = Zeroizing::new(bytes.ok_or_else(|| missing(name))?);
         if !(1..=bytes_max).contains(&bytes.len()) {
             return Err(invalid(name, format!("1 to {bytes_max} bytes long")));

@@ -12,10 +12,11 @@ use twinkeep_pki::json::check_unique_keys;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::Error;
+use crate::encoding::BASE64;
 use crate::json::check_shape;
 
 /// Like Vault, it ignores the unused bits of the last character.
-static BASE64: GeneralPurpose =
+static LENIENT: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 pub(super) fn without_bom(body: &[u8]) -> &[u8] {
@@ -53,7 +54,7 @@ pub(super) fn wipe(value: &mut Value) {
 
 /// Decodes base64. Line breaks are skipped, because the `base64` command writes them.
 pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let joined = || BASE64.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes());
+    let joined = || LENIENT.decode(Zeroizing::new(text.replace(['\r', '\n'], "")).as_bytes());
     BASE64.decode(text).or_else(|_| joined()).ok()
 }
 

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use twinkeep_pki::json::check_unique_keys;
 
 use super::error::{Code, Error};
+use crate::encoding::BASE64;
 
 const PARAMS_MAX: usize = 256;
 /// Encoders wrap base64 at 60, 64 or 76 characters.
@@ -157,8 +157,7 @@ impl<'a> Params<'a> {
     /// are skipped.
     pub(super) fn base64(&self, name: &str) -> Result<Bytes, Error> {
         let text = self.get(name).ok_or_else(|| missing(name))?;
-        let bytes =
-            STANDARD.decode(text).or_else(|_| STANDARD.decode(text.replace(['\r', '\n'], "")));
+        let bytes = BASE64.decode(text).or_else(|_| BASE64.decode(text.replace(['\r', '\n'], "")));
         bytes.map(Bytes::from).map_err(|_| invalid(name, "standard base64 with padding"))
     }
 

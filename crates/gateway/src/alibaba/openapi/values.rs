@@ -1,7 +1,6 @@
 //! Values that several actions read or write: times, resource names and tags.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use twinkeep_proto::v1;
@@ -10,9 +9,10 @@ use super::error::Error;
 use super::params::{Params, invalid};
 use crate::alibaba::arn::{key_reference, secret_reference};
 pub(super) use crate::alibaba::timestamp::time;
+use crate::encoding::BASE64;
 
 pub(super) fn base64(bytes: &[u8]) -> String {
-    STANDARD.encode(bytes)
+    BASE64.encode(bytes)
 }
 
 /// Parses an interval such as `7d` or `604800s`.

@@ -1,12 +1,12 @@
 //! AWS's names for specs and algorithms, its size limits, and the encoding of values and pages.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use twinkeep_proto::v1::{Algorithm as A, KeySpec as S, KeyUsage as U};
 
 use super::{Code, Error, Params, Reply};
+use crate::encoding::BASE64;
 
 /// The limit of plaintexts and messages.
 pub(super) const PLAINTEXT_BYTES_MAX: usize = 4096;
@@ -77,7 +77,7 @@ pub(super) fn name_of<T: Copy + Into<i32>>(names: Names<T>, number: i32) -> Opti
 }
 
 pub(super) fn base64(bytes: &[u8]) -> Value {
-    STANDARD.encode(bytes).into()
+    BASE64.encode(bytes).into()
 }
 
 /// Adds a secret to a response. `json!` would leave a copy that nothing wipes.

@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::display::Base64Display;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use serde_json::json;
@@ -11,6 +10,7 @@ use twinkeep_proto::v1::{self, ErrorReason};
 use super::batch::{self, Style};
 use super::key::Key;
 use super::{encoding, manage};
+use crate::encoding::BASE64;
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::params::Params;
@@ -21,7 +21,7 @@ struct Base64(Bytes);
 
 impl Serialize for Base64 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&Base64Display::new(&self.0, &STANDARD))
+        serializer.collect_str(&Base64Display::new(&self.0, &*BASE64))
     }
 }
 
@@ -218,6 +218,6 @@ pub(super) async fn random(call: &Call<'_>) -> Outcome {
     };
     let data =
         call.fast(v1::GenerateRandomRequest { length_bytes, ..Default::default() }).await?.data;
-    let text = if is_hex { hex::encode(data) } else { STANDARD.encode(data) };
+    let text = if is_hex { hex::encode(data) } else { BASE64.encode(data) };
     Ok(Reply::data(&json!({ "random_bytes": text })))
 }

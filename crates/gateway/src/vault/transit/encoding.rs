@@ -1,9 +1,10 @@
 //! The text of ciphertexts, signatures and HMACs: `vault:vN:` and base64.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
+use crate::encoding::BASE64;
 use crate::vault::error::Error;
 use crate::vault::params::{Params, decode_base64};
 
@@ -14,7 +15,7 @@ const DER_LONG: u8 = 0x81;
 
 pub(crate) fn write(version: u32, bytes: &[u8]) -> String {
     let mut text = format!("vault:v{version}:");
-    STANDARD.encode_string(bytes, &mut text);
+    BASE64.encode_string(bytes, &mut text);
     text
 }
 

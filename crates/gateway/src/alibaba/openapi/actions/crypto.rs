@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ::base64::Engine as _;
-use ::base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use twinkeep_api::EncryptMode;
@@ -14,6 +13,7 @@ use twinkeep_proto::v1::{self, Algorithm};
 use super::values::base64;
 use super::{Code, Error, Params, Reply, Session, invalid, missing};
 use crate::alibaba::arn::key_reference;
+use crate::encoding::BASE64;
 
 const OAEP: &[(&str, i32)] = &[("RSAES_OAEP_SHA_256", Algorithm::RsaesOaepSha256 as i32)];
 const SIGNATURES: &[(&str, i32)] = &[
@@ -79,7 +79,7 @@ fn check_version(params: &Params<'_>, used: &str) -> Result<(), Error> {
 /// decoded without losing anything.
 fn plaintext_of(session: &Session<'_>, params: &Params<'_>) -> Result<(Bytes, EncryptMode), Error> {
     let given = params.get("Plaintext").ok_or_else(|| missing("Plaintext"))?;
-    if let Ok(decoded) = STANDARD.decode(given) {
+    if let Ok(decoded) = BASE64.decode(given) {
         return Ok((decoded.into(), EncryptMode::Plain));
     }
     if session.client.operations().cluster_version() >= Some(ClusterVersion::TENANTS) {

@@ -1,11 +1,17 @@
 //! Converts between proto3 JSON and protobuf bytes.
+//!
+//! `direct` reads the usual requests and `write` all responses. prost-reflect's general parser reads
+//! the other requests, and tests compare both modules with that library.
+
+mod direct;
+mod schema;
+mod write;
 
 use std::sync::LazyLock;
 
 use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor,
-    SerializeOptions,
 };
 use serde_json::Value;
 use serde_json::error::Category;
@@ -13,6 +19,8 @@ use serde_path_to_error::{Path, Segment, Track};
 use twinkeep_pki::json::check_unique_keys;
 use twinkeep_proto::v1::method::Method;
 
+pub use self::schema::Schema;
+pub(crate) use self::write::from_protobuf;
 use crate::limits::{NESTING_MAX, VALUES_MAX};
 
 /// The start of every RPC's path; the RPC's name follows.
@@ -38,7 +46,25 @@ pub fn descriptor(method: Method) -> MethodDescriptor {
 /// # Errors
 /// A message that names the field and what it takes. It never repeats a value, which could be a
 /// secret.
-pub fn to_protobuf(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, String> {
+pub fn to_protobuf(schema: &Schema, body: &[u8]) -> Result<Vec<u8>, String> {
+    direct::to_protobuf(schema, body).map_or_else(|| parse_any_form(&schema.descriptor, body), Ok)
+}
+
+/// Panics if the direct conversion accepts a body that the general parser refuses or reads
+/// differently. For property tests and fuzzing. Returns whether it accepts the body.
+#[doc(hidden)]
+#[must_use]
+pub fn assert_parsers_agree(schema: &Schema, body: &[u8]) -> bool {
+    let Some(direct) = direct::to_protobuf(schema, body) else { return false };
+    let canonical = |bytes: Vec<u8>| {
+        let decoded = DynamicMessage::decode(schema.descriptor.clone(), &bytes[..]);
+        decoded.expect("the request decodes").encode_to_vec()
+    };
+    assert_eq!(parse_any_form(&schema.descriptor, body).map(canonical), Ok(canonical(direct)));
+    true
+}
+
+fn parse_any_form(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, String> {
     if body.starts_with(&[0xff, 0xfe]) || body.starts_with(&[0xfe, 0xff]) {
         return Err("the body is UTF-16; send UTF-8".to_owned());
     }
@@ -71,27 +97,15 @@ pub fn to_protobuf(message: &MessageDescriptor, body: &[u8]) -> Result<Vec<u8>, 
     }
 }
 
-/// Writes a protobuf response as JSON, including fields that have their default value.
-pub(crate) fn from_protobuf(message: &MessageDescriptor, bytes: &[u8]) -> Option<Vec<u8>> {
-    let decoded = DynamicMessage::decode(message.clone(), bytes).ok()?;
-    let mut out = Vec::with_capacity(2 * bytes.len() + 512);
-    let options = SerializeOptions::new().skip_default_fields(false);
-    decoded.serialize_with_options(&mut serde_json::Serializer::new(&mut out), &options).ok()?;
-    out.push(b'\n');
-    Some(out)
-}
-
 /// Bounds nesting and the number of values before anything is allocated for them.
 pub(crate) fn check_shape(body: &[u8]) -> Result<(), String> {
-    let (mut depth, mut values, mut in_string, mut escaped) = (0_usize, 0, false, false);
-    for &byte in body {
-        match (in_string, byte) {
-            (true, _) if escaped => escaped = false,
-            (true, b'\\') => escaped = true,
-            (_, b'"') => in_string = !in_string,
-            (false, b'{' | b'[') => (depth, values) = (depth + 1, values + 1),
-            (false, b'}' | b']') => depth = depth.saturating_sub(1),
-            (false, b',') => values += 1,
+    let (mut depth, mut values, mut rest) = (0_usize, 0, body);
+    while let Some(byte) = rest.split_off_first() {
+        match byte {
+            b'"' => rest = after_string(rest),
+            b'{' | b'[' => (depth, values) = (depth + 1, values + 1),
+            b'}' | b']' => depth = depth.saturating_sub(1),
+            b',' => values += 1,
             _ => {}
         }
         if depth > NESTING_MAX {
@@ -102,6 +116,17 @@ pub(crate) fn check_shape(body: &[u8]) -> Result<(), String> {
         return Err(format!("the body has more than {VALUES_MAX} values; split the request"));
     }
     Ok(())
+}
+
+/// Skips the rest of a string, including its closing quote.
+fn after_string(mut rest: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
+        if rest[at] == b'"' {
+            return &rest[at + 1..];
+        }
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    &[]
 }
 
 /// Returns the same text for both spellings of a field, such as `keyId` and `key_id`.
@@ -178,95 +203,4 @@ fn shown(name: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-    use twinkeep_proto::v1::{self, method};
-
-    use super::*;
-
-    fn parse(body: &str) -> Result<v1::EncryptBatchRequest, String> {
-        let bytes = to_protobuf(&descriptor(method::ENCRYPT_BATCH).input(), body.as_bytes())?;
-        Ok(v1::EncryptBatchRequest::decode(&bytes[..]).unwrap())
-    }
-
-    #[test]
-    fn both_spellings_of_a_field_and_a_byte_order_mark_are_accepted() {
-        let camel =
-            parse(r#"{"items":[{"keyId":"alias/a","plaintext":"aGk="}],"minStateIndex":"7"}"#)
-                .unwrap();
-        assert_eq!(
-            (&*camel.items[0].key_id, &camel.items[0].plaintext[..], camel.min_state_index),
-            ("alias/a", &b"hi"[..], 7)
-        );
-        let snake = "\u{feff}{\"items\":[{\"key_id\":\"alias/a\",\r\n\"plaintext\":\"aGk\"}],\"min_state_index\":7}\r\n";
-        assert_eq!(parse(snake).unwrap(), camel);
-        assert_eq!(parse(" \n").unwrap(), v1::EncryptBatchRequest::default());
-    }
-
-    /// The keys of a map field would have to be compared exactly.
-    #[test]
-    fn no_two_keys_of_a_valid_request_have_the_same_identity() {
-        for message in POOL.all_messages().filter(|message| message.package_name() == "twinkeep.v1")
-        {
-            assert!(!message.is_map_entry(), "{}", message.full_name());
-            let mut seen = std::collections::BTreeSet::new();
-            for field in message.fields() {
-                assert_eq!(field_identity(field.name()), field_identity(field.json_name()));
-                assert!(seen.insert(field_identity(field.name())), "{}", field.full_name());
-            }
-        }
-    }
-
-    #[test]
-    fn errors_name_the_field_and_never_the_value() {
-        for (body, expected) in [
-            (
-                r#"{"items":[{},{"plaintext":"canary!"}]}"#,
-                "items[1].plaintext must be a base64 string",
-            ),
-            (
-                r#"{"items":[{"algorithm":"canary"}]}"#,
-                "items[0].algorithm must be one of ALGORITHM_SYMMETRIC_DEFAULT, ",
-            ),
-            (r#"{"items":["canary"]}"#, "items[0] must be a JSON object"),
-            (r#"{"items":"canary"}"#, "items must be an array"),
-            (r#"{"minStateIndex":"canary"}"#, "minStateIndex must be an integer"),
-            (
-                r#"{"items":[{"key":1}]}"#,
-                "EncryptRequest has no field `key`; its fields are keyId, plaintext, ",
-            ),
-            (r#"{"canary-1":1}"#, "EncryptBatchRequest has no field of that name"),
-            (r#""canary""#, "the body must be a JSON object"),
-            ("{} canary", "the body is not valid JSON at line 1"),
-            ("{\n'canary'}", "the body is not valid JSON at line 2"),
-            (&"[".repeat(17), "the body is nested deeper than 16"),
-            (
-                &format!(r#"{{"items":[{}{{}}]}}"#, "{},".repeat(VALUES_MAX / 2)),
-                "the body has more than 100000 values",
-            ),
-        ] {
-            let error = parse(body).unwrap_err();
-            assert!(error.starts_with(expected) && !error.contains("canary"), "{error}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-        #[test]
-        fn any_request_survives_the_round_trip(key_id in r#"[\[{"\\,a-z]{0,60}"#, plaintext: Vec<u8>, min_state_index: u64) {
-            let item = v1::EncryptRequest { key_id, plaintext: plaintext.into(), ..Default::default() };
-            let request = v1::EncryptBatchRequest { items: vec![item], min_state_index };
-            let json = from_protobuf(&descriptor(method::ENCRYPT_BATCH).input(), &request.encode_to_vec()).unwrap();
-            prop_assert_eq!(parse(std::str::from_utf8(&json).unwrap()).unwrap(), request);
-        }
-
-        #[test]
-        fn any_text_is_parsed_or_explained(body in r#"(\{|\}|\[|\]|:|,|"items"|"keyId"|"plaintext"|"aad"|null|-?[0-9]|"\\?.?"){0,24}"#) {
-            if let Err(error) = parse(&body) {
-                prop_assert!(!error.is_empty() && !error.chars().any(char::is_control));
-            }
-        }
-    }
-}
+mod tests;
