@@ -19,7 +19,7 @@ use twinkeep_core::id::{ClusterId, InstanceId, Revision};
 use twinkeep_core::record::{RecordKind, SealedBlob};
 
 use crate::frame::{self, BindingHash, Cause, Malformed, PREFIX_LEN, Randomness, SealError};
-use crate::secret::{ExposeKey, OpenKey, SecretBytes};
+use crate::secret::{ExposeKey, SecretBytes};
 
 const MAGIC: u8 = 0xce;
 const LABEL: &str = "kms-record-v1";
@@ -128,17 +128,6 @@ pub fn open(
     sealed: &SealedBlob,
 ) -> Result<SecretBytes, InvalidRecord> {
     open_or_cause(key, wrap, binding, sealed).map_err(|_: Cause| InvalidRecord)
-}
-
-/// Opens a record that holds a 32-byte key.
-pub fn open_key(
-    key: &impl ExposeKey,
-    wrap: &Wrap,
-    binding: &RecordBinding<'_>,
-    sealed: &SealedBlob,
-) -> Result<OpenKey, InvalidRecord> {
-    let plaintext = open(key, wrap, binding, sealed)?;
-    OpenKey::from_slice(plaintext.danger_expose()).ok_or(InvalidRecord)
 }
 
 pub(crate) fn seal_with(

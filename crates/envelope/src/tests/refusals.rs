@@ -163,17 +163,6 @@ fn neither_format_opens_as_the_other() {
 }
 
 #[test]
-fn record_of_another_length_is_no_key() {
-    let vector = Record::load();
-    let key = vector.key.key();
-    for (len, opens) in [(31, false), (32, true), (33, false)] {
-        let sealed = record::seal(&key, &vector.wrap(), &vector.binding(), &vec![7; len]).unwrap();
-        let opened = record::open_key(&key, &vector.wrap(), &vector.binding(), &sealed);
-        assert_eq!(opened.is_ok(), opens, "{len} bytes");
-    }
-}
-
-#[test]
 fn oversized_input_is_not_sealed() {
     let (key, _) = v2();
     let header = Ciphertexts::load().header();
