@@ -107,7 +107,8 @@ pub fn open(
     open_or_cause(key, context, blob).map_err(|_: Cause| InvalidCiphertext)
 }
 
-pub(crate) fn seal_with(
+/// As [`seal`], with a salt and IV that were generated beforehand.
+pub fn seal_with(
     key: &impl ExposeKey,
     header: &Header,
     context: &Context<'_>,

@@ -83,8 +83,8 @@ pub(crate) enum Cause {
     Tag,
 }
 
-/// The random part of one message.
-pub(crate) struct Randomness {
+/// The random part of one message. It cannot be copied, so it is used once.
+pub struct Randomness {
     pub(crate) salt: [u8; SALT_LEN],
     pub(crate) iv: [u8; NONCE_LEN],
 }
@@ -95,7 +95,25 @@ impl Randomness {
     pub(crate) fn fresh() -> Result<Self, SealError> {
         let mut bytes = [0; SALT_LEN + NONCE_LEN];
         SystemRandom::new().fill(&mut bytes).map_err(|_| SealError::Randomness)?;
-        Ok(Self { salt: part(&bytes, 0), iv: part(&bytes, SALT_LEN) })
+        Ok(Self::of(&bytes))
+    }
+
+    /// Generates salts and IVs for `count` messages in one call.
+    ///
+    /// Each must be bound to a plaintext that is already fixed, such as the item at its position
+    /// in a request. A cloned virtual machine then repeats a whole ciphertext, which is harmless,
+    /// and never a salt and IV with another plaintext.
+    ///
+    /// # Errors
+    /// [`SealError::Randomness`] when the generator fails.
+    pub fn for_fixed_plaintexts(count: usize) -> Result<Vec<Self>, SealError> {
+        let mut all = vec![[0; SALT_LEN + NONCE_LEN]; count];
+        SystemRandom::new().fill(all.as_flattened_mut()).map_err(|_| SealError::Randomness)?;
+        Ok(all.iter().map(Self::of).collect())
+    }
+
+    fn of(bytes: &[u8; SALT_LEN + NONCE_LEN]) -> Self {
+        Self { salt: part(bytes, 0), iv: part(bytes, SALT_LEN) }
     }
 }
 

@@ -26,5 +26,5 @@ pub mod text;
 mod tests;
 
 pub use context::{Context, InvalidContext};
-pub use frame::{Malformed, OVERHEAD_BYTES, PLAINTEXT_BYTES_MAX, SealError};
+pub use frame::{Malformed, OVERHEAD_BYTES, PLAINTEXT_BYTES_MAX, Randomness, SealError};
 pub use secret::{ExposeKey, OpenKey, RandomnessFailed, SecretBytes};

@@ -46,7 +46,7 @@ impl Bearer {
         }
         let id = text
             .strip_prefix(PREFIX)
-            .and_then(|rest| format!("{}{}", TokenId::PREFIX, rest.get(..32)?).parse().ok());
+            .and_then(|rest| [TokenId::PREFIX, rest.get(..32)?].concat().parse().ok());
         Ok(Self(Arc::new(Presented {
             text: Zeroizing::new(text.to_owned()),
             sha256: sha256(text),

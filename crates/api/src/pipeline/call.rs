@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -14,16 +14,18 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Request, Subject};
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord};
 use twinkeep_core::secret::Secret;
-use twinkeep_envelope::Context;
+use twinkeep_envelope::{Context, Randomness};
+use twinkeep_proto::v1::method::ENCRYPT;
 
 use super::audit::PendingRecord;
 use super::authenticate::{Authenticated, Proof};
+use super::batch::BatchState;
 use super::context::EncryptMode;
 use super::operation::OperationSpec;
 use super::permits::Permit;
 use super::recheck::KeyDependency;
 use crate::error::CallError;
-use crate::limits::{BATCH_COST_MAX, OverLimit};
+use crate::limits::OverLimit;
 use crate::parse::reference::{InstanceRef, KeyRef};
 use crate::state::caller::Caller;
 use crate::state::keyed_locks::KeyedGuard;
@@ -62,30 +64,8 @@ pub(crate) struct AdmittedCall {
     /// The highest index passed to [`Self::observe`]; 0 if the response reflects all of
     /// `state_index`.
     pub(super) observed: AtomicU64,
-    pub(super) budget: Option<Arc<Budget>>,
-}
-
-/// The cost that the items of a batch may still incur.
-#[derive(Debug)]
-pub(crate) struct Budget(AtomicU32);
-
-impl Budget {
-    pub(super) fn of_a_batch() -> Arc<Self> {
-        Arc::new(Self(AtomicU32::new(BATCH_COST_MAX)))
-    }
-
-    fn charge(&self, cost: u32) -> Result<(), OverLimit> {
-        let left = |left: u32| left.checked_sub(cost);
-        match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left) {
-            Ok(_) => Ok(()),
-            Err(left) => Err(OverLimit {
-                field: "cost of the batch",
-                len: (BATCH_COST_MAX - left + cost) as usize,
-                max: BATCH_COST_MAX as usize,
-                hint: "send this item again in another batch",
-            }),
-        }
-    }
+    /// The batch that the call is an item of, and its position there.
+    pub(super) batch: Option<(Arc<BatchState>, usize)>,
 }
 
 /// Proof that the caller may run the call's operation on a resource. Only [`AdmittedCall`] creates
@@ -101,7 +81,7 @@ pub(crate) struct Cluster;
 
 impl AdmittedCall {
     /// Creates the call of one item of a batch.
-    pub(super) fn item(&self, budget: Arc<Budget>) -> Self {
+    pub(super) fn item(&self, batch: Arc<BatchState>, position: usize) -> Self {
         let audit_record = self.audit_record.item();
         audit_record.annotate(|fields| self.authenticated.annotate(fields));
         Self {
@@ -121,7 +101,7 @@ impl AdmittedCall {
             admitted_at: self.admitted_at,
             state_index: self.state_index,
             observed: AtomicU64::new(0),
-            budget: Some(budget),
+            batch: Some((batch, position)),
             operation: self.operation,
         }
     }
@@ -423,7 +403,14 @@ impl AdmittedCall {
 
     /// Charges work to the batch that the call is an item of.
     pub(crate) fn charge(&self, cost: u32) -> Result<(), OverLimit> {
-        self.budget.as_ref().map_or(Ok(()), |budget| budget.charge(cost))
+        self.batch.as_ref().map_or(Ok(()), |(batch, _)| batch.charge(cost))
+    }
+
+    /// Returns the salt and IV that an EncryptBatch has generated for this item, once. Other
+    /// batches get none, because their plaintexts are not part of the request.
+    pub(crate) fn take_randomness(&self) -> Option<Randomness> {
+        let (batch, position) = self.batch.as_ref()?;
+        (self.operation.method.index == ENCRYPT.index).then(|| batch.take_randomness(*position))?
     }
 
     /// Tells whether the roles and policies that authorized the call still do, and its credential

@@ -19,8 +19,8 @@ use twinkeep_proto::v1::{ErrorReason, ItemError};
 
 use super::audit::PendingRecord;
 use super::authenticate::Authenticated;
-use super::batch;
-use super::call::{AdmittedCall, Budget};
+use super::batch::{self, BatchState};
+use super::call::AdmittedCall;
 use super::context::RequestContext;
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
@@ -191,12 +191,13 @@ impl Gate {
         if let Err(error) = check_batch(&items) {
             return Err(self.refuse(&call.audit_record, error).await);
         }
-        let budget = Budget::of_a_batch();
+        let shared = Arc::new(BatchState::new(items.len()));
         // Each item leaves a record of its own; the batch as a whole leaves none beside them.
         call.audit_record.hand_over_to_items(items.len());
         let calls = items
             .iter()
-            .map(|item| self.item::<O, H>(handler, call.item(Arc::clone(&budget)), item));
+            .enumerate()
+            .map(|(at, item)| self.item::<O, H>(handler, call.item(Arc::clone(&shared), at), item));
         let mut results = batch::run_all(calls).await;
         // A batch is shed as a whole, so that clients never have to merge results.
         let mut errors = results.iter().filter_map(|result| result.as_ref().err());
@@ -343,7 +344,7 @@ impl Gate {
             admitted_at: Instant::now(),
             state_index,
             observed: AtomicU64::new(0),
-            budget: None,
+            batch: None,
         })
     }
 

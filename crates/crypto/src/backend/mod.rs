@@ -169,6 +169,23 @@ pub trait KeyBackend: Send + Sync {
         context: &'a Context<'a>,
     ) -> Reply<'a, Vec<u8>>;
 
+    /// As [`KeyBackend::encrypt`], with a salt and IV that the backend may use instead of
+    /// generating its own.
+    ///
+    /// # Errors
+    /// As [`KeyBackend::encrypt`].
+    fn encrypt_with<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        plaintext: &'a [u8],
+        context: &'a Context<'a>,
+        _: twinkeep_envelope::Randomness,
+    ) -> Reply<'a, Vec<u8>> {
+        self.encrypt(call, key, algorithm, plaintext, context)
+    }
+
     /// Decrypts what [`KeyBackend::encrypt`] returned, under the same context. The plaintext is
     /// wiped on drop; whoever hands it on may `std::mem::take` it.
     ///

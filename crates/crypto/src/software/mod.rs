@@ -47,7 +47,7 @@ use std::time::Instant;
 
 use twinkeep_core::id::{KeyId, KeyVersionId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
-use twinkeep_envelope::{Context, OpenKey, SecretBytes};
+use twinkeep_envelope::{Context, OpenKey, Randomness, SecretBytes};
 use zeroize::Zeroizing;
 
 use self::asymmetric::{Pair, invalid_input};
@@ -189,6 +189,23 @@ impl KeyBackend for SoftwareBackend {
         Reply::ready(
             admit(call, key, algorithm).and_then(|()| encrypt(key, algorithm, plaintext, context)),
         )
+    }
+
+    fn encrypt_with<'a>(
+        &'a self,
+        call: Call,
+        key: &'a KeyHandle,
+        algorithm: Algorithm,
+        plaintext: &'a [u8],
+        context: &'a Context<'a>,
+        randomness: Randomness,
+    ) -> Reply<'a, Vec<u8>> {
+        Reply::ready(admit(call, key, algorithm).and_then(|()| match key.key()? {
+            Key::Aes(open) => {
+                symmetric::encrypt_with(key.template(), open, plaintext, context, Some(randomness))
+            }
+            _ => encrypt(key, algorithm, plaintext, context),
+        }))
     }
 
     fn decrypt<'a>(

@@ -7,7 +7,7 @@
 use ring::hmac;
 use twinkeep_core::key::Algorithm;
 use twinkeep_envelope::ciphertext::{self, Header};
-use twinkeep_envelope::{Context, OVERHEAD_BYTES, OpenKey, SealError, SecretBytes};
+use twinkeep_envelope::{Context, OVERHEAD_BYTES, OpenKey, Randomness, SealError, SecretBytes};
 use zeroize::Zeroizing;
 
 use crate::backend::{Error, Failure, KeyTemplate, Verdict};
@@ -23,9 +23,23 @@ pub fn encrypt(
     plaintext: &[u8],
     context: &Context<'_>,
 ) -> Result<Vec<u8>, Error> {
+    encrypt_with(template, key, plaintext, context, None)
+}
+
+pub(super) fn encrypt_with(
+    template: &KeyTemplate,
+    key: &OpenKey,
+    plaintext: &[u8],
+    context: &Context<'_>,
+    randomness: Option<Randomness>,
+) -> Result<Vec<u8>, Error> {
     limits::check_plaintext(plaintext.len(), PLAINTEXT_BYTES_MAX)?;
     let header = Header::new(template.key_id, template.version);
-    ciphertext::seal(key, &header, context, plaintext).map_err(|error| match error {
+    let sealed = match randomness {
+        Some(randomness) => ciphertext::seal_with(key, &header, context, plaintext, randomness),
+        None => ciphertext::seal(key, &header, context, plaintext),
+    };
+    sealed.map_err(|error| match error {
         SealError::Randomness => Failure::Randomness.into(),
         SealError::TooLong { .. } => Failure::Library { operation: "sealing" }.into(),
     })

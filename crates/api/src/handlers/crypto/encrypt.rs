@@ -220,8 +220,13 @@ impl Crypto {
         let text_context =
             (is_text && ready.algorithm == Algorithm::SymmetricDefault).then(|| context.for_text());
         let context = text_context.as_ref().unwrap_or(context);
-        let sealing =
-            ready.backend.encrypt(ready.call, ready.handle(), ready.algorithm, plaintext, context);
+        let (backend, handle, algorithm) = (&ready.backend, ready.handle(), ready.algorithm);
+        let sealing = match call.take_randomness() {
+            Some(randomness) => {
+                backend.encrypt_with(ready.call, handle, algorithm, plaintext, context, randomness)
+            }
+            None => backend.encrypt(ready.call, handle, algorithm, plaintext, context),
+        };
         let mut ciphertext = sealing.await?;
         if text_context.is_some() {
             text::set_flag(&mut ciphertext);
