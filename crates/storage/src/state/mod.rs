@@ -20,6 +20,7 @@ mod install;
 mod latest;
 mod scrub;
 mod transaction;
+mod verify;
 mod view;
 
 use std::path::Path;
@@ -103,6 +104,8 @@ pub struct StateDb {
     current: RwLock<Arc<Store>>,
     /// Held while a snapshot is taken or installed.
     snapshot_lock: Mutex<()>,
+    /// The first row that has not been verified since the state was opened; `None` after the last.
+    unverified: Mutex<Option<verify::Position>>,
 }
 
 /// One open database. Stays open until its last reader is dropped, even after a snapshot has
@@ -144,7 +147,8 @@ impl StateDb {
         // entry.
         disk::sync_dir(root)?;
         let current = RwLock::new(Arc::new(store));
-        Ok(Self { folder, engine_factory, current, snapshot_lock: Mutex::new(()) })
+        let unverified = Mutex::new(Some(verify::Position::default()));
+        Ok(Self { folder, engine_factory, current, snapshot_lock: Mutex::new(()), unverified })
     }
 
     /// Returns the last entry that the state holds, or none for an empty state.
@@ -241,22 +245,6 @@ impl StateDb {
         disk::sync_dir(&first)?;
         disk::sync_dir(root)?;
         Self::open_on(Arc::clone(&self.engine_factory), root, identity)
-    }
-
-    /// Reads and verifies every row. Opening reads only a few rows, so other corruption would
-    /// otherwise appear only when a key is used.
-    ///
-    /// # Errors
-    /// [`OpenError::Damaged`] or [`OpenError::Rocks`] for the first corrupt row.
-    pub fn verify(&self) -> Result<(), OpenError> {
-        let store = self.current();
-        for &table in Table::ALL {
-            for row in store.db.scan(table.name(), &[], None) {
-                let (key, framed) = row?;
-                record::unframe(table.name(), &scoped(table as u8, &key), &framed)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns corruption that a read has found in a file or a row. The node must then stop.

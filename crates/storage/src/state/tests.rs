@@ -47,6 +47,27 @@ fn transaction_and_applied_index_commit_atomically_and_persist() {
 }
 
 #[test]
+fn stepwise_verification_reaches_a_damaged_last_row_and_blocks_snapshots() {
+    let home = tempfile::tempdir().unwrap();
+    let state = open(&home).unwrap();
+    (1..=5).for_each(|index| put_row(&state, index, &[index as u8], b"value"));
+    let steps = || [(); 3].map(|()| state.verify_next(2).unwrap());
+    assert_eq!(steps(), [true, true, false]);
+    let family = Table::ALL.last().unwrap().name();
+    let damaged = Change::Put { family, key: vec![0xff], value: b"no checksum".to_vec() };
+    state.current().db.write(vec![damaged], Durable::Now).unwrap();
+    drop(state);
+
+    let state = open(&home).unwrap();
+    assert!(state.verify_next(2).unwrap() && state.verify_next(2).unwrap());
+    let owner = identity(1, 1);
+    let snapshots = crate::SnapshotStore::open(&home.path().join("snapshots"), owner.cluster);
+    let built = snapshots.unwrap().build(&state, owner, 1, |_| Ok::<_, Fault>(vec![0; 64]));
+    assert!(matches!(built, Err(SnapshotError::Open(error)) if error.is_damage()));
+    assert!(state.verify_next(2).unwrap_err().is_damage());
+}
+
+#[test]
 fn cached_read_hides_neither_a_later_write_nor_another_table() {
     let home = tempfile::tempdir().unwrap();
     let state = open(&home).unwrap();
