@@ -28,6 +28,7 @@ use super::auto_unseal::{PendingRequest, RootKeyService};
 use super::fence::FenceHandler;
 use super::join_service::JoinHandler;
 use super::possession::PossessionChecker;
+use super::verification::Verification;
 use crate::config::{Config, Role};
 use crate::host::Host;
 use crate::identity::{DataDir, Identity, JoinPass};
@@ -52,6 +53,8 @@ pub(crate) struct Assembly {
     pub(crate) log: Weak<LogDb>,
     /// The snapshot store. Weak, because Raft owns it.
     pub(crate) snapshots: Weak<SnapshotStore>,
+    /// What the node has yet to read to know that its files are intact.
+    pub(crate) unverified: Option<Verification>,
     pub(crate) vault: Arc<NodeVault>,
     pub(crate) issuer: Arc<Issuer>,
     pub(crate) unsealer: Arc<Unsealer>,
@@ -116,14 +119,11 @@ pub(crate) async fn assemble(
     // the disk. This process holds the data folder's lock.
     let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
         .context("the snapshots cannot be opened")?;
-    if let Some(newest) = snapshots.latest() {
-        newest.verify().context("the newest snapshot cannot be prepared for transfer")?;
-    }
     let log = host.open_log(&data.path("log"), owner).context("the log cannot be opened")?;
     let state = Arc::new(
         host.open_state(&data.path("state"), owner).context("the state cannot be opened")?,
     );
-    state.verify().context("the state cannot be used")?;
+    let unverified = Verification::begin(data, &state, snapshots.latest())?;
     check_placement(config, &state, id)?;
     let snapshots = Arc::new(snapshots);
     let roster = Roster::new(identity.genesis_node()?, pins(data)?);
@@ -178,6 +178,7 @@ pub(crate) async fn assemble(
         state,
         log: weak_stores.0,
         snapshots: weak_stores.1,
+        unverified,
         vault,
         host: Arc::clone(host),
         clock,

@@ -54,7 +54,7 @@ fn state_damage(state: &StateDb) -> Option<anyhow::Error> {
     state.damage().map(|damage| anyhow::Error::new(damage).context("the state is damaged"))
 }
 
-fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
+pub(super) fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
     cause.downcast_ref().is_some_and(log::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(state::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(engine::Error::is_damage)

@@ -29,6 +29,7 @@ mod root_follower;
 mod serve;
 mod trust;
 mod unsealing;
+mod verification;
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;

@@ -34,6 +34,7 @@ use twinkeep_raft::Freshness;
 use super::assembly::Assembly;
 use super::renewal::Renewal;
 use super::unsealing::{self, Unsealing};
+use super::verification::{Verification, remember};
 use super::{
     damage, endpoint, fence, https, instance_names, local_service, outbound, root_follower,
 };
@@ -106,6 +107,7 @@ pub(crate) async fn serve(
         }
     };
     tokio::pin!(work);
+    let verifying = assembly.unverified.clone().map(Verification::finish);
     tokio::select! {
         () = assembly.peer_port_closed.cancelled() => bail!("the peer port has closed; see above"),
         () = assembly.fenced.cancelled() => {
@@ -115,8 +117,12 @@ pub(crate) async fn serve(
             incarnations::check(data, None)?;
             bail!("this node was excluded by a recovery");
         }
-        damage = damage::detected(&assembly.state, &assembly.snapshots) => return Err(damage),
-        fatal = node.fatal() => return Err(damage::fatal_error(&fatal, &assembly.state)),
+        damage = damage::detected(&assembly.state, &assembly.snapshots) => return Err(remember(data, damage)),
+        Some(Err(damage)) = OptionFuture::from(verifying) => return Err(remember(data, damage)),
+        fatal = node.fatal() => {
+            let error = damage::fatal_error(&fatal, &assembly.state);
+            return Err(if assembly.state.damage().is_some() { remember(data, error) } else { error });
+        }
         () = data_dir_missing(data) => bail!(
             "the data folder {} is gone, so new writes would be lost when the process exits: \
              restore the folder, or replace the node",
@@ -353,6 +359,7 @@ impl DataNode<'_> {
             outbound: guard,
             https_port: config.https.address.as_ref().map(|address| address.socket().port()),
             key_cache_bytes: usize::from(config.api.key_cache_mib.get()) << 20,
+            secret_cache_bytes: usize::from(config.api.secret_cache_mib.get()) << 20,
             clock: Arc::clone(&assembly.clock),
             stop: shutdown.ending.clone(),
         };
