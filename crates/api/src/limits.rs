@@ -111,8 +111,8 @@ pub const CALLER_SEARCHES_MAX: u32 = 8;
 /// Most attempts of a call whose key, roles or other dependencies change while it runs.
 pub const RECHECK_ATTEMPTS_MAX: usize = 3;
 
-/// Records of each kind that are kept decoded. Keys, their versions and aliases have a memory
-/// budget instead.
+/// Records of each kind that are kept decoded. Keys, their versions, aliases and secrets have a
+/// memory budget instead.
 pub const RECORDS_CACHED_MAX: usize = 16_384;
 
 /// The kind of key operation, which determines its cost.

@@ -80,6 +80,8 @@ pub struct Ports {
     pub clock: Arc<dyn Clock>,
     /// Memory for cached keys: their records, versions, aliases and decrypted material.
     pub key_cache_bytes: usize,
+    /// Memory for cached secrets: their records and encrypted values.
+    pub secret_cache_bytes: usize,
     /// Cancelled when the node stops. Streams then end, and unary calls run to completion.
     pub stop: CancellationToken,
 }

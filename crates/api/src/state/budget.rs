@@ -1,31 +1,38 @@
-//! Divides `api.key-cache-mib` between the caches that grow with the number of keys, and estimates
-//! the memory of their entries.
+//! Divides `api.key-cache-mib` and `api.secret-cache-mib` between the caches that grow with the
+//! number of keys and secrets, and estimates the memory of their entries.
 
 use twinkeep_core::lifecycle::AliasTargets;
 use twinkeep_core::policy::Policy;
 use twinkeep_core::record::{KeyRecord, KeyVersionRecord};
+use twinkeep_core::secret::{Secret, SecretInstances, Value, Version};
 use twinkeep_crypto::{KeyHandle, transit};
 
 /// The allocator's header and rounding, or a reference count.
 const BLOCK: usize = 32;
 
-/// Bytes for each cache. The shares hold about as many AES keys each.
+/// Bytes for each cache. The shares hold about as many AES keys, or small secrets, each.
 #[derive(Clone, Copy)]
 pub(super) struct Budget {
     pub(super) keys: usize,
     pub(super) versions: usize,
     pub(super) aliases: usize,
     pub(super) open_keys: usize,
+    pub(super) secrets: usize,
+    pub(super) secret_names: usize,
+    pub(super) secret_values: usize,
 }
 
 impl Budget {
-    pub(super) const fn of(bytes: usize) -> Self {
-        let percent = bytes / 100;
+    pub(super) const fn of(key_bytes: usize, secret_bytes: usize) -> Self {
+        let (percent, secret_percent) = (key_bytes / 100, secret_bytes / 100);
         Self {
             keys: 40 * percent,
             versions: 17 * percent,
             aliases: 15 * percent,
             open_keys: 28 * percent,
+            secrets: 62 * secret_percent,
+            secret_names: 16 * secret_percent,
+            secret_values: 22 * secret_percent,
         }
     }
 }
@@ -59,6 +66,40 @@ pub(super) fn version_bytes(version: &KeyVersionRecord) -> usize {
 
 pub(super) fn alias_bytes(targets: &AliasTargets) -> usize {
     3 * BLOCK + size_of::<AliasTargets>() + targets.name.as_str().len() + 64 * targets.keys.len()
+}
+
+pub(super) fn secret_bytes(secret: &Secret) -> usize {
+    let tags = secret.tags.iter().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
+    let custom = secret.metadata.custom.iter().flat_map(|(key, value)| [&**key, &**value]);
+    let stages = secret.stages.iter().flat_map(|(stage, id)| [stage.as_str(), id.as_str()]);
+    let versions = secret
+        .versions
+        .iter()
+        .flat_map(|version| [version.id.as_str(), version.created_by.as_str()]);
+    let texts = [secret.name.as_str(), secret.description.as_str(), secret.created_by.as_str()];
+    let texts = texts.into_iter().chain(tags).chain(custom).chain(stages).chain(versions);
+    let trees = [secret.tags.len(), secret.metadata.custom.len(), secret.stages.len()];
+    2 * BLOCK
+        + size_of::<Secret>()
+        + secret.versions.capacity() * size_of::<Version>()
+        + texts.map(|text| BLOCK + text.len()).sum::<usize>()
+        + trees.map(|len| 550 * len.div_ceil(5)).iter().sum::<usize>()
+        + secret.policy.as_deref().map_or(0, policy_bytes)
+        + secret.rotation.as_ref().map_or(0, |_| 2 << 10)
+}
+
+pub(super) fn secret_name_bytes(index: &SecretInstances) -> usize {
+    3 * BLOCK
+        + size_of::<SecretInstances>()
+        + index.name.as_str().len()
+        + 16 * index.instances.capacity()
+}
+
+pub(super) fn secret_value_bytes(value: &Value) -> usize {
+    3 * BLOCK
+        + size_of::<Value>()
+        + value.data_key.as_bytes().len()
+        + value.ciphertext.as_bytes().len()
 }
 
 /// A key pair is parsed by the library, which precomputes values for RSA.

@@ -48,7 +48,7 @@ pub(crate) struct Caches {
 
 impl Caches {
     pub(crate) fn new(ports: &Ports) -> Self {
-        let budget = budget::Budget::of(ports.key_cache_bytes);
+        let budget = budget::Budget::of(ports.key_cache_bytes, ports.secret_cache_bytes);
         Self {
             records: Records::new(ports, budget),
             open_keys: OpenKeys::new(ports, budget.open_keys),

@@ -41,7 +41,8 @@ use crate::state::caller::Caller;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::tenant::Tenant;
 
-/// Larger values of secrets are read from the store each time, which bounds the cache's memory.
+/// Larger values of secrets are read from the store each time, so that they do not displace many
+/// small ones.
 const CACHED_VALUE_BYTES_MAX: usize = 2048;
 
 pub(crate) struct Records {
@@ -172,9 +173,19 @@ impl Records {
             certificates: Bounded::new("certificates", RECORDS_CACHED_MAX),
             tokens: Bounded::new("tokens", RECORDS_CACHED_MAX),
             jwt_issuers: Bounded::new("jwt_issuers", 1),
-            secrets: Bounded::new("secrets", RECORDS_CACHED_MAX),
-            secret_names: Bounded::new("secret_names", RECORDS_CACHED_MAX),
-            secret_values: Bounded::new("secret_values", RECORDS_CACHED_MAX),
+            secrets: Bounded::with_budget("secrets", budget.secrets, |secret: &Cached<Secret>| {
+                budget::secret_bytes(secret)
+            }),
+            secret_names: Bounded::with_budget(
+                "secret_names",
+                budget.secret_names,
+                |index: &Cached<SecretInstances>| budget::secret_name_bytes(index),
+            ),
+            secret_values: Bounded::with_budget(
+                "secret_values",
+                budget.secret_values,
+                |value: &Arc<Value>| budget::secret_value_bytes(value),
+            ),
             instance_table: Arc::clone(&ports.instances),
             instance_aliases: Bounded::new("instance_aliases", RECORDS_CACHED_MAX),
             key_counts: Bounded::new("key_counts", RECORDS_CACHED_MAX),
@@ -388,7 +399,10 @@ impl Records {
         name: &SecretName,
     ) -> Result<Option<Cached<Secret>>, Fault> {
         let tenant = |_: &Secret| Tenant::of(instance);
-        self.fetch_for(&self.secrets, &(instance, name.clone()), tenant, |secret| secret)
+        self.fetch_for(&self.secrets, &(instance, name.clone()), tenant, |mut secret| {
+            secret.versions.shrink_to_fit();
+            secret
+        })
     }
 
     pub(crate) fn instances_with_secret(

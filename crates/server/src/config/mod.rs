@@ -51,7 +51,8 @@ pub(crate) struct Config {
     /// The gRPC API.
     #[serde(default)]
     pub(crate) api: ApiConfig,
-    /// The JSON API and health checks over HTTPS; see docs/guides/json-api.md.
+    /// The JSON, AWS, Vault, Alibaba Cloud and XKS APIs, and health checks; see
+    /// docs/guides/json-api.md.
     #[serde(default)]
     pub(crate) https: HttpsConfig,
     /// Private DNS for the names of instances; see docs/guides/instances.md.
@@ -63,8 +64,8 @@ pub(crate) struct Config {
     /// The audit log.
     #[serde(default)]
     pub(crate) audit: AuditConfig,
-    /// The allow-list for audit and snapshot buckets, external key managers and JWT key servers;
-    /// see docs/operations/audit.md. SIGHUP reloads this section.
+    /// The allow-list for audit and snapshot buckets, external key managers, databases and JWT key
+    /// servers; see docs/operations/audit.md. SIGHUP reloads this section.
     #[serde(default)]
     pub(crate) outbound: outbound::OutboundConfig,
     /// Snapshots of the replicated state.
@@ -212,6 +213,9 @@ pub(crate) struct ApiConfig {
     /// Memory limit of the key cache, in MiB, from 1 to 65535. An AES key in use takes about 2 KiB,
     /// an EC key 8 KiB and an RSA key 45 KiB. Default 384.
     pub(crate) key_cache_mib: std::num::NonZeroU16,
+    /// Memory limit of the cache of secrets, in MiB, from 1 to 65535. A secret in use that has one
+    /// short version takes about 3 KiB. Values are cached encrypted. Default 320.
+    pub(crate) secret_cache_mib: std::num::NonZeroU16,
     /// CIDRs of load balancers and team consoles that may name the caller's address by PROXY
     /// protocol v2, on the gRPC and HTTPS listeners. Any process at these addresses can claim any
     /// source address. Default: none.
@@ -237,6 +241,7 @@ impl Default for ApiConfig {
             connections_max: 4096,
             threads: 0,
             key_cache_mib: 384.try_into().expect("it is not zero"),
+            secret_cache_mib: 320.try_into().expect("it is not zero"),
             trusted_proxies: Vec::new(),
         }
     }

@@ -11,7 +11,7 @@ use twinkeep_outbound::AllowList;
 #[derive(Debug, Clone, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct OutboundConfig {
-    /// Hosts of buckets, key managers' proxies and JWT key servers, with their port:
+    /// Hosts of buckets, key managers' proxies, databases and JWT key servers, with their port:
     /// `s3.example.com:443`, `*.example.com:443`, `10.0.5.7:9000` or `10.0.5.0/24:9000`. A name
     /// allows only public addresses; list private ones by address. Default: none.
     pub(crate) allow: Vec<String>,

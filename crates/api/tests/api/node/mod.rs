@@ -126,6 +126,7 @@ impl TestNode {
         let ports = Ports {
             databases: Arc::new(database.clone()),
             key_cache_bytes: 16 << 20,
+            secret_cache_bytes: 16 << 20,
             control: control.clone(),
             instances: twinkeep_api::ports::InstanceTable::new(control.clone()),
             vault: vault.clone(),
