@@ -9,9 +9,26 @@ use serde::Serialize;
 pub struct Figure {
     name: String,
     value: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    range: Option<[f64; 2]>,
     unit: &'static str,
     target: Target,
     holds: bool,
+}
+
+/// One measurement, or the median of several with their lowest and highest.
+#[derive(Debug, Clone, Copy)]
+pub struct Value {
+    /// What is compared with the target.
+    pub median: f64,
+    /// `None` for a single measurement.
+    pub range: Option<[f64; 2]>,
+}
+
+impl From<f64> for Value {
+    fn from(median: f64) -> Self {
+        Self { median, range: None }
+    }
 }
 
 /// What a figure has to be.
@@ -26,8 +43,9 @@ pub enum Target {
 }
 
 impl Figure {
-    pub(crate) fn new(name: String, value: f64, unit: &'static str, target: Target) -> Self {
-        Self { name, value, unit, target, holds: target.holds(value) }
+    pub(crate) fn new(name: String, value: Value, unit: &'static str, target: Target) -> Self {
+        let Value { median: value, range } = value;
+        Self { name, value, range, unit, target, holds: target.holds(value) }
     }
 
     /// Returns what was measured.
@@ -64,7 +82,7 @@ impl Figure {
 /// The width is that of the name.
 impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, value, unit, target, holds } = self;
+        let Self { name, value, range, unit, target, holds } = self;
         let width = f.width().unwrap_or(0);
         let decimals = match value.abs() {
             // Counts are whole.
@@ -73,6 +91,9 @@ impl fmt::Display for Figure {
             _ => 1,
         };
         write!(f, "{name:width$}  {value:>10.decimals$} {unit:<8}")?;
+        if let Some([low, high]) = range {
+            write!(f, "  {:<24}", format!("({low:.decimals$} to {high:.decimals$})"))?;
+        }
         match target {
             Target::None => Ok(()),
             _ => {

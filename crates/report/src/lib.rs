@@ -1,7 +1,7 @@
 //! Reports of commands that measure: figures for programs, beside the text for people.
 //!
 //! A report is `{machine, commit, figures: [{name, value, unit, target, holds}]}`. A figure that is shown
-//! for its own sake has the target `none` and holds.
+//! for its own sake has the target `none` and holds. The median of several rounds also has `range: [lowest, highest]`.
 
 pub mod chart;
 mod figure;
@@ -13,7 +13,7 @@ use std::process::Command;
 
 use serde::Serialize;
 
-pub use figure::{Figure, Target};
+pub use figure::{Figure, Target, Value};
 
 /// What a command measured, and on what.
 #[derive(Debug, Serialize)]
@@ -37,8 +37,19 @@ impl Report {
     }
 
     /// Adds a figure.
-    pub fn add(&mut self, name: impl Into<String>, value: f64, unit: &'static str, target: Target) {
-        self.figures.push(Figure::new(name.into(), value, unit, target));
+    pub fn add(
+        &mut self,
+        name: impl Into<String>,
+        value: impl Into<Value>,
+        unit: &'static str,
+        target: Target,
+    ) {
+        self.figures.push(Figure::new(name.into(), value.into(), unit, target));
+    }
+
+    /// Adds figures of another report.
+    pub fn extend(&mut self, figures: &[Figure]) {
+        self.figures.extend_from_slice(figures);
     }
 
     /// Tells whether every figure is as it has to be.
@@ -136,6 +147,20 @@ mod tests {
             {"name": "ratio", "value": 0.9, "unit": "×", "target": ">= 0.85", "holds": true}
         ]);
         assert_eq!(json["figures"], expected);
+    }
+
+    #[test]
+    fn median_is_judged_and_shown_with_its_range() {
+        let mut report = Report::new();
+        report.add(
+            "ratio",
+            Value { median: 0.9, range: Some([0.8, 0.95]) },
+            "×",
+            Target::AtLeast(0.85),
+        );
+        assert!(report.holds() && report.to_string().contains("(0.80 to 0.95)"), "{report}");
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["figures"][0]["range"], serde_json::json!([0.8, 0.95]));
     }
 
     #[test]
