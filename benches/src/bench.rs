@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 use tempfile::TempDir;
-use twinkeep_report::{Report, Target};
+use twinkeep_report::{Report, Target, Value};
 use twinkeep_tests::Node;
 
 use crate::cells::Cell;
 use crate::load::window::Timing;
 use crate::run::Options;
+use crate::series::ROUNDS_MAX;
 use crate::servers::certificates;
 use crate::servers::cluster::Nodes;
 use crate::servers::echo::Echo;
@@ -33,6 +34,8 @@ pub(crate) struct Bench {
     second_cluster: Vec<Pid>,
     quick: bool,
     profiles: Option<PathBuf>,
+    /// The directory of the build that `--against` names.
+    other_build: Option<PathBuf>,
 }
 
 /// How thorough a comparison is.
@@ -42,8 +45,6 @@ pub(crate) enum Effort {
     Glance,
     /// For figures with one.
     Gate,
-    /// Long enough to send 100,000 different requests.
-    Sweep,
 }
 
 impl Bench {
@@ -68,6 +69,7 @@ impl Bench {
             second_cluster: Vec::new(),
             quick,
             profiles,
+            other_build: options.other_build()?,
         })
     }
 
@@ -83,8 +85,16 @@ impl Bench {
     /// Starts a cluster for the current cell. Like those of the first cluster, its nodes do not count as other processes.
     pub(crate) fn start_second_cluster(&mut self) -> anyhow::Result<Nodes> {
         let nodes = self.nodes.start_second()?;
-        self.second_cluster = nodes.processes()?;
+        self.second_cluster.extend(nodes.processes()?);
         Ok(nodes)
+    }
+
+    /// As [`Self::start_second_cluster`], for the build that `--against` names.
+    pub(crate) fn start_other_build(&mut self) -> anyhow::Result<Option<Nodes>> {
+        let Some(programs) = &self.other_build else { return Ok(None) };
+        let nodes = Nodes::start_build(programs)?;
+        self.second_cluster.extend(nodes.processes()?);
+        Ok(Some(nodes))
     }
 
     /// Tells whether only the way through the code counts.
@@ -99,7 +109,6 @@ impl Bench {
             (true, _) => (ms(30), ms(120)),
             (false, Effort::Glance) => (ms(200), ms(600)),
             (false, Effort::Gate) => (ms(300), ms(1700)),
-            (false, Effort::Sweep) => (ms(300), ms(10_000)),
         };
         Timing { warm_up, measure }
     }
@@ -108,9 +117,18 @@ impl Bench {
     pub(crate) fn rounds(&self, effort: Effort) -> usize {
         match (self.quick, effort) {
             (true, _) => 1,
-            (false, Effort::Glance) => 2,
-            (false, Effort::Gate) => 5,
-            (false, Effort::Sweep) => 3,
+            (false, Effort::Glance) => 3,
+            (false, Effort::Gate) => ROUNDS_MAX,
+        }
+    }
+
+    /// Returns how many slices each subject gets in a round of a comparison, and their length.
+    pub(crate) fn slices(&self, effort: Effort) -> (usize, Timing) {
+        let ms = Duration::from_millis;
+        match (self.quick, effort) {
+            (true, _) => (1, self.timing(effort)),
+            (false, Effort::Glance) => (1, Timing { warm_up: ms(60), measure: ms(300) }),
+            (false, Effort::Gate) => (4, Timing { warm_up: ms(60), measure: ms(300) }),
         }
     }
 
@@ -128,7 +146,12 @@ impl Bench {
     }
 
     /// Adds a figure that is shown for its own sake.
-    pub(crate) fn show(&mut self, name: impl Into<String>, value: f64, unit: &'static str) {
+    pub(crate) fn show(
+        &mut self,
+        name: impl Into<String>,
+        value: impl Into<Value>,
+        unit: &'static str,
+    ) {
         self.report.add(name, value, unit, Target::None);
     }
 }

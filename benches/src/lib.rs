@@ -2,7 +2,7 @@
 //! minute.
 //!
 //! Absolute rates vary between machines and over time, so every figure with a target is a ratio of
-//! two interleaved measurements, A B A B. [`system`] pins processes to cores and reads kernel
+//! interleaved measurements, A B A B, given as a median with its range. [`system`] pins processes to cores and reads kernel
 //! counters, [`load`] sends and times calls, [`servers`] starts the measured processes, and
 //! [`cells`] defines the comparisons. [`failover`] (zone loss) and [`learners`] (adding nodes) are
 //! separate programs. `docs/reference/results.md` explains the results.
@@ -19,6 +19,7 @@ mod load;
 mod profile;
 mod run;
 mod scale;
+mod series;
 mod servers;
 mod subject;
 mod system;

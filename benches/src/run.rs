@@ -23,9 +23,12 @@ pub struct Options {
     /// Measures next to nothing, to see that everything works; no figure is to be believed.
     #[arg(long)]
     pub(crate) quick: bool,
-    /// Runs the cells with this in their names alone.
-    #[arg(long, value_name = "PATTERN")]
-    only: Option<String>,
+    /// Runs only the cells with this in their names. Separate several patterns with commas.
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Also compares this build with another one's `twinkeepd`, which has its `twinkeep` beside it.
+    #[arg(long, value_name = "BINARY")]
+    against: Option<PathBuf>,
     /// Lists the cells.
     #[arg(long)]
     list: bool,
@@ -37,6 +40,23 @@ pub struct Options {
     reports: PathBuf,
 }
 
+impl Options {
+    /// Returns the directory of the build that `--against` names.
+    pub(crate) fn other_build(&self) -> anyhow::Result<Option<PathBuf>> {
+        let Some(given) = &self.against else { return Ok(None) };
+        let path = std::path::absolute(given)?;
+        ensure!(
+            path.ends_with("twinkeepd")
+                && path.is_file()
+                && path.with_file_name("twinkeep").is_file(),
+            "--against {}: give the path of a `twinkeepd` that has its `twinkeep` beside it; \
+             `scripts/release-programs COMMIT release` builds both",
+            given.display()
+        );
+        Ok(path.parent().map(Path::to_owned))
+    }
+}
+
 /// Runs the benchmarks.
 ///
 /// # Errors
@@ -44,13 +64,16 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let chosen: Vec<_> = cells::ALL
         .iter()
-        .filter(|cell| options.only.as_ref().is_none_or(|pattern| cell.name.contains(pattern)))
+        .filter(|cell| {
+            options.only.is_empty() || options.only.iter().any(|part| cell.name.contains(part))
+        })
         .collect();
     if options.list {
         chosen.iter().for_each(|cell| println!("{:12} {}", cell.name, cell.what));
         return Ok(());
     }
     ensure!(!chosen.is_empty(), "no cell has that in its name; see --list");
+    options.other_build()?;
     twinkeep_tests::restart_in_private_network()?;
     cores::check()?;
     cores::pin_self(&[cores::LOAD])?;
@@ -93,9 +116,7 @@ async fn measure(options: &Options, chosen: &[&Cell], report: &mut Report) -> an
         };
         let (began, earlier) = (Instant::now(), bench.report.figures().len());
         let outcome = contain(cell.time_limit(), bench.run_cell(cell)).await;
-        for figure in &bench.report.figures()[earlier..] {
-            report.add(figure.name(), figure.value(), figure.unit(), figure.target());
-        }
+        report.extend(&bench.report.figures()[earlier..]);
         println!("{} took {} s", cell.name, began.elapsed().as_secs());
         match outcome {
             Ok(()) => reusable = Some(bench),

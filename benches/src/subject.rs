@@ -8,7 +8,7 @@ use crate::load::closed::Call;
 use crate::load::tally::Tally;
 use crate::load::window::{Timing, Window, WindowTotals};
 use crate::load::wire::Connection;
-use crate::load::{closed, streamed};
+use crate::load::{closed, http1, streamed};
 use crate::servers::Server;
 use crate::system::cores;
 
@@ -32,6 +32,15 @@ pub(crate) enum Load {
     Unary(usize),
     /// Messages on one bidirectional stream, so many in flight.
     Stream(usize),
+    /// One at a time on each of so many HTTP/1.1 connections.
+    Http1(usize),
+}
+
+/// The open connections of a load, and how many calls are in flight on them.
+pub(crate) enum Connections {
+    Unary(Vec<Connection>, usize),
+    Stream(Vec<Connection>, usize),
+    Http1(Vec<http1::Connection>),
 }
 
 impl Subject {
@@ -40,36 +49,36 @@ impl Subject {
         Self { server, call, load, spread: Vec::new() }
     }
 
-    /// Connects as many times as the load wants.
-    pub(crate) async fn connect(&self) -> anyhow::Result<Vec<Connection>> {
-        self.server.connect(self.load.connections()).await
+    /// Opens as many connections as the load needs.
+    pub(crate) async fn open(&self) -> anyhow::Result<Connections> {
+        let server = &self.server;
+        Ok(match self.load {
+            Load::Unary(calls) => {
+                Connections::Unary(server.connect(calls.div_ceil(16)).await?, calls)
+            }
+            Load::Stream(calls) => Connections::Stream(server.connect(1).await?, calls),
+            Load::Http1(calls) => Connections::Http1(http1::connect(server, calls).await?),
+        })
     }
 
     /// Calls until the window is over.
     pub(crate) async fn drive(
         &self,
-        connections: &[Connection],
+        connections: Connections,
         tally: &Tally<'_>,
     ) -> anyhow::Result<()> {
-        match self.load {
-            Load::Unary(in_flight) => closed::run(connections, &self.call, in_flight, tally).await,
-            Load::Stream(in_flight) => {
-                streamed::run(&connections[0], &self.call, in_flight, tally).await
+        let call = &self.call;
+        match connections {
+            Connections::Unary(all, in_flight) => closed::run(&all, call, in_flight, tally).await,
+            Connections::Stream(one, in_flight) => {
+                streamed::run(&one[0], call, in_flight, tally).await
             }
+            Connections::Http1(all) => http1::run(all, &self.server, call, tally).await,
         }
     }
 
     fn processes(&self) -> Vec<Pid> {
         if self.spread.is_empty() { vec![self.server.process] } else { self.spread.clone() }
-    }
-}
-
-impl Load {
-    fn connections(self) -> usize {
-        match self {
-            Self::Unary(in_flight) => in_flight.div_ceil(16).max(1),
-            Self::Stream(_) => 1,
-        }
     }
 }
 

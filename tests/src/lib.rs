@@ -158,6 +158,16 @@ impl Cluster {
         Self::launch(self.programs.clone(), &[], None)
     }
 
+    /// As [`Cluster::start_beside`], with the programs in a directory.
+    pub fn start_beside_from(programs: &Path) -> anyhow::Result<Self> {
+        Self::launch(Some(programs.to_owned()), &[], None)
+    }
+
+    /// Returns the path of a program of the build that this cluster runs.
+    pub fn program(&self, name: &str) -> anyhow::Result<PathBuf> {
+        self.programs.as_ref().map_or_else(|| program(name), |folder| Ok(folder.join(name)))
+    }
+
     fn launch(
         programs: Option<PathBuf>,
         arguments: &[&str],
@@ -235,10 +245,7 @@ impl Cluster {
 
     /// Runs `twinkeep` on this cluster and returns how it ended.
     pub fn try_twinkeep(&self, arguments: &[&str]) -> anyhow::Result<Output> {
-        let mut command = Command::new(match &self.programs {
-            Some(folder) => folder.join("twinkeep"),
-            None => program("twinkeep")?,
-        });
+        let mut command = Command::new(self.program("twinkeep")?);
         command
             .args(arguments)
             .env("TWINKEEP_HOME", self.home.path())

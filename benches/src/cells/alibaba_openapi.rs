@@ -19,7 +19,7 @@ use super::requests;
 use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
 use crate::load::closed::{Call, Heads};
-use crate::subject::Subject;
+use crate::subject::{Load, Subject};
 
 const SIGNED: &str = "host;x-acs-action;x-acs-date;x-acs-signature-nonce;x-acs-version";
 
@@ -79,18 +79,20 @@ pub(crate) async fn signed(
     Ok(Call { heads: Some(Arc::new(signer)), ..Call::same("/", Bytes::new()) })
 }
 
-pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let grpc = gate_pair(bench).await?.ours;
+/// Returns Encrypt of 1 KiB with a new AccessKey.
+pub(super) async fn subject(bench: &Bench) -> anyhow::Result<Subject> {
     let cluster = bench.nodes.cluster();
     let key_id = cluster.first_key()?;
     let plaintext = STANDARD.encode(requests::encrypt(&key_id, 1024).plaintext);
     let plaintext = plaintext.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
-    let address = bench.follower.https_address.context("the node has no HTTPS listener")?;
+    let server = bench.nodes.https(&bench.follower)?;
     let query = format!("KeyId={key_id}&Plaintext={plaintext}");
-    let call = signed(cluster, address, "Encrypt", &query).await?;
-    let mut openapi = Subject { call, ..grpc.clone() };
-    openapi.server.address = address;
+    let call = signed(cluster, server.address, "Encrypt", &query).await?;
+    Ok(Subject::alone(server, call, Load::Unary(64)))
+}
 
+pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let (grpc, openapi) = (gate_pair(bench).await?.ours, subject(bench).await?);
     let [grpc, openapi] =
         bench.compare("Encrypt 1 KiB by gRPC, by OpenAPI", Effort::Gate, [&grpc, &openapi]).await?;
     bench.report.add(

@@ -33,7 +33,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         flush_s = flush_s.max(began.elapsed().as_secs_f64());
         grown = grown.max(resident_bytes(process)?.saturating_sub(before));
         admin(bench, "disable")?;
-        (off, on) = (off + without.rate, on + with.rate);
+        (off, on) = (off + without.rate.median(), on + with.rate.median());
     }
     bench.report.add("Encrypt with delivery, to without", on / off, "×", Target::AtLeast(0.9));
     bench.report.add("memory for delivery", grown as f64 / MIB, "MiB", Target::AtMost(64.0));

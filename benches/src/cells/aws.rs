@@ -19,7 +19,7 @@ use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
 use crate::load::closed::{Call, Heads};
 use crate::servers::cluster::APP;
-use crate::subject::Subject;
+use crate::subject::{Load, Subject};
 
 const SIGNED: &str = "amz-sdk-invocation-id;content-type;host;x-amz-date;x-amz-target";
 
@@ -81,8 +81,8 @@ impl Heads for Signer {
     }
 }
 
-pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let grpc = gate_pair(bench).await?.ours;
+/// Returns Encrypt of 1 KiB with a new AccessKey.
+pub(super) async fn subject(bench: &Bench) -> anyhow::Result<Subject> {
     let cluster = bench.nodes.cluster();
     let request = v1::CreateAccessKeyRequest { caller: APP.to_owned(), ..Default::default() };
     let credential = cluster.client("admin")?.create_access_key(request).await?;
@@ -91,12 +91,14 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let key = cluster.client(APP)?.describe_key(request).await?.key.context("no key")?;
     let plaintext = STANDARD.encode(requests::encrypt(&key.key_id, 1024).plaintext);
     let body = json!({"KeyId": key.aws_arn, "Plaintext": plaintext}).to_string();
-    let address = bench.follower.https_address.context("the node has no HTTPS listener")?;
-    let signer = Signer::new(format!("https://{address}/").parse()?, credential, &body);
+    let server = bench.nodes.https(&bench.follower)?;
+    let signer = Signer::new(format!("https://{}/", server.address).parse()?, credential, &body);
     let call = Call { heads: Some(Arc::new(signer)), ..Call::same("/", body.into()) };
-    let mut aws = Subject { call, ..grpc.clone() };
-    aws.server.address = address;
+    Ok(Subject::alone(server, call, Load::Unary(64)))
+}
 
+pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let (grpc, aws) = (gate_pair(bench).await?.ours, subject(bench).await?);
     let [grpc, aws] =
         bench.compare("Encrypt 1 KiB by gRPC, by AWS", Effort::Gate, [&grpc, &aws]).await?;
     bench.report.add(

@@ -10,7 +10,7 @@ use super::requests::{CREATE_KEY, ungated_key};
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::load::wire::frame;
-use crate::servers::cluster::{APP, ask};
+use crate::servers::cluster::{APP, Nodes, ask};
 use crate::servers::etcd::{self, Etcd};
 use crate::subject::{Load, Subject};
 
@@ -19,8 +19,8 @@ const IN_FLIGHT: Load = Load::Unary(64);
 
 /// CreateKey at the leader and at a follower, beside etcd's leader.
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let at_leader = create_at(bench, &bench.leader).await?;
-    let at_follower = create_at(bench, &bench.follower).await?;
+    let at_leader = create_at(&bench.nodes, &bench.leader).await?;
+    let at_follower = create_at(&bench.nodes, &bench.follower).await?;
     let title = "replicated write × 64";
     let (leader, follower) = if Etcd::is_installed() {
         let etcd = Etcd::start(bench.folder.path())?;
@@ -47,14 +47,14 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn create_at(bench: &Bench, node: &Node) -> anyhow::Result<Subject> {
-    let server = bench.nodes.server(node, APP)?;
-    let request = bench.nodes.cluster().new_key()?;
+pub(super) async fn create_at(nodes: &Nodes, node: &Node) -> anyhow::Result<Subject> {
+    let server = nodes.server(node, APP)?;
+    let request = nodes.cluster().new_key()?;
     let _: v1::CreateKeyResponse = ask(&server, CREATE_KEY, &request).await?;
     Ok(Subject {
         server,
         call: Call { refusal: Some(ungated_key), ..Call::same(CREATE_KEY, frame(&request)) },
         load: IN_FLIGHT,
-        spread: bench.nodes.processes()?,
+        spread: nodes.processes()?,
     })
 }

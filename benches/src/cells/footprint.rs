@@ -1,6 +1,7 @@
 //! How soon a node serves after its start, and how much memory it takes: idle, for each open connection and for
 //! each open crypto stream.
 
+use std::ffi::OsStr;
 use std::fs::OpenOptions;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,19 +10,20 @@ use anyhow::{Context, bail};
 use tokio::time::timeout;
 use twinkeep_client::v1;
 use twinkeep_client::v1::crypto_stream_request::Body;
-use twinkeep_tests::{Node, program};
+use twinkeep_tests::Node;
 
 use super::requests::{self, CRYPTO_STREAM, ENCRYPT};
 use crate::bench::{Bench, Effort};
-use crate::load::sample::{count, median};
+use crate::load::sample::count;
 use crate::load::wire::{Connection, OpenStream};
+use crate::series::Series;
 use crate::servers::cluster::{APP, Nodes, ask};
 use crate::servers::{Server, pid};
 use crate::system::cores;
 use crate::system::process::resident_bytes;
 
 /// Longest wait for a node.
-const START_MAX: Duration = Duration::from_secs(30);
+const START_MAX: Duration = Duration::from_secs(90);
 /// How long a node is left alone before its memory is read.
 const REST: Duration = Duration::from_millis(500);
 /// Connections that are opened to see what one costs, and then a stream on each.
@@ -36,9 +38,9 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let node = bench.follower.clone();
     let mut starts = Vec::new();
     for _ in 0..bench.rounds(Effort::Gate) {
-        starts.push(restart(&bench.nodes, &node).await?.as_secs_f64() * 1000.0);
+        starts.push(restart(&bench.nodes, &node, &[]).await?.as_secs_f64() * 1000.0);
     }
-    bench.show("start of a node, from exec to its first Encrypt", median(starts), "ms");
+    bench.show("start of a node, from exec to its first Encrypt", Series::from_iter(starts), "ms");
     let server = bench.nodes.server(&node, APP)?;
     let open = if bench.is_quick() { CONNECTIONS / 10 } else { CONNECTIONS };
     let idle = at_rest(&server).await?;
@@ -81,16 +83,24 @@ async fn open_streams(
     Ok(streams)
 }
 
-/// Kills a node, starts it on the server's core and asks it to encrypt until it does.
-pub(super) async fn restart(nodes: &Nodes, node: &Node) -> anyhow::Result<Duration> {
+/// Kills a node, starts it on the server's core and asks it to encrypt until it does. `wrapper` is a
+/// command that runs the node, or empty.
+pub(super) async fn restart(
+    nodes: &Nodes,
+    node: &Node,
+    wrapper: &[&str],
+) -> anyhow::Result<Duration> {
     let cluster = nodes.cluster();
     let request = requests::encrypt(&cluster.first_key()?, 32);
     let mut server = nodes.server(node, APP)?;
     cluster.kill([node])?;
     let said =
         OpenOptions::new().append(true).open(cluster.path(&node.name).join("messages.log"))?;
-    let mut command = Command::new(program("twinkeepd")?);
+    let twinkeepd = cluster.program("twinkeepd")?;
+    let mut words = wrapper.iter().map(OsStr::new).chain([twinkeepd.as_os_str()]);
+    let mut command = Command::new(words.next().expect("there is at least the node"));
     command
+        .args(words)
         .args(["run", "--config"])
         .arg(cluster.path(&node.name).join("twinkeepd.toml"))
         .stdin(Stdio::null())

@@ -58,7 +58,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
 /// Counts while some calls are made; returns how many of each for one call.
 async fn counted(bench: &Bench, subject: &Subject) -> anyhow::Result<Vec<(&'static str, f64)>> {
     let _stage = OnServerCore::set(bench, subject)?;
-    let connections = subject.connect().await?;
+    let connections = subject.open().await?;
     let events = EVENTS.map(|(event, _)| event).join(",");
     let process = subject.server.process.as_raw_nonzero().to_string();
     let mut perf = Command::new("perf")
@@ -70,7 +70,7 @@ async fn counted(bench: &Bench, subject: &Subject) -> anyhow::Result<Vec<(&'stat
     let window = Window::new();
     let tally = Tally::new(&window);
     let timing = Timing { warm_up: Duration::ZERO, measure: Duration::from_secs(1) };
-    tokio::try_join!(window.run(timing, &[], &[]), subject.drive(&connections, &tally))?;
+    tokio::try_join!(window.run(timing, &[], &[]), subject.drive(connections, &tally))?;
     let counts = finish(&mut perf)?;
     let each = |(event, what)| {
         let line = counts.lines().find(|line| line.split(',').any(|field| field == event));

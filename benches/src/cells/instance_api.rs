@@ -17,19 +17,29 @@ use prost::Message as _;
 use twinkeep_client::v1;
 use twinkeep_report::Target;
 
-use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::servers::bare::Bare;
-use crate::subject::Subject;
+use crate::subject::{Load, Subject};
 
 const PASSWORD: &str = "Benchmark";
 
 pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let mut subject = gate_pair(bench).await?.ours;
-    subject.server.address =
-        bench.follower.https_address.context("the node has no HTTPS listener")?;
-    let url = format!("https://{}/", subject.server.address);
+    let encrypt = subject(bench, "bench").await?;
+    let health = Request::get(format!("https://{}/healthz", encrypt.server.address)).body(())?;
+    let health = Subject { call: repeating(health, Bytes::new()), ..encrypt.clone() };
+    let title = "Encrypt 1 KiB, GET /healthz";
+    let ([ours, empty], [rsa]) =
+        bench.compare_with(title, Effort::Gate, [&encrypt, &health], [Bare::VerifyRsa2048]).await?;
+    bench.show("RSA-2048 verification", rsa, "/s");
+    let name = "instance API Encrypt, to RSA verification and an empty HTTPS call";
+    bench.report.add(name, ours.rate / empty.rate.then(rsa), "×", Target::AtLeast(0.7));
+    Ok(())
+}
+
+/// Returns Encrypt of 1 KiB as a new access point with this name.
+pub(super) async fn subject(bench: &Bench, name: &str) -> anyhow::Result<Subject> {
+    let server = bench.nodes.https(&bench.follower)?;
     // These two fields have the same numbers in both APIs.
     let message = v1::EncryptRequest {
         key_id: bench.nodes.cluster().first_key()?,
@@ -37,37 +47,28 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         ..Default::default()
     };
     let body = Bytes::from(message.encode_to_vec());
-    let encrypt = signed(bench, &url, &body).await?;
-    let health = Request::get(format!("{url}healthz")).body(())?;
+    let head = signed(bench, name, &format!("https://{}/", server.address), &body).await?;
+    Ok(Subject::alone(server, repeating(head, body), Load::Unary(64)))
+}
 
-    let repeating = |head: Request<()>, body| Subject {
-        call: Call { heads: Some(Arc::new(head)), ..Call::same("/", body) },
-        ..subject.clone()
-    };
-    let subjects = [&repeating(encrypt, body), &repeating(health, Bytes::new())];
-    let [ours, empty] =
-        bench.compare("Encrypt 1 KiB, GET /healthz", Effort::Gate, subjects).await?;
-    let rsa = Bare::VerifyRsa2048.rate(bench.timing(Effort::Gate).measure)?;
-    bench.show("RSA-2048 verification", rsa, "/s");
-    let together = 1.0 / (1.0 / empty.rate + 1.0 / rsa);
-    let name = "instance API Encrypt, to RSA verification and an empty HTTPS call";
-    bench.report.add(name, ours.rate / together, "×", Target::AtLeast(0.7));
-    Ok(())
+fn repeating(head: Request<()>, body: Bytes) -> Call {
+    Call { heads: Some(Arc::new(head)), ..Call::same("/", body) }
 }
 
 /// Creates a client key and signs an Encrypt request with it.
-async fn signed(bench: &Bench, url: &str, body: &[u8]) -> anyhow::Result<Request<()>> {
+async fn signed(bench: &Bench, name: &str, url: &str, body: &[u8]) -> anyhow::Result<Request<()>> {
     let cluster = bench.nodes.cluster();
-    cluster.succeeds(
-        "twinkeep --as admin access-point create-policy bench --instance main --permission key-user --resource 'key/*'
-         twinkeep --as admin access-point create bench --policy bench",
-    )?;
+    cluster.succeeds(&format!(
+        "twinkeep --as admin access-point create-policy {name} --instance main --permission key-user --resource 'key/*'
+         twinkeep --as admin access-point create {name} --policy {name}",
+    ))?;
     let request = v1::CreateClientKeyRequest {
-        access_point: "bench".to_owned(),
+        access_point: name.to_owned(),
         password: PASSWORD.to_owned(),
         ..Default::default()
     };
     let created = cluster.client("admin")?.create_client_key(request).await?;
+    cluster.until_caught_up().await?;
     let store = KeyStore::from_pkcs12(&created.pkcs12, PASSWORD, Pkcs12ImportPolicy::Strict)?;
     let (id, chain) = store.private_key_chain().context("the file has no key")?;
 

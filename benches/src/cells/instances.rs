@@ -183,7 +183,7 @@ async fn neighbor(bench: &mut Bench, quiet: &Subject, noisy: &Subject) -> anyhow
     let mut p99_us = [Vec::new(), Vec::new()];
     for round in 0..8 * bench.rounds(Effort::Gate) {
         // A window ends by cancelling its open calls, and the server closes a connection that resets many streams.
-        let (own, theirs) = (quiet.connect().await?, noisy.connect().await?);
+        let (own, theirs) = (quiet.server.connect(4).await?, noisy.server.connect(4).await?);
         let window = Window::new();
         let (tally, other) = (Tally::new(&window), Tally::new(&window));
         let noise = async {

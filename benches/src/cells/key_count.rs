@@ -11,6 +11,7 @@ use super::requests::{self, ENCRYPT};
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
 use crate::load::wire::frame;
+use crate::series::Series;
 use crate::servers::Server;
 use crate::servers::cluster::{APP, Nodes};
 use crate::subject::{Load, Subject};
@@ -32,12 +33,12 @@ pub(super) async fn spread(bench: &mut Bench) -> anyhow::Result<()> {
         Subject::alone(server.clone(), call, Load::Unary(64))
     });
     let title = format!("Encrypt, {few} and {many} keys");
-    let [over_few, over_many] = bench.compare(&title, Effort::Sweep, subjects.each_ref()).await?;
+    let [over_few, over_many] = bench.compare(&title, Effort::Gate, subjects.each_ref()).await?;
     bench.report.add(
         format!("processor time of Encrypt over {many} keys, to {few}"),
         over_many.server_us / over_few.server_us,
         "×",
-        Target::AtMost(1.3),
+        Target::AtMost(1.1),
     );
     bench.show(format!("memory of a node that uses {many} keys"), resident_mib(&server)?, "MiB");
     Ok(())
@@ -60,8 +61,12 @@ pub(super) async fn million(bench: &mut Bench) -> anyhow::Result<()> {
         "MiB",
         Target::AtMost(1024.0),
     );
-    let seconds = restart(&nodes, &follower).await?.as_secs_f64();
-    bench.report.add(format!("restart with {count} keys"), seconds, "s", Target::AtMost(5.0));
+    let mut seconds = Vec::new();
+    for _ in 0..bench.rounds(Effort::Glance) {
+        seconds.push(restart(&nodes, &follower, &[]).await?.as_secs_f64());
+    }
+    let seconds = Series::from_iter(seconds);
+    bench.report.add(format!("restart with {count} keys"), seconds, "s", Target::AtMost(2.0));
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use crate::load::sample::Sample;
 use crate::load::tally::Tally;
 use crate::load::window::Window;
 use crate::load::wire::CallError;
+use crate::series::Series;
 use crate::subject::{Load, OnServerCore, Subject};
 
 /// Bytes of plaintext.
@@ -32,15 +33,14 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         streams.push(bench.measure(&bare, Effort::Gate).await?);
         echoes.push(bench.measure(&pair.echo, Effort::Gate).await?);
     }
-    let (ours, stream) = (Sample::median(&ours), Sample::median(&streams));
-    let echo = Sample::median(&echoes);
-    println!("{:28} {:14} {ours}", "library 1 KiB × 64", "twinkeepd");
-    println!("{:28} {:14} {stream}", "", "raw stream");
-    println!("{:28} {:14} {echo}", "", "echo");
-    bench.show("client library, 1 KiB × 64, to the echo", ours.rate / echo.rate, "×");
-    let ratio = ours.rate / stream.rate;
-    bench.show("client library, 1 KiB × 64, to the load generator's stream", ratio, "×");
-    bench.show("client library, 1 KiB × 64", ours.rate, "/s");
+    let [ours, stream, echo] = [("twinkeepd", ours), ("raw stream", streams), ("echo", echoes)]
+        .map(|(name, samples)| {
+            println!("{:28} {name:14} {}", "library 1 KiB × 64", Sample::median(&samples));
+            samples.iter().map(|sample| sample.rate).collect::<Series>()
+        });
+    bench.show("client library, 1 KiB × 64, to the echo", ours / echo, "×");
+    bench.show("client library, 1 KiB × 64, to the load generator's stream", ours / stream, "×");
+    bench.show("client library, 1 KiB × 64", ours, "/s");
     Ok(())
 }
 

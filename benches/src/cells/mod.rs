@@ -5,6 +5,7 @@ pub(crate) mod alibaba_openapi;
 mod audit;
 mod aws;
 mod batch;
+mod builds;
 mod console;
 mod control;
 mod external;
@@ -64,6 +65,7 @@ cells! {
     "variants" "the echo with the node's allocator and runtime, beside the echo" variants::run;
     "follower" "Encrypt at a follower, beside the leader" unary::follower;
     "front-ends" "Encrypt by alias and as JSON, beside gRPC by key id" front_ends::run;
+    "http1" "Encrypt over HTTP/1.1 through each front end, beside unary gRPC" front_ends::http1;
     "instance-api" "Encrypt over Alibaba Cloud's instance API, beside RSA verification and an empty HTTPS call" instance_api::run;
     "openapi" "Encrypt over Alibaba's OpenAPI, beside unary gRPC" alibaba_openapi::run;
     "compat-aws" "Encrypt over the AWS KMS API, beside unary gRPC" aws::run;
@@ -86,6 +88,8 @@ cells! {
     "agent" "Encrypt through the agent, beside a node and with a silent zone, on a second cluster" agent::run;
     "key-count" "Encrypt over 100,000 keys beside 1,000, on a second cluster" key_count::spread;
     "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
+    "against" "the main calls, beside the build that --against names" builds::against;
+    "instructions" "instructions per call under callgrind, also of that build" builds::instructions;
     "footprint" "start, memory, memory of a connection" footprint::run;
     "million" "memory and restart with 1,000,000 keys, on a second cluster" key_count::million;
 }

@@ -83,6 +83,18 @@ pub(crate) fn on_stream(body: &Body) -> Call {
     Call { method: CRYPTO_STREAM, frames, refusal: Some(stream_refusal), heads: None }
 }
 
+/// Encrypts 1 KiB through the JSON API.
+pub(crate) fn encrypt_json(key_id: &str) -> Call {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    let request = encrypt(key_id, 1024);
+    let body = serde_json::json!({
+        "keyId": key_id,
+        "plaintext": BASE64_STANDARD.encode(&request.plaintext),
+        "plaintextCrc32c": request.plaintext_crc32c,
+    });
+    Call::same("/v1/Encrypt", body.to_string().into())
+}
+
 /// Tells an answer on a stream that is an error, by its code and text.
 ///
 /// Fields come in the order of their numbers, so a look at the third one is enough.

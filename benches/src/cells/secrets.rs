@@ -8,7 +8,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
 use twinkeep_client::v1;
-use twinkeep_pki::{pem, tls};
 use twinkeep_report::Target;
 use twinkeep_tests::{Cluster, unix_ms};
 
@@ -65,19 +64,23 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             LOAD,
         )
     };
-    let [decrypt, one, all] = bench
-        .compare("Decrypt, GetSecretValue", Effort::Sweep, [&decrypt, &get(1), &get(count)])
-        .await?;
+    let each = get(count);
+    let read = app.connect(1).await?[0].prepare(GET_SECRET_VALUE)?;
+    let first_reads = stream::iter(&each.call.frames).map(|frame| read.call(frame.clone()));
+    first_reads.buffer_unordered(64).try_for_each(async |_| Ok(())).await?;
+    let [decrypt, one, all] =
+        bench.compare("Decrypt, GetSecretValue", Effort::Gate, [&decrypt, &get(1), &each]).await?;
     bench.report.add(
         "reading one secret, to Decrypt",
         one.rate / decrypt.rate,
         "×",
         Target::AtLeast(0.7),
     );
-    bench.show(
+    bench.report.add(
         format!("reading {count} secrets in turn, to Decrypt"),
         all.rate / decrypt.rate,
         "×",
+        Target::AtLeast(0.7),
     );
     bench.report.add(
         format!("memory of a node with {count} secrets"),
@@ -86,9 +89,8 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         Target::AtMost(256.0),
     );
 
-    let roots = pem::read_certificates(&std::fs::read(cluster.path("callers/endpoint-root.pem"))?)?;
-    let with_jwt =
-        Server { tls: Some(tls::caller(None, &roots)?), authorization: Some(authorization), ..app };
+    let tls = nodes.https(&follower)?.tls;
+    let with_jwt = Server { tls, authorization: Some(authorization), ..app };
     let encrypt = |server| {
         Subject::alone(server, Call::same(ENCRYPT, frame(&requests::encrypt(&key, 1024))), LOAD)
     };

@@ -5,7 +5,6 @@ use twinkeep_client::v1::{self, Algorithm, KeySpec};
 use super::requests::{self, GENERATE_DATA_KEY, SIGN};
 use super::unary::{Pair, pair};
 use crate::bench::{Bench, Effort};
-use crate::load::sample::median;
 use crate::servers::bare::Bare;
 use crate::servers::cluster::APP;
 use crate::subject::Load;
@@ -45,15 +44,10 @@ async fn sign(
     let request = requests::sign(&key_id, algorithm);
     let Pair { ours, echo } =
         pair::<v1::SignResponse>(bench, server, SIGN, &request, IN_FLIGHT).await?;
-    let mut bares = Vec::new();
-    for _ in 0..bench.rounds(Effort::Glance) {
-        bares.push(bare.rate(bench.timing(Effort::Glance).measure)?);
-    }
-    let bare = median(bares);
     let title = format!("Sign {what} × 64");
-    let [ours, echo] = bench.compare(&title, Effort::Glance, [&ours, &echo]).await?;
-    println!("{title:28} bare library   {bare:>9.0}/s");
-    let both = 1.0 / (1.0 / echo.rate + 1.0 / bare);
+    let ([ours, echo], [bare]) =
+        bench.compare_with(&title, Effort::Glance, [&ours, &echo], [bare]).await?;
+    let both = echo.rate.then(bare);
     bench.show(format!("{title}, unary, to the library"), ours.rate / bare, "×");
     bench.show(format!("{title}, unary, to echo and library together"), ours.rate / both, "×");
     Ok(())

@@ -6,11 +6,10 @@ use twinkeep_client::v1::{Algorithm, KeySpec};
 use twinkeep_report::Target;
 
 use super::requests::{self, CRYPTO_STREAM};
-use super::unary;
 use crate::bench::{Bench, Effort};
 use crate::load::closed::Call;
-use crate::load::sample::{Sample, median};
 use crate::load::wire::{Connection, FRAME_HEADER_BYTES};
+use crate::series::Series;
 use crate::servers::Server;
 use crate::servers::bare::Bare;
 use crate::servers::cluster::APP;
@@ -29,7 +28,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         encrypt(bench, size).await?;
     }
     for (what, spec, algorithm, bare, target) in [
-        ("P-256", KeySpec::EcP256, Algorithm::EcdsaSha256, Bare::SignP256, Target::AtLeast(0.7)),
+        ("P-256", KeySpec::EcP256, Algorithm::EcdsaSha256, Bare::SignP256, Target::AtLeast(0.75)),
         ("Ed25519", KeySpec::Ed25519, Algorithm::Ed25519Sha512, Bare::SignEd25519, Target::None),
         (
             "RSA-2048",
@@ -67,52 +66,24 @@ async fn encrypt(bench: &mut Bench, size: usize) -> anyhow::Result<()> {
     let call = Call::same(echo::STREAM, message);
     let bare = Subject::alone(bench.echo.server().clone(), call, IN_FLIGHT);
     let effort = if size == GATE_SIZE { Effort::Gate } else { Effort::Glance };
-    let (mut our_samples, mut streams, mut seals) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..bench.rounds(effort) {
-        our_samples.push(bench.measure(&ours, effort).await?);
-        streams.push(bench.measure(&bare, effort).await?);
-        seals.push(Bare::Seal(size).rate(bench.timing(effort).measure)?);
-    }
-    let (our_sample, stream) = (Sample::median(&our_samples), Sample::median(&streams));
-    let seal = median(seals);
     let title = format!("stream {size} B × 256");
-    println!("{title:28} {:14} {our_sample}", ours.server.name);
-    println!("{title:28} {:14} {stream}", bare.server.name);
-    println!("{title:28} bare envelope  {seal:>9.0}/s");
-    let both = 1.0 / (1.0 / stream.rate + 1.0 / seal);
+    let ([ours, stream], [seal]) =
+        bench.compare_with(&title, effort, [&ours, &bare], [Bare::Seal(size)]).await?;
+    let both = stream.rate.then(seal);
     let target = if size == GATE_SIZE { Target::AtLeast(0.7) } else { Target::None };
     let name = format!("Encrypt {size} B on the stream, to bare stream and envelope together");
-    bench.report.add(name, our_sample.rate / both, "×", target);
-    bench.show(format!("Encrypt {size} B on the stream"), our_sample.rate, "/s");
+    bench.report.add(name, ours.rate / both, "×", target);
+    bench.show(format!("Encrypt {size} B on the stream"), ours.rate, "/s");
     bench.show(format!("bare stream {size} B"), stream.rate, "/s");
     bench.show(format!("bare envelope {size} B"), seal, "/s");
-    if size == GATE_SIZE {
-        let echo = unary::gate_pair(bench).await?.echo;
-        let echo = bench.measure(&echo, Effort::Gate).await?;
-        let ratio = our_sample.rate / echo.rate;
-        bench.show("Encrypt 1 KiB on the stream, to the unary echo", ratio, "×");
-    }
-    if let Some(folder) = bench.profiles() {
-        bench.profile(&ours, folder, &title).await?;
-    }
     Ok(())
 }
 
-/// A subject and a function of the library in turns; returns the medians of their rates.
-async fn beside(bench: &Bench, ours: &Subject, bare: Bare) -> anyhow::Result<(f64, f64)> {
-    let (mut samples, mut bares) = (Vec::new(), Vec::new());
-    for _ in 0..bench.rounds(Effort::Gate) {
-        samples.push(bench.measure(ours, Effort::Gate).await?);
-        bares.push(bare.rate(bench.timing(Effort::Gate).measure)?);
-    }
-    let (sample, bare_rate) = (Sample::median(&samples), median(bares));
+/// Compares a subject with a function of the library, and returns both rates.
+async fn beside(bench: &Bench, ours: &Subject, bare: Bare) -> anyhow::Result<(Series, Series)> {
     let title = format!("stream {bare:?} × 256");
-    println!("{title:28} {:14} {sample}", ours.server.name);
-    println!("{title:28} bare library   {bare_rate:>9.0}/s");
-    if let Some(folder) = bench.profiles() {
-        bench.profile(ours, folder, &title).await?;
-    }
-    Ok((sample.rate, bare_rate))
+    let ([ours], [bare]) = bench.compare_with(&title, Effort::Gate, [ours], [bare]).await?;
+    Ok((ours.rate, bare))
 }
 
 fn ours(bench: &Bench, body: &Body) -> anyhow::Result<Subject> {

@@ -78,7 +78,7 @@ pub(super) async fn gate(bench: &mut Bench) -> anyhow::Result<()> {
     let Pair { ours, echo } = gate_pair(bench).await?;
     let [ours, echo] = bench.compare("Encrypt 1 KiB × 64", Effort::Gate, [&ours, &echo]).await?;
     let ratio = ours.rate / echo.rate;
-    bench.report.add("Encrypt 1 KiB × 64, to the echo", ratio, "×", Target::AtLeast(0.8));
+    bench.report.add("Encrypt 1 KiB × 64, to the echo", ratio, "×", Target::AtLeast(0.85));
     let by_time = echo.server_us / ours.server_us;
     bench.show("Encrypt 1 KiB × 64, to the echo, by processor time", by_time, "×");
     bench.show("Encrypt 1 KiB × 64", ours.rate, "/s");

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use twinkeep_report::Target;
 use twinkeep_tests::{is_in_private_network, tools};
 
 use super::unary::gate_pair;
 use crate::bench::{Bench, Effort};
+use crate::servers::Server;
 use crate::servers::vault::{self, Vault};
-use crate::subject::Subject;
+use crate::subject::{Load, Subject};
 
 /// Returns Vault's path, or reports a skip.
 fn program() -> anyhow::Result<Option<PathBuf>> {
@@ -44,24 +44,23 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns a node's Vault API, with a token, a transit key and a secret.
+pub(super) async fn node(bench: &Bench) -> anyhow::Result<Server> {
+    bench.nodes.cluster().succeeds(
+        "admin='twinkeep --as admin access'
+         for role in KEY_ADMIN KEY_USER; do $admin grant load --role $role --instance main; done
+         $admin put-policy --caller load --instance main --template secret-admin",
+    )?;
+    let node = bench.nodes.with_token(&bench.follower, "load").await?;
+    vault::seed(&node).await?;
+    Ok(node)
+}
+
 /// Sends the same requests to a node and to Vault with its file audit device.
 pub(super) async fn same_api(bench: &mut Bench) -> anyhow::Result<()> {
     let Some(program) = program()? else { return Ok(()) };
     let vault = Vault::start(&program, bench.folder.path(), true).await?;
-    let Subject { server: mut node, load, .. } = gate_pair(bench).await?.ours;
-    let cluster = bench.nodes.cluster();
-    cluster.succeeds(
-        "admin='twinkeep --as admin access'
-         for role in KEY_ADMIN KEY_USER; do $admin grant load --role $role --instance main; done
-         $admin put-policy --caller load --instance main --template secret-admin
-         $admin create-token load --ttl 1h -o load.token",
-    )?;
-    cluster.until_caught_up().await?;
-    let token = std::fs::read_to_string(cluster.path("load.token"))?;
-    node.authorization = Some(format!("Bearer {}", token.trim()).parse()?);
-    node.address = bench.follower.https_address.context("the node has no HTTPS listener")?;
-    vault::seed(&node).await?;
-
+    let (node, load) = (node(bench).await?, Load::Unary(64));
     for (what, target, ours, theirs) in [
         ("transit encrypt 1 KiB", 10.0, vault::encrypt(1024), vault::encrypt(1024)),
         ("KV read", 5.0, vault::read_secret(&node)?, vault::read_secret(&vault.server)?),

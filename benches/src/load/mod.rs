@@ -4,6 +4,7 @@
 //! are encoded once, answers are counted and not decoded, and one thread does everything.
 
 pub(crate) mod closed;
+pub(crate) mod http1;
 pub(crate) mod open;
 pub(crate) mod sample;
 pub(crate) mod streamed;

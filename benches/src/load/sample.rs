@@ -9,6 +9,14 @@ use crate::system::noise::Noise;
 /// What one measurement found.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sample {
+    /// Responses within the window.
+    pub(crate) responses: u64,
+    /// Including those before and after it.
+    pub(crate) all_responses: u64,
+    /// The window's length.
+    pub(crate) seconds: f64,
+    /// The part of it that went to deferred work.
+    pub(crate) deferred_s: f64,
     /// Calls answered a second.
     pub(crate) rate: f64,
     /// The median of the time that a call took, in microseconds.
@@ -31,6 +39,10 @@ impl Sample {
         let responses = count(tally.responses());
         let seconds = passed.time.as_secs_f64();
         Self {
+            responses: tally.responses(),
+            all_responses: tally.all_responses(),
+            seconds,
+            deferred_s: passed.deferred.as_secs_f64(),
             rate: responses / seconds,
             p50_us: tally.latency_us(50.0),
             p99_us: tally.latency_us(99.0),
@@ -41,10 +53,14 @@ impl Sample {
         }
     }
 
-    /// Returns the sample with the middle of each figure. There must be one sample at least.
+    /// Returns the sample with the total counts and the middle of each other figure. There must be one sample at least.
     pub(crate) fn median(samples: &[Self]) -> Self {
         let middle = |figure: fn(&Self) -> f64| median(samples.iter().map(figure).collect());
         Self {
+            responses: samples.iter().map(|sample| sample.responses).sum(),
+            all_responses: samples.iter().map(|sample| sample.all_responses).sum(),
+            seconds: samples.iter().map(|sample| sample.seconds).sum(),
+            deferred_s: samples.iter().map(|sample| sample.deferred_s).sum(),
             rate: middle(|sample| sample.rate),
             p50_us: middle(|sample| sample.p50_us),
             p99_us: middle(|sample| sample.p99_us),

@@ -22,6 +22,7 @@ const DIGITS: u8 = 3;
 pub(crate) struct Tally<'a> {
     window: &'a Window,
     record_response: Cell<u64>,
+    outside_window: Cell<u64>,
     refused: RefCell<BTreeMap<u32, u64>>,
     abandoned: Cell<u64>,
     latency: RefCell<Histogram<u64>>,
@@ -39,6 +40,7 @@ impl<'a> Tally<'a> {
         Self {
             window,
             record_response: Cell::default(),
+            outside_window: Cell::default(),
             refused: RefCell::default(),
             abandoned: Cell::default(),
             latency: RefCell::new(histogram()),
@@ -62,7 +64,7 @@ impl<'a> Tally<'a> {
     ) -> anyhow::Result<()> {
         match outcome {
             Ok(_) if self.window.is_open() => self.record_response(intended, sent),
-            Ok(_) => {}
+            Ok(_) => self.outside_window.update(|count| count + 1),
             Err(CallError::Refused { code, message }) => {
                 self.first_refusal
                     .borrow_mut()
@@ -93,6 +95,11 @@ impl<'a> Tally<'a> {
     /// Calls that were answered.
     pub(crate) fn responses(&self) -> u64 {
         self.record_response.get()
+    }
+
+    /// As [`Self::responses`], including those before and after the window.
+    pub(crate) fn all_responses(&self) -> u64 {
+        self.responses() + self.outside_window.get()
     }
 
     /// Calls that were refused, whatever the code.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::system::cores;
 use crate::system::noise::{Noise, Reading};
-use crate::system::process::cpu_time;
+use crate::system::process::{cpu_time, named_thread_time};
 
 /// How long to warm up and how long to measure.
 #[derive(Debug, Clone, Copy)]
@@ -39,12 +39,20 @@ pub(crate) struct WindowTotals {
     pub(crate) time: Duration,
     /// The processor time that the server used meanwhile.
     pub(crate) server: Duration,
+    /// The part of it that is [`deferred_time`].
+    pub(crate) deferred: Duration,
     /// The processor time that the load generator used meanwhile.
     pub(crate) load: Duration,
     /// How long the server's core had nothing to do, also where a subject is spread over both.
     pub(crate) idle: Duration,
     /// What others did to the machine.
     pub(crate) noise: Noise,
+}
+
+/// Returns the processor time of a node's thread that compresses and delivers audit records, some
+/// time after their calls. Zero for other servers.
+pub(crate) fn deferred_time(server: Pid) -> Duration {
+    named_thread_time(server, "audit-spool")
 }
 
 impl Window {
@@ -81,7 +89,9 @@ impl Window {
         ours: &[Pid],
     ) -> anyhow::Result<WindowTotals> {
         let used = || server.iter().map(|process| cpu_time(*process)).sum::<anyhow::Result<_>>();
+        let deferred = || server.iter().copied().map(deferred_time).sum::<Duration>();
         sleep(timing.warm_up).await;
+        let deferred_before = deferred();
         let (noise, server_before, load_before): (_, Duration, _) =
             (Reading::take(ours)?, used()?, cpu_time(rustix::process::getpid())?);
         let idle_before = cores::idle(cores::SERVER)?;
@@ -94,6 +104,7 @@ impl Window {
         Ok(WindowTotals {
             time,
             server: server_after.saturating_sub(server_before),
+            deferred: deferred().saturating_sub(deferred_before),
             load: cpu_time(rustix::process::getpid())?.saturating_sub(load_before),
             idle: cores::idle(cores::SERVER)?.saturating_sub(idle_before),
             noise: Noise::between(&noise, &Reading::take(ours)?),

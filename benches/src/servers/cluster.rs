@@ -4,7 +4,7 @@
 //! worker thread. The node whose turn it is then gets the server's core to itself; the others go on with
 //! their heartbeats beside the load generator.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -12,6 +12,7 @@ use prost::Message;
 use rustix::process::Pid;
 use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
+use twinkeep_pki::{pem, tls};
 use twinkeep_tests::{Cluster, Node};
 
 use super::{Server, certificates};
@@ -56,6 +57,14 @@ impl Nodes {
         Ok(Self { cluster: self.cluster.start_beside()?.without_rate_limits()? })
     }
 
+    /// Starts a cluster of another build, beside those that run.
+    pub(crate) fn start_build(programs: &Path) -> anyhow::Result<Self> {
+        let cluster = Cluster::start_beside_from(programs)?;
+        // Release 0.2.0 has no rate limits.
+        let has_limits = cluster.twinkeep(&["cluster", "--help"])?.contains("rate-limits");
+        Ok(Self { cluster: if has_limits { cluster.without_rate_limits()? } else { cluster } })
+    }
+
     fn callers(&self) -> PathBuf {
         self.cluster.path("callers")
     }
@@ -85,6 +94,27 @@ impl Nodes {
             address: node.client_address,
             tls: Some(certificates::caller(&self.callers(), caller)?),
         })
+    }
+
+    /// Returns a node's HTTPS listener, called with a new token of `caller` and no certificate.
+    pub(crate) async fn with_token(&self, node: &Node, caller: &str) -> anyhow::Result<Server> {
+        let request = v1::CreateTokenRequest {
+            caller: caller.to_owned(),
+            lifetime_s: 3600,
+            ..Default::default()
+        };
+        let token = self.cluster.client("admin")?.create_token(request).await?.token;
+        self.cluster.until_caught_up().await?;
+        let authorization = Some(format!("Bearer {token}").parse()?);
+        Ok(Server { authorization, ..self.https(node)? })
+    }
+
+    /// Returns a node's HTTPS listener, called without a credential.
+    pub(crate) fn https(&self, node: &Node) -> anyhow::Result<Server> {
+        let roots =
+            pem::read_certificates(&std::fs::read(self.callers().join("endpoint-root.pem"))?)?;
+        let address = node.https_address.context("the node has no HTTPS listener")?;
+        Ok(Server { address, tls: Some(tls::caller(None, &roots)?), ..self.server(node, APP)? })
     }
 
     /// Waits until a data node leads; returns it, and one of another zone that follows.

@@ -53,6 +53,16 @@ impl ThreadTimes {
     }
 }
 
+/// Returns the processor time of a process's thread with this name; zero if it has none.
+pub(crate) fn named_thread_time(process: Pid, name: &str) -> Duration {
+    let is_named = |id: &u32| {
+        let path = format!("/proc/{}/task/{id}/comm", process.as_raw_nonzero());
+        std::fs::read_to_string(path).is_ok_and(|own| own.trim_end() == name)
+    };
+    let times = thread_times(process).into_iter().flat_map(|times| times.0);
+    Duration::from_nanos(times.filter(|(id, _)| is_named(id)).map(|(_, time)| time).sum())
+}
+
 /// Returns the memory of a process that lies in RAM, in bytes.
 pub(crate) fn resident_bytes(process: Pid) -> anyhow::Result<u64> {
     let path = format!("/proc/{}/status", process.as_raw_nonzero());

@@ -10,6 +10,8 @@ fn slow_quick_run_measures_every_cell_and_writes_report_and_chart() -> anyhow::R
     let output = Command::new(env!("CARGO_BIN_EXE_twinkeep-bench"))
         .args(["--quick", "--reports"])
         .arg(reports.path())
+        .arg("--against")
+        .arg(twinkeep_tests::program("twinkeepd")?)
         .output()?;
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
@@ -20,6 +22,7 @@ fn slow_quick_run_measures_every_cell_and_writes_report_and_chart() -> anyhow::R
     let with_target = figures.iter().filter(|figure| figure["target"] != "none").count();
     println!("{} figures, {with_target} with a target", figures.len());
     ensure!(with_target >= 8, "{said}");
+    ensure!(said.contains("CreateKey, to the other build"), "{said}");
     for figure in figures {
         ensure!(figure["name"].is_string() && figure["holds"].is_boolean(), "{figure}");
     }
