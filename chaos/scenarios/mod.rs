@@ -24,6 +24,7 @@ mod one_way_cut_splits_no_history;
 mod parted_zones_split_no_history;
 mod refusing_zone_fails_no_call;
 mod rolling_upgrade_loses_nothing;
+mod root_rotation_survives_faults;
 mod silent_zone_fails_no_call;
 mod slow_disk_counts_for_what_it_has;
 mod stopped_node_answers_nothing_stale;
@@ -88,6 +89,7 @@ pub(crate) static ALL: &[Scenario] = scenarios! {
     ended_certificate_is_refused, Leading, "certificate ends";
     member_is_replaced_across_a_partition, Leading, "member replaced";
     rolling_upgrade_loses_nothing, Leading, "rolling upgrade";
+    root_rotation_survives_faults, Leading, "root rotation";
     busy_node_checks_again, Solo, "zone back while busy";
     lost_hsm_fails_no_call, Solo, "HSM lost, then its zone";
     lost_proxy_fails_no_call, Solo, "key proxy lost, then its zone";

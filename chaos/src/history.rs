@@ -4,6 +4,7 @@
 //! that sends calls and injects faults. Events are written when they finish, so lines are
 //! unordered. No line holds a plaintext or a key.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -44,6 +45,13 @@ pub(crate) enum Event {
     Read(tenant::Read),
     Members(tenant::Members),
     Trail(tenant::Trail),
+    Started(Workload),
+    /// A tool that the workload needs is not installed.
+    Skipped(Workload),
+    RootRotation(RootRotation),
+    Backup(Box<Backup>),
+    Login(Login),
+    SecretRotations(SecretRotations),
 }
 
 /// What was asked of the run.
@@ -235,6 +243,87 @@ pub(crate) struct Captured {
     pub(crate) inside: Option<u64>,
 }
 
+/// A workload that not every run has. Once it has started, its check fails without its results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Workload {
+    Backup,
+    Database,
+}
+
+/// The result of a root key ceremony.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RootRotation {
+    pub(crate) at: Micros,
+    pub(crate) old_label: String,
+    /// The new root key, or why the ceremony did not complete.
+    pub(crate) new_label: Result<String, String>,
+    pub(crate) is_switched_during_faults: bool,
+    /// The last response of each data node.
+    pub(crate) nodes: Vec<(Node, Result<RootState, String>)>,
+}
+
+/// The root key as one node shows it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RootState {
+    pub(crate) label: String,
+    pub(crate) is_sealed: bool,
+    pub(crate) is_rewrapping: bool,
+}
+
+/// The continuous backup at the end of the run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Backup {
+    pub(crate) at: Micros,
+    /// The log index of the last acknowledged write, and the revision of each key after that write.
+    pub(crate) acknowledged_index: u64,
+    pub(crate) keys: BTreeMap<String, u64>,
+    pub(crate) chain: Chain,
+    pub(crate) restored: Result<Restored, String>,
+}
+
+/// A part of the report of `twinkeep cluster snapshot verify --bucket`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Chain {
+    pub(crate) last_index: u64,
+    pub(crate) findings: Vec<String>,
+    pub(crate) gaps: Vec<String>,
+}
+
+/// The responses of a node that was restored from the backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Restored {
+    /// The revision of each key.
+    pub(crate) keys: BTreeMap<String, u64>,
+    /// The results for one ciphertext of each key that was used.
+    pub(crate) opened: Opened,
+}
+
+/// A database login with the version that a node has just returned as current.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Login {
+    pub(crate) at: Micros,
+    pub(crate) node: Node,
+    /// The number of that version, and of the last version that was requested before the login.
+    pub(crate) version: u64,
+    pub(crate) requested: u64,
+    pub(crate) error: Option<String>,
+    /// Whether the login failed, and the node then returned the same version again.
+    pub(crate) is_served_after_failure: bool,
+}
+
+/// The rotating secret at the end of the run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SecretRotations {
+    pub(crate) at: Micros,
+    /// The number of the last version that was requested.
+    pub(crate) requested: u64,
+    /// The number of the current version at each data node.
+    pub(crate) versions: Vec<(Node, Result<u64, String>)>,
+    /// The rotation's progress and last error, for people.
+    pub(crate) status: String,
+}
+
 /// A whole history, by the kinds of its events.
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -256,6 +345,12 @@ pub(crate) struct History {
     pub(crate) reads: Vec<tenant::Read>,
     pub(crate) members: Vec<tenant::Members>,
     pub(crate) trail: Option<tenant::Trail>,
+    pub(crate) started: Vec<Workload>,
+    pub(crate) skipped: Vec<Workload>,
+    pub(crate) root_rotations: Vec<RootRotation>,
+    pub(crate) backup: Option<Backup>,
+    pub(crate) logins: Vec<Login>,
+    pub(crate) secret_rotations: Option<SecretRotations>,
 }
 
 impl History {
@@ -288,6 +383,12 @@ impl History {
             Event::Read(read) => self.reads.push(read),
             Event::Members(members) => self.members.push(members),
             Event::Trail(trail) => self.trail = Some(trail),
+            Event::Started(workload) => self.started.push(workload),
+            Event::Skipped(workload) => self.skipped.push(workload),
+            Event::RootRotation(rotation) => self.root_rotations.push(rotation),
+            Event::Backup(backup) => self.backup = Some(*backup),
+            Event::Login(login) => self.logins.push(login),
+            Event::SecretRotations(rotations) => self.secret_rotations = Some(rotations),
         }
     }
 
@@ -322,6 +423,13 @@ impl Outcome {
     /// Tells whether the caller is left without an answer to what it asked.
     pub(crate) fn is_failure(&self) -> bool {
         matches!(self, Self::Wrong(_) | Self::Failed(_) | Self::Unknown(_))
+    }
+}
+
+impl RootState {
+    /// Tells whether the node is unsealed with this root key, and has retired the previous one.
+    pub(crate) fn uses_only(&self, label: &str) -> bool {
+        self.label == label && !self.is_sealed && !self.is_rewrapping
     }
 }
 

@@ -209,6 +209,11 @@ endpoints-dir = "/testbed/hsm"
         self.host(None, 11)
     }
 
+    /// Returns the address of PostgreSQL, which runs on the callers' machine.
+    pub(crate) fn database(self) -> SocketAddr {
+        (self.clients(), 5432).into()
+    }
+
     /// Returns the address of a node's machine.
     #[must_use]
     pub fn address(self, node: Node) -> Ipv4Addr {

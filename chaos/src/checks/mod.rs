@@ -5,8 +5,10 @@
 //! applies to every run fails without any.
 
 mod available;
+mod backup;
 mod changes;
 mod contained;
+mod database;
 mod decryptable;
 mod durable;
 mod ends;
@@ -16,6 +18,7 @@ mod monotonic;
 mod promises;
 mod resumed;
 mod revoked;
+mod root;
 mod tenant;
 #[cfg(test)]
 mod tests;
@@ -60,6 +63,9 @@ pub(crate) fn check_history(history: &History) -> Vec<Verdict> {
         tenant::lifecycle::secrets,
         tenant::lifecycle::instances,
         tenant::audited::check,
+        root::check,
+        backup::check,
+        database::check,
         available::check,
         resumed::check,
         whole::check,

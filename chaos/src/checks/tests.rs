@@ -1,10 +1,13 @@
 //! A small history that keeps every rule, and for each rule a change of it that breaks that one.
 
+use std::collections::BTreeMap;
+
 use twinkeep_tests::writes::{Resumed, WriteKind};
 
 use super::*;
 use crate::history::{
-    Call, CallKind, Caller, Captured, Ended, Listed, ObservedKey, Opened, Outcome, Promise, Round,
+    Backup, Call, CallKind, Caller, Captured, Chain, Ended, Listed, Login, ObservedKey, Opened,
+    Outcome, Promise, Restored, RootRotation, RootState, Round, SecretRotations, Workload,
     ZoneLoss, is_enabled_at,
 };
 use crate::plan::{Node, Zone};
@@ -31,6 +34,40 @@ fn key(revision: u64) -> ObservedKey {
 
 fn ciphertext(drawn: &str) -> Outcome {
     Outcome::Ciphertext { salt: format!("salt {drawn}"), iv: format!("iv {drawn}") }
+}
+
+fn root_rotation() -> RootRotation {
+    let state = RootState { label: "2-new".into(), is_sealed: false, is_rewrapping: false };
+    RootRotation {
+        at: 40,
+        old_label: "1-old".into(),
+        new_label: Ok(state.label.clone()),
+        is_switched_during_faults: true,
+        nodes: Node::DATA.map(|node| (node, Ok(state.clone()))).into(),
+    }
+}
+
+fn complete_backup() -> Backup {
+    let keys = BTreeMap::from([("key".to_owned(), 3)]);
+    let opened = Opened { at: 110, right: 1, wrong: Vec::new() };
+    Backup {
+        at: 110,
+        acknowledged_index: 70,
+        keys: keys.clone(),
+        chain: Chain { last_index: 70, findings: Vec::new(), gaps: vec!["a rotation".into()] },
+        restored: Ok(Restored { keys, opened }),
+    }
+}
+
+fn login() -> Login {
+    Login {
+        at: 20,
+        node: Node::B2,
+        version: 2,
+        requested: 3,
+        error: None,
+        is_served_after_failure: false,
+    }
 }
 
 fn good() -> History {
@@ -78,6 +115,16 @@ fn good() -> History {
             interfaces: vec!["eth0".into()],
             outside: 0,
             inside: Some(1000),
+        }),
+        started: vec![Workload::Backup, Workload::Database],
+        root_rotations: vec![root_rotation()],
+        backup: Some(complete_backup()),
+        logins: vec![login()],
+        secret_rotations: Some(SecretRotations {
+            at: 100,
+            requested: 4,
+            versions: Node::DATA.map(|node| (node, Ok(4))).into(),
+            status: String::new(),
         }),
         ..tenant::tests::valid()
     }
@@ -253,4 +300,81 @@ fn failures_recorded_by_the_run_are_violations() {
         broken_by(|history| history.captured.as_mut().unwrap().inside = Some(0)),
         ["contained"]
     );
+}
+
+#[test]
+fn failed_call_through_an_agent_in_a_zone_loss_is_a_violation() {
+    let failed = |history: &mut History| {
+        let call = &mut history.calls[FIRST_USE];
+        (call.caller, call.outcome) = (Caller::Agent(Zone::A), Outcome::Failed(String::new()));
+        history.opened.as_mut().unwrap().right -= 1;
+    };
+    assert_eq!(broken_by(failed), ["available"]);
+}
+
+#[test]
+fn incomplete_root_rotation_and_node_without_the_new_key_are_violations() {
+    let changes: [fn(&mut RootRotation); 7] = [
+        |rotation| rotation.new_label = Err("its state is Rewrapping".into()),
+        |rotation| rotation.old_label = "2-new".into(),
+        |rotation| rotation.nodes[1].1.as_mut().unwrap().is_sealed = true,
+        |rotation| rotation.nodes[1].1.as_mut().unwrap().is_rewrapping = true,
+        |rotation| rotation.nodes[1].1.as_mut().unwrap().label = "1-old".into(),
+        |rotation| rotation.nodes[1].1 = Err("connection refused".into()),
+        |rotation| rotation.nodes.truncate(3),
+    ];
+    for change in changes {
+        assert_eq!(broken_by(|history| change(&mut history.root_rotations[0])), ["root"]);
+    }
+}
+
+#[test]
+fn damaged_or_short_backup_and_incomplete_restore_are_violations() {
+    let changes: [fn(&mut Backup); 7] = [
+        |backup| backup.chain.findings.push("an object is missing".into()),
+        |backup| backup.chain.last_index -= 1,
+        |backup| backup.restored = Err("the backup is damaged".into()),
+        |backup| backup.restored.as_mut().unwrap().keys.clear(),
+        |backup| *backup.restored.as_mut().unwrap().keys.get_mut("key").unwrap() -= 1,
+        |backup| backup.restored.as_mut().unwrap().opened.wrong.push("ciphertext 1".into()),
+        |backup| backup.restored.as_mut().unwrap().opened.right = 0,
+    ];
+    for change in changes {
+        assert_eq!(broken_by(|history| change(history.backup.as_mut().unwrap())), ["backup"]);
+    }
+}
+
+#[test]
+fn failed_login_is_a_violation_unless_two_rotations_may_have_overtaken_it() {
+    let broken = |requested: u64, is_served_after_failure: bool| {
+        let error = Some("password authentication failed".to_owned());
+        let failed = Login { requested, error, is_served_after_failure, ..login() };
+        broken_by(|history| history.logins.push(failed))
+    };
+    assert_eq!(broken(3, false), ["database"]);
+    assert_eq!(broken(4, true), ["database"]);
+    assert!(broken(4, false).is_empty());
+}
+
+#[test]
+fn stalled_or_repeated_secret_rotation_is_a_violation() {
+    for version in [Ok(3), Ok(5), Err("no response".to_owned())] {
+        let broken =
+            broken_by(|history| history.secret_rotations.as_mut().unwrap().versions[2].1 = version);
+        assert_eq!(broken, ["database"]);
+    }
+}
+
+#[test]
+fn workload_without_results_passes_only_if_it_did_not_start() {
+    let without_results = |history: &mut History| {
+        (history.backup, history.secret_rotations) = (None, None);
+    };
+    assert_eq!(broken_by(without_results), ["backup", "database"]);
+    assert_eq!(broken_by(|history| history.logins.clear()), ["database"]);
+    let not_started = broken_by(|history| {
+        without_results(history);
+        history.started.clear();
+    });
+    assert!(not_started.is_empty());
 }

@@ -27,7 +27,7 @@ use crate::plan::Zone;
 use crate::testbed::path;
 use crate::wire::shell;
 
-const INSTANCE: &str = "agent";
+pub(super) const INSTANCE: &str = "agent";
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 
@@ -68,21 +68,27 @@ impl Agents {
 
     /// Checks the keys, once the load has stopped and the cluster is healthy.
     pub(crate) async fn check_writes(self, experiment: &Experiment) -> anyhow::Result<()> {
-        let created = self.0.join_all().await;
+        let created = self.0.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
         experiment.until_healthy().await.map_err(anyhow::Error::msg)?;
         let client = experiment.app.everywhere().build()?;
-        let mut found = BTreeSet::new();
-        for key in final_read::list(&client, INSTANCE).await? {
-            ensure!(found.insert(key.token.clone()), "{} was created twice", key.token);
-        }
-        for created in created {
-            let created = created?;
-            ensure!(!created.is_empty(), "an application has created no key");
-            let lost = created.iter().find(|description| !found.contains(*description));
-            ensure!(lost.is_none(), "{lost:?} was acknowledged and is lost");
-        }
-        Ok(())
+        let keys = final_read::list(&client, INSTANCE).await?;
+        let listed: Vec<_> = keys.into_iter().map(|key| key.token).collect();
+        check_created(&created, &listed)
     }
+}
+
+/// Compares the descriptions of each application's acknowledged keys with those of all existing keys.
+fn check_created(created: &[Vec<String>], listed: &[String]) -> anyhow::Result<()> {
+    let mut found = BTreeSet::new();
+    for description in listed {
+        ensure!(found.insert(description), "{description} was created twice");
+    }
+    for created in created {
+        ensure!(!created.is_empty(), "an application has created no key");
+        let lost = created.iter().find(|description| !found.contains(description));
+        ensure!(lost.is_none(), "{lost:?} was acknowledged and is lost");
+    }
+    Ok(())
 }
 
 impl Application {
@@ -152,5 +158,22 @@ impl Cipher for Application {
     async fn plaintext_of(&self, ciphertext: &[u8]) -> Result<Vec<u8>, Error> {
         let request = json!({"ciphertext": STANDARD.encode(ciphertext)});
         self.bytes_of("Decrypt", request, "plaintext").await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duplicate_key_lost_key_and_idle_application_are_violations() {
+        let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let passes = |created: &[&str], listed: &[&str]| {
+            check_created(&[owned(created)], &owned(listed)).is_ok()
+        };
+        assert!(passes(&["a"], &["a", "unacknowledged"]));
+        assert!(!passes(&["a"], &["a", "a"]));
+        assert!(!passes(&["a", "b"], &["a"]));
+        assert!(!passes(&[], &["a"]));
     }
 }

@@ -1,6 +1,7 @@
 //! The end of a run, once the cluster is healthy and idle: lists each node's keys and decrypts
 //! every ciphertext.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,6 +20,8 @@ const BATCH: usize = 64;
 const ENABLED_AT_ONCE: usize = 16;
 /// How many ciphertexts that do not open are described.
 const WRONG_MAX: usize = 20;
+/// The start of a ciphertext, up to its key id and version (docs/reference/formats.md).
+const KEY_HEADER_BYTES: usize = 24;
 
 /// Lists the keys of every data node. Then enables all, which the history does not tell, and opens every ciphertext at one of them.
 pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
@@ -42,7 +45,7 @@ pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     let disabled = stream::iter(keys.iter().filter(|key| !key.is_enabled)).map(Ok);
     disabled.try_for_each_concurrent(ENABLED_AT_ONCE, |key| enable(&client, &key.id)).await?;
 
-    let ciphertexts = std::mem::take(&mut *shared.ciphertexts.lock());
+    let ciphertexts = shared.ciphertexts.lock().clone();
     let mut opened = Opened { at: shared.history.now(), right: 0, wrong: Vec::new() };
     for (batch, node) in ciphertexts.chunks(BATCH).zip(Node::DATA.into_iter().cycle()) {
         decrypt_batch(&at(node)?, batch, &mut opened)
@@ -51,6 +54,20 @@ pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     }
     shared.history.add(&Event::Opened(opened));
     Ok(())
+}
+
+/// Decrypts the first ciphertext of each key. Call it after [`close`], which enables all keys.
+pub(super) async fn decrypt_one_per_key(
+    client: &Client,
+    shared: &Shared,
+) -> anyhow::Result<Opened> {
+    let (mut ciphertexts, mut headers) = (shared.ciphertexts.lock().clone(), BTreeSet::new());
+    ciphertexts.retain(|one| headers.insert(one.bytes.get(..KEY_HEADER_BYTES).map(<[u8]>::to_vec)));
+    let mut opened = Opened { at: shared.history.now(), right: 0, wrong: Vec::new() };
+    for batch in ciphertexts.chunks(BATCH) {
+        decrypt_batch(client, batch, &mut opened).await?;
+    }
+    Ok(opened)
 }
 
 async fn enable(client: &Client, key: &str) -> anyhow::Result<()> {

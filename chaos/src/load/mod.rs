@@ -9,6 +9,7 @@
 mod admin;
 mod agent;
 mod app;
+pub(crate) mod backup;
 mod final_read;
 mod users;
 

@@ -49,6 +49,8 @@ pub(crate) enum Request {
     Start,
     /// Kills the node, and has it started by [`Request::Start`] alone.
     Disable,
+    /// Unseals a running data node again, in the background.
+    Unseal,
     /// Says which program is started from now on.
     Use(Build),
     /// Takes a copy of the disk.
@@ -110,9 +112,10 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
         config = config.replace("[api]", &api);
         let https = plan.https_address(node);
         config += &format!(
-            "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\"]\ndirectories = [{buckets:?}]\n",
+            "\n[https]\naddress = \"{https}\"\n\n[outbound]\nallow = [\"{}:{}\", \"{}\"]\ndirectories = [{buckets:?}]\n",
             plan.whole(),
-            https.port()
+            https.port(),
+            plan.database()
         );
     }
     fs::write(CONFIG, config)?;
@@ -165,6 +168,7 @@ impl Machine {
                 self.is_disabled = true;
                 self.end(Signal::KILL)?;
             }
+            Request::Unseal => self.process.iter_mut().for_each(Process::unseal),
             Request::Use(build) => self.build = build,
             Request::CopyDisk => self.copy = Some(self.disk.copy()),
             Request::PutCopyBack => {

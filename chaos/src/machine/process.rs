@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CLOCK, CONFIG, DATA};
 use crate::plan::Node;
-use crate::testbed::{self, SHARES};
+use crate::testbed;
 use crate::wire::output;
 
 /// Where the image has the `twinkeepd` of another build, if it was given one.
@@ -43,6 +44,7 @@ pub(crate) struct Exit {
 pub(super) struct Process {
     child: Child,
     log: PathBuf,
+    unsealer: Option<JoinHandle<()>>,
 }
 
 impl Process {
@@ -64,11 +66,19 @@ impl Process {
             .stderr(messages)
             .spawn()
             .with_context(|| format!("cannot start {program}"))?;
+        let mut process = Self { child, log, unsealer: None };
         if node != Node::W {
-            let pid = child.id();
-            std::thread::spawn(move || unseal(pid));
+            process.unseal();
         }
-        Ok(Self { child, log })
+        Ok(process)
+    }
+
+    /// Starts to offer shares in the background, unless that is in progress.
+    pub(super) fn unseal(&mut self) {
+        if self.unsealer.as_ref().is_none_or(JoinHandle::is_finished) {
+            let pid = self.child.id();
+            self.unsealer = Some(std::thread::spawn(move || unseal(pid)));
+        }
     }
 
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
@@ -110,7 +120,7 @@ fn unseal(pid: u32) {
     // One that has ended, and was not waited for yet, has no program any more.
     let is_gone = || fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
     let socket = format!("{DATA}/admin.sock");
-    for share in SHARES.iter().cycle().map(|share| testbed::path(share)) {
+    for share in std::iter::repeat_with(testbed::share_files).flatten() {
         let mut command = Command::new("twinkeep");
         let said = output(command.args(["unseal", "--socket", &socket, "--from"]).arg(share));
         if is_gone() || said.as_ref().is_ok_and(|said| said.trim() == "unsealed") {

@@ -111,6 +111,15 @@ fn figures(history: &History, verdicts: &[Verdict]) -> Report {
         reads(|response| matches!(response, Response::Used { is_stale: true, .. })),
         "calls",
     );
+    let switches = history.root_rotations.iter().filter(|one| one.is_switched_during_faults);
+    show("root key switches during faults", switches.count() as u64, "switches");
+    if let Some(backup) = &history.backup {
+        show("declared gaps in the backup", backup.chain.gaps.len() as u64, "gaps");
+    }
+    if let Some(newest) = history.logins.iter().map(|login| login.version).max() {
+        show("database passwords rotated", newest.saturating_sub(1), "rotations");
+    }
+    show("workloads skipped for lack of tools", history.skipped.len() as u64, "workloads");
     add_resume_times(&mut report, history);
     for verdict in verdicts {
         let name = format!("{}: violations in {} {}", verdict.name, verdict.cases, verdict.unit);

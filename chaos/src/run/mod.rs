@@ -20,16 +20,18 @@ pub(crate) use self::runner::Runner;
 use self::schedule::Schedule;
 use crate::experiment::Experiment;
 use crate::history::{self, Begun, Ended, SECOND};
-use crate::load::Agents;
+use crate::load::{Agents, backup};
 use crate::machine::{DATA, Exit, OTHER_BUILD};
 use crate::plan::{Node, Plan};
 use crate::scenarios::{self, Class};
-use crate::tenant::Tenant;
+use crate::tenant::{Database, Tenant};
 use crate::testbed::{self, CALLERS};
 
 /// How long nothing goes wrong before the first round, and between two.
 const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(3);
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// Shorter runs are smoke tests, and leave out PostgreSQL because of its setup time.
+const DATABASE_RUN_S_MIN: u64 = 60;
 
 /// What the host asks for; see [`crate::host::Chaos`].
 #[derive(Debug, clap::Args)]
@@ -57,12 +59,20 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
     let runtime = Runtime::new()?;
     let begun = Begun { seed, time_s, only: only.clone() };
     let experiment = runtime.block_on(Experiment::begin(plan, &callers, &history, begun))?;
-    // Another build may not know the tenant's commands.
+    // Another build may not know continuous backup or the tenant's commands.
+    let is_one_build = !Path::new(OTHER_BUILD).exists();
+    if is_one_build {
+        backup::enable(&experiment).context("cannot enable continuous backup")?;
+    }
     let start = || Tenant::start(plan, &experiment, runtime.handle(), seed);
-    let tenant = (!Path::new(OTHER_BUILD).exists()).then(start).transpose();
+    let tenant = is_one_build.then(start).transpose();
     let tenant = tenant.context("cannot start the tenant workload")?;
     let agents = tenant.as_ref().map(|_| runtime.block_on(Agents::start(&experiment)));
     let agents = agents.transpose().context("cannot start the agents")?;
+    let database = match tenant.as_ref().filter(|_| time_s >= DATABASE_RUN_S_MIN) {
+        Some(tenant) => Database::start(plan, tenant).context("cannot set up the database")?,
+        None => None,
+    };
     let stage = SharedRun {
         plan,
         experiment,
@@ -77,6 +87,9 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
     sleep(FIRST_QUIET_PERIOD);
     let is_whole = stage.run_rounds(schedule, time_s, tenant.as_ref())?;
     runtime.block_on(stage.experiment.stop());
+    if let Some(database) = database {
+        database.finish(is_whole);
+    }
     if let Some(Err(error)) = tenant.map(|tenant| tenant.finish(is_whole)) {
         stage.promise("the tenant's audit trail can be read", Err(error));
     }
@@ -88,6 +101,12 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
         println!("chaos: reading every key and opening every ciphertext");
         runtime.block_on(stage.experiment.close());
         Node::DATA.into_iter().for_each(|node| stage.verify_audit(node));
+    }
+    if is_whole && is_one_build {
+        println!("chaos: verifying the backup, and restoring it after the loss of all nodes");
+        if let Err(error) = backup::verify_and_restore(&stage.experiment, runtime.handle()) {
+            stage.promise("the backup can be read", Err(error));
+        }
     }
     Ok(())
 }

@@ -236,6 +236,11 @@ impl<'a> Runner<'a> {
         self.stage.promise(what, kept.with_context(|| self.what.clone()));
     }
 
+    /// Adds an event to the history.
+    pub(crate) fn record(&self, event: &Event) {
+        self.stage.experiment.history.add(event);
+    }
+
     /// Waits until a node has ended by itself, and fails unless its last line has some words.
     pub(crate) fn until_exited(&self, node: Node, words: &str) -> anyhow::Result<()> {
         let said = until(EXIT_MAX, || {

@@ -72,7 +72,7 @@ fn verify() -> anyhow::Result<Vec<String>> {
         findings: Vec<String>,
     }
     let report = shell(&format!(
-        "twinkeep audit public-key >audit.pem
+        "twinkeep audit public-key --all >audit.pem
          twinkeep --output json audit verify --bucket file://{} --public-key audit.pem >audit.json || test -s audit.json
          cat audit.json",
         bucket().display()

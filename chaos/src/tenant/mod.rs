@@ -4,6 +4,7 @@
 //! of its states is therefore known even when responses are lost. One reader for each data node describes and uses the resources.
 
 mod audit;
+mod database;
 pub(crate) mod events;
 mod reader;
 mod setup;
@@ -23,6 +24,7 @@ use tokio::task::JoinSet;
 use twinkeep_client::{Client, v1};
 
 pub(crate) use self::audit::BUCKETS;
+pub(crate) use self::database::Database;
 use self::events::{Members, Resource, State};
 use crate::experiment::Experiment;
 use crate::history::{Event, Micros, Recorder};

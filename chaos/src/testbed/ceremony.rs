@@ -14,8 +14,6 @@ use crate::machine::{DATA, PASS, Request};
 use crate::plan::{Node, Plan};
 use crate::wire::shell;
 
-/// The files of enough shares to unseal a node.
-pub(crate) const SHARES: [&str; 2] = ["callers/share-1.txt", "callers/share-2.txt"];
 /// Shorter than the default of 5 s, so that a fault of a few seconds sees several leases run out.
 pub(crate) const FRESHNESS_LEASE_MS: u32 = 2_000;
 /// Longest wait for one step.

@@ -1,6 +1,7 @@
 //! A testbed as its operators see it, from the clients' container: the volume that all containers share, the machines, the router.
 
 mod ceremony;
+mod root;
 
 use std::fmt::Display;
 use std::fs;
@@ -11,7 +12,8 @@ use anyhow::{Context, bail};
 use serde::de::DeserializeOwned;
 use twinkeep_client::Builder;
 
-pub(crate) use self::ceremony::{FRESHNESS_LEASE_MS, SHARES, heal, main_instance};
+pub(crate) use self::ceremony::{FRESHNESS_LEASE_MS, heal, main_instance};
+pub(crate) use self::root::{BUNDLE, Progress, RootCeremony, share_files};
 use crate::load::caller_in;
 use crate::machine::{self, MachineFault, NodeStatus};
 use crate::plan::{Node, Plan, Zone};
@@ -28,6 +30,8 @@ const OUTCOME: &str = "outcome";
 const READY_MAX: Duration = Duration::from_secs(180);
 /// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Time between two reads of [`poll`].
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Names a fault for as long as it is held. What it draws, it draws from this number.
 pub(crate) type FaultId = u64;
@@ -132,6 +136,22 @@ pub(crate) fn until<T>(
             Err(_) if began.elapsed() < limit => std::thread::sleep(PAUSE),
             outcome => return outcome,
         }
+    }
+}
+
+/// Reads until the value is the expected one or the time is over, and returns the last result.
+pub(crate) fn poll<T>(
+    limit: Duration,
+    mut read: impl FnMut() -> anyhow::Result<T>,
+    is_expected: impl Fn(&T) -> bool,
+) -> anyhow::Result<T> {
+    let began = Instant::now();
+    loop {
+        let result = read();
+        if result.as_ref().is_ok_and(&is_expected) || began.elapsed() >= limit {
+            return result;
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
