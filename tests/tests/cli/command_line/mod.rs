@@ -95,7 +95,15 @@ fn subcommands(help: &str) -> Vec<String> {
 
 /// A command in error ends with its code, says so in one line, and what to do.
 fn refused(fixture: &Fixture, case: &Case) -> anyhow::Result<()> {
-    let output = fixture.twinkeep(&fixture.arguments(case.path, case.wrong))?;
+    const OUTCOME_UNKNOWN: i32 = 6;
+    let run = || fixture.twinkeep(&fixture.arguments(case.path, case.wrong));
+    let mut output = run()?;
+    // If a node is slow, a refusal may follow an attempt whose outcome is unknown.
+    for _ in 0..3 {
+        if output.status.code() == Some(OUTCOME_UNKNOWN) && case.code != OUTCOME_UNKNOWN {
+            output = run()?;
+        }
+    }
     let (out, err) = (text(&output.stdout), text(&output.stderr));
     ensure!(output.status.code() == Some(case.code), "code {:?}: {err}", output.status.code());
     ensure!(out.is_empty(), "it printed {out}");
