@@ -1,11 +1,11 @@
 //! The main calls of this build beside those of the build that `--against` names, by rate and by
 //! instructions.
 
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use futures::FutureExt as _;
 use twinkeep_client::v1::crypto_stream_request::Body;
 use twinkeep_client::v1::{Algorithm, KeySpec};
 use twinkeep_tests::Node;
@@ -30,6 +30,10 @@ const CALLS: [(&str, f64); 5] = [
     ("batch item of 32 B", 100.0),
     ("streamed Sign P-256", 1.0),
 ];
+
+/// Only threads that run these modules are counted. The work of the others, such as heartbeats and
+/// the compression of a full segment, depends on time and not on the calls.
+const CALL_MODULES: [&str; 2] = ["twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
 
 /// Returns the calls at a node, with a `fraction` of their usual number in flight.
 async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 5]> {
@@ -99,13 +103,13 @@ async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<f64>> {
     let (_, node) = nodes.leader_and_follower().await?;
     // The node is 50 times slower, and sheds calls that queue for long.
     let mut subjects = calls(&nodes, &node, 8).await?;
-    let out = nodes.cluster().path("callgrind.out");
-    let file = format!("--callgrind-out-file={}", out.display());
-    let wrapper = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", &file];
-    restart(&nodes, &node, &wrapper).await?;
+    let dumps = nodes.cluster().path("callgrind");
+    std::fs::create_dir(&dumps)?;
+    let file = format!("--callgrind-out-file={}/out", dumps.display());
+    restart(&nodes, &node, &["python3", "-c", include_str!("callgrind.py"), &file]).await?;
     let process = nodes.server(&node, APP)?.process;
     cores::pin(process, &[cores::SERVER])?;
-    let mut counter = Counter { process: process.as_raw_nonzero().get(), out, dumps: 0 };
+    let counter = Counter { process: process.as_raw_nonzero().get(), dumps };
     counter.command("instrumentation on")?;
     let mut counts = Vec::new();
     for (subject, (_, operations)) in subjects.iter_mut().zip(CALLS) {
@@ -120,45 +124,37 @@ async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<f64>> {
 /// A process that runs under callgrind.
 struct Counter {
     process: i32,
-    out: std::path::PathBuf,
-    dumps: usize,
+    /// The directory into which each `dump` writes one file per thread.
+    dumps: PathBuf,
 }
 
 impl Counter {
-    /// Returns the instructions per call, without those that the idle node spends on heartbeats.
-    async fn during(&mut self, subject: &Subject, time: Duration) -> anyhow::Result<f64> {
+    /// Returns the instructions per call.
+    async fn during(&self, subject: &Subject, time: Duration) -> anyhow::Result<f64> {
         let (connections, window) = (subject.open().await?, Window::new());
         let tally = Tally::new(&window);
-        let (idle, idle_s) = self.count(tokio::time::sleep(time / 4).map(Ok)).await?;
-        let load = async {
-            window.open();
-            let end = async {
-                tokio::time::sleep(time).await;
-                window.end();
-            };
-            tokio::join!(subject.drive(connections, &tally), end).0
+        self.command("zero")?;
+        let end = async {
+            tokio::time::sleep(time).await;
+            window.end();
         };
-        let (busy, busy_s) = self.count(load).await?;
+        tokio::join!(subject.drive(connections, &tally), end).0?;
         if let Some(refusal) = tally.first_refusal() {
             bail!("{} was refused: {refusal}", subject.call.method);
         }
-        Ok((busy - idle * busy_s / idle_s) / count(tally.all_responses()))
-    }
-
-    /// Returns the instructions and the seconds that pass during `work`.
-    async fn count(
-        &mut self,
-        work: impl Future<Output = anyhow::Result<()>>,
-    ) -> anyhow::Result<(f64, f64)> {
-        self.command("zero")?;
-        let began = Instant::now();
-        work.await?;
-        let seconds = began.elapsed().as_secs_f64();
         self.command("dump")?;
-        self.dumps += 1;
-        let dump = std::fs::read_to_string(self.out.with_added_extension(self.dumps.to_string()))?;
-        let total = dump.lines().find_map(|line| line.strip_prefix("totals: "));
-        Ok((total.context("callgrind wrote no total")?.trim().parse()?, seconds))
+        let mut total = 0;
+        for file in std::fs::read_dir(&self.dumps)? {
+            let path = file?.path();
+            let dump = std::fs::read_to_string(&path)?;
+            if CALL_MODULES.iter().any(|module| dump.contains(module)) {
+                let own = dump.lines().find_map(|line| line.strip_prefix("totals: "));
+                total += own.context("callgrind wrote no total")?.trim().parse::<u64>()?;
+            }
+            std::fs::remove_file(path)?;
+        }
+        ensure!(total > 0, "no thread ran {CALL_MODULES:?}; is the program stripped?");
+        Ok(count(total) / count(tally.all_responses()))
     }
 
     fn command(&self, command: &str) -> anyhow::Result<()> {

@@ -1,17 +1,15 @@
 //! The console's sorted key list with many keys beside few, its assets and its memory.
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::Context as _;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::process::Command;
 use twinkeep_client::v1::ListOrder::{self, Name, Newest};
 use twinkeep_report::Target;
-use twinkeep_tests::{Cluster, eventually, program};
+use twinkeep_tests::{eventually, program};
 
 use crate::bench::Bench;
-use crate::servers::cluster::APP;
+use crate::servers::cluster::{APP, Nodes};
 use crate::system::process::resident_bytes;
 
 const CURL: &str = "curl --silent --fail --noproxy '*' --cookie cookies --cookie-jar cookies";
@@ -45,8 +43,8 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         "{CURL} -H 'Origin: {origin}' -d @form -w '%{{redirect_url}}' {origin}/sign-in"
     ))?;
 
-    let with_few = list_after_adding(cluster, &home, few - 1).await?;
-    let with_many = list_after_adding(cluster, &home, many - few - LOADS).await?;
+    let with_few = list_after_adding(&nodes, &home, few - 1).await?;
+    let with_many = list_after_adding(&nodes, &home, many - few - LOADS).await?;
     for (name, (with_few, with_many)) in
         CASES.iter().zip(with_few.times.iter().zip(with_many.times))
     {
@@ -79,15 +77,10 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list_after_adding(cluster: &Cluster, home: &str, keys: usize) -> anyhow::Result<Loads> {
-    let (client, key) =
-        (cluster.client(APP)?.with_deadline(Duration::from_secs(60)), cluster.new_key()?);
-    stream::iter(0..keys)
-        .map(|_| client.create_key(key.clone()))
-        .buffer_unordered(128)
-        .try_for_each(async |_| Ok(()))
-        .await?;
-    cluster.until_caught_up().await?;
+async fn list_after_adding(nodes: &Nodes, home: &str, keys: usize) -> anyhow::Result<Loads> {
+    super::key_count::create(nodes, keys).await?;
+    let cluster = nodes.cluster();
+    let (client, key) = (cluster.client(APP)?, cluster.new_key()?);
     let load = |order: ListOrder| -> anyhow::Result<f64> {
         let url = format!("{home}keys?order={}", order as i32);
         let script = format!(

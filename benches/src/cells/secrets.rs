@@ -36,10 +36,12 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
             ..Default::default()
         })
     };
+    nodes.pin(&[cores::SERVER, cores::LOAD])?;
     create(0).await?;
     stream::iter(1..count).map(create).buffer_unordered(128).try_for_each(async |_| Ok(())).await?;
     let authorization = prepare_callers(cluster)?;
     cluster.until_caught_up().await?;
+    nodes.pin(&[cores::LOAD])?;
 
     let (_, follower) = nodes.leader_and_follower().await?;
     let (app, key) = (nodes.server(&follower, APP)?, cluster.first_key()?);
