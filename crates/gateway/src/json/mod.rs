@@ -148,18 +148,17 @@ fn explain(root: &MessageDescriptor, path: &Path, body: &[u8]) -> String {
             (Segment::Map { key }, Some(parent), _) => {
                 let Some(found) = find(parent, key) else { break };
                 place = if place.is_empty() { key.clone() } else { format!("{place}.{key}") };
-                expected = if found.is_list() {
-                    "an array".to_owned()
+                (expected, message) = if found.is_list() {
+                    ("an array".to_owned(), None)
                 } else {
-                    expectation(&found.kind())
+                    (expectation(&found.kind()), found.kind().as_message().cloned())
                 };
-                (message, value) = (found.kind().as_message().cloned(), &value[key]);
-                field = Some(found);
+                (field, value) = (Some(found), &value[key]);
             }
             (Segment::Seq { index }, _, Some(list)) => {
                 place = format!("{place}[{index}]");
                 expected = expectation(&list.kind());
-                value = &value[index];
+                (message, value) = (list.kind().as_message().cloned(), &value[index]);
             }
             _ => break,
         }
@@ -190,7 +189,7 @@ fn expectation(kind: &Kind) -> String {
             format!("one of {}", names.join(", "))
         }
         Kind::Uint32 | Kind::Fixed32 => format!("an integer from 0 to {}", u32::MAX),
-        Kind::Uint64 | Kind::Fixed64 => "an integer that is not negative".to_owned(),
+        Kind::Uint64 | Kind::Fixed64 => format!("an integer from 0 to {}", u64::MAX),
         _ => "a number".to_owned(),
     }
 }

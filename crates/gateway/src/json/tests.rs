@@ -50,7 +50,14 @@ fn errors_name_the_field_and_never_the_value() {
         ),
         (r#"{"items":["canary"]}"#, "items[0] must be a JSON object"),
         (r#"{"items":"canary"}"#, "items must be an array"),
-        (r#"{"minStateIndex":"canary"}"#, "minStateIndex must be an integer"),
+        (
+            r#"{"items":[{"encryptionContext":{"tenant":"canary"}}]}"#,
+            "items[0].encryptionContext must be an array",
+        ),
+        (
+            r#"{"minStateIndex":"canary"}"#,
+            "minStateIndex must be an integer from 0 to 18446744073709551615",
+        ),
         (
             r#"{"items":[{"key":1}]}"#,
             "EncryptRequest has no field `key`; its fields are keyId, plaintext, ",
