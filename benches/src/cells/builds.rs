@@ -31,6 +31,10 @@ const CALLS: [(&str, f64); 5] = [
     ("streamed Sign P-256", 1.0),
 ];
 
+/// What callgrind counts, and one value for each.
+const COUNTED: [&str; 2] = ["instructions", "allocations"];
+type Counts = [f64; 2];
+
 /// Only threads that run these modules are counted. The work of the others, such as heartbeats and
 /// the compression of a full segment, depends on time and not on the calls.
 const CALL_MODULES: [&str; 2] = ["twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
@@ -80,7 +84,8 @@ pub(super) async fn against(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Counts the instructions of each call in user space, which do not depend on the machine's load.
+/// Counts each call's instructions in user space and its heap allocations, which do not depend on
+/// the machine's load.
 pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
     if Command::new("valgrind").arg("--version").output().is_err() {
         println!("skipped: needs valgrind (scripts/setup bench)");
@@ -89,17 +94,21 @@ pub(super) async fn instructions(bench: &mut Bench) -> anyhow::Result<()> {
     let time = Duration::from_secs(if bench.is_quick() { 1 } else { 4 });
     let own = count_calls(bench.start_second_cluster()?, time).await?;
     for ((name, _), own) in CALLS.iter().zip(&own) {
-        bench.show(format!("instructions of a {name}"), own.round(), "");
+        for (what, own) in COUNTED.iter().zip(own) {
+            bench.show(format!("{what} of a {name}"), own.round(), "");
+        }
     }
     let Some(other) = bench.start_other_build()? else { return Ok(()) };
     for (((name, _), own), other) in CALLS.iter().zip(own).zip(count_calls(other, time).await?) {
-        bench.show(format!("instructions of a {name}, to the other build"), own / other, "×");
+        for ((what, own), other) in COUNTED.iter().zip(own).zip(other) {
+            bench.show(format!("{what} of a {name}, to the other build"), own / other, "×");
+        }
     }
     Ok(())
 }
 
-/// Restarts a follower under callgrind, and returns the instructions of each of [`CALLS`].
-async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<f64>> {
+/// Restarts a follower under callgrind, and returns the counts of each of [`CALLS`].
+async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<Counts>> {
     let (_, node) = nodes.leader_and_follower().await?;
     // The node is 50 times slower, and sheds calls that queue for long.
     let mut subjects = calls(&nodes, &node, 8).await?;
@@ -116,9 +125,16 @@ async fn count_calls(nodes: Nodes, time: Duration) -> anyhow::Result<Vec<f64>> {
         subject.server.process = process;
         // Translates the code and fills the caches.
         counter.during(subject, time / 2).await?;
-        counts.push(counter.during(subject, time).await? / operations);
+        counts.push(counter.during(subject, time).await?.map(|total| total / operations));
     }
     Ok(counts)
+}
+
+/// Sums the calls to `malloc` over the call sites of a dump.
+fn malloc_calls(dump: &str) -> anyhow::Result<u64> {
+    let sites = dump.split("\ncfn=malloc\ncalls=").skip(1);
+    let calls = sites.map(|site| site.split(' ').next().unwrap_or_default().parse::<u64>());
+    calls.sum::<Result<u64, _>>().context("callgrind wrote an invalid number of calls")
 }
 
 /// A process that runs under callgrind.
@@ -129,8 +145,8 @@ struct Counter {
 }
 
 impl Counter {
-    /// Returns the instructions per call.
-    async fn during(&self, subject: &Subject, time: Duration) -> anyhow::Result<f64> {
+    /// Returns the counts per call.
+    async fn during(&self, subject: &Subject, time: Duration) -> anyhow::Result<Counts> {
         let (connections, window) = (subject.open().await?, Window::new());
         let tally = Tally::new(&window);
         self.command("zero")?;
@@ -143,18 +159,20 @@ impl Counter {
             bail!("{} was refused: {refusal}", subject.call.method);
         }
         self.command("dump")?;
-        let mut total = 0;
+        let (mut instructions, mut allocations) = (0, 0);
         for file in std::fs::read_dir(&self.dumps)? {
             let path = file?.path();
             let dump = std::fs::read_to_string(&path)?;
             if CALL_MODULES.iter().any(|module| dump.contains(module)) {
                 let own = dump.lines().find_map(|line| line.strip_prefix("totals: "));
-                total += own.context("callgrind wrote no total")?.trim().parse::<u64>()?;
+                instructions += own.context("callgrind wrote no total")?.trim().parse::<u64>()?;
+                allocations += malloc_calls(&dump)?;
             }
             std::fs::remove_file(path)?;
         }
-        ensure!(total > 0, "no thread ran {CALL_MODULES:?}; is the program stripped?");
-        Ok(count(total) / count(tally.all_responses()))
+        ensure!(instructions > 0, "no thread ran {CALL_MODULES:?}; is the program stripped?");
+        ensure!(allocations > 0, "callgrind recorded no call to malloc");
+        Ok([instructions, allocations].map(|total| count(total) / count(tally.all_responses())))
     }
 
     fn command(&self, command: &str) -> anyhow::Result<()> {

@@ -35,4 +35,4 @@ os.environ["GLIBC_TUNABLES"] = ":".join(
     f"glibc.cpu.x86_rep_{name}_threshold={1 << 28}" for name in ("movsb", "stosb")
 )
 options = ["--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--fair-sched=yes"]
-os.execvp("valgrind", ["valgrind", *options, *sys.argv[1:]])
+os.execvp("valgrind", ["valgrind", *options, "--compress-strings=no", *sys.argv[1:]])

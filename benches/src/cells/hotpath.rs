@@ -1,12 +1,10 @@
-//! What one Encrypt asks of the heap and of the kernel, counted by `perf stat` in the server: heap blocks,
-//! system calls, switches. Counts, unlike times, do not depend on the machine's mood.
+//! The system calls and context switches of one Encrypt, counted by `perf stat` in the server.
 
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use rustix::process::Pid;
 use tokio::time::sleep;
 use twinkeep_client::v1::crypto_stream_request::Body;
 
@@ -18,11 +16,8 @@ use crate::load::window::{Timing, Window};
 use crate::servers::cluster::APP;
 use crate::subject::{Load, OnServerCore, Subject};
 
-/// A probe on the heap's way in; made by `perf probe`, and taken away again.
-const HEAP: &str = "twinkeep_malloc";
 /// What is counted, and what it is called in the report.
-const EVENTS: [(&str, &str); 10] = [
-    ("probe_libc:twinkeep_malloc", "heap blocks"),
+const EVENTS: [(&str, &str); 9] = [
     ("raw_syscalls:sys_enter", "system calls"),
     ("syscalls:sys_enter_writev", "of them writev"),
     ("syscalls:sys_enter_recvfrom", "of them recvfrom"),
@@ -43,10 +38,11 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let call = requests::on_stream(&Body::Encrypt(request));
     let server = bench.nodes.server(&bench.follower, APP)?;
     let streamed = Subject::alone(server, call, Load::Stream(256));
-    let Some(_probe) = Probe::make(unary.server.process)? else {
-        println!("not counted: needs perf (Debian: linux-perf) with uprobes, as root");
+    let trial = Command::new("perf").args(["stat", "-e", EVENTS[0].0, "true"]).output();
+    if !trial.is_ok_and(|output| output.status.success()) {
+        println!("skipped: needs perf (Debian: linux-perf) with tracepoints, as root");
         return Ok(());
-    };
+    }
     for (how, subject) in [("one by one", unary), ("on the stream", streamed)] {
         for (what, each) in counted(bench, &subject).await? {
             bench.show(format!("an Encrypt {how}: {what}"), each, "");
@@ -86,29 +82,4 @@ fn finish(perf: &mut Child) -> anyhow::Result<String> {
     output.read_to_string(&mut text)?;
     perf.wait()?;
     Ok(text)
-}
-
-/// The probe on the heap, for as long as this lives.
-struct Probe;
-
-impl Probe {
-    fn make(process: Pid) -> anyhow::Result<Option<Self>> {
-        let maps = std::fs::read_to_string(format!("/proc/{}/maps", process.as_raw_nonzero()))?;
-        let libc = maps.split_whitespace().find(|word| word.ends_with("/libc.so.6"));
-        let libc = libc.context("the server has no libc.so.6")?;
-        let add = format!("{HEAP}=malloc");
-        Ok(perf_probe(&["-f", "-x", libc, "--add", &add]).then_some(Self))
-    }
-}
-
-impl Drop for Probe {
-    fn drop(&mut self) {
-        perf_probe(&["--del", &format!("probe_libc:{HEAP}*")]);
-    }
-}
-
-fn perf_probe(arguments: &[&str]) -> bool {
-    let mut perf = Command::new("perf");
-    perf.args(["probe", "--quiet"]).args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
-    perf.status().is_ok_and(|status| status.success())
 }

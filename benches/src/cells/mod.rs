@@ -87,9 +87,9 @@ cells! {
     "console" "the console's key list with 100,000 keys beside 1,000, on a second cluster" console::run;
     "agent" "Encrypt through the agent, beside a node and with a silent zone, on a second cluster" agent::run;
     "key-count" "Encrypt over 100,000 keys beside 1,000, on a second cluster" key_count::spread;
-    "hotpath" "heap blocks and system calls of one Encrypt" hotpath::run;
+    "hotpath" "system calls and context switches of one Encrypt" hotpath::run;
     "against" "the main calls, beside the build that --against names" builds::against;
-    "instructions" "instructions per call under callgrind, also of that build" builds::instructions;
+    "instructions" "instructions and allocations per call under callgrind, also of that build" builds::instructions;
     "footprint" "start, memory, memory of a connection" footprint::run;
     "million" "memory and restart with 1,000,000 keys, on a second cluster" key_count::million;
 }
