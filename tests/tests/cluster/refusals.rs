@@ -303,6 +303,18 @@ async fn settled_snapshots(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
     }
 }
 
+/// Flips a bit in each snapshot. A second call undoes that.
+fn corrupt(snapshots: &[PathBuf]) -> anyhow::Result<()> {
+    for snapshot in snapshots {
+        // Not a table file, which the state shares by a hard link.
+        let file = snapshot.join("CURRENT");
+        let mut bytes = fs::read(&file)?;
+        bytes[0] ^= 1;
+        fs::write(&file, bytes)?;
+    }
+    Ok(())
+}
+
 /// The leader offered the same torn snapshot again and again, and the node that needed it stayed behind until the next was due.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() -> anyhow::Result<()>
@@ -315,13 +327,7 @@ async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() 
         app.create_key(cluster.new_key()?).await?;
     }
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
-    for snapshot in settled_snapshots(&cluster.data(leader)).await? {
-        // Not a table file, which the state shares by a hard link.
-        let file = snapshot.join("CURRENT");
-        let mut bytes = fs::read(&file)?;
-        bytes[0] ^= 1;
-        fs::write(&file, bytes)?;
-    }
+    corrupt(&settled_snapshots(&cluster.data(leader)).await?)?;
 
     let (_running, began) = (cluster.spawn(behind)?, Instant::now());
     let asked = cluster.client_at("app", behind)?;
@@ -335,4 +341,30 @@ async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() 
     ensure!(said.lines().any(is_last_word), "{} said: {said}", leader.name);
     let stopped = Stopped::of(&cluster, &leader.name)?;
     stopped.expect_refused(&stopped.data, "damaged files: run `twinkeep heal`")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--snapshot-every", "200"]).await?.without_rate_limits()?;
+    let (app, node) = (cluster.client("app")?, cluster.node("b1")?);
+    // 50 MiB, of which a node verifies 32 before it starts.
+    for number in 0..800 {
+        let (name, value) = (format!("large/{number}"), vec![7; 64 << 10].into());
+        app.create_secret(v1::CreateSecretRequest { name, value, ..Default::default() }).await?;
+    }
+    cluster.until_caught_up().await?;
+    let snapshots = settled_snapshots(&cluster.data(node)).await?;
+    let stopped = Stopped::of(&cluster, &node.name)?;
+    corrupt(&snapshots)?;
+
+    let marker = stopped.data.join("verify-before-start");
+    for _ in 0..2 {
+        stopped.expect_refused(&stopped.data, "run `twinkeep heal`")?;
+        ensure!(marker.exists(), "only a running node records corruption");
+    }
+
+    corrupt(&snapshots)?;
+    stopped.expect_whole(&node.name, &cluster.first_key()?, app.state_index()).await?;
+    ensure!(!marker.exists(), "the next start would verify everything again");
+    Ok(())
 }
