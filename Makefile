@@ -5,6 +5,8 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/twinkeep/target
 RUNS ?= 100
 MINUTES ?= 3
+# CPU minutes of `make run` with an empty target directory, on 2 GHz cores. The build keeps at most eight cores busy.
+BUILD_CPU_MINUTES := 20
 BIN := $(CARGO_TARGET_DIR)/release
 DEV := $(CARGO_TARGET_DIR)/debug
 # twinkeep-features gives the programs the same dependency features as the tests, so both share one build.
@@ -13,7 +15,7 @@ SIM = TWINKEEP_TEST_TIER=full SEED=$(SEED) SEEDS=$(SEEDS) FIRST=$(FIRST) REPORTS
 	cargo test $(if $(RELEASE),--release) --locked --quiet -p twinkeep-sim --test
 .DEFAULT_GOAL := help
 .PHONY: help build programs testbed-programs run down demo bench bench-failover bench-hsm bench-learners bench-scale flamegraphs \
-	test test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix docs screenshots package test-package
+	test lint test-system test-full test-upgrade rounds sim sim-nodes testbed-up testbed-down chaos chaos-negative fix docs screenshots package test-package
 
 help: ## Lists the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -29,10 +31,16 @@ down: ## Stops the local cluster and keeps its keys
 demo: programs ## Kills a zone under load and reports what callers saw in reports/demo.json
 	@$(DEV)/twinkeep dev demo
 
-test: ## Runs lints, tests with small round counts, a few simulation seeds and one chaos scenario
-	@scripts/test
+test: ## Runs unit and integration tests, simulations, and real clusters through a zone loss; needs no root or Docker
+	@scripts/test basic
 
-test-full: ## Runs the same with full round counts, and the slow suites
+lint: ## Checks formatting, clippy, Python, links, licenses, workflows, the fuzz targets and compatibility with releases
+	@scripts/test lint
+
+test-system: ## Runs the other tests: real clusters, other projects' clients and servers, and one chaos scenario
+	@scripts/test system
+
+test-full: ## Runs all three with full round counts, and the slow suites
 	@scripts/test full
 
 test-upgrade: programs ## Builds the previous release, then upgrades and rolls back a cluster under load
@@ -43,7 +51,7 @@ build: ## Builds release binaries, statically linked with the bundled RocksDB
 	@rocksdb=$$(scripts/rocksdb bundled) && ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 AWS_LC_SYS_NO_JITTER_ENTROPY=0 \
 		cargo build --release --locked --workspace --exclude twinkeep-features --exclude twinkeep-sim --bins
 
-package: build ## Builds a tarball and a .deb in dist/, and a container image
+package: build ## Builds a tarball and a .deb with third-party notices and an SBOM in dist/, and a container image
 	@scripts/setup package
 	@scripts/package $(BIN)
 
@@ -52,6 +60,8 @@ test-package: package ## Installs each package in a clean container and encrypts
 
 programs:
 	@scripts/setup
+	@[ -e $(DEV)/twinkeepd ] || { cores=$$(nproc); busy=$$((cores < 8 ? cores : 8)); \
+		echo "The first build takes about $$((($(BUILD_CPU_MINUTES) + busy - 1) / busy)) minutes on $$cores cores of 2 GHz. Later builds compile only what changed."; }
 	@cargo build --locked $(PROGRAMS)
 
 testbed-programs:

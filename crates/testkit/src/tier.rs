@@ -1,4 +1,5 @@
-//! The two test tiers: `make test` runs small counts, `make test-full` sets `TWINKEEP_TEST_TIER=full`.
+//! The two test tiers: `make test` and `make test-system` run small counts,
+//! `make test-full` sets `TWINKEEP_TEST_TIER=full`.
 
 /// Returns the round count or size for the tier that is running.
 #[must_use]
