@@ -2,10 +2,10 @@
 
 #![no_main]
 
-use twinkeep_api::parse::jwt::{KeySet, Unverified, check_template};
-use twinkeep_api::parse::policy_document::{Kind, parse, render};
-use twinkeep_api::parse::policy_line::locate;
 use twinkeep_core::id::InstanceId;
+use twinkeep_pipeline::parse::jwt::{KeySet, Unverified, check_template};
+use twinkeep_pipeline::parse::policy_document::{Kind, parse, render};
+use twinkeep_pipeline::parse::policy_line::locate;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     for kind in [Kind::Caller(InstanceId::CLUSTER), Kind::Key, Kind::Secret] {

@@ -3,9 +3,9 @@
 
 #![no_main]
 
-use twinkeep_api::parse::aws_policy;
 use twinkeep_core::arn::Account;
 use twinkeep_gateway::aws::{ACTIONS, parse_errors};
+use twinkeep_pipeline::parse::aws_policy;
 use twinkeep_xks::sigv4::Claim;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

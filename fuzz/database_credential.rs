@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use twinkeep_api::parse::database_credential::Credential;
+use twinkeep_pipeline::parse::database_credential::Credential;
 
 libfuzzer_sys::fuzz_target!(|value: &[u8]| {
     if let Ok(credential) = Credential::parse(value) {

@@ -2,8 +2,8 @@
 
 #![no_main]
 
-use twinkeep_api::parse::page_token::{decrypt, encrypt};
 use twinkeep_envelope::{Context, OpenKey};
+use twinkeep_pipeline::parse::page_token::{decrypt, encrypt};
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let (key, context) = (OpenKey::build(|bytes| bytes.fill(1)), Context::NONE);

@@ -36,8 +36,10 @@ const COUNTED: [&str; 2] = ["instructions", "allocations"];
 type Counts = [f64; 2];
 
 /// Only threads that run these modules are counted. The work of the others, such as heartbeats and
-/// the compression of a full segment, depends on time and not on the calls.
-const CALL_MODULES: [&str; 2] = ["twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
+/// the compression of a full segment, depends on time and not on the calls. The second name is the
+/// first in releases up to 0.3.0.
+const CALL_MODULES: [&str; 3] =
+    ["twinkeep_pipeline::steps::audit", "twinkeep_api::pipeline::audit", "twinkeep_audit::writer"];
 
 /// Returns the calls at a node, with a `fraction` of their usual number in flight.
 async fn calls(nodes: &Nodes, node: &Node, fraction: usize) -> anyhow::Result<[Subject; 5]> {

@@ -5,7 +5,7 @@ use http::header::RETRY_AFTER;
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
 use tonic::Code;
-use twinkeep_api::{Failure, code_name};
+use twinkeep_pipeline::{Failure, code_name};
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 

@@ -13,8 +13,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
-use twinkeep_api::{EncodedRpc, Operations, Peer};
+use twinkeep_api::{EncodedRpc, Operations};
 use twinkeep_core::external::ProxyPath;
+use twinkeep_pipeline::Peer;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 

@@ -10,7 +10,8 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, HeaderName, StatusCode};
 use parking_lot::Mutex;
-use twinkeep_api::{Failure, Operations};
+use twinkeep_api::Operations;
+use twinkeep_pipeline::Failure;
 
 use crate::limits::STATE_WAIT_MAX;
 

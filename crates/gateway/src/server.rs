@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
 use tower::ServiceExt as _;
-use twinkeep_api::Peer;
+use twinkeep_pipeline::Peer;
 use twinkeep_pki::Incoming;
 use twinkeep_pki::server::TlsConnection;
 

@@ -11,10 +11,11 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use ring::digest;
 use serde::Serialize;
-use twinkeep_api::{EncryptMode, Failure, Operations, Peer, Principal, Rpc, XksStatus};
+use twinkeep_api::{Operations, Rpc, XksStatus};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_crypto::gcm::{IV_LEN, TAG_LEN};
+use twinkeep_pipeline::{EncryptMode, Failure, Peer, Principal};
 use twinkeep_proto::v1::{self, ErrorReason};
 use twinkeep_xks::messages::{
     self, AES_256, AES_GCM, ENABLED, ErrorName, RequestMetadata, SHA_256, USAGES, bytes_of,

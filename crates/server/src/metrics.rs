@@ -44,7 +44,7 @@ pub(crate) const SCRAPES_TOTAL: &str = "twinkeep_server_scrapes_total";
 
 /// Registers the help text of all crates' metrics with the recorder.
 pub(crate) fn describe_all() {
-    twinkeep_api::metrics::describe();
+    twinkeep_pipeline::metrics::describe();
     twinkeep_audit::metrics::describe();
     twinkeep_delivery::metrics::describe();
     twinkeep_dns::describe_metrics();
@@ -285,7 +285,7 @@ mod tests {
             twinkeep_xks::metrics::describe,
             twinkeep_delivery::metrics::describe,
             twinkeep_dns::describe_metrics,
-            twinkeep_api::metrics::describe,
+            twinkeep_pipeline::metrics::describe,
             twinkeep_audit::metrics::describe,
             twinkeep_pkcs11::metrics::describe,
             twinkeep_raft::metrics::describe,

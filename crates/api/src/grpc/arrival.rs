@@ -4,7 +4,7 @@
 //! backlog never reaches the node: a connection has a bounded number of open calls, and flow
 //! control holds the caller back at no cost. The remainder, which comes from many connections at
 //! once, is refused before any work once it has waited for
-//! [`QUEUE_TIME_MAX`](crate::limits::QUEUE_TIME_MAX). By then the caller has usually stopped
+//! [`QUEUE_TIME_MAX`](twinkeep_pipeline::limits::QUEUE_TIME_MAX). By then the caller has usually stopped
 //! waiting, and it can try another node. Control calls are never shed, so that an operator can
 //! still reach an overloaded node.
 //!

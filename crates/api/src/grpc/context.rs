@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Request;
+use twinkeep_pipeline::{FrontEnd, Peer, RequestContext};
 use twinkeep_pki::ConnectInfo;
 use twinkeep_proto::metadata::MAY_SHED;
 
 use super::arrival;
-use crate::pipeline::{FrontEnd, Peer, RequestContext};
 
 /// Separates a request's context from its message.
 ///

@@ -4,11 +4,10 @@ use tonic::metadata::MetadataValue;
 use tonic::{Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::error::failure::Failure;
+use twinkeep_pipeline::error::reason::code_of;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
-
-use crate::error::failure::Failure;
-use crate::error::reason::code_of;
 
 /// The `domain` of every `ErrorInfo`.
 const ERROR_DOMAIN: &str = "twinkeep";
@@ -74,12 +73,12 @@ mod tests {
     use twinkeep_core::access::Permission;
     use twinkeep_core::state::Fault;
     use twinkeep_crypto::{Error as BackendError, Unavailable};
+    use twinkeep_pipeline::error::failure::{item_error, name, number};
+    use twinkeep_pipeline::error::{CallError, ControlError, VaultError};
+    use twinkeep_pipeline::ports::Leader;
     use twinkeep_proto::v1::method;
 
     use super::*;
-    use crate::error::failure::{item_error, name, number};
-    use crate::error::{CallError, ControlError, VaultError};
-    use crate::ports::Leader;
 
     fn status(
         error: &CallError,
@@ -157,7 +156,7 @@ mod tests {
             CallError::AuditBacklogFull(instance),
             CallError::OtherZone(instance),
             CallError::DiskUnconfirmed,
-            crate::error::Unauthenticated::Unverifiable("no keys").into(),
+            twinkeep_pipeline::error::Unauthenticated::Unverifiable("no keys").into(),
             stale(),
         ] {
             assert!(is_marked(&error, method::PUT_SECRET_VALUE), "{error}");

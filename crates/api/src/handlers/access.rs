@@ -10,19 +10,21 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{Binding, ClusterVersion, Record as _, Token};
 use twinkeep_core::tenancy::{self, BindingChange, BindingEdit, Defaults};
+use twinkeep_pipeline::change::{Changes, Done, Effect, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{
+    CERTIFICATE_LIFETIME_DEFAULT, CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check,
+};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::{InstanceRef, KeyRef};
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{CallerIssuer, Ports, Reached};
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::limits::{CERTIFICATE_LIFETIME_DEFAULT, CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check};
-use crate::parse::field;
-use crate::parse::reference::{InstanceRef, KeyRef};
-use crate::parse::wire::Wire as _;
-use crate::pipeline::change::{Changes, Done, Effect, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{CallerIssuer, Ports, Reached};
-use crate::state::page::{self, Row};
 
 /// `twinkeep.v1.AccessService`.
 pub(crate) struct Access {

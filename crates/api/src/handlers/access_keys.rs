@@ -7,17 +7,17 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_crypto::random;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::change::{Effect, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Unauthenticated};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Freshness;
+use twinkeep_pipeline::{AdmittedCall, Handle, Principal, Signed, operation as op};
 use twinkeep_proto::v1;
 
 use super::Operations;
 use super::access::Access;
 use super::convert::durability;
 use super::credentials::holder_defaults;
-use crate::error::{CallError, Unauthenticated};
-use crate::parse::field;
-use crate::pipeline::change::{Effect, unexpected_outcome};
-use crate::pipeline::{AdmittedCall, Handle, Principal, Signed, operation as op};
-use crate::ports::Freshness;
 
 /// Random bytes of a secret: 48 characters in Base64.
 const SECRET_BYTES: usize = 36;

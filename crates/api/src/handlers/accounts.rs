@@ -8,10 +8,10 @@ use twinkeep_core::arn::{Account, KeyUuid};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{KeyRecord, Origin, Record as _};
+use twinkeep_pipeline::parse::reference::KeyRef;
+use twinkeep_pipeline::{Peer, home_instance};
 
 use super::Operations;
-use crate::parse::reference::KeyRef;
-use crate::pipeline::{Peer, home_instance};
 
 /// Far more keys than share the first 48 bits of their random ids.
 const SAME_PREFIX_MAX: usize = 16;

@@ -7,13 +7,12 @@ use twinkeep_core::id::DestinationId;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::state::Read;
 use twinkeep_delivery::{Access, BucketUrl};
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Vault;
 use zeroize::Zeroizing;
-
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::field;
-use crate::pipeline::change::Changes;
-use crate::ports::Vault;
 
 const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
 const SECRET_BYTES_MAX: usize = 256;

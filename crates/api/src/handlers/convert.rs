@@ -5,15 +5,15 @@ use twinkeep_core::arn::Account;
 use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::instance::{Release, Settings};
 use twinkeep_core::lifecycle::{AliasName, Due, Task};
-use twinkeep_core::record::InstanceStatus;
-use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Origin};
+use twinkeep_core::record::{
+    Binding, InstanceRecord, InstanceStatus, KeyRecord, KeyVersionRecord, Origin,
+};
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::secret::SecretSettings;
 use twinkeep_core::tag::Tags;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{Reached, ReplicationStatus};
 use twinkeep_proto::v1;
-
-use crate::parse::wire::Wire as _;
-use crate::ports::{Reached, ReplicationStatus};
 
 /// Returns a key version as callers see it.
 pub(crate) fn key_version(version: &KeyVersionRecord) -> v1::KeyVersion {

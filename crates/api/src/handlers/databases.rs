@@ -13,21 +13,22 @@ use twinkeep_core::secret::{
     SecretCount,
 };
 use twinkeep_core::state::Read;
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::database_credential::Credential;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::ports::{Ports, driver};
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::{Row, records_after};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 
 use super::convert::durability;
 use super::crypto::Crypto;
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::database_credential::Credential;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::{AdmittedCall, Authorized, Handle, operation as op};
-use crate::ports::{Ports, driver};
-use crate::state::page::{self, Row, records_after};
-use crate::state::records::Cached;
 
 const CA_BYTES_MAX: usize = 16 << 10;
 const NOT_ASSIGNED: &str = "address: only a cluster admin can change a connection's address, or \

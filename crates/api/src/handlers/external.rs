@@ -8,21 +8,20 @@ use twinkeep_core::network::{Network, members};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _, Token};
 use twinkeep_crypto::{Call, Error as BackendError};
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::reason::Coded as _;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::ports::{Ports, Reached, check_connected};
+use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_pki::credential::tls_key_from_pem;
 use twinkeep_proto::v1;
 use twinkeep_xks::{Credential, EndpointReport};
 
 use super::{Operations, convert};
-use crate::error::reason::Coded as _;
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Ports, Reached, check_connected};
 
 const PEM_BYTES_MAX: usize = 16 << 10;
 

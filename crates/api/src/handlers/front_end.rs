@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::ports::Freshness;
 
 use super::Operations;
-use crate::ports::Freshness;
 
 const CATCH_UP_MAX: Duration = Duration::from_secs(4);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);

@@ -12,10 +12,10 @@ use twinkeep_core::policy::{
 use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::SecretCount;
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::state::caller::Caller;
+use twinkeep_pipeline::{Peer, Principal};
 
 use super::Operations;
-use crate::pipeline::{Peer, Principal};
-use crate::state::caller::Caller;
 
 /// The RPC of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,8 @@ use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, SealedRecord};
 use twinkeep_crypto::{Call, Generated, KeyTemplate, Material, random, transit};
 use twinkeep_envelope::SecretBytes;
-
-use crate::error::CallError;
-use crate::ports::Ports;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Ports;
 
 /// Describes the first version of a key with new random ids.
 pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate, CallError> {

@@ -12,12 +12,12 @@ use twinkeep_core::mount::Mounts;
 use twinkeep_core::policy::{Request, Subject};
 use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord};
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
+use twinkeep_pipeline::state::caller::Caller;
+use twinkeep_pipeline::state::records::{Cached, Records};
+use twinkeep_pipeline::{Peer, unreleased};
 
 use super::Operations;
-use crate::parse::reference::{AliasRef, InstanceRef};
-use crate::pipeline::{Peer, unreleased};
-use crate::state::caller::Caller;
-use crate::state::records::{Cached, Records};
 
 /// The instance that serves a Vault request, as the request's sender may see it.
 pub struct Namespace {

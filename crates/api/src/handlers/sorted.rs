@@ -9,14 +9,15 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::PolicyLocation;
 use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::Secret;
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
+use twinkeep_pipeline::state::orders::{Listed, Sort, id_in};
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::{Page, Row, Tokens};
 use twinkeep_proto::v1::{self, ListOrder};
 
 use super::list_summary::is_allowed_on_all;
-use crate::error::{CallError, Invalid};
-use crate::limits::PAGE_ROWS_MAX;
-use crate::pipeline::AdmittedCall;
-use crate::state::orders::{Listed, Sort, id_in};
-use crate::state::page::{self, Page, Row, Tokens};
 
 /// No token that a node returns is longer.
 const TOKEN_BYTES_MAX: usize = 512;

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tonic::{Code, Request};
-use twinkeep_api::ports::Freshness;
 use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_pipeline::ports::Freshness;
 use twinkeep_proto::v1;
 
 use crate::node::{MAIN, OTHER, TestNode, on_instance};

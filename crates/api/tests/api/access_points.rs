@@ -7,14 +7,15 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_SHA256};
 use aws_lc_rs::{rand, rsa};
 use serde_json::{Value, json};
-use twinkeep_api::ports::{ControlPlane as _, Freshness};
-use twinkeep_api::{ClientKeyError, FrontEnd, Peer, RequestContext};
+use twinkeep_api::ClientKeyError;
 use twinkeep_core::access::Role;
 use twinkeep_core::access_point::{
     AccessPointChange, AccessPointEdit, ClientKey, ClientKeyId, DefinitionRow, NetworkRule,
 };
 use twinkeep_core::name::NetworkRuleName;
 use twinkeep_core::record::Record as _;
+use twinkeep_pipeline::ports::{ControlPlane as _, Freshness};
+use twinkeep_pipeline::{FrontEnd, Peer, RequestContext};
 use twinkeep_proto::v1::{self, KeySpec};
 
 use crate::node::{Json, MAIN, MemoryControl, OTHER, START_MS, base64, caller, on_instance};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::list::List;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::{Secret, SecretCount};
 use twinkeep_core::state::Table;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::front_ends::signed_uri;

@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::audit::{AuditChange, AuditEdit, Bucket, Destination, Policy, Settings};
 use twinkeep_core::id::{DestinationId, InstanceId, NodeId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_outbound::AllowList;
+use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::{Json, MAIN, MemoryControl, OTHER, START_MS, on_instance};
 

@@ -4,13 +4,14 @@ use http::Request;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use twinkeep_api::parse::aws_policy::{self, default_document};
 use twinkeep_core::access::{Permission, Role};
 use twinkeep_core::arn::Account;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record as _,
 };
+use twinkeep_pipeline::parse::aws_policy;
+use twinkeep_pipeline::parse::aws_policy::default_document;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::front_ends::Site;

@@ -1,10 +1,10 @@
 //! One tenant's working set does not evict another's from a node's caches.
 
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::name::Description;
 use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec, KeyUsage};
 
 use crate::node::{OTHER, TestNode};

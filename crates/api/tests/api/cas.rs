@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::ca::{CaChange, CaEdit, CaRecord};
 use twinkeep_core::record::Record as _;
+use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::Json;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::Code;
-use twinkeep_api::ports::Topology;
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::ports::Topology;
 use twinkeep_proto::v1;
 
 use crate::node::{CLUSTER, FORGED, OPERATORS, START_MS, TestNode};

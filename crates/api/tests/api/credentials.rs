@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::Freshness;
 use twinkeep_core::credential::{CredentialChange, CredentialId};
+use twinkeep_pipeline::ports::Freshness;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::Json;

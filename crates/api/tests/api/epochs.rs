@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::record::{Record as _, RecordKind, SealedRecord};
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1;
 
 use crate::node::{MAIN, TestNode};

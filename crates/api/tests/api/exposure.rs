@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_audit::call::PrincipalKind;
 use twinkeep_core::credential::Credential;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
@@ -14,6 +13,7 @@ use twinkeep_core::record::{BackendKind, KeyVersionRecord, Origin, Record as _};
 use twinkeep_core::root::RootState;
 use twinkeep_core::secret::{self, Secret};
 use twinkeep_envelope::ciphertext::Header;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::lifecycle::pass_days;

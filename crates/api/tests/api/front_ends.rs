@@ -13,9 +13,9 @@ use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
-use twinkeep_api::Peer;
 use twinkeep_core::access::Role;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, MAIN, OTHER, on_instance, principal};

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::instance::{InstanceChange, InstanceEdit, KeyCount};
@@ -12,6 +11,7 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{
     InstanceRecord, KeyRecord, NodeRecord, Record as _, RecordKind, SealedRecord,
 };
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::network_service_client::NetworkServiceClient;
 use twinkeep_proto::v1::{self, KeySpec, KeyUsage};
 

@@ -8,9 +8,9 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::{Bytes, Service as _, http};
 use tonic_prost::ProstCodec;
-use twinkeep_api::Peer;
 use twinkeep_core::access::Role;
 use twinkeep_gateway::json::descriptor;
+use twinkeep_pipeline::Peer;
 use twinkeep_proto::v1::{self, method};
 
 use crate::node::{LONG_TIMEOUT, MAIN, OTHER, ROLES, TestNode, on_instance, principal, reason_of};

@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use twinkeep_api::parse::jwt::{KeySet, Unverified, check_template};
 use twinkeep_outbound::AllowList;
+use twinkeep_pipeline::parse::jwt::{KeySet, Unverified, check_template};
 
 use crate::node::{Json, START_MS};
 

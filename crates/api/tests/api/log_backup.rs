@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::backup::{Backups, LogBackup};
 use twinkeep_core::clock::Clock as _;
@@ -18,6 +17,7 @@ use twinkeep_core::id::NodeId;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_delivery::snapshots::Name;
 use twinkeep_outbound::AllowList;
+use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::{CLUSTER, Json, MAIN, on_instance};
 

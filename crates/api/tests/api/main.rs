@@ -38,7 +38,6 @@ mod instances;
 mod json;
 mod jwt;
 mod keys;
-mod layers;
 mod lifecycle;
 mod limits;
 mod log_backup;

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::command::Command;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_gateway::json::descriptor;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::method::{self, Method};
 use twinkeep_testkit::tier::sized;
 

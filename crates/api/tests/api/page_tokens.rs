@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use serde_json::{Value, json};
-use twinkeep_api::limits::PAGE_ROWS_MAX;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber};
 use twinkeep_core::instance::KeyCount;
@@ -13,6 +12,7 @@ use twinkeep_core::record::{
     RecordKind, SealedRecord,
 };
 use twinkeep_core::secret::{Secret, SecretCount};
+use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, MAIN, OTHER, on_instance};

@@ -7,7 +7,6 @@ use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use twinkeep_api::parse::policy_document::{Kind, parse, render};
 use twinkeep_core::access::{Grant, Permission, Rights, Role, Scope};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, Revision, ValueId};
 use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
@@ -15,6 +14,7 @@ use twinkeep_core::lifecycle::{AliasTimes, Lifecycle};
 use twinkeep_core::policy::{Glob, Request, Subject};
 use twinkeep_core::record::{Binding, KeyRecord};
 use twinkeep_core::secret::Secret;
+use twinkeep_pipeline::parse::policy_document::{Kind, parse, render};
 
 use crate::node::{MAIN, OTHER, caller};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tonic::Code;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::key::KeyEvent;
 use twinkeep_core::record::{Binding, Record as _};
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1;
 use v1::KeySpec;
 

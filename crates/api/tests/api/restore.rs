@@ -4,8 +4,6 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use serde_json::{Value, json};
-use twinkeep_api::limits::KEY_VERSIONS_MAX;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionId, KeyVersionNumber, NodeId};
@@ -14,6 +12,8 @@ use twinkeep_core::record::{
     RestoreRecord,
 };
 use twinkeep_core::state::{Table, Write as _};
+use twinkeep_pipeline::limits::KEY_VERSIONS_MAX;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 use twinkeep_testkit::memory::Memory;
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::{ControlPlane as _, Vault as _};
 use twinkeep_audit::call::{PrincipalKind, Resource};
 use twinkeep_core::audit::Destination;
 use twinkeep_core::command::Command;
@@ -20,6 +19,7 @@ use twinkeep_core::record::{
 use twinkeep_core::root::{Cursor, Group, Progress, RootOrder, RootState, Wrapped};
 use twinkeep_core::state::Write as _;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::ports::{ControlPlane as _, Vault as _};
 use twinkeep_pki::{RootOrderFile, handout, root_order};
 use twinkeep_proto::v1::KeySpec;
 

@@ -1,7 +1,6 @@
 //! Moving secrets between keys, and deleting the keys that secrets use.
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::KeyEvent;
@@ -9,6 +8,7 @@ use twinkeep_core::lifecycle::{DAY_MS, Due, Erasure, LifecycleChange, LifecycleE
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, KeyRecord, Record as _};
 use twinkeep_core::secret;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::lifecycle::pass_days;

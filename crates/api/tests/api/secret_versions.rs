@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::record::Record as _;
 use twinkeep_core::secret::{self, KeySecretCount};
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, START_MS, base64};

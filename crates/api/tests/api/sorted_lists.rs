@@ -1,12 +1,12 @@
 //! Sorted lists of keys and secrets: their order, their tokens and their totals.
 
 use serde_json::{Value, json};
-use twinkeep_api::limits::PAGE_ROWS_MAX;
 use twinkeep_core::access::Role;
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::Secret;
 use twinkeep_core::state::Write as _;
+use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
 use twinkeep_proto::v1::{KeySpec, KeyUsage};
 
 use crate::node::{Json, MAIN, OTHER, on_instance};

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tonic::Code;
-use twinkeep_api::ports::{Freshness, Laggard};
 use twinkeep_core::id::NodeId;
 use twinkeep_core::key::KeyEvent;
+use twinkeep_pipeline::ports::{Freshness, Laggard};
 use twinkeep_proto::v1::{self, when_stale};
 
 use crate::node::{START_MS, TestNode};

@@ -1,7 +1,7 @@
 //! Times in error messages.
 
-use twinkeep_api::ports::IssueError;
 use twinkeep_core::outcome::Refusal;
+use twinkeep_pipeline::ports::IssueError;
 use twinkeep_pki::authority::AuthorityError;
 use twinkeep_pki::credential::CredentialError;
 

@@ -3,8 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
-use twinkeep_api::parse::policy_document::{Kind, parse};
-use twinkeep_api::ports::{ControlPlane as _, Laggard};
 use twinkeep_core::access::Role;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{InstanceId, NodeId};
@@ -12,6 +10,8 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::policy::{PolicyChange, PolicyLocation, Target};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::state::Table;
+use twinkeep_pipeline::parse::policy_document::{Kind, parse};
+use twinkeep_pipeline::ports::{ControlPlane as _, Laggard};
 use twinkeep_proto::v1::KeySpec;
 
 use crate::node::{Json, MAIN, START_MS, base64, caller, on_instance};

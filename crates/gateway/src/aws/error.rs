@@ -5,8 +5,8 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
-use twinkeep_api::Failure;
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
 use zeroize::Zeroizing;
 

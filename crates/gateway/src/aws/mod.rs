@@ -31,8 +31,9 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderMap, Method};
-use twinkeep_api::{Operations, Peer};
+use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::Peer;
 
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, REFUSED};

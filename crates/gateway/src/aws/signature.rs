@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use twinkeep_api::{Home, Operations, Principal};
+use twinkeep_api::{Home, Operations};
 use twinkeep_core::arn::REGION;
 use twinkeep_core::name::CallerName;
+use twinkeep_pipeline::Principal;
 use twinkeep_pki::ConnectInfo;
 use twinkeep_xks::sigv4::{Claim, Rejection};
 

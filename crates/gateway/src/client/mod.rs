@@ -24,10 +24,9 @@ use futures::FutureExt as _;
 use http::Extensions;
 use http::request::Parts;
 use prost::{DecodeError, Message as _};
-use twinkeep_api::{
-    EncodedRpc, EncryptMode, Failure, FrontEnd, Operations, Peer, Principal, RequestContext, Rpc,
-};
+use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::{EncryptMode, Failure, FrontEnd, Peer, Principal, RequestContext};
 use zeroize::Zeroizing;
 
 use crate::routing::Report;

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::DecodeError;
-use twinkeep_api::{EncodedRpc, Failure};
+use twinkeep_api::EncodedRpc;
+use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
 use zeroize::Zeroizing;
 

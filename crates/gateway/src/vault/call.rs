@@ -11,10 +11,10 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use parking_lot::Mutex;
 use prost::Message as _;
-use twinkeep_api::limits::DEADLINE_MAX;
 use twinkeep_api::{Namespace, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_core::mount::MountPath;
+use twinkeep_pipeline::limits::DEADLINE_MAX;
 use twinkeep_proto::v1::ErrorReason;
 
 use super::error::Error;

@@ -11,10 +11,11 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderName, StatusCode};
 use prost::Message as _;
-use twinkeep_api::{Namespace, NamespaceError, Operations, Peer, Principal};
+use twinkeep_api::{Namespace, NamespaceError, Operations};
 use twinkeep_core::external::ProxyPath;
 use twinkeep_core::mount::{MountEngine, MountPath};
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 

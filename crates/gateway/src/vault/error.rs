@@ -7,8 +7,8 @@ use http::StatusCode;
 use http::header::RETRY_AFTER;
 use serde_json::json;
 use tonic::Code;
-use twinkeep_api::Failure;
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Failure;
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::ErrorReason;
 

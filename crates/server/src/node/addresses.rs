@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use futures::future::join_all;
 use tokio::time::sleep;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::address::{Addresses, Move};
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Incarnation, NodeId};
@@ -19,6 +18,7 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, NodeR
 use twinkeep_core::rules::moved;
 use twinkeep_core::state::Fault;
 use twinkeep_core::topology::Standing;
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_raft::AddressBook;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tonic::{Code, Status};
-use twinkeep_api::ports::{CallerIssuer as _, ControlPlane as _};
 use twinkeep_audit::call::{
     Call, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
 };
@@ -19,6 +18,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_pipeline::ports::{CallerIssuer as _, ControlPlane as _};
 use twinkeep_pki::{AdminOrderFile, Facts};
 use twinkeep_proto::local::v1::{RecoverAdminRequest, RecoverAdminResponse};
 
@@ -85,7 +85,8 @@ pub(super) async fn recover(
     ];
     let operators =
         approvals.iter().map(|approval| named("operator", approval.operator.to_string()));
-    let outcome = twinkeep_api::code_name(result.as_ref().err().map_or(Code::Ok, Status::code));
+    let outcome =
+        twinkeep_pipeline::code_name(result.as_ref().err().map_or(Code::Ok, Status::code));
     let record = Call {
         time_unix_ns: assembly.clock.unix_ms().saturating_mul(1_000_000),
         request: id,

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 use tonic::{Request, Response, Status};
-use twinkeep_api::ports::{Committed, ControlError, ControlPlane};
 use twinkeep_core::access::Permission;
 use twinkeep_core::address::HostName;
 use twinkeep_core::command::{Command, Proposal};
@@ -16,6 +15,7 @@ use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Digest, NodeRecord, Record, Token};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_keyring::join::DataNode;
+use twinkeep_pipeline::ports::{Committed, ControlError, ControlPlane};
 use twinkeep_pki::{ConnectInfo, Facts, Identity};
 use twinkeep_proto::peer::v1::join_service_server::JoinService;
 use twinkeep_proto::peer::v1::{

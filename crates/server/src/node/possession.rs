@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use twinkeep_api::ports::{ClusterError, ControlError};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::join::Exporter;
+use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_proto::peer::v1::{Header, ProvePossessionRequest};
 use twinkeep_raft::NodeIdentity;

@@ -14,8 +14,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::util::option_layer;
 use twinkeep_api::arrival::Arrivals;
 use twinkeep_api::health::{self, Condition};
-use twinkeep_api::ports::{Backends, InstanceTable, Ports};
-use twinkeep_api::{Operations, reflection, routes, trace_streams};
+use twinkeep_api::{Operations, reflection, routes};
 use twinkeep_audit::Log;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
 use twinkeep_core::record::{ClusterRecord, Record};
@@ -24,6 +23,8 @@ use twinkeep_delivery::Delivery;
 use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
 use twinkeep_outbound::Guard;
+use twinkeep_pipeline::ports::{Backends, InstanceTable, Ports};
+use twinkeep_pipeline::trace_streams;
 use twinkeep_pki::net::Listener;
 use twinkeep_pki::proxy::BehindProxies;
 use twinkeep_pki::sni::{InstanceCertificates, with_instances, with_node_certificate};
@@ -41,8 +42,6 @@ use super::{
 use crate::config::{Config, Role};
 use crate::host::LaneServer;
 use crate::identity::DataDir;
-use crate::incarnations;
-use crate::metrics;
 use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, comparable_settings, report_machine_stats};
 use crate::ports::hsm_seal::HsmSeal;
@@ -53,6 +52,7 @@ use crate::ports::snapshot_saver::SnapshotSaver;
 use crate::ports::unseal::SealCause;
 use crate::resource_limits::Connections;
 use crate::telemetry::{Disk, Scrape, TraceCalls, TraceStart};
+use crate::{incarnations, metrics};
 
 /// Timeout for the leadership transfer. No node accepts leadership while the whole cluster is being
 /// stopped.
@@ -355,7 +355,7 @@ impl DataNode<'_> {
             audit: Arc::clone(&audit),
             delivery: Arc::clone(&delivery),
             issuer: Arc::clone(&assembly.issuer) as _,
-            databases: Arc::new(twinkeep_api::ports::SqlDatabases(Arc::clone(&guard))),
+            databases: Arc::new(twinkeep_pipeline::ports::SqlDatabases(Arc::clone(&guard))),
             outbound: guard,
             https_port: config.https.address.as_ref().map(|address| address.socket().port()),
             key_cache_bytes: usize::from(config.api.key_cache_mib.get()) << 20,
@@ -443,7 +443,7 @@ impl DataNode<'_> {
             clock: Arc::clone(&assembly.clock),
             zone: config.placement()?.zone,
         };
-        let external = twinkeep_api::ports::Proxies::new(
+        let external = twinkeep_pipeline::ports::Proxies::new(
             outbound,
             Arc::clone(&assembly.control) as _,
             Arc::clone(&assembly.vault) as _,

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use twinkeep_api::ports::{ClusterError, ControlError, ControlPlane as _};
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::UnsealError;
+use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _};
 
 use super::assembly::Assembly;
 use super::auto_unseal;

@@ -7,12 +7,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
-use twinkeep_api::ports::{
-    Admit, Admitted, ClusterControl, ClusterError, Committed, ControlError, ControlPlane,
-    Diagnosis, IssueError, LeadershipChange, LeadershipStatus, LogPart, NodeStatus, PeerHealth,
-    RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint, UnsealProgress,
-    UnsealSecret,
-};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::Clock;
@@ -23,6 +17,12 @@ use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_pipeline::ports::{
+    Admit, Admitted, ClusterControl, ClusterError, Committed, ControlError, ControlPlane,
+    Diagnosis, IssueError, LeadershipChange, LeadershipStatus, LogPart, NodeStatus, PeerHealth,
+    RaisedVersion, Reached, SavedSnapshot, Stage, Topology, TopologyEndpoint, UnsealProgress,
+    UnsealSecret,
+};
 use twinkeep_pki::{Nodes, pem, trusted_roots};
 use twinkeep_raft::Node;
 use twinkeep_storage::StateDb;

@@ -4,10 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use twinkeep_api::ports::{
-    ClusterError, Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached,
-    ReplicationStatus,
-};
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
@@ -15,6 +11,10 @@ use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::state::{Fault, Read, RowMark};
 use twinkeep_core::topology::NodeRole;
+use twinkeep_pipeline::ports::{
+    ClusterError, Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached,
+    ReplicationStatus,
+};
 use twinkeep_raft::{CommandResult, Node, ProposalQueue, ProposeError, QueueError, WAITING_MAX};
 use twinkeep_storage::StateDb;
 

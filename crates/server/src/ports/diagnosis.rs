@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use twinkeep_api::ports::{Certificate, Diagnosis, PeerDiagnosis};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::machine::Machine;
+use twinkeep_pipeline::ports::{Certificate, Diagnosis, PeerDiagnosis};
 use twinkeep_pki::Credential;
 use twinkeep_raft::Node;
 use twinkeep_raft::timing::HEARTBEAT;

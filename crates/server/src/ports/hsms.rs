@@ -12,8 +12,6 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
-use twinkeep_api::CallError;
-use twinkeep_api::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable, Vault as _};
 use twinkeep_core::command::Proposal;
 use twinkeep_core::hsm::{Access, Findings, HsmChange};
 use twinkeep_core::id::{InstanceId, NodeId, Revision};
@@ -26,6 +24,8 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_crypto::{Call, Error as BackendError, SoftwareBackend, Unavailable};
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::CallError;
+use twinkeep_pipeline::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable, Vault as _};
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
 
 use super::control::Control;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use twinkeep_api::ports::{CallerIssuer, IssueError, Issued, VaultError};
 use twinkeep_core::ca::{self, CaSet};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::NodeId;
@@ -11,6 +10,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, Record, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_keyring::CaName;
+use twinkeep_pipeline::ports::{CallerIssuer, IssueError, Issued, VaultError};
 use twinkeep_pki::authority::{AuthorityError, Purpose};
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 

@@ -3,10 +3,6 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use twinkeep_api::ports::{
-    ClusterError, Committed, ControlError, ControlPlane, LeadershipChange, LeadershipStatus,
-    Reached,
-};
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::leadership::Leadership;
@@ -14,6 +10,10 @@ use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::outcome::{Outcome, Refusal};
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_pipeline::ports::{
+    ClusterError, Committed, ControlError, ControlPlane, LeadershipChange, LeadershipStatus,
+    Reached,
+};
 
 use super::cluster::Cluster;
 

@@ -5,12 +5,12 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Instant;
 
-use twinkeep_api::ports::{ClusterError, ControlError, ControlPlane as _, LogPart};
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::id::{Epoch, Incarnation};
 use twinkeep_core::root::RootLabel;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::saved::SnapshotInfo;
+use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, LogPart};
 use twinkeep_raft::{CommandSigner as _, Committed};
 
 use super::control::Control;
@@ -29,7 +29,7 @@ pub(crate) struct LogReader {
 }
 
 impl LogReader {
-    /// Implements [`twinkeep_api::ports::ClusterControl::read_log`].
+    /// Implements [`twinkeep_pipeline::ports::ClusterControl::read_log`].
     pub(crate) async fn read(
         &self,
         after: Option<u64>,

@@ -8,9 +8,9 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
-use twinkeep_api::ports::ClusterError;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::topology::Standing;
+use twinkeep_pipeline::ports::ClusterError;
 use twinkeep_raft::{Member, Node};
 
 /// How long the other nodes have to respond. Nodes exchange hellos once a second.

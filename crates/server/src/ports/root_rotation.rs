@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use twinkeep_api::ports::{ClusterError, ControlError, ControlPlane as _, Reached, Stage};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::{Clock, UnixMs};
@@ -24,6 +23,7 @@ use twinkeep_core::topology::Standing;
 use twinkeep_envelope::SecretBytes;
 use twinkeep_keyring::join::DataNode;
 use twinkeep_keyring::{CommandVerifier, EPOCHS_MAX, Keyring, Package, RotationError};
+use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, Reached, Stage};
 use twinkeep_storage::StateDb;
 use twinkeep_sysmem::Arena;
 

@@ -14,14 +14,14 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
-use twinkeep_api::ports::{
-    ClusterError, ControlError, ControlPlane as _, SavedSnapshot, SavingFailed,
-};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{Epoch, Incarnation};
 use twinkeep_core::root::RootLabel;
 use twinkeep_keyring::Keyring;
 use twinkeep_keyring::saved::SnapshotInfo;
+use twinkeep_pipeline::ports::{
+    ClusterError, ControlError, ControlPlane as _, SavedSnapshot, SavingFailed,
+};
 use twinkeep_raft::{CommandSigner as _, ReadError, TakeSnapshotError};
 use twinkeep_storage::snapshot::{Snapshot, SnapshotError};
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twinkeep_api::ports::{ClusterError, UnsealProgress, UnsealSecret};
 use twinkeep_core::id::Epoch;
 use twinkeep_core::record::{ClusterRecord, Record, RecoveryRecord, SealId, SealKind, SealRecord};
 use twinkeep_core::root::{Group, RootLabel, Rotation};
@@ -14,6 +13,7 @@ use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{
     Keyring, OfferError, SealKey, Step, UnsealError, UnsealProgress as Shares, seal,
 };
+use twinkeep_pipeline::ports::{ClusterError, UnsealProgress, UnsealSecret};
 use twinkeep_pki::input;
 use twinkeep_proto::v1::SealStatus;
 use twinkeep_raft::CommandSigner as _;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use twinkeep_api::ports::{Vault, VaultError};
 use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::command::Purpose;
@@ -15,6 +14,7 @@ use twinkeep_core::record::{CommandKey, Digest, InstanceRecord, Record as _, Sea
 use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};
+use twinkeep_pipeline::ports::{Vault, VaultError};
 use twinkeep_raft::CommandSigner;
 
 /// Holds the node's keyring while the node is unsealed, and signs and encrypts with it.

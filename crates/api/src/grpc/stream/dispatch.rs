@@ -9,15 +9,15 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::CatchUnwind;
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::error::reason::code_of;
+use twinkeep_pipeline::operation::{Declared, Operation};
+use twinkeep_pipeline::{CallOptions, Handle, operation as op};
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 use twinkeep_proto::v1::{self, ErrorReason};
 
 use super::Shared;
-use crate::error::reason::code_of;
 use crate::handlers::crypto::Crypto;
-use crate::pipeline::operation::{self as op, Declared, Operation};
-use crate::pipeline::{CallOptions, Handle};
 
 /// A call in progress. Never panics: a bug in one call fails only that call.
 pub(super) struct RunningCall {

@@ -14,17 +14,17 @@ use futures::{FutureExt as _, Stream};
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status, Streaming};
+use twinkeep_pipeline::CallOptions;
+use twinkeep_pipeline::error::reason::Coded as _;
+use twinkeep_pipeline::limits::{STREAM_CALLS_MAX, STREAM_TIME_SLICE};
+use twinkeep_pipeline::metrics::GaugeGuard;
 use twinkeep_proto::v1::crypto_stream_request::Body;
 use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse, ErrorReason};
 
 use super::pending::PendingCalls;
 use super::{Shared, dispatch};
-use crate::error::reason::Coded as _;
 use crate::grpc::status::with_reason;
-use crate::limits::{STREAM_CALLS_MAX, STREAM_TIME_SLICE};
-use crate::metrics::GaugeGuard;
-use crate::pipeline::CallOptions;
 
 /// Longest time between checks of the credential's expiry, since the wall clock may be stepped.
 const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);

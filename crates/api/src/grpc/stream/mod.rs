@@ -21,6 +21,9 @@ mod pending;
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status, Streaming};
+use twinkeep_pipeline::Session;
+use twinkeep_pipeline::metrics::StreamMeter;
+use twinkeep_pipeline::operation::{CryptoStream, Declared as _};
 use twinkeep_proto::v1;
 
 pub(crate) use self::driver::Driver;
@@ -28,9 +31,6 @@ use super::context::split;
 use super::status::respond;
 use crate::handlers::Operations;
 use crate::handlers::crypto::Crypto;
-use crate::metrics::StreamMeter;
-use crate::pipeline::Session;
-use crate::pipeline::operation::{CryptoStream, Declared as _};
 
 /// State that all calls of a stream share.
 struct Shared {

@@ -1,7 +1,7 @@
 //! The calls of a stream that did not finish immediately.
 //!
 //! Each is a task, so that it continues while its caller is not reading. At
-//! [`STREAM_CALLS_MAX`](crate::limits::STREAM_CALLS_MAX) calls, the driver stops reading. Dropping
+//! [`STREAM_CALLS_MAX`](twinkeep_pipeline::limits::STREAM_CALLS_MAX) calls, the driver stops reading. Dropping
 //! the set aborts the tasks, and each leaves its audit record.
 
 use std::collections::HashMap;
@@ -9,10 +9,10 @@ use std::task::{Context, Poll};
 
 use futures::future::{AbortHandle, Abortable, Aborted};
 use tokio::task::JoinSet;
+use twinkeep_pipeline::metrics::GaugeGuard;
 use twinkeep_proto::v1::CryptoStreamResponse;
 
 use super::dispatch::{self, RunningCall};
-use crate::metrics::GaugeGuard;
 
 /// The calls in progress.
 #[derive(Default)]

@@ -9,19 +9,19 @@ use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Record as _;
 use twinkeep_crypto::{Call, Generated, Material};
+use twinkeep_pipeline::error::{CallError, Invalid, IssueError};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Freshness;
+use twinkeep_pipeline::{AdmittedCall, ClientSigned, Handle, Principal, operation as op};
 use twinkeep_pki::pkcs12;
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{AccessPoints, find};
-use crate::error::{CallError, Invalid, IssueError};
 use crate::handlers::Operations;
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::holder_defaults;
 use crate::handlers::material::{new_template, random_id};
-use crate::parse::field;
-use crate::pipeline::{AdmittedCall, ClientSigned, Handle, Principal, operation as op};
-use crate::ports::Freshness;
 
 /// Five years.
 const LIFETIME_DEFAULT_MS: u64 = 1826 * DAY_MS;

@@ -8,13 +8,12 @@ use twinkeep_core::access_point::{
 };
 use twinkeep_core::name::{CallerName, Description, NetworkRuleName, PolicyName};
 use twinkeep_core::policy::ResourcePattern;
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::parse::{field, policy_document};
 use twinkeep_proto::v1;
-
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::reference::InstanceRef;
-use crate::parse::{field, policy_document};
-use crate::pipeline::AdmittedCall;
 
 const POLICIES_MAX: usize = 3;
 const RESOURCES_MAX: usize = 64;

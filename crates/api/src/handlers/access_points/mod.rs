@@ -9,19 +9,19 @@ use twinkeep_core::access_point::{
 };
 use twinkeep_core::record::{Binding, ClusterVersion, Token};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::operation::Operation;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::{Ports, Reached};
+use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub use self::client_keys::ClientKeyError;
 use self::entries::{Entry, Name};
 use super::convert::durability;
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::field;
-use crate::pipeline::change::Changes;
-use crate::pipeline::operation::{self as op, Operation};
-use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Ports, Reached};
 
 /// Most `update_fields` of a request.
 const UPDATE_FIELDS_MAX: usize = 8;

@@ -6,14 +6,13 @@ use twinkeep_core::id::{DestinationId, InstanceId, NodeId};
 use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _, RestoreRecord};
 use twinkeep_core::topology::Standing;
 use twinkeep_delivery::{Acknowledgement, LostNode};
+use twinkeep_pipeline::error::{CallError, Invalid, VaultError};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::AuditLog;
 use super::delivery::required_scope;
-use crate::error::{CallError, Invalid, VaultError};
-use crate::parse::field;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::AcknowledgeLostNode> for AuditLog {
     async fn handle(

@@ -12,16 +12,15 @@ use twinkeep_core::root::Rotation;
 use twinkeep_crypto::random;
 use twinkeep_delivery::{Access, Progress};
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{AuditLog, instance_id};
-use crate::error::{CallError, Invalid};
 use crate::handlers::bucket::{self, Requested, TEST_MAX};
 use crate::handlers::convert::durability;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 /// Most key changes whose signatures fit into a response.
 const SIGNED_KEY_CHANGES_MAX: usize = 64;

@@ -8,12 +8,12 @@ use twinkeep_core::audit::{AuditChange, AuditEdit, Bucket, ScopeSettings, Settin
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::record::Token;
 use twinkeep_core::rules::{BucketOwner, check_overlap};
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Reached;
 
 use super::AuditLog;
 use super::delivery::{resource, selected};
-use crate::error::CallError;
-use crate::pipeline::AdmittedCall;
-use crate::ports::Reached;
 
 const NOT_ASSIGNED: &str = "bucket: the directory is not assigned to the instance; use an s3:// or oss:// bucket, or have a \
     cluster admin assign it by running `twinkeep instance audit enable` with this URL";

@@ -13,15 +13,15 @@ use tokio::sync::Semaphore;
 use twinkeep_audit::Record;
 use twinkeep_audit::record::Entry;
 use twinkeep_core::id::InstanceId;
+use twinkeep_pipeline::CallerPermits;
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::{CallError, failure};
+use twinkeep_pipeline::limits::CALLER_SEARCHES_MAX;
+use twinkeep_pipeline::ports::Ports;
 use twinkeep_proto::v1;
 
 pub(crate) use self::delivery::described;
 pub(crate) use self::source::Source;
-use crate::error::{CallError, failure};
-use crate::limits::CALLER_SEARCHES_MAX;
-use crate::pipeline::CallerPermits;
-use crate::pipeline::change::Changes;
-use crate::ports::Ports;
 
 /// `twinkeep.v1.AuditService`.
 pub(crate) struct AuditLog {

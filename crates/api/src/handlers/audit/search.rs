@@ -10,14 +10,14 @@ use twinkeep_audit::{Filter, Log, Tail, TailError};
 use twinkeep_core::access::{Resource, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::{InstanceRef, KeyRef};
+use twinkeep_pipeline::{AdmittedCall, HandleStream, ResponseStream, operation as op};
 use twinkeep_proto::v1;
 
 use super::{AuditLog, shown};
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::field;
-use crate::parse::reference::{InstanceRef, KeyRef};
-use crate::pipeline::{AdmittedCall, HandleStream, ResponseStream, operation as op};
 
 /// How long one search scans before it yields to another.
 const TIME_SLICE: Duration = Duration::from_millis(20);

@@ -15,10 +15,10 @@ use twinkeep_core::record::{
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
+use twinkeep_pipeline::ports::{ControlPlane, Freshness, Ports, Vault};
+use twinkeep_pipeline::state::records::Stamped;
 
 use crate::handlers::bucket;
-use crate::ports::{ControlPlane, Freshness, Ports, Vault};
-use crate::state::records::Stamped;
 
 const PROPOSAL_MAX: Duration = Duration::from_secs(5);
 /// The state is read at most this often on a node that applies changes all the time.

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use futures::stream;
 use twinkeep_audit::{Record, TAIL_RECORDS_MAX, Tail};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::{AdmittedCall, HandleStream, ResponseStream, operation as op};
 use twinkeep_proto::v1;
 
 use super::{AuditLog, shown};
-use crate::error::CallError;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, HandleStream, ResponseStream};
 
 /// A cursor in the audit log.
 struct Reader {

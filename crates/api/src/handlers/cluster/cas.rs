@@ -6,17 +6,16 @@ use twinkeep_core::ca::{self, CaChange, CaEdit, CaRecord, CaRefusal, CaSet};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_pipeline::change::{Done, Effect};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::OLD_CALLERS_LISTED_MAX;
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_pki::certificate::{created_ms, end_unix};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1::{self, CaPhase, CaStep};
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::limits::OLD_CALLERS_LISTED_MAX;
-use crate::pipeline::change::{Done, Effect};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle, Proof};
 
 const NO_STEP: Invalid =
     Invalid::Missing { field: "step", hint: "give START, SWITCH, SWITCH_BACK, RETIRE or CANCEL" };

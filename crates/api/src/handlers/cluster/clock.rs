@@ -7,14 +7,13 @@ use twinkeep_core::clock::Utc;
 use twinkeep_core::command::Command;
 use twinkeep_core::record::{ClusterVersion, NodeRecord, Record as _};
 use twinkeep_core::topology::NodeRole;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Diagnosis;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Diagnosis;
 
 /// Clocks within this distance agree. Leaders use the same bound before they advance the replicated
 /// clock.

@@ -4,13 +4,13 @@ use twinkeep_core::lifecycle::{Due, Hold, LifecycleChange, Task};
 use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_core::secret::SecretDue;
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::InstanceSet;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
-use crate::ports::InstanceSet;
 
 const LISTED_MAX: usize = 1000;
 

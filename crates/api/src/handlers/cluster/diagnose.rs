@@ -9,17 +9,16 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::tenancy::callers_without_defaults;
 use twinkeep_outbound::AllowList;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::{Certificate, Diagnosis, Freshness, PeerDiagnosis};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
 use super::expiry::{expiry, find_admins};
-use crate::error::CallError;
 use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
 use crate::handlers::scheduler::rotation_problems;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Certificate, Diagnosis, Freshness, PeerDiagnosis};
 
 const LISTED_CALLERS_MAX: usize = 20;
 

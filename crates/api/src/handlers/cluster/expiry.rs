@@ -7,10 +7,9 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{Binding, ClusterRecord, Record as _};
 use twinkeep_core::root::RootState;
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::ControlPlane;
 use twinkeep_pki::certificate::{created_ms, end_unix};
-
-use crate::error::CallError;
-use crate::ports::ControlPlane;
 
 /// Most admins that are listed.
 const ADMINS_MAX: usize = 20;

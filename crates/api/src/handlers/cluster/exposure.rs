@@ -18,13 +18,13 @@ use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord
 use twinkeep_core::root::{RootState, Rotation};
 use twinkeep_core::secret::{Secret, Stage};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1::{self, Exposure, ExposureKind as Kind};
 
 use super::Cluster;
-use crate::error::CallError;
 use crate::handlers::keys::is_exposed;
-use crate::limits::PAGE_ROWS_MAX;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 /// Most entries of a page.
 const ENTRIES_MAX: usize = 500;

@@ -8,17 +8,16 @@ use twinkeep_core::id::NodeId;
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{CSR_BYTES_MAX, PROMOTE_NODES_MAX, check};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{Admit, Committed, PeerHealth, Reached};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::limits::{CSR_BYTES_MAX, PROMOTE_NODES_MAX, check};
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Admit, Committed, PeerHealth, Reached};
 
 impl Handle<op::ListMembers> for Cluster {
     async fn handle(

@@ -24,10 +24,9 @@ use std::sync::Arc;
 use twinkeep_audit::Log;
 use twinkeep_core::clock::Clock;
 use twinkeep_outbound::Guard;
-
-use crate::pipeline::change::Changes;
-use crate::ports::{Backends, CallerIssuer, ClusterControl, Ports};
-use crate::state::Caches;
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::ports::{Backends, CallerIssuer, ClusterControl, Ports};
+use twinkeep_pipeline::state::Caches;
 
 /// `twinkeep.v1.ClusterService`.
 pub(crate) struct Cluster {

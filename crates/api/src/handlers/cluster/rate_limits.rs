@@ -4,13 +4,12 @@ use twinkeep_core::command::Command;
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::SetRateLimits> for Cluster {
     async fn handle(

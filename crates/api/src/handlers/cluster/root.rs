@@ -12,6 +12,10 @@ use twinkeep_core::root::{
     Starter,
 };
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{UNSEAL_SECRET_BYTES_MAX, check};
+use twinkeep_pipeline::ports::Stage;
+use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_pki::order::OrderError;
 use twinkeep_pki::{RootOrderFile, handout, pem, root_order};
 use twinkeep_proto::v1;
@@ -19,12 +23,7 @@ use twinkeep_proto::v1;
 use super::Cluster;
 use super::expiry::root_created_ms;
 use super::members::{approval, node};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::limits::{UNSEAL_SECRET_BYTES_MAX, check};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Attempt, Handle};
-use crate::ports::Stage;
 
 /// Most rotations that DescribeRoot returns.
 const ROTATIONS_MAX: usize = 64;

@@ -1,14 +1,13 @@
 //! Unseal and Seal, for the node that receives the call.
 
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{UNSEAL_SECRET_BYTES_MAX, check};
+use twinkeep_pipeline::ports::{UnsealProgress, UnsealSecret};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
-use crate::limits::{UNSEAL_SECRET_BYTES_MAX, check};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{UnsealProgress, UnsealSecret};
 
 impl Handle<op::Unseal> for Cluster {
     async fn handle(

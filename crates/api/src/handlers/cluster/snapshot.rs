@@ -1,13 +1,12 @@
 //! SaveSnapshot.
 
 use futures::{StreamExt as _, stream};
+use twinkeep_pipeline::error::{CallError, ClusterError};
+use twinkeep_pipeline::ports::SavedSnapshot;
+use twinkeep_pipeline::{AdmittedCall, HandleStream, ResponseStream, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::{CallError, ClusterError};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, HandleStream, ResponseStream};
-use crate::ports::SavedSnapshot;
 
 impl HandleStream<op::SaveSnapshot> for Cluster {
     async fn open(

@@ -10,15 +10,15 @@ use twinkeep_core::rules::{BucketOwner, check_overlap};
 use twinkeep_delivery::Access;
 use twinkeep_delivery::snapshots::Writer;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
 use crate::handlers::backup_chain::has_snapshot;
 use crate::handlers::bucket::{self, Requested, TEST_MAX};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Cluster {
     fn backups(&self) -> Result<Backups, CallError> {

@@ -2,14 +2,13 @@
 
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::record::{ClusterRecord, Record as _, RecoveryRecord};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
 use super::zones::leadership;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GetStatus> for Cluster {
     async fn handle(

@@ -6,14 +6,13 @@ use twinkeep_core::command::Command;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_core::timing::TimingProfile;
+use twinkeep_pipeline::change::Done;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::pipeline::change::Done;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::SetTimingProfile> for Cluster {
     async fn handle(

@@ -2,13 +2,12 @@
 
 use futures::StreamExt as _;
 use tokio_stream::wrappers::WatchStream;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Topology;
+use twinkeep_pipeline::{AdmittedCall, HandleStream, ResponseStream, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::CallError;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, HandleStream, ResponseStream};
-use crate::ports::Topology;
 
 impl HandleStream<op::WatchTopology> for Cluster {
     async fn open(

@@ -1,14 +1,13 @@
 //! RaiseClusterVersion.
 
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::ports::RaisedVersion;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::RaisedVersion;
 
 impl Handle<op::RaiseClusterVersion> for Cluster {
     async fn handle(

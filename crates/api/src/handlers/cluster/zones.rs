@@ -9,15 +9,14 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::{LeadershipRecord, NodeRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::{LeadershipChange, LeadershipStatus};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::parse::field;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{LeadershipChange, LeadershipStatus};
 
 /// Silence after which a node counts as unreachable. Nodes greet each other once a second.
 const SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -5,17 +5,16 @@ use std::time::Duration;
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterVersion, Record as _};
+use twinkeep_pipeline::change::{Changes, Effect};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_pki::{Facts, Identity, pem};
 use twinkeep_proto::v1;
 
 use super::Credentials;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::{CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check};
-use crate::parse::field;
-use crate::pipeline::change::{Changes, Effect};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle, Proof};
 
 /// Records a certificate that an admin has issued, if the cluster version allows it. Returns the
 /// log index of the record, or 0.

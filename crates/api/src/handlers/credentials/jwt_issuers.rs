@@ -6,21 +6,20 @@ use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySour
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{ClusterVersion, Record as _, Token};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::jwt::{KeySet, check_template};
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::state::jwts::{https_url, load};
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_pki::input::without_bom;
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 
 use super::Credentials;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::check;
-use crate::parse::field;
-use crate::parse::jwt::{KeySet, check_template};
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
-use crate::pipeline::{AdmittedCall, Handle, Proof};
-use crate::ports::Reached;
-use crate::state::jwts::{https_url, load};
 
 /// Most bytes of one issuer, so that all of them fit one response.
 const ISSUER_BYTES_MAX: usize = 96 << 10;

@@ -10,18 +10,18 @@ use twinkeep_core::network::Network;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::{Ports, Reached};
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1::{self, CredentialType};
 
 pub(super) use self::certificates::record_issued;
 use super::convert;
 use super::policies::shown_target;
-use crate::error::{CallError, Invalid};
-use crate::parse::field;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle, Proof};
-use crate::ports::{Ports, Reached};
-use crate::state::page::{self, Row};
 
 /// `twinkeep.v1.CredentialService`.
 pub(crate) struct Credentials {

@@ -6,17 +6,17 @@ use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::name::{CallerName, Description};
 use twinkeep_core::record::Digest;
 use twinkeep_crypto::random;
+use twinkeep_pipeline::bearer::{sha256, token_text};
+use twinkeep_pipeline::change::Effect;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{CERTIFICATE_LIFETIME_MAX, check};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Credentials, holder_defaults};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
-use crate::limits::{CERTIFICATE_LIFETIME_MAX, check};
-use crate::parse::field;
-use crate::pipeline::bearer::{sha256, token_text};
-use crate::pipeline::change::Effect;
-use crate::pipeline::{AdmittedCall, Handle, Proof, operation as op};
 
 impl Handle<op::CreateToken> for Credentials {
     async fn handle(

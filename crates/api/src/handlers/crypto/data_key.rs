@@ -4,15 +4,14 @@ use bytes::Bytes;
 use twinkeep_core::key::KeyUsage;
 use twinkeep_crypto::{DataKey, generate_data_key, random};
 use twinkeep_envelope::Context;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::{DATA_KEY_BYTES_DEFAULT, DATA_KEY_BYTES_MAX, Work, check};
+use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::{checksum, field};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Crypto, KeyRequest, PreparedKey, Target, Version};
-use crate::error::CallError;
-use crate::limits::{DATA_KEY_BYTES_DEFAULT, DATA_KEY_BYTES_MAX, Work, check};
-use crate::parse::checksum;
-use crate::parse::field::{self, ContextFields};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GenerateDataKey> for Crypto {
     async fn handle(

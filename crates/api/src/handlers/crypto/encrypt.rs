@@ -7,17 +7,16 @@ use twinkeep_core::record::{KeyRecord, Origin};
 use twinkeep_crypto::{Error as BackendError, Failure};
 use twinkeep_envelope::ciphertext::Header;
 use twinkeep_envelope::{Context, text};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{CIPHERTEXT_BYTES_MAX, PLAINTEXT_BYTES_MAX, Work, check};
+use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::parse::{checksum, field};
+use twinkeep_pipeline::{AdmittedCall, EncryptMode, Handle, operation as op};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{Crypto, KeyRequest, PreparedKey, Target, Version};
-use crate::error::{CallError, Invalid};
-use crate::limits::{CIPHERTEXT_BYTES_MAX, PLAINTEXT_BYTES_MAX, Work, check};
-use crate::parse::checksum;
-use crate::parse::field::{self, ContextFields};
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, EncryptMode, Handle};
 
 /// A ciphertext and the other inputs of a decryption.
 pub(super) struct Sealed<'a> {

@@ -2,15 +2,15 @@
 
 use twinkeep_core::key::Algorithm;
 use twinkeep_crypto::export::Recipient;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::encrypt::{Sealed, check_ciphertext};
 use super::{Crypto, Target};
-use crate::error::CallError;
-use crate::parse::field::{self, ContextFields};
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GenerateAndExportDataKey> for Crypto {
     async fn handle(

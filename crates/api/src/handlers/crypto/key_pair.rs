@@ -4,17 +4,17 @@ use bytes::Bytes;
 use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::{Call, Generated, Material};
 use twinkeep_envelope::Context;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{Crypto, Target};
-use crate::error::{CallError, Invalid};
 use crate::handlers::material::new_template;
-use crate::parse::field::{self, ContextFields};
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GenerateDataKeyPair> for Crypto {
     async fn handle(

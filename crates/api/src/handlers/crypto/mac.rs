@@ -1,15 +1,14 @@
 //! GenerateMac, VerifyMac.
 
 use twinkeep_core::key::KeyUsage;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::{MAC_BYTES_MAX, MESSAGE_BYTES_MAX, Work, check};
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::parse::{checksum, field};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Crypto, KeyRequest, Version};
-use crate::error::CallError;
-use crate::limits::{MAC_BYTES_MAX, MESSAGE_BYTES_MAX, Work, check};
-use crate::parse::wire::Wire as _;
-use crate::parse::{checksum, field};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GenerateMac> for Crypto {
     async fn handle(

@@ -21,15 +21,15 @@ use tokio::sync::Semaphore;
 use twinkeep_core::key::{Algorithm, KeySpec, KeyUsage};
 use twinkeep_core::record::{BackendKind, KeyRecord, KeyVersionRecord};
 use twinkeep_crypto::{Call, KeyHandle, transit};
+use twinkeep_pipeline::Authorized;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::{CATCH_UPS_MAX, DURABLE_WAITS_MAX, Work, cost};
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{Backend, Backends, Ports};
+use twinkeep_pipeline::state::records::Cached;
 
 use self::version::Version;
 use super::objects::EncryptionCounter;
-use crate::error::CallError;
-use crate::limits::{CATCH_UPS_MAX, DURABLE_WAITS_MAX, Work, cost};
-use crate::parse::wire::Wire as _;
-use crate::pipeline::Authorized;
-use crate::ports::{Backend, Backends, Ports};
-use crate::state::records::Cached;
 
 /// `twinkeep.v1.CryptoService`. Cheap to clone: each stream has one.
 #[derive(Clone)]

@@ -1,15 +1,14 @@
 //! GetPublicKey: from the key version's record. Only a derived key is opened.
 
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::Work;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::parse::{checksum, field};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Crypto, KeyRequest, Version};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::algorithms;
-use crate::limits::Work;
-use crate::parse::wire::Wire as _;
-use crate::parse::{checksum, field};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::GetPublicKey> for Crypto {
     async fn handle(

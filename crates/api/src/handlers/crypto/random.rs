@@ -1,15 +1,14 @@
 //! GenerateRandom.
 
 use bytes::Bytes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{RANDOM_BYTES_MAX, check};
+use twinkeep_pipeline::parse::checksum;
+use twinkeep_pipeline::ports::Freshness;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Crypto;
-use crate::error::{CallError, Invalid};
-use crate::limits::{RANDOM_BYTES_MAX, check};
-use crate::parse::checksum;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Freshness;
 
 /// Bytes per unit of cost. This overstates the work, so that a batch's response stays near 1 MiB.
 const BYTES_PER_UNIT: usize = 64;

@@ -9,15 +9,15 @@ use twinkeep_core::secret::{Secret, SecretName, SecretRefusal, Value, VersionSta
 use twinkeep_crypto::{generate_data_key, secret_value};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
+use twinkeep_pipeline::Authorized;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::Work;
+use twinkeep_pipeline::state::records::Cached;
 use zeroize::Zeroizing;
 
 use super::{Crypto, KeyRequest, Version};
-use crate::error::CallError;
 use crate::handlers::keys::is_exposed;
 use crate::handlers::material::random_id;
-use crate::limits::Work;
-use crate::pipeline::Authorized;
-use crate::state::records::Cached;
 
 impl Crypto {
     /// Encrypts a new value, and rechecks the key so that the caller can propose it.

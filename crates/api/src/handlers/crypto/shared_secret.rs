@@ -3,15 +3,14 @@
 use bytes::Bytes;
 use twinkeep_core::key::KeyUsage;
 use twinkeep_crypto::Peer;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::Work;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Crypto, KeyRequest, Version};
-use crate::error::CallError;
-use crate::limits::Work;
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::DeriveSharedSecret> for Crypto {
     async fn handle(

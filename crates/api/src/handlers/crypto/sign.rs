@@ -3,15 +3,14 @@
 use twinkeep_core::key::{KeySpec, KeyUsage};
 use twinkeep_crypto::transit::{self, Salt};
 use twinkeep_crypto::{Message, low_s};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{MESSAGE_BYTES_MAX, SIGNATURE_BYTES_MAX, Work, check};
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::parse::{checksum, field};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Crypto, KeyRequest, PreparedKey, Version};
-use crate::error::{CallError, Invalid};
-use crate::limits::{MESSAGE_BYTES_MAX, SIGNATURE_BYTES_MAX, Work, check};
-use crate::parse::wire::Wire as _;
-use crate::parse::{checksum, field};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 impl Handle<op::Sign> for Crypto {
     async fn handle(

@@ -6,15 +6,15 @@ use twinkeep_core::record::{
     BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin,
 };
 use twinkeep_core::recovery::{may_be_lost, reserved_key_versions};
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Freshness;
+use twinkeep_pipeline::state::records::Cached;
 
 use super::Crypto;
-use crate::error::{CallError, Invalid};
 use crate::handlers::objects::may_exist_elsewhere;
-use crate::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
-use crate::parse::field;
-use crate::pipeline::AdmittedCall;
-use crate::ports::Freshness;
-use crate::state::records::Cached;
 
 /// Which version of a key a call wants.
 #[derive(Clone, Copy)]

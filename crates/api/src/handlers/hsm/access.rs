@@ -6,13 +6,12 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{InstanceRecord, NodeRecord, Record as _, UsageCounter};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Ports;
 use twinkeep_pki::{SecurityDomain, pem};
 use twinkeep_proto::v1;
-
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::parse::field;
-use crate::ports::Ports;
 
 const USER_BYTES_MAX: usize = 64;
 const PASSWORD_BYTES_MAX: usize = 256;

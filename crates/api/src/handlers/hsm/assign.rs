@@ -5,14 +5,13 @@ use twinkeep_core::hsm::{Access, Assignment, HsmChange};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{ClusterVersion, InstanceRecord, InstanceStatus, Record as _};
+use twinkeep_pipeline::change::unexpected_outcome;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Hardware, access, describe, on_hardware};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::pipeline::change::unexpected_outcome;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
 
 const NOT_ASSIGNED: &str = "these HSM endpoints, vSwitches and user are not assigned to the instance, so no password was tried; \
     `twinkeep instance hsm status` shows the assignment, and a cluster admin can change it with `twinkeep instance hsm assign`";

@@ -11,15 +11,14 @@ use twinkeep_core::record::{
 };
 use twinkeep_crypto::Call;
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::change::{Done, Effect, unexpected_outcome};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Hardware, access, on_hardware};
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::change::{Done, Effect, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Attempt, Handle};
-use crate::ports::Reached;
 
 impl Handle<op::ConnectHsm> for Hardware {
     async fn handle(

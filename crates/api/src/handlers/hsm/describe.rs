@@ -5,16 +5,15 @@ use twinkeep_core::hsm::{Connection, Offer, Site};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_crypto::hsm::EndpointStatus;
 use twinkeep_envelope::hsm::Suite;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{Backends, InstanceSet};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_pki::SecurityDomain;
 use twinkeep_proto::v1;
 
 use super::{Hardware, on_hardware};
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Backends, InstanceSet};
 
 impl Handle<op::DescribeHsm> for Hardware {
     async fn handle(

@@ -12,22 +12,21 @@ use twinkeep_crypto::hsm::Object;
 use twinkeep_crypto::import::Wrapped;
 use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
 use twinkeep_crypto::{Call, PublicKey};
+use twinkeep_pipeline::error::failure::never_proposed;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Hardware;
-use crate::error::failure::never_proposed;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
 use crate::handlers::instances::named_or_only;
 use crate::handlers::keys::{NewKey, Source};
 use crate::handlers::material::random_id;
 use crate::handlers::objects::{ObjectFactory, WORK_MAX};
-use crate::limits::check;
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Attempt, Handle};
-use crate::ports::Reached;
 
 const IMPORT_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 

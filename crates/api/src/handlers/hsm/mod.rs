@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::InstanceRecord;
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::{Ports, check_hardware};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized};
 
 pub(crate) use self::describe::describe_all;
 use super::instances::named_or_only;
 use super::keys::Keys;
 use super::objects::EncryptionCounter;
-use crate::error::CallError;
-use crate::pipeline::change::Changes;
-use crate::pipeline::{AdmittedCall, Authorized};
-use crate::ports::{Ports, check_hardware};
-use crate::state::records::Cached;
 
 /// `twinkeep.v1.HsmService`.
 pub(crate) struct Hardware {

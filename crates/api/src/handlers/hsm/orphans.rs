@@ -13,16 +13,15 @@ use twinkeep_core::record::{
 };
 use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::Object;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::metrics::ORPHAN_OBJECTS;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Hardware, on_hardware};
-use crate::error::CallError;
 use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};
-use crate::metrics::ORPHAN_OBJECTS;
-use crate::parse::field;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Ports;
 
 const LISTED_MAX: usize = 1000;
 /// How often a node checks whether it is the leader.

@@ -3,13 +3,12 @@
 use twinkeep_core::hsm::HsmChange;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::record::{ClusterVersion, Record as _, SealKind, SealRecord};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::{AdmittedCall, Attempt, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Hardware;
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Attempt, Handle};
 
 impl Handle<op::SetHsmSeal> for Hardware {
     async fn handle(

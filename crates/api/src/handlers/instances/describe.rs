@@ -7,14 +7,14 @@ use twinkeep_core::instance::{KeyCount, endpoint};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{ClusterVersion, InstanceRecord, InstanceStatus, Record as _};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_pki::{Endpoints, pem, trusted_roots};
 use twinkeep_proto::v1;
 
 use super::Instances;
-use crate::error::CallError;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Handle<op::DescribeInstance> for Instances {
     async fn handle(

@@ -7,14 +7,14 @@ use twinkeep_core::name::{VpcName, VswitchName};
 use twinkeep_core::record::{
     ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, SealedRecord,
 };
+use twinkeep_pipeline::change::Effect;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Instances, as_cluster_admin};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::parse::field;
-use crate::pipeline::change::Effect;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Handle<op::EnableInstance> for Instances {
     async fn handle(

@@ -15,14 +15,14 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::network::Network;
 use twinkeep_core::record::{InstanceKind, InstanceRecord};
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::ports::{Freshness, Ports};
+use twinkeep_pipeline::state::Caches;
+use twinkeep_pipeline::state::peers::{Demand, ENTRIES_MAX, Report};
+use twinkeep_pipeline::state::records::Cached;
 use twinkeep_proto::v1;
 
 use super::Instances;
 use crate::handlers::Operations;
-use crate::ports::{Freshness, Ports};
-use crate::state::Caches;
-use crate::state::peers::{Demand, ENTRIES_MAX, Report};
-use crate::state::records::Cached;
 
 const TICK: Duration = Duration::from_millis(250);
 

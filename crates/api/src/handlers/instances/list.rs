@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use twinkeep_core::access::{Resource, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::record::{InstanceRecord, Record as _};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Instances;
-use crate::error::CallError;
-use crate::parse::field;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
-use crate::state::page::{self, Row};
 
 /// Returns the instances that the caller may see, or `None` for all.
 fn visible(call: &AdmittedCall) -> Option<BTreeSet<InstanceId>> {

@@ -18,22 +18,21 @@ use twinkeep_core::name::InstanceName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord, Record as _, Token};
 use twinkeep_crypto::random;
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::{Ports, Reached};
+use twinkeep_pipeline::state::Caches;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub(crate) use self::health::exchange_reports;
 pub(crate) use self::terms::renewed;
 pub(crate) use self::warnings::{show_metrics, warnings};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
 use crate::handlers::hsm::Hardware;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Ports, Reached};
-use crate::state::Caches;
 
 /// `twinkeep.v1.InstanceService`.
 pub(crate) struct Instances {

@@ -3,12 +3,12 @@
 use time::{Date, Month, OffsetDateTime};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::instance::{InstanceEdit, InstanceRefusal, Terms};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Instances, as_cluster_admin};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 const MONTHS_MAX: u32 = 120;
 /// The end of the year 9999.

@@ -8,17 +8,17 @@ use twinkeep_core::network::{Network, VPCS_MAX};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::secret::SecretSettings;
 use twinkeep_core::tag::{TAGS_MAX, TagKey};
+use twinkeep_pipeline::change::Effect;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::parse::{field, secret_metadata};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Instances, as_cluster_admin};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::check;
-use crate::parse::reference::InstanceRef;
-use crate::parse::wire::Wire as _;
-use crate::parse::{field, secret_metadata};
-use crate::pipeline::change::Effect;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Handle<op::UpdateInstance> for Instances {
     async fn handle(

@@ -5,11 +5,10 @@ use metrics::gauge;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::metrics::{INSTANCE_EXPIRY_MIN_SECONDS, QUOTA_USAGE_MAX_RATIO};
+use twinkeep_pipeline::ports::InstanceSet;
+use twinkeep_pipeline::state::Caches;
 use twinkeep_proto::v1;
-
-use crate::metrics::{INSTANCE_EXPIRY_MIN_SECONDS, QUOTA_USAGE_MAX_RATIO};
-use crate::ports::InstanceSet;
-use crate::state::Caches;
 
 const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
 const QUOTA_NOTICE: f64 = 0.7;

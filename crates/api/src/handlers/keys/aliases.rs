@@ -6,18 +6,18 @@
 use twinkeep_core::lifecycle::{AliasName, InstanceAlias, LifecycleEdit, LifecycleRefusal};
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::{KeyRecord, Record as _, Token};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef, KeyRef};
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation};
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Keys, create};
-use crate::error::{CallError, Invalid};
 use crate::handlers::{convert, instances};
-use crate::parse::field;
-use crate::parse::reference::{AliasRef, InstanceRef, KeyRef};
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{GRACE_MAX, Propagation};
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Reached;
-use crate::state::page::{self, Row};
 
 impl Keys {
     /// Applies an edit, or finds that an earlier attempt did, and waits for the other nodes.

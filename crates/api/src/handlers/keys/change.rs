@@ -7,17 +7,15 @@ use twinkeep_core::key::KeyEvent;
 use twinkeep_core::name::Description;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{KeyRecord, Token};
+use twinkeep_pipeline::change::{Done, Effect, unexpected_outcome};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
 
 use super::{Keys, shown};
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::parse::field;
-use crate::pipeline::change::{Done, Effect, unexpected_outcome};
-use crate::pipeline::operation as op;
-use crate::pipeline::recheck;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Reached;
 
 impl Handle<op::EnableKey> for Keys {
     async fn handle(

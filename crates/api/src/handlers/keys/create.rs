@@ -16,22 +16,20 @@ use twinkeep_core::record::{
     BackendKind, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Origin, Token,
 };
 use twinkeep_crypto::{Call, Generated, KeyTemplate};
+use twinkeep_pipeline::change::unexpected_outcome;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_xks::XksBackend;
 
 use super::{Keys, setup, shown};
-use crate::error::{CallError, Invalid};
-use crate::handlers::convert;
-use crate::handlers::instances;
 use crate::handlers::material::{generate_software, new_template, seal_generated};
 use crate::handlers::objects::{ObjectFactory, Pending};
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::change::unexpected_outcome;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Authorized, Handle};
-use crate::ports::Reached;
-use crate::state::records::Cached;
+use crate::handlers::{convert, instances};
 
 /// The validated settings of a new key, and the ids that were generated for it.
 pub(crate) struct NewKey {

@@ -6,14 +6,14 @@ use twinkeep_core::key::{KeySpec, KeyState};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{InstanceKind, InstanceRecord};
 use twinkeep_crypto::Call;
+use twinkeep_pipeline::Authorized;
+use twinkeep_pipeline::bearer::sha256;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::state::records::Cached;
 
 use super::{Keys, NewKey, Source};
-use crate::error::{CallError, Invalid};
 use crate::handlers::objects::ObjectFactory;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::Authorized;
-use crate::pipeline::bearer::sha256;
-use crate::state::records::Cached;
 
 /// Returns the id of the default key that follows `generation` destroyed ones.
 fn id(instance: InstanceId, generation: u32) -> KeyId {

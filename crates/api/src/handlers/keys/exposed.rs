@@ -9,17 +9,17 @@ use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{BackendKind, KeyVersionRecord};
 use twinkeep_core::root::RootState;
 use twinkeep_core::secret::KeySecretCount;
+use twinkeep_pipeline::change::unexpected_outcome;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::state::page::records_after;
+use twinkeep_pipeline::state::records::Records;
+use twinkeep_pipeline::{Actor, AdmittedCall};
 
 use super::{Keys, prepare_rotation};
-use crate::error::CallError;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::pipeline::change::unexpected_outcome;
-use crate::pipeline::{Actor, AdmittedCall};
-use crate::ports::Ports;
-use crate::state::page::records_after;
-use crate::state::records::Records;
 
 /// Keys that are read before other calls get to run.
 const CHUNK: usize = 128;

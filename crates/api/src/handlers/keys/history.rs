@@ -12,15 +12,15 @@ use twinkeep_core::transit::{
 use twinkeep_crypto::import::unwrap_padded;
 use twinkeep_crypto::limits::IMPORT_BYTES_MAX;
 use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, transit};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::ports::Reached;
 use twinkeep_proto::v1;
 
 use super::import::{Instance, not_unwrapped};
 use super::setup::invalid;
 use super::{Keys, NewKey, Source};
-use crate::error::{CallError, Invalid};
 use crate::handlers::material::{random_id, seal_generated};
-use crate::limits::check;
-use crate::ports::Reached;
 
 const VERSIONS: &str = "history.versions";
 /// Most wrapped bytes of all versions. With their records, they must fit into one command.

@@ -12,17 +12,17 @@ use twinkeep_core::record::{ClusterVersion, InstanceRecord, KeyRecord, Record as
 use twinkeep_crypto::import::{fingerprint, is_same, unwrap_material};
 use twinkeep_crypto::{Call, Error as BackendError, Generated, KeyTemplate, Material};
 use twinkeep_envelope::{Context, SecretBytes};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::state::open_keys::template;
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{Keys, NewKey, Source, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::material::{new_template, seal_generated};
-use crate::parse::field;
-use crate::pipeline::{AdmittedCall, Authorized};
-use crate::ports::Reached;
-use crate::state::open_keys::template;
-use crate::state::records::Cached;
 
 pub(super) type Instance<'a> = Authorized<'a, Cached<InstanceRecord>>;
 

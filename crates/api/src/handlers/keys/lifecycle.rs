@@ -7,20 +7,19 @@ use twinkeep_core::lifecycle::{DELETION_DAYS, LifecycleChange, LifecycleEdit, RO
 use twinkeep_core::record::{ClusterVersion, KeyRecord, Token};
 use twinkeep_core::tag::KEY_TAGS_MAX;
 use twinkeep_core::transit::MinVersions;
+use twinkeep_pipeline::change::Effect;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::message::Tokened;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::Propagation;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
 
 use super::rotate::check_rotatable;
 use super::{Keys, create, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::check;
-use crate::parse::field;
-use crate::pipeline::change::Effect;
-use crate::pipeline::message::Tokened;
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::Propagation;
-use crate::pipeline::{AdmittedCall, Handle, recheck};
-use crate::ports::Reached;
 
 impl Keys {
     /// Applies an edit at the expected revision, or at the current one. Returns once this node has

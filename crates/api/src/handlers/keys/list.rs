@@ -7,18 +7,18 @@ use twinkeep_core::lifecycle::keys_of;
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::tag::Tags;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::Row;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Keys, shown};
-use crate::error::CallError;
 use crate::handlers::instances;
 use crate::handlers::sorted::{SortedList, Sorting};
-use crate::limits::check;
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::state::page::{self, Row};
 
 const SEARCH_BYTES_MAX: usize = 256;
 

@@ -17,19 +17,18 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::lifecycle::LastUsed;
 use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
 pub(crate) use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
 pub(crate) use self::rotate::prepare_rotation;
 pub(crate) use self::secrets::{held_by_secrets, secret_keys_due};
-use crate::error::CallError;
 use crate::handlers::convert;
-use crate::parse::field;
-use crate::pipeline::change::Changes;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Ports;
 
 /// `twinkeep.v1.KeyService`.
 pub(crate) struct Keys {

@@ -11,20 +11,20 @@ use twinkeep_core::record::{
 };
 use twinkeep_core::recovery::next_key_version;
 use twinkeep_crypto::{Call, KeyTemplate};
+use twinkeep_pipeline::change::Done;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::state::open_keys::template;
+use twinkeep_pipeline::state::records::Records;
+use twinkeep_pipeline::{Actor, AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Keys, create, shown};
-use crate::error::CallError;
 use crate::handlers::convert;
 use crate::handlers::material::{generate_software, random_id, seal_generated};
 use crate::handlers::objects::{ObjectFactory, Pending, next_version};
-use crate::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
-use crate::parse::field;
-use crate::pipeline::change::Done;
-use crate::pipeline::{Actor, AdmittedCall, Handle, operation as op};
-use crate::ports::Ports;
-use crate::state::open_keys::template;
-use crate::state::records::Records;
 
 const EXTERNAL: &str = "only its external key manager can rotate its material";
 

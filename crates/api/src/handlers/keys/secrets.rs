@@ -6,13 +6,13 @@ use twinkeep_core::lifecycle::{DAY_MS, Due, Task};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_core::secret::{KeySecretCount, Secret};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
 use twinkeep_proto::v1;
 
 use super::Keys;
-use crate::error::CallError;
 use crate::handlers::convert::held_key;
-use crate::limits::PAGE_ROWS_MAX;
-use crate::pipeline::AdmittedCall;
 
 /// Most secrets that a response names.
 const NAMES_MAX: usize = 20;

@@ -7,14 +7,14 @@ use twinkeep_core::lifecycle::ROTATION_DAYS;
 use twinkeep_core::record::{ClusterVersion, InstanceKind, InstanceRecord};
 use twinkeep_core::transit::{Cipher, SPECS, Transit};
 use twinkeep_crypto::transit::default_algorithm;
+use twinkeep_pipeline::Authorized;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::wire::Wire as _;
+use twinkeep_pipeline::state::records::Cached;
 use twinkeep_proto::v1;
 
 use super::{Keys, NewKey};
-use crate::error::{CallError, Invalid};
-use crate::parse::field;
-use crate::parse::wire::Wire as _;
-use crate::pipeline::Authorized;
-use crate::state::records::Cached;
 
 impl Keys {
     /// Checks a setup against the caller's permissions and the instance, before any material exists.

@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::EndpointServiceName;
 use twinkeep_core::network::{EndpointService, NetworkEdit, ServiceEdit};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::ports::InstanceSet;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Networks;
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::InstanceSet;
 
 pub(super) fn shown(
     name: &EndpointServiceName,

@@ -5,16 +5,15 @@ mod endpoint_services;
 use twinkeep_core::command::Command;
 use twinkeep_core::network::{self, CIDRS_MAX, Network, NetworkEdit, Vswitch};
 use twinkeep_core::record::InstanceRecord;
+use twinkeep_pipeline::change::{Changes, Effect};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::message::Tokened;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::{Ports, Reached};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::convert::durability;
-use crate::error::{CallError, Invalid};
-use crate::parse::field;
-use crate::pipeline::change::{Changes, Effect};
-use crate::pipeline::message::Tokened;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Ports, Reached};
 
 /// `twinkeep.v1.NetworkService`.
 pub(crate) struct Networks {

@@ -18,15 +18,15 @@ use twinkeep_core::record::{
 };
 use twinkeep_core::recovery::next_key_version;
 use twinkeep_crypto::{Blocked, Error as BackendError, KeyTemplate};
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::error::{CallError, ControlError};
+use twinkeep_pipeline::ports::{ControlPlane, Freshness, Ports};
+use twinkeep_pipeline::state::open_keys::template;
 
 use super::counts::{Count, Counts};
 use super::factory::WORK_MAX;
 use super::{ObjectFactory, propose};
-use crate::error::{CallError, ControlError};
 use crate::handlers::material::{random_id, seal_generated};
-use crate::pipeline::Actor;
-use crate::ports::{ControlPlane, Freshness, Ports};
-use crate::state::open_keys::template;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// After a rotation that failed: each attempt costs log entries and synced audit records, and a

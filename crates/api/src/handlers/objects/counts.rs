@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use twinkeep_core::id::{KeyId, KeyVersionId};
 use twinkeep_core::record::UsageCounter;
 use twinkeep_crypto::{Blocked, Error as BackendError};
-
-use crate::error::CallError;
+use twinkeep_pipeline::error::CallError;
 
 /// Version ids are random, so two keys rarely share a lock.
 const SHARDS: usize = 64;

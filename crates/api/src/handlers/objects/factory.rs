@@ -20,13 +20,13 @@ use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{InstanceRecord, Reservation};
 use twinkeep_crypto::hsm::{Hsm, Object};
 use twinkeep_crypto::{Call, Error as BackendError, Failure, Generated, KeyTemplate};
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{Actor, Attempt, Authorized};
 
 use super::propose;
-use crate::error::CallError;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::{Actor, Attempt, Authorized};
-use crate::ports::Ports;
-use crate::state::records::Cached;
 
 /// How long an HSM is waited for where no caller does, and how long a key's reservation lasts.
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(180);

@@ -8,12 +8,12 @@ use std::time::Instant;
 
 use twinkeep_core::command::{Command, Proposal};
 use twinkeep_core::outcome::{Applied, Outcome};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::ports::Ports;
 
 pub(crate) use self::counter::{EncryptionCounter, may_exist_elsewhere, next_version};
 pub(crate) use self::factory::{ObjectFactory, Pending, WORK_MAX};
-use crate::error::CallError;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::ports::Ports;
 
 /// Commits a change on behalf of the cluster, and waits until this node has applied it.
 pub(crate) async fn propose(

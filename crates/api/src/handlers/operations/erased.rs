@@ -4,14 +4,14 @@
 
 use futures::future::BoxFuture;
 use prost::Message;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::message::{AuditFields, RequestMessage, ResponseMessage};
+use twinkeep_pipeline::operation::{Operation, OperationSpec};
+use twinkeep_pipeline::{AdmittedCall, Handle, RequestContext};
 use zeroize::Zeroizing;
 
 use super::Operations;
 use super::rpc::{Encoded, Outcome, Routed};
-use crate::error::CallError;
-use crate::pipeline::message::{AuditFields, RequestMessage, ResponseMessage};
-use crate::pipeline::operation::{Operation, OperationSpec};
-use crate::pipeline::{AdmittedCall, Handle, RequestContext};
 
 /// Any unary operation.
 enum Erased {}

@@ -11,6 +11,10 @@ use futures::FutureExt as _;
 use futures::future::join5;
 use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::operation::Declared as _;
+use twinkeep_pipeline::ports::Ports;
+use twinkeep_pipeline::state::Caches;
+use twinkeep_pipeline::{Gate, Peer, REFUSAL_WINDOW, RequestContext, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method;
 
@@ -33,10 +37,6 @@ use super::objects::EncryptionCounter;
 use super::policies::Policies;
 use super::scheduler;
 use super::secrets::Secrets;
-use crate::pipeline::operation::{self as op, Declared as _};
-use crate::pipeline::{Gate, Peer, REFUSAL_WINDOW, RequestContext};
-use crate::ports::Ports;
-use crate::state::Caches;
 
 /// All operations of a node.
 pub struct Operations {

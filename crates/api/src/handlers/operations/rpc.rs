@@ -5,14 +5,14 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use prost::{DecodeError, Message};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::error::failure::Failure;
+use twinkeep_pipeline::operation::{Declared, Operation};
+use twinkeep_pipeline::{Handle, HandleStream, RequestContext, Responses};
 use twinkeep_proto::v1::method::Method;
 use zeroize::Zeroizing;
 
 use super::erased::ErasedRequest;
 use super::{Operations, SERVICES};
-use crate::error::failure::Failure;
-use crate::pipeline::operation::{Declared, Operation};
-use crate::pipeline::{Handle, HandleStream, RequestContext, Responses};
 
 /// The request id and the response, or the failure.
 pub(super) type Outcome<T> = Result<(RequestId, T), Failure>;

@@ -8,15 +8,16 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Holder, Matched, PolicyLocation, Request, Subject, Target};
 use twinkeep_core::secret::SecretName;
 use twinkeep_core::tag::Tags;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::policy_document::render_statement;
+use twinkeep_pipeline::state::caller::Caller;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Policies, scope, shown_target};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert;
-use crate::parse::field::{self, ContextFields};
-use crate::parse::policy_document::render_statement;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
-use crate::state::caller::Caller;
 
 fn action(text: &str) -> Result<Permission, &'static str> {
     let name = text.strip_prefix("kms:").unwrap_or(text).replace('_', "");
@@ -41,7 +42,10 @@ impl Handle<op::ExplainAccess> for Policies {
         let secret_name: Option<SecretName> = field::optional("secret_name", &request.secret_name)?;
         let (key, secret, no_tags);
         let subject = match (
-            field::optional::<crate::parse::reference::KeyRef>("key_id", &request.key_id)?,
+            field::optional::<twinkeep_pipeline::parse::reference::KeyRef>(
+                "key_id",
+                &request.key_id,
+            )?,
             &secret_name,
         ) {
             (Some(named), None) if instance.is_none() && permission.class() != Class::Secret => {

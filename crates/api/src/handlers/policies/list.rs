@@ -6,14 +6,14 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::{CallerName, PolicyName};
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_core::record::{Binding, Record as _};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::{PAGE_BYTES_MAX, check};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Policies, place, scope, shown};
-use crate::error::{CallError, Invalid};
-use crate::limits::{PAGE_BYTES_MAX, check};
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Handle<op::ListPolicies> for Policies {
     async fn handle(

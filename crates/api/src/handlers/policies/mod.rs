@@ -10,18 +10,17 @@ use twinkeep_core::name::PolicyName;
 use twinkeep_core::policy::{Effect, Policy, PolicyChange, PolicyLocation, Target};
 use twinkeep_core::record::{ClusterVersion, Record as _, Token};
 use twinkeep_core::secret::Secret;
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::policy_document::Kind;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::parse::{aws_policy, field, policy_document};
+use twinkeep_pipeline::ports::{Ports, Reached};
+use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::convert::durability;
-use crate::error::{CallError, Invalid};
-use crate::parse::policy_document::{self, Kind};
-use crate::parse::reference::InstanceRef;
-use crate::parse::{aws_policy, field};
-use crate::pipeline::change::Changes;
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{Addition, GRACE_MAX, Propagation};
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::{Ports, Reached};
 
 /// `twinkeep.v1.PolicyService`.
 pub(crate) struct Policies {

@@ -5,13 +5,13 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::policy::{
     Class, Effect, PolicyLocation, ResourceKind, ResourcePattern, Statement, Target,
 };
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::parse::policy_document::render_statement;
+use twinkeep_pipeline::parse::policy_line::locate;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{Policies, content, place, shown};
-use crate::error::{CallError, Invalid};
-use crate::parse::policy_document::render_statement;
-use crate::parse::policy_line::locate;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 /// Tells whether a statement's resource can match an action of a class.
 fn affects(

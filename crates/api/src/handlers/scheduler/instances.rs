@@ -15,15 +15,15 @@ use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::change::unexpected_outcome;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::metrics::SCHEDULED_TASKS_TOTAL;
 
 use super::Scheduler;
-use crate::error::CallError;
 use crate::handlers::instances::{renewed, show_metrics};
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
-use crate::metrics::SCHEDULED_TASKS_TOTAL;
-use crate::pipeline::Actor;
-use crate::pipeline::change::unexpected_outcome;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long before its end date an instance is renewed automatically.

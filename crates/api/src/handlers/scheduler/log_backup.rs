@@ -17,14 +17,14 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_delivery::log::{self, Cause, Header, Link, Object};
 use twinkeep_delivery::snapshots::{Name, Writer};
+use twinkeep_pipeline::error::{CallError, ClusterError};
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::metrics::{BACKUP_GAPS_TOTAL, BACKUP_LOG_OBJECTS_TOTAL};
+use twinkeep_pipeline::ports::LogPart;
 
 use super::{INTERVAL, Scheduler};
-use crate::error::{CallError, ClusterError};
 use crate::handlers::backup_chain::{current_head, folder, has_snapshot, newest_snapshot};
 use crate::handlers::objects::propose;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{BACKUP_GAPS_TOTAL, BACKUP_LOG_OBJECTS_TOTAL};
-use crate::ports::LogPart;
 
 /// Pause between two rounds. It doubles with each failure in a row, up to the second limit.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -29,14 +29,16 @@ use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::metrics::{
+    DELETIONS_HELD, SCHEDULED_TASKS_TOTAL, SECRET_KEY_DELETIONS_HELD,
+};
+use twinkeep_pipeline::ports::{Freshness, Ports};
+use twinkeep_pipeline::state::Caches;
 
 pub(super) use self::rotation::rotation_problems;
 use super::keys::held_by_secrets;
 use super::objects::{EncryptionCounter, propose};
-use crate::error::CallError;
-use crate::metrics::{DELETIONS_HELD, SCHEDULED_TASKS_TOTAL, SECRET_KEY_DELETIONS_HELD};
-use crate::ports::{Freshness, Ports};
-use crate::state::Caches;
 
 /// How often each loop looks for work.
 const INTERVAL: Duration = Duration::from_secs(1);

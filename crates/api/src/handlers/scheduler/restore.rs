@@ -4,12 +4,12 @@ use tokio::time::sleep;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::record::RestoreRecord;
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::error::CallError;
 
 use super::{INTERVAL, Scheduler};
-use crate::error::CallError;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
-use crate::pipeline::Actor;
 
 impl Scheduler {
     /// The record is written at least once: a restart or a new leader may write it again.

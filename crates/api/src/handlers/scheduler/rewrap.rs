@@ -12,14 +12,16 @@ use twinkeep_core::id::{Epoch, RequestId};
 use twinkeep_core::outcome::Outcome;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::root::{Cursor, Progress, RootChange, RootState, Staged, Wrapped};
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::error::{CallError, ControlError, VaultError};
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::metrics::{
+    REWRAP_PENDING_RECORDS, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL,
+};
 
 use super::{INTERVAL, PAGE, RETRY_AFTER, Scheduler};
-use crate::error::{CallError, ControlError, VaultError};
 use crate::handlers::keys::rotate_exposed_secret_keys;
 use crate::handlers::material::random_id;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{REWRAP_PENDING_RECORDS, ROOT_CEREMONY_STAGED, SCHEDULED_TASKS_TOTAL};
-use crate::pipeline::Actor;
 
 /// Most records of one command.
 const RECORDS_MAX: usize = 128;

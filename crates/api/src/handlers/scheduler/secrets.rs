@@ -8,13 +8,13 @@ use twinkeep_core::apply::now_ms;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::lifecycle::Hold;
 use twinkeep_core::secret::{Precondition, SecretChange, SecretDue, SecretEdit};
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::metrics::SCHEDULED_TASKS_TOTAL;
 
 use super::{CONCURRENCY, INTERVAL, Scheduler};
-use crate::error::CallError;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
-use crate::metrics::SCHEDULED_TASKS_TOTAL;
-use crate::pipeline::Actor;
 
 impl Scheduler {
     pub(super) async fn delete_secrets(&self) {

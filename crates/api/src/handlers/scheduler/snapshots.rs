@@ -22,20 +22,20 @@ use twinkeep_core::backup::{
 use twinkeep_core::id::RequestId;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
 use twinkeep_delivery::snapshots::{Name, Stored, Writer, expired};
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::error::reason::Coded as _;
+use twinkeep_pipeline::error::{CallError, ClusterError, failure};
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::metrics::{
+    BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS, SCHEDULED_TASKS_TOTAL,
+};
+use twinkeep_pipeline::ports::SavedSnapshot;
 
 use super::{INTERVAL, Scheduler};
-use crate::error::reason::Coded as _;
-use crate::error::{CallError, ClusterError, failure};
 use crate::handlers::backup_chain::{current_head, folder, is_usable, newest_snapshot};
 use crate::handlers::bucket;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{
-    BACKUP_AGE_LIMIT_SECONDS, BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS, SCHEDULED_TASKS_TOTAL,
-};
-use crate::pipeline::Actor;
-use crate::ports::SavedSnapshot;
 
 /// Wait after a failure, unless the interval is shorter or the schedule changes.
 const RETRY_AFTER_S: u32 = 60;

@@ -9,14 +9,14 @@ use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit, LifecycleRefusal,
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::KeyRecord;
 use twinkeep_crypto::hsm::Object;
+use twinkeep_pipeline::Actor;
+use twinkeep_pipeline::change::unexpected_outcome;
+use twinkeep_pipeline::error::CallError;
 
 use super::Scheduler;
-use crate::error::CallError;
 use crate::handlers::keys::prepare_rotation;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};
-use crate::pipeline::Actor;
-use crate::pipeline::change::unexpected_outcome;
 
 impl Scheduler {
     pub(super) async fn run_task(&self, task: Task, id: KeyId) -> Result<(), CallError> {

@@ -14,6 +14,13 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::secret::{Secret, SecretName, Stage, Version, VersionState};
+use twinkeep_pipeline::change::Changes;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::InstanceRef;
+use twinkeep_pipeline::ports::{Databases, Ports};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 
 pub(super) use self::password::generate as generate_password;
@@ -21,13 +28,6 @@ pub(super) use self::rotation_policy::is_clone;
 use super::convert;
 use super::crypto::Crypto;
 use super::keys::Keys;
-use crate::error::CallError;
-use crate::parse::field;
-use crate::parse::reference::InstanceRef;
-use crate::pipeline::change::Changes;
-use crate::pipeline::{AdmittedCall, Authorized};
-use crate::ports::{Databases, Ports};
-use crate::state::records::Cached;
 
 /// `twinkeep.v1.SecretService`.
 pub(crate) struct Secrets {

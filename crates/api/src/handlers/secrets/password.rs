@@ -1,12 +1,12 @@
 //! GetRandomPassword.
 
 use twinkeep_crypto::random;
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Secrets;
-use crate::error::{CallError, Invalid};
-use crate::limits::check;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 impl Handle<op::GetRandomPassword> for Secrets {
     async fn handle(

@@ -9,19 +9,18 @@ use twinkeep_core::secret::{
     CUSTOM_STAGES_MAX, History, NewSecret, NewVersion, Precondition, SecretEdit, SecretRefusal,
     Stage, VALUE_BYTES_MAX,
 };
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::{field, secret_metadata};
+use twinkeep_pipeline::propagation::Propagation;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::rotation_policy::RotationPolicy;
 use super::write::{Write, chosen_key, precondition};
 use super::{Named, Secrets, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
-use crate::limits::check;
-use crate::parse::{field, secret_metadata};
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::Propagation;
-use crate::pipeline::{AdmittedCall, Handle};
 
 fn check_value(value: &[u8]) -> Result<(), CallError> {
     if value.is_empty() {

@@ -6,17 +6,16 @@ use twinkeep_core::command::Batch;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{ClusterVersion, Origin};
 use twinkeep_core::secret::{Precondition, SecretEdit, VALUE_BYTES_MAX, VERSIONS_DEFAULT, Value};
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::KeyRef;
+use twinkeep_pipeline::propagation::Propagation;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::{Write, chosen_key};
 use super::{Named, Secrets, shown};
-use crate::error::CallError;
 use crate::handlers::convert::durability;
-use crate::parse::field;
-use crate::parse::reference::KeyRef;
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::Propagation;
-use crate::pipeline::{AdmittedCall, Handle};
 
 /// What a version adds to a command besides its value, generously: mostly an external data key.
 const OVERHEAD_BYTES: usize = 8 << 10;

@@ -9,19 +9,19 @@ use twinkeep_core::outcome::Refusal;
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Secret, SecretName, SecretRefusal};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Freshness;
+use twinkeep_pipeline::state::page;
+use twinkeep_pipeline::state::page::{Page, Row};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::rotate::shown_rotation;
 use super::{Named, Secrets, custom_metadata, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::sorted::{SortedList, Sorting};
-use crate::limits::check;
-use crate::parse::field;
-use crate::pipeline::operation as op;
-use crate::pipeline::{AdmittedCall, Authorized, Handle};
-use crate::ports::Freshness;
-use crate::state::page::{self, Page, Row};
-use crate::state::records::Cached;
 
 /// How long a read waits to learn whether a missing secret is new.
 const CATCH_UP_MAX: Duration = Duration::from_millis(500);

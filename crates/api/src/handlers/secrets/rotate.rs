@@ -10,14 +10,14 @@ use twinkeep_core::secret::{
     Phase, Precondition, Rotation, RotationEdit, RotationRefusal, RotationRequest, RotationTask,
     Secret, SecretEdit, VersionId,
 };
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
 use super::{Named, Secrets, shown};
-use crate::error::CallError;
 use crate::handlers::convert::durability;
-use crate::parse::field;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 /// How often a waiting call reads the secret.
 const POLL: Duration = Duration::from_millis(20);

@@ -9,17 +9,19 @@ use twinkeep_core::secret::{
     RotationSetup, SecretEdit, SecretName, VALUE_BYTES_MAX,
 };
 use twinkeep_database::{Error as DatabaseError, Login};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::parse::database_credential::{
+    Credential, GROWTH_BYTES_MAX, PASSWORD_BYTES_MAX,
+};
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
 use super::{Named, Secrets, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
 use crate::handlers::databases;
-use crate::limits::check;
-use crate::parse::database_credential::{Credential, GROWTH_BYTES_MAX, PASSWORD_BYTES_MAX};
-use crate::parse::field;
-use crate::pipeline::{AdmittedCall, Handle, operation as op};
 
 /// Marks the second account that the first rotation creates.
 const CLONE_SUFFIX: &str = "_clone";

@@ -6,19 +6,18 @@ use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
     Precondition, Secret, SecretEdit, Selection, VERSIONS_MAX, VersionState,
 };
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::limits::check;
+use twinkeep_pipeline::message::Tokened;
+use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation, Wait};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
 use super::{Named, Secrets, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::limits::check;
-use crate::parse::field;
-use crate::pipeline::message::Tokened;
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{GRACE_MAX, Propagation, Wait};
-use crate::pipeline::{AdmittedCall, Handle};
-use crate::ports::Reached;
 
 fn selection(ids: &[String], numbers: &[u64], current: bool) -> Result<Selection, CallError> {
     check("numbers", numbers.len(), VERSIONS_MAX, "a secret has no more versions")?;

@@ -12,20 +12,19 @@ use twinkeep_core::secret::{
     SecretEdit,
 };
 use twinkeep_core::tag::TAGS_MAX;
+use twinkeep_pipeline::change::{Effect, unexpected_outcome};
+use twinkeep_pipeline::error::{CallError, Invalid};
+use twinkeep_pipeline::message::Tokened;
+use twinkeep_pipeline::parse::reference::KeyRef;
+use twinkeep_pipeline::parse::{field, secret_metadata};
+use twinkeep_pipeline::ports::Reached;
+use twinkeep_pipeline::propagation::{GRACE_MAX, Propagation, Wait};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
 
 use super::{Named, Secrets, shown};
-use crate::error::{CallError, Invalid};
 use crate::handlers::convert::durability;
-use crate::parse::reference::KeyRef;
-use crate::parse::{field, secret_metadata};
-use crate::pipeline::change::{Effect, unexpected_outcome};
-use crate::pipeline::message::Tokened;
-use crate::pipeline::operation as op;
-use crate::pipeline::propagation::{GRACE_MAX, Propagation, Wait};
-use crate::pipeline::{AdmittedCall, Authorized, Handle, recheck};
-use crate::ports::Reached;
-use crate::state::records::Cached;
 
 /// A secret as a change left it.
 type Written = (Box<Secret>, Reached);

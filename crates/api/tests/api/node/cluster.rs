@@ -9,12 +9,6 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use twinkeep_api::ports::{
-    Admit, Admitted, Certificate, ClusterControl, ClusterError, Committed, ControlError,
-    ControlPlane as _, Diagnosis, LeadershipChange, LeadershipStatus, LogPart, NodeStatus,
-    PeerDiagnosis, PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology,
-    TopologyEndpoint, UnsealProgress, UnsealSecret,
-};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::clock::Clock as _;
 use twinkeep_core::command::Command;
@@ -25,6 +19,12 @@ use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterVersion, CommandKey};
 use twinkeep_core::recovery::LastEntry;
 use twinkeep_core::timing::TimingProfile;
+use twinkeep_pipeline::ports::{
+    Admit, Admitted, Certificate, ClusterControl, ClusterError, Committed, ControlError,
+    ControlPlane as _, Diagnosis, LeadershipChange, LeadershipStatus, LogPart, NodeStatus,
+    PeerDiagnosis, PeerHealth, RaisedVersion, Reached, SavedSnapshot, Stage, Topology,
+    TopologyEndpoint, UnsealProgress, UnsealSecret,
+};
 
 use super::{CLUSTER, MemoryControl, START_MS, TestClock, TestVault};
 

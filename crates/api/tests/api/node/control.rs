@@ -8,10 +8,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use twinkeep_api::ports::{
-    Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
-    Vault as _,
-};
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::apply::{Trust, apply_entry};
 use twinkeep_core::command::{
@@ -28,6 +24,10 @@ use twinkeep_core::record::{
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Read, RowMark};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
+use twinkeep_pipeline::ports::{
+    Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
+    Vault as _,
+};
 use twinkeep_testkit::memory::Memory;
 
 use super::{CLUSTER, START_MS, TestVault, caller};

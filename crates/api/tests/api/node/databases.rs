@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twinkeep_api::ports::{DatabaseSession, Databases};
 use twinkeep_core::secret::Database;
 use twinkeep_database::{Error, Login};
+use twinkeep_pipeline::ports::{DatabaseSession, Databases};
 
 /// The only account that may change others.
 const ADMIN: &str = "keeper";

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use twinkeep_api::CallError;
-use twinkeep_api::ports::Hsms;
 use twinkeep_core::hsm::{Access, Findings};
 use twinkeep_core::record::{InstanceRecord, SealRecord, SealedRecord};
 use twinkeep_crypto::Call;
 use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::CallError;
+use twinkeep_pipeline::ports::Hsms;
 
 #[derive(Default)]
 pub(crate) struct NoHsms {

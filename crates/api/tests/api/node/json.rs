@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
-use twinkeep_api::Peer;
 use twinkeep_core::id::InstanceId;
+use twinkeep_pipeline::Peer;
 
 use super::{LONG_TIMEOUT, TestNode, principal};
 

@@ -19,6 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+pub(crate) use cluster::FakeCluster;
+pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -27,9 +29,8 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::{InterceptedService, InterceptorLayer};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Status};
+use twinkeep_api::Operations;
 use twinkeep_api::arrival::Arrivals;
-use twinkeep_api::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
-use twinkeep_api::{Operations, Peer, Principal};
 use twinkeep_audit::call::Call;
 use twinkeep_audit::record::Entry;
 use twinkeep_audit::{Identity as LogIdentity, Log, OpenError, Options};
@@ -40,6 +41,8 @@ use twinkeep_core::id::{ClusterId, InstanceId, KeyId, NodeId};
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::record::{Roots, SealedRecord};
 use twinkeep_core::state::Read;
+use twinkeep_pipeline::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
+use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_pki::{Facts, Identity};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::access_service_client::AccessServiceClient;
@@ -49,11 +52,9 @@ use twinkeep_proto::v1::crypto_service_client::CryptoServiceClient;
 use twinkeep_proto::v1::data_key_service_client::DataKeyServiceClient;
 use twinkeep_proto::v1::instance_service_client::InstanceServiceClient;
 use twinkeep_proto::v1::key_service_client::KeyServiceClient;
+pub(crate) use vault::TestVault;
 
 pub(crate) use self::json::{Json, base64};
-pub(crate) use cluster::FakeCluster;
-pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
-pub(crate) use vault::TestVault;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0x10; 16]);
 /// The instance that keys are made in unless a test says otherwise.
@@ -128,12 +129,12 @@ impl TestNode {
             key_cache_bytes: 16 << 20,
             secret_cache_bytes: 16 << 20,
             control: control.clone(),
-            instances: twinkeep_api::ports::InstanceTable::new(control.clone()),
+            instances: twinkeep_pipeline::ports::InstanceTable::new(control.clone()),
             vault: vault.clone(),
             backends: Backends {
                 software: backend.clone(),
                 hardware: hsms.clone(),
-                external: twinkeep_api::ports::Proxies::new(
+                external: twinkeep_pipeline::ports::Proxies::new(
                     twinkeep_xks::Node {
                         guard: Arc::default(),
                         clock: clock.clone(),

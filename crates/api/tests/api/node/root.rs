@@ -1,7 +1,6 @@
 //! Root key ceremonies of the fake cluster. The keys and files are placeholders; the commands and
 //! their checks are real.
 
-use twinkeep_api::ports::{ClusterError, Committed, ControlPlane as _, Reached, Stage};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{Epoch, InstanceId};
@@ -16,6 +15,7 @@ use twinkeep_core::root::{
     Staged, Starter,
 };
 use twinkeep_envelope::SecretBytes;
+use twinkeep_pipeline::ports::{ClusterError, Committed, ControlPlane as _, Reached, Stage};
 
 use super::{FakeCluster, OPERATORS, caller};
 

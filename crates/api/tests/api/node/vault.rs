@@ -4,7 +4,6 @@
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use twinkeep_api::ports::{Vault, VaultError};
 use twinkeep_audit::signed::{PublicKey, Signer};
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::audit::Destination;
@@ -17,6 +16,7 @@ use twinkeep_core::record::{
 use twinkeep_core::state::Read;
 use twinkeep_envelope::record::{RecordBinding, Wrap, WrapLevel};
 use twinkeep_envelope::{OpenKey, SecretBytes};
+use twinkeep_pipeline::ports::{Vault, VaultError};
 
 use super::CLUSTER;
 

@@ -1,11 +1,11 @@
 //! Who can point a credential where, and which other changes a rotation allows.
 
 use serde_json::json;
-use twinkeep_api::ports::ControlPlane as _;
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::instance::Release;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record as _};
 use twinkeep_core::state::Table;
+use twinkeep_pipeline::ports::ControlPlane as _;
 
 use super::{
     FIRST_PASSWORD, PUT, UPDATE, connection, db, logs_in, new_secret, read, rotate, start,

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
-use twinkeep_api::parse::database_credential::Credential;
+use twinkeep_pipeline::parse::database_credential::Credential;
 
 #[test]
 fn byte_order_mark_and_line_ends_are_accepted_and_other_shapes_are_not() {

@@ -2,8 +2,8 @@
 
 use axum::response::Response;
 use http::StatusCode;
-use twinkeep_api::Failure;
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
 
 use super::messages;

@@ -22,7 +22,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use prost::Message as _;
-use twinkeep_api::{Operations, Principal};
+use twinkeep_api::Operations;
+use twinkeep_pipeline::Principal;
 use twinkeep_pki::ConnectInfo;
 
 use self::calls::{Api, Call};

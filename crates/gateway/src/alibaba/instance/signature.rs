@@ -8,7 +8,8 @@ use ring::digest::{SHA256, digest};
 use time::PrimitiveDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
-use twinkeep_api::{ClientKeyError, Operations, Principal};
+use twinkeep_api::{ClientKeyError, Operations};
+use twinkeep_pipeline::Principal;
 
 use super::error::{Code, Error};
 use super::protocol::header;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
-use twinkeep_api::Failure;
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Failure;
 use twinkeep_proto::v1::ErrorReason;
 
 use crate::http::json_response;

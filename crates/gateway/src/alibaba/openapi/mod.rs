@@ -31,8 +31,9 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use twinkeep_api::{Operations, Peer, Principal};
+use twinkeep_api::Operations;
 use twinkeep_core::record::ClusterVersion;
+use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_pki::ConnectInfo;
 
 use self::actions::table;

@@ -8,8 +8,9 @@ use std::ops::Range;
 
 use futures::future::BoxFuture;
 use serde_json::Value;
-use twinkeep_api::{ListKind, Principal};
+use twinkeep_api::ListKind;
 use twinkeep_core::id::InstanceId;
+use twinkeep_pipeline::Principal;
 use twinkeep_proto::v1;
 
 use super::cursors::{Cursor, KnownList};

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message as _;
-use twinkeep_api::{Operations, Peer, Rpc};
+use twinkeep_api::{Operations, Rpc};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Peer;
 use twinkeep_xks::messages::printable;
 
 use super::cursors::Cursors;

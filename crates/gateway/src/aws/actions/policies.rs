@@ -1,9 +1,10 @@
 //! A key's one policy, named `default`.
 
 use serde_json::{Value, json};
-use twinkeep_api::parse::aws_policy::{self, default_document};
-use twinkeep_api::parse::policy_document::BYTES_MAX;
 use twinkeep_core::arn::Account;
+use twinkeep_pipeline::parse::aws_policy;
+use twinkeep_pipeline::parse::aws_policy::default_document;
+use twinkeep_pipeline::parse::policy_document::BYTES_MAX;
 use twinkeep_proto::v1;
 
 use super::metadata::{account, load};

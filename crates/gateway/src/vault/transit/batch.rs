@@ -6,7 +6,7 @@ use futures::future::join_all;
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::Value;
-use twinkeep_api::limits::{BATCH_PARALLEL, BUSY_RETRY};
+use twinkeep_pipeline::limits::{BATCH_PARALLEL, BUSY_RETRY};
 use twinkeep_proto::v1::ErrorReason;
 
 use crate::limits::{VAULT_BATCH_ITEMS_MAX, VAULT_BATCH_WAIT_MAX};

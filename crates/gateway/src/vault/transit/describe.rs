@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
-use twinkeep_api::limits::PAGE_SIZE_MAX;
+use twinkeep_pipeline::limits::PAGE_SIZE_MAX;
 use twinkeep_pki::pem;
 use twinkeep_proto::v1::{self, ErrorReason, KeySpec, KeyUsage, TransitCipher};
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use twinkeep_api::ports::{CallerIssuer as _, Issued};
 use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::recovery::add_admin;
 use twinkeep_core::state::{Fault, Write};
 use twinkeep_keyring::CommandVerifier;
+use twinkeep_pipeline::ports::{CallerIssuer as _, Issued};
 use twinkeep_pki::{PrivateKey, pem};
 
 use super::point::Point;

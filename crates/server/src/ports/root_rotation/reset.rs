@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use twinkeep_api::ports::{ClusterError, ControlError};
 use twinkeep_core::ca::{self, CaRecord, CaSet};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::name::CallerName;
@@ -10,6 +9,7 @@ use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::root::{Reset, RootOrder};
 use twinkeep_core::state::Read;
 use twinkeep_keyring::Keyring;
+use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_pki::{Facts, Validity, certificate, pem};
 
 use crate::ports::authorities::Authorities;

@@ -16,24 +16,24 @@ use twinkeep_core::secret::{
     RotationTask, Secret, SecretRefusal,
 };
 use twinkeep_database::Error as DatabaseError;
+use twinkeep_pipeline::change::{Changes, unexpected_outcome};
+use twinkeep_pipeline::error::reason::Coded as _;
+use twinkeep_pipeline::error::{CallError, VaultError, failure};
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::metrics::{ROTATION_SECONDS, SCHEDULED_TASKS_TOTAL};
+use twinkeep_pipeline::parse::database_credential::Credential;
+use twinkeep_pipeline::ports::DatabaseSession;
+use twinkeep_pipeline::propagation::Wait;
+use twinkeep_pipeline::{Actor, recheck};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::Scheduler;
 use super::values::{Values, unusable};
-use crate::error::reason::Coded as _;
-use crate::error::{CallError, VaultError, failure};
 use crate::handlers::databases;
 use crate::handlers::material::random_id;
 use crate::handlers::objects::propose;
 use crate::handlers::secrets::{generate_password, is_clone};
-use crate::limits::DEADLINE_DEFAULT;
-use crate::metrics::{ROTATION_SECONDS, SCHEDULED_TASKS_TOTAL};
-use crate::parse::database_credential::Credential;
-use crate::pipeline::change::{Changes, unexpected_outcome};
-use crate::pipeline::propagation::Wait;
-use crate::pipeline::{Actor, recheck};
-use crate::ports::DatabaseSession;
 
 /// Most bytes of a stored error message.
 const MESSAGE_BYTES_MAX: usize = 1024;

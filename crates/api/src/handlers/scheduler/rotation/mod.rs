@@ -18,11 +18,11 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::secret::{RotationDue, SecretName};
 use twinkeep_core::state::Fault;
+use twinkeep_pipeline::ports::ControlPlane;
+use twinkeep_pipeline::state::page::records_after;
 
 pub(crate) use self::problems::rotation_problems;
 use super::{INTERVAL, Scheduler};
-use crate::ports::ControlPlane;
-use crate::state::page::records_after;
 
 /// How often the leader looks for due secrets. A caller of RotateSecret waits that long.
 const POLL: Duration = Duration::from_millis(100);

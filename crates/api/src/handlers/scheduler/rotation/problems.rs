@@ -7,12 +7,12 @@ use metrics::gauge;
 use tokio::time::sleep;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::secret::RotationDue;
+use twinkeep_pipeline::AdmittedCall;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::metrics::ROTATION_PROBLEM_SECRETS;
 use twinkeep_proto::v1;
 
 use super::{Scheduler, entries_until};
-use crate::error::CallError;
-use crate::metrics::ROTATION_PROBLEM_SECRETS;
-use crate::pipeline::AdmittedCall;
 
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// Longer than the default grace period, which a rotation waits out after the loss of a node.

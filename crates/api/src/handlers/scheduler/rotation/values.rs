@@ -11,18 +11,18 @@ use twinkeep_core::secret::{Secret, SecretRefusal, Value, Version, VersionState}
 use twinkeep_crypto::{Call, KeyHandle, generate_data_key, secret_value};
 use twinkeep_envelope::Context;
 use twinkeep_envelope::ciphertext::Header;
+use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
+use twinkeep_pipeline::parse::database_credential::Credential;
+use twinkeep_pipeline::ports::Backend;
+use twinkeep_pipeline::recheck::check_enabled;
+use twinkeep_pipeline::state::records::Cached;
 use twinkeep_xks::Attribution;
 use zeroize::Zeroizing;
 
 use super::Scheduler;
-use crate::error::CallError;
 use crate::handlers::keys::{is_exposed, rotate_if_exposed};
 use crate::handlers::material::random_id;
-use crate::limits::DEADLINE_DEFAULT;
-use crate::parse::database_credential::Credential;
-use crate::pipeline::recheck::check_enabled;
-use crate::ports::Backend;
-use crate::state::records::Cached;
 
 /// The keys of secrets, for one attempt.
 #[derive(Clone, Copy)]

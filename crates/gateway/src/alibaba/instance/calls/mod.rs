@@ -14,8 +14,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use prost::Message;
-use twinkeep_api::{Operations, Peer, Rpc};
+use twinkeep_api::{Operations, Rpc};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Peer;
 
 use super::error::{Code, Error};
 use super::protocol::{API_NAME, KEY_VERSION, header, respond};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use ::base64::Engine as _;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use twinkeep_api::EncryptMode;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_envelope::text;
+use twinkeep_pipeline::EncryptMode;
 use twinkeep_proto::v1::{self, Algorithm};
 
 use super::values::base64;

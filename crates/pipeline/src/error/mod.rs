@@ -1,0 +1,615 @@
+//! Why a call fails.
+//!
+//! [`CallError`] holds the facts, `reason.rs` gives each error its stable reason and status code,
+//! and `failure.rs` turns it into what the caller sees.
+
+pub mod failure;
+mod log_limit;
+mod port;
+pub mod reason;
+
+use std::time::Duration;
+
+use twinkeep_audit::{AppendError, Outage, TailError};
+use twinkeep_core::access::{Permission, Role};
+use twinkeep_core::external::ExternalRefusal;
+use twinkeep_core::hsm::HsmRefusal;
+use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId};
+use twinkeep_core::instance::InstanceRefusal;
+use twinkeep_core::key::{KeyState, KeyUsage};
+use twinkeep_core::lifecycle::{AliasName, LifecycleRefusal};
+use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_core::secret::{AccountName, RotationRefusal, SecretName, SecretRefusal};
+use twinkeep_core::state::Fault;
+
+pub use self::port::{ClusterError, ControlError, IssueError, VaultError};
+use crate::limits::{
+    CALLER_CALLS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX, OverLimit, QUEUE_TIME_MAX,
+};
+
+/// Names the roles that have a permission, as requests name them.
+fn roles_with(permission: Permission) -> String {
+    let roles = Role::ALL.iter().filter(|role| role.permits(permission));
+    let names: Vec<_> = roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
+    match names.is_empty() {
+        true => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
+            .to_owned(),
+        false => format!("grant a role with this permission: {}", names.join(", ")),
+    }
+}
+
+/// Why a call failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The caller could not be authenticated.
+    #[error(transparent)]
+    Unauthenticated(#[from] Unauthenticated),
+    /// The caller lacks the permission, or the resource does not exist. Both give the same message.
+    #[error(
+        "permission {0} is missing on the requested resource, or the resource does not exist; an \
+         admin can {roles}",
+        roles = roles_with(*.0)
+    )]
+    Denied(Permission),
+    /// A role or policy allows the call, and a statement denies it.
+    #[error("a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`", .0.action())]
+    DeniedByPolicy(Permission),
+    /// The change would remove the caller's own ability to manage access.
+    #[error("this would lock you out: {0}")]
+    OwnLockout(&'static str),
+    /// The step does not suit the phase of the CA rotation.
+    #[error("{0}")]
+    CaPhase(&'static str),
+    /// Callers depend on the CAs that would no longer be trusted.
+    #[error(
+        "callers such as {0} still depend on the CAs that would no longer be trusted; list them \
+         with `twinkeep cluster rotate-ca status` and renew their certificates, or set force (--force)"
+    )]
+    OldCertificatesInUse(twinkeep_core::name::CallerName),
+    /// Several of the caller's instances have a secret of this name.
+    #[error("secret {0} exists in several instances; give instance_id (--instance)")]
+    AmbiguousSecret(SecretName),
+    /// A new JWT issuer's keys cannot be fetched.
+    #[error("the issuer's keys cannot be loaded: {0}")]
+    Jwks(String),
+    /// A field of the request is wrong.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// An encrypted page token cannot be decrypted.
+    #[error(
+        "page_token is damaged, belongs to another caller or list, or predates a rotation of the \
+         cluster's keys; start the list again with an empty page_token"
+    )]
+    InvalidPageToken,
+    /// A field of the request is over its limit.
+    #[error(transparent)]
+    OverLimit(#[from] OverLimit),
+    /// The caller has as many calls open as it may.
+    #[error(
+        "the caller already has {CALLER_CALLS_MAX} calls in flight on this node; retry when one \
+         completes"
+    )]
+    Busy,
+    /// The call waited too long in the queue.
+    #[error(
+        "this node is overloaded: the call was not started within {} ms; retry later, or call \
+         another node",
+        QUEUE_TIME_MAX.as_millis()
+    )]
+    Overloaded,
+    /// The call allows shedding, and its audit record would wait for a slow disk.
+    #[error(
+        "this node's audit disk is slow; call another node, or repeat the call without allowing shedding"
+    )]
+    AuditLogSlow,
+    /// The call allows shedding, and needs state that this node has not applied yet.
+    #[error(
+        "this node's state is behind; call another node, or repeat the call without allowing shedding"
+    )]
+    StateBehind,
+    /// The caller has as many streams open as it may.
+    #[error(
+        "the caller already has {CALLER_STREAMS_MAX} crypto streams open on this node; reuse \
+         those streams, or call another node"
+    )]
+    TooManyStreams,
+    /// The caller has as many audit searches open as it may.
+    #[error(
+        "the caller already has {CALLER_SEARCHES_MAX} audit searches open on this node; retry when one completes"
+    )]
+    TooManySearches,
+    /// A field was corrupted in transit.
+    #[error(
+        "{field} does not match {field}_crc32c: the data was corrupted in transit; retry the call"
+    )]
+    Checksum {
+        /// The field.
+        field: &'static str,
+    },
+    /// The resource does not exist. Returned only to callers who may list all resources of its
+    /// kind.
+    #[error("{what} {id} does not exist")]
+    NotFound {
+        /// `key`, `instance`, `node` or `key version`.
+        what: &'static str,
+        /// Its id as the caller wrote it, checked.
+        id: String,
+    },
+    /// The caller may use aliases of this name in several instances.
+    #[error("{0} exists in several instances; write INSTANCE/{0}")]
+    AmbiguousAlias(AliasName),
+    /// The caller has access to several instances and no default, so this name is not looked up.
+    #[error(
+        "{0} is ambiguous: the caller has access to several instances, and none is its default; name the instance (INSTANCE/alias/NAME, or --instance), or have a cluster admin run `twinkeep access set-default-instances`"
+    )]
+    NoDefaultInstance(String),
+    /// A call about the whole cluster came by an instance's name.
+    #[error(
+        "an instance's endpoint reaches only that instance; for this call, connect to a node's own name or address"
+    )]
+    InstanceEndpoint,
+    /// The instance's end date has passed.
+    #[error(
+        "instance {0} has expired and keeps all its keys; an admin can renew it with `twinkeep instance renew {0} --months N`"
+    )]
+    InstanceExpired(InstanceId),
+    /// The call comes from outside the instance's VPCs.
+    #[error(
+        "the source address {} is in no VPC that is associated with instance {instance}; an admin can run `twinkeep instance \
+         associate-vpc`, or add the address to a VPC",
+        address.map_or_else(|| "of this call".to_owned(), |address| address.to_string())
+    )]
+    OutsideVpc {
+        /// The instance.
+        instance: InstanceId,
+        /// The TCP peer.
+        address: Option<std::net::IpAddr>,
+    },
+    /// This node is in neither of the instance's zones.
+    #[error(
+        "this node's zone does not serve instance {0}; call a node in one of the instance's zones"
+    )]
+    OtherZone(InstanceId),
+    /// The instance's callers exceed its QPS quota.
+    #[error(
+        "instance {instance} is over its quota of {qps} operations per second; retry later, or have an admin upgrade it"
+    )]
+    Throttled {
+        /// The instance.
+        instance: InstanceId,
+        /// Its quota.
+        qps: u32,
+        /// When the quota has room again.
+        retry_after: Duration,
+    },
+    /// The caller or instance exceeds a rate limit of control calls.
+    #[error(
+        "the rate limit {limit} of {per_s} per second is exceeded; retry later, or have a cluster admin run `twinkeep cluster rate-limits --{limit} RATE`"
+    )]
+    RateLimited {
+        /// The limit, such as `caller-writes`.
+        limit: &'static str,
+        /// Its calls per second.
+        per_s: u32,
+        /// When the limit has room again.
+        retry_after: Duration,
+    },
+    /// A full backlog stops the use of keys.
+    #[error(
+        "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep audit status` shows why \
+         delivery is failing"
+    )]
+    AuditBacklogFull(InstanceId),
+    /// An instance's admin names a shared resource that is not assigned to the instance.
+    #[error("{0}")]
+    NotAssigned(&'static str),
+    /// Another instance or the seal has the HSM user on this endpoint.
+    #[error(
+        "{owner} has the same HSM user on endpoint {endpoint}, and wrong passwords would lock it \
+         out; assign another endpoint or user"
+    )]
+    HsmUserInUse {
+        /// The endpoint.
+        endpoint: twinkeep_core::name::EndpointName,
+        /// The instance or the seal, for people.
+        owner: String,
+    },
+    /// A database refused a step, or was not reached.
+    #[error("{0} failed: {1}")]
+    Database(&'static str, Box<twinkeep_database::Error>),
+    /// Another instance lists the account for the same database.
+    #[error(
+        "instance {1} lists the account `{0}` for the same address, and two rotations would lock \
+         each other out; remove it there first"
+    )]
+    DatabaseAccountShared(AccountName, InstanceId),
+    /// The value of a secret that a rotation needs has the wrong shape.
+    #[error("secret {0} is not a database credential: {1}")]
+    NotACredential(SecretName, &'static str),
+    /// A zone was lost during a rotation, before the database was changed.
+    #[error("zone {0} is unavailable; the rotation continues when both zones are in sync")]
+    RotationNeedsZone(twinkeep_core::name::ZoneName),
+    /// The leader recorded this failure.
+    #[error("the secret was not rotated, and the cluster keeps retrying: {0}")]
+    RotationFailed(String),
+    /// The test write to a bucket failed.
+    #[error("bucket: {0}")]
+    Bucket(#[from] twinkeep_delivery::BucketError),
+    /// A re-import brings other material.
+    #[error(
+        "the material differs from what was first imported into key {0}; import it as a new key instead"
+    )]
+    IncorrectMaterial(KeyId),
+    /// The key's state forbids its use.
+    #[error("key {key} is {state}; {hint}", hint = hint(*.state))]
+    KeyUnusable {
+        /// The key.
+        key: KeyId,
+        /// Its state.
+        state: KeyState,
+    },
+    /// The key version was created a moment ago and may not survive the loss of a zone yet.
+    #[error(
+        "version {version} of key {key} cannot be used until it is durable in every zone; retry \
+         the call"
+    )]
+    NotDurableYet {
+        /// The key.
+        key: KeyId,
+        /// Its version.
+        version: KeyVersionNumber,
+    },
+    /// A ciphertext names a version that this node does not have, and the node cannot find out
+    /// whether it exists.
+    #[error(
+        "this node has not seen version {version} of key {key} and cannot reach the leader; retry on another node"
+    )]
+    VersionNotSeen {
+        /// The key.
+        key: KeyId,
+        /// The version in the ciphertext.
+        version: KeyVersionNumber,
+    },
+    /// A ciphertext names a version number that only an earlier incarnation can have used.
+    #[error(
+        "key {key} has no version {version}: it was lost when the cluster was restored or \
+         recovered, or the ciphertext is damaged; only a backup with that version can decrypt it"
+    )]
+    KeyVersionLost {
+        /// The key.
+        key: KeyId,
+        /// The version in the ciphertext.
+        version: KeyVersionNumber,
+    },
+    /// A member of the cluster was to be acknowledged as lost.
+    #[error(
+        "node {0} is still a member of the cluster and may deliver more records; if it is lost, \
+         run `twinkeep cluster remove {0}` first"
+    )]
+    NodeNotLost(NodeId),
+    /// The version is below a minimum version of its transit key.
+    #[error(
+        "version {version} of key {key} is too old: the key's {setting} is {min}; use a newer version, or lower the minimum"
+    )]
+    KeyVersionTooOld {
+        /// The key.
+        key: KeyId,
+        /// The version in the request.
+        version: KeyVersionNumber,
+        /// The name of the minimum.
+        setting: &'static str,
+        /// Its value.
+        min: KeyVersionNumber,
+    },
+    /// A hardware or external instance was asked for a transit key.
+    #[error("transit keys need a software instance; choose one, or create an ordinary key")]
+    TransitNeedsSoftware,
+    /// The key is not of a kind that can be rotated.
+    #[error("key {key} cannot be rotated: {why}; create a new key instead")]
+    NotRotatable {
+        /// The key.
+        key: KeyId,
+        /// Why not.
+        why: &'static str,
+    },
+    /// A secret would be encrypted under a key version that an attacker may know.
+    #[error(
+        "key {0} was exposed in a compromise and cannot be rotated, so it encrypts no more secrets; \
+         create a new key, and move the secret to it with `twinkeep secret re-encrypt`"
+    )]
+    KeyExposed(KeyId),
+    /// The key is for something else.
+    #[error("key {key} is for {usage}; this call requires a key for {wanted}")]
+    WrongUsage {
+        /// The key.
+        key: KeyId,
+        /// The key's usage.
+        usage: KeyUsage,
+        /// The usage that the call needs.
+        wanted: KeyUsage,
+    },
+    /// An administrator tried to revoke their own admin role. The other holders may be names for
+    /// which no credential exists.
+    #[error(
+        "administrators cannot revoke their own admin role, so that a working admin always \
+         remains; grant the role to another caller, who can then revoke yours"
+    )]
+    OwnAdmin,
+    /// The timing profile would reduce the cluster's availability.
+    #[error("the timing profile does not suit this cluster: {0}; use `force` to set it anyway")]
+    UnsuitableTiming(String),
+    /// Data nodes disagree about the time, so none of their clocks can replace the replicated one.
+    #[error(
+        "the clock of node {node} differs from this node's by {seconds} s; correct the clocks of all data nodes first"
+    )]
+    ClocksDisagree {
+        /// The other node.
+        node: NodeId,
+        /// The difference.
+        seconds: u64,
+    },
+    /// The ciphertext does not open, for whatever cause.
+    #[error("the ciphertext cannot be decrypted with this key and encryption context")]
+    InvalidCiphertext,
+    /// State that the call depends on changed while the call ran.
+    #[error("the key or the caller's roles changed during the call; retry the call")]
+    ConcurrentChange,
+    /// The node's state is stale, and the key must not be used on stale state.
+    #[error(
+        "this node has not heard from a leader {}, and its state is too stale to use this key; \
+         call another node",
+        for_how_long(*.age)
+    )]
+    StaleState {
+        /// Time since the state was last known to be new; `None` on a node that never knew.
+        age: Option<Duration>,
+    },
+    /// The node's disk may be an old copy, with keys and roles that have since been revoked.
+    #[error(
+        "since this node started, no peer has confirmed that its disk was not rolled back; call \
+         another node, or check this node's logs if there is none"
+    )]
+    DiskUnconfirmed,
+    /// The replicated state refused the change.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The replicated state could not be read or changed.
+    #[error(transparent)]
+    Control(ControlError),
+    /// A record was neither sealed nor opened.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    /// The key's backend failed.
+    #[error(transparent)]
+    Backend(#[from] twinkeep_crypto::Error),
+    /// The backend refuses material that the store holds.
+    #[error("the key's backend rejected the stored key material")]
+    BadMaterial(#[source] twinkeep_crypto::Error),
+    /// An HSM was not connected. Never sent again by clients: each attempt may cost its user a try.
+    #[error("the HSM was not connected: {0}")]
+    NotConnected(String),
+    /// The HSM was not reached and no password was sent, so another node may succeed.
+    #[error("the HSM was not connected, and no password was tried: {0}")]
+    HsmNotReached(String),
+    /// The HSM or the cluster failed during an import's single attempt. A retry would only report
+    /// that the import does not exist.
+    #[error("an import allows only one attempt; start a new import: {0}")]
+    ImportSpent(String),
+    /// The cluster was not changed.
+    #[error(transparent)]
+    Cluster(ClusterError),
+    /// There is no certificate.
+    #[error(transparent)]
+    Issue(#[from] IssueError),
+    /// The audit log does not work.
+    #[error("the audit log of this node is not accepting records; call another node")]
+    Audit(#[from] AppendError),
+    /// The audit log did not work before the handler could run, so nothing has changed.
+    #[error("the audit log of this node is not accepting records; call another node")]
+    AuditAtAdmission(#[source] AppendError),
+    /// The audit log cannot be read.
+    #[error("the audit log of this node cannot be read")]
+    AuditTail(#[from] TailError),
+    /// The state store failed.
+    #[error(transparent)]
+    State(#[from] Fault),
+    /// A change came back as another kind of change.
+    #[error("a write returned the unexpected result {0:?}")]
+    UnexpectedOutcome(Box<Applied>),
+    /// The replicated state lacks a record that another one names.
+    #[error("the replicated state lacks {0}")]
+    Missing(String),
+}
+
+impl CallError {
+    /// Returns a function that names the step in which a database failed.
+    pub fn database(step: &'static str) -> impl Fn(twinkeep_database::Error) -> Self + Copy {
+        move |error| Self::Database(step, Box::new(error))
+    }
+
+    /// Marks the error of a call whose handler has not run.
+    pub(crate) fn at_admission(self) -> Self {
+        match self {
+            Self::Audit(error) => Self::AuditAtAdmission(error),
+            other => other,
+        }
+    }
+}
+
+const fn hint(state: KeyState) -> &'static str {
+    match state {
+        KeyState::Enabled => "it may be used",
+        KeyState::Disabled => "a key admin can enable it again",
+        KeyState::PendingDeletion => "a key admin can cancel its deletion",
+        KeyState::Destroyed => "its material no longer exists",
+        KeyState::PendingImport => {
+            "its material has expired, was deleted or was never imported; a key admin can import it"
+        }
+    }
+}
+
+/// Why the caller could not be authenticated.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unauthenticated {
+    /// No certificate was shown.
+    #[error(
+        "the connection has no client certificate; connect with a certificate issued by the \
+         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`), or send a bearer token"
+    )]
+    NoCertificate,
+    /// The certificate is a node's.
+    #[error("the certificate is a node certificate; callers need a certificate from the caller CA")]
+    NotACaller,
+    /// The certificate is of another cluster.
+    #[error("the certificate belongs to another cluster")]
+    OtherCluster,
+    /// The certificate is not valid now.
+    #[error("the certificate is not valid now; renew it, and check the clock on both sides")]
+    NotValidNow,
+    /// A signed request was not accepted, for this reason.
+    #[error("{0}")]
+    Signature(&'static str),
+    /// The bearer token has expired or is not valid yet.
+    #[error(
+        "the bearer token has expired or is not valid yet; get a new one, and check the clock on both sides"
+    )]
+    TokenExpired,
+    /// The certificate or token is revoked.
+    #[error("credential {0} is revoked")]
+    Revoked(twinkeep_core::credential::CredentialId),
+    /// The certificate's CA is no longer trusted.
+    #[error(
+        "the certificate's CA was retired; reconnect with a renewed certificate, or ask an admin \
+         for a new one (`twinkeep access issue-certificate`)"
+    )]
+    RetiredCa,
+    /// This node cannot verify the token. Another node may be able to.
+    #[error("{0}")]
+    Unverifiable(&'static str),
+}
+
+impl Unauthenticated {
+    /// One message for every cause, so that an unauthenticated caller learns nothing about an id.
+    pub const ACCESS_KEY: &str =
+        "the AccessKey is unknown or revoked, or the signature does not match its secret";
+}
+
+/// Why a field of a request is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    /// The field is needed and empty.
+    #[error("{field} is missing; {hint}")]
+    Missing {
+        /// The field.
+        field: &'static str,
+        /// The value to provide.
+        hint: &'static str,
+    },
+    /// The field is not written as it should be.
+    #[error("{field}: {problem}")]
+    Text {
+        /// The field.
+        field: &'static str,
+        /// The problem and the expected format.
+        problem: String,
+    },
+    /// The number names no value of the field's enum.
+    #[error("{field} has the value {number}, which this version does not support")]
+    UnknownValue {
+        /// The field.
+        field: &'static str,
+        /// The number on the wire.
+        number: i32,
+    },
+    /// The number is outside the field's range.
+    #[error("{field} is {number}; {range}")]
+    OutOfRange {
+        /// The field.
+        field: &'static str,
+        /// The number.
+        number: u64,
+        /// The allowed range.
+        range: &'static str,
+    },
+    /// Two fields do not go together.
+    #[error("{one} and {other} cannot be combined; {hint}")]
+    Both {
+        /// One field.
+        one: &'static str,
+        /// The other.
+        other: &'static str,
+        /// The remedy.
+        hint: &'static str,
+    },
+}
+
+impl From<HsmRefusal> for CallError {
+    fn from(refusal: HsmRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<LifecycleRefusal> for CallError {
+    fn from(refusal: LifecycleRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<InstanceRefusal> for CallError {
+    fn from(refusal: InstanceRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<ExternalRefusal> for CallError {
+    fn from(refusal: ExternalRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<RotationRefusal> for CallError {
+    fn from(refusal: RotationRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<SecretRefusal> for CallError {
+    fn from(refusal: SecretRefusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+impl From<twinkeep_xks::InvalidSetting> for CallError {
+    fn from(invalid: twinkeep_xks::InvalidSetting) -> Self {
+        Invalid::Text { field: invalid.field, problem: invalid.problem.to_owned() }.into()
+    }
+}
+
+impl From<ControlError> for CallError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            // The gate then checks the caller again, and repeats the handler under the new keys.
+            ControlError::EpochChanged => Self::ConcurrentChange,
+            error => Self::Control(error),
+        }
+    }
+}
+
+impl From<ClusterError> for CallError {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::Control(ControlError::EpochChanged) => Self::ConcurrentChange,
+            error => Self::Cluster(error),
+        }
+    }
+}
+
+impl From<Outage> for CallError {
+    fn from(outage: Outage) -> Self {
+        Self::Audit(outage.into())
+    }
+}
+
+fn for_how_long(age: Option<Duration>) -> String {
+    age.map_or_else(|| "since it started".to_owned(), |age| format!("for {} s", age.as_secs()))
+}

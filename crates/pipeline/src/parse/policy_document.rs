@@ -1,0 +1,480 @@
+//! Policies in JSON, in the style of Alibaba Cloud RAM and AWS IAM, and the ready-made ones.
+//!
+//! Parsing is strict. An element that is unknown, repeated or empty is an error, because ignoring
+//! it could widen access.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::net::IpAddr;
+
+use serde::Deserialize;
+use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value, json};
+use twinkeep_core::access::Permission;
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::network::Cidr;
+use twinkeep_core::policy::{
+    Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement, Test, Values,
+};
+use twinkeep_core::tag::TagKey;
+use twinkeep_pki::input::without_bom;
+use twinkeep_pki::text::plain;
+
+/// Most bytes of a document.
+pub const BYTES_MAX: usize = 32 << 10;
+/// Most statements of a policy.
+pub const STATEMENTS_MAX: usize = 100;
+/// Most principals, actions, resources and condition values of a policy, together.
+pub const VALUES_MAX: usize = 1000;
+/// Most callers that a key's or secret's policy allows. Setting it rewrites the binding of each.
+const GRANTEES_MAX: usize = 64;
+/// Most bytes of one such value.
+const VALUE_BYTES_MAX: usize = 300;
+
+pub(super) const TAG: &str = "kms:tag/";
+pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
+pub(super) const SOURCE: &str = "acs:SourceIp";
+
+/// The ready-made policies and their actions.
+pub const TEMPLATES: [(&str, &[Permission]); 6] = {
+    use Permission as P;
+    [
+        (
+            "encrypt-only",
+            &[
+                P::Encrypt,
+                P::GenerateDataKey,
+                P::GenerateDataKeyWithoutPlaintext,
+                P::GetPublicKey,
+                P::DescribeKey,
+            ],
+        ),
+        ("decrypt-only", &[P::Decrypt, P::DescribeKey]),
+        ("sign-only", &[P::Sign, P::GenerateMac, P::GetPublicKey, P::DescribeKey]),
+        ("verify-only", &[P::Verify, P::VerifyMac, P::GetPublicKey, P::DescribeKey]),
+        ("secret-reader", &[P::GetSecretValue, P::DescribeSecret, P::ListSecrets]),
+        (
+            "secret-admin",
+            &[
+                P::CreateSecret,
+                P::PutSecretValue,
+                P::GetSecretValue,
+                P::DescribeSecret,
+                P::ListSecrets,
+                P::UpdateSecret,
+                P::UpdateSecretVersionStage,
+                P::DeleteSecret,
+                P::RestoreSecret,
+                P::RotateSecret,
+                P::UpdateSecretRotationPolicy,
+            ],
+        ),
+    ]
+};
+
+/// The kind of resource that a policy is attached to, which limits its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A caller, in an instance or in [`InstanceId::CLUSTER`].
+    Caller(InstanceId),
+    /// A key.
+    Key,
+    /// A secret.
+    Secret,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "PascalCase",
+    expecting = "an object with Version and Statement"
+)]
+struct Document {
+    version: Option<String>,
+    statement: Vec<Written>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "PascalCase",
+    expecting = "a statement with Effect and Action"
+)]
+pub(super) struct Written {
+    #[serde(default)]
+    pub(super) sid: String,
+    pub(super) effect: String,
+    #[serde(default)]
+    pub(super) principal: List,
+    pub(super) action: List,
+    #[serde(default)]
+    pub(super) resource: List,
+    #[serde(default)]
+    pub(super) condition: Pairs<Pairs<List>>,
+}
+
+/// One string, or a list that is not empty.
+#[derive(Default)]
+pub(super) struct List(pub(super) Vec<String>);
+
+impl<'de> Deserialize<'de> for List {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Strings;
+        impl<'de> Visitor<'de> for Strings {
+            type Value = List;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string or a list of strings")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<List, E> {
+                Ok(List(vec![text.to_owned()]))
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<List, A::Error> {
+                let items = Vec::deserialize(de::value::SeqAccessDeserializer::new(items))?;
+                if items.is_empty() {
+                    Err(de::Error::custom("the list is empty"))
+                } else {
+                    Ok(List(items))
+                }
+            }
+        }
+        deserializer.deserialize_any(Strings)
+    }
+}
+
+/// An object in which no name occurs twice.
+#[derive(Default)]
+pub(super) struct Pairs<V>(pub(super) Vec<(String, V)>);
+
+impl<'de, V: Deserialize<'de>> Deserialize<'de> for Pairs<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Members<V>(PhantomData<V>);
+        impl<'de, V: Deserialize<'de>> Visitor<'de> for Members<V> {
+            type Value = Pairs<V>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Pairs<V>, A::Error> {
+                let mut pairs: Vec<(String, V)> = Vec::new();
+                while let Some((name, value)) = members.next_entry::<String, V>()? {
+                    if pairs.iter().any(|(known, _)| *known == name) {
+                        return Err(de::Error::custom(format!(
+                            "`{name}` occurs twice; combine the two"
+                        )));
+                    }
+                    pairs.push((name, value));
+                }
+                Ok(Pairs(pairs))
+            }
+        }
+        deserializer.deserialize_map(Members(PhantomData))
+    }
+}
+
+/// Parses a document.
+///
+/// # Errors
+/// The place and kind of the first mistake, safe to print.
+pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
+    let read = || {
+        if text.len() > BYTES_MAX {
+            return Err(format!(
+                "it has {} bytes, and the limit is {BYTES_MAX}; split the policy",
+                text.len()
+            ));
+        }
+        let mut json = serde_json::Deserializer::from_str(without_bom(text));
+        let document: Document =
+            serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string())?;
+        json.end().map_err(|error| error.to_string())?;
+        if document.version.is_some_and(|version| version != "1") {
+            return Err("Version: write \"1\"".to_owned());
+        }
+        policy(document.statement, kind)
+    };
+    read().map_err(printable)
+}
+
+/// Expands a ready-made policy.
+///
+/// # Errors
+/// As [`parse`].
+pub fn template(
+    name: &str,
+    resources: &[String],
+    principals: &[String],
+    kind: Kind,
+) -> Result<Policy, String> {
+    let names = || TEMPLATES.map(|(name, _)| name).join(", ");
+    let (name, actions) = TEMPLATES
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .ok_or_else(|| format!("choose one of {}", names()))?;
+    let statement = Written {
+        sid: (*name).to_owned(),
+        effect: Effect::Allow.to_string(),
+        principal: List(principals.to_vec()),
+        action: List(
+            actions.iter().map(|permission| format!("kms:{}", permission.action())).collect(),
+        ),
+        resource: List(if resources.is_empty() {
+            vec!["*".to_owned()]
+        } else {
+            resources.to_vec()
+        }),
+        ..Written::default()
+    };
+    policy(vec![statement], kind).map_err(printable)
+}
+
+pub(super) fn printable(problem: String) -> String {
+    plain(&problem.chars().take(600).collect::<String>())
+}
+
+pub(super) fn policy(statements: Vec<Written>, kind: Kind) -> Result<Policy, String> {
+    if !(1..=STATEMENTS_MAX).contains(&statements.len()) {
+        return Err(format!("Statement: a policy has 1 to {STATEMENTS_MAX} statements"));
+    }
+    let values = || {
+        statements.iter().flat_map(|statement| {
+            let conditions = statement
+                .condition
+                .0
+                .iter()
+                .flat_map(|(_, tests)| &tests.0)
+                .map(|(_, values)| values);
+            [&statement.principal, &statement.action, &statement.resource]
+                .into_iter()
+                .chain(conditions)
+                .flat_map(|list| &list.0)
+        })
+    };
+    if values().count() > VALUES_MAX || values().any(|value| value.len() > VALUE_BYTES_MAX) {
+        return Err(format!(
+            "a policy has at most {VALUES_MAX} values, of at most {VALUE_BYTES_MAX} bytes each"
+        ));
+    }
+    let read = |(index, written)| {
+        statement(written, kind).map_err(|problem| format!("Statement[{index}].{problem}"))
+    };
+    let policy =
+        Policy::new(statements.into_iter().enumerate().map(read).collect::<Result<_, _>>()?);
+    if policy.grantees().collect::<std::collections::BTreeSet<_>>().len() > GRANTEES_MAX {
+        return Err(format!(
+            "Principal: a policy allows at most {GRANTEES_MAX} callers; attach policies to the callers instead"
+        ));
+    }
+    // A policy that is read back must be accepted when it is sent again.
+    if render(&policy).len() > BYTES_MAX {
+        return Err(format!(
+            "its canonical form is over the limit of {BYTES_MAX} bytes; split the policy"
+        ));
+    }
+    Ok(policy)
+}
+
+fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
+    let Written { sid, effect, principal, action, resource, condition } = written;
+    if sid.len() > 128 || !sid.chars().all(|c| c.is_ascii_alphanumeric() || " _.-".contains(c)) {
+        return Err("Sid: at most 128 letters, digits, spaces and `_ . -`".to_owned());
+    }
+    let effect = *Effect::ALL
+        .iter()
+        .find(|known| known.as_str().eq_ignore_ascii_case(&effect))
+        .ok_or("Effect: write Allow or Deny")?;
+    // Only the translation of an AWS key policy has such statements. They match no call.
+    if action.0.is_empty() {
+        let (principals, actions, resources, conditions) = Default::default();
+        return Ok(Statement { sid, effect, principals, actions, resources, conditions });
+    }
+    let principals =
+        principals(principal.0, effect, kind).map_err(|problem| format!("Principal: {problem}"))?;
+    let resources =
+        resources(&resource.0, kind).map_err(|problem| format!("Resource: {problem}"))?;
+    let is_global =
+        kind == Kind::Caller(InstanceId::CLUSTER) && resources.contains(&ResourcePattern::ALL);
+    let read = |text: &String| {
+        self::action(text, effect, kind, is_global)
+            .map_err(|problem| format!("Action: `{text}` {problem}"))
+    };
+    let actions = action.0.iter().map(read).collect::<Result<_, _>>()?;
+    let mut conditions = Vec::new();
+    for (operator, tests) in condition.0 {
+        if tests.0.is_empty() {
+            return Err(format!("Condition.{operator}: the object is empty"));
+        }
+        for (key, values) in tests.0 {
+            conditions.push(
+                self::condition(&operator, &key, values.0)
+                    .map_err(|problem| format!("Condition.{operator}.{key}: {problem}"))?,
+            );
+        }
+    }
+    let statement = Statement { sid, effect, principals, actions, resources, conditions };
+    let permissions = statement.permissions();
+    let has = |class| {
+        Permission::ALL
+            .iter()
+            .any(|permission| permission.class() == class && permissions.contains(*permission))
+    };
+    let fits = |resource: &ResourcePattern| match resource.kind {
+        ResourceKind::All => true,
+        ResourceKind::Secret(_) => has(Class::Secret),
+        ResourceKind::Keys | ResourceKind::Key(_) | ResourceKind::Alias(_) => has(Class::Key),
+    };
+    if !statement.resources.iter().any(fits) {
+        return Err("Resource: the statement could never match; actions on secrets take `secret/`, and those on keys `key/` or `alias/`".to_owned());
+    }
+    Ok(statement)
+}
+
+fn principals(names: Vec<String>, effect: Effect, kind: Kind) -> Result<Vec<Glob>, String> {
+    match (kind, names.is_empty()) {
+        (Kind::Caller(_), false) => {
+            return Err("a caller's policy applies to that caller; leave it out".to_owned());
+        }
+        (Kind::Key | Kind::Secret, true) => {
+            return Err("name the callers that the statement applies to".to_owned());
+        }
+        _ => {}
+    }
+    let read = |name: String| {
+        if effect == Effect::Allow && name.contains('*') {
+            return Err("an Allow names each caller in full; patterns are for Deny".to_owned());
+        }
+        name.replace('*', "x")
+            .parse::<CallerName>()
+            .map(|_| Glob::new(name))
+            .map_err(|error| error.to_string())
+    };
+    names.into_iter().map(read).collect()
+}
+
+fn resources(texts: &[String], kind: Kind) -> Result<Vec<ResourcePattern>, String> {
+    let patterns: Vec<ResourcePattern> =
+        texts.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    let is_elsewhere = |scope| {
+        scope != InstanceId::CLUSTER
+            && patterns.iter().any(|pattern| pattern.instance.is_some_and(|id| id != scope))
+    };
+    match kind {
+        Kind::Caller(_) if patterns.is_empty() => Err("name the resources, or write \"*\" for all".to_owned()),
+        Kind::Caller(scope) if is_elsewhere(scope) => Err("a policy in one instance cannot name another instance".to_owned()),
+        Kind::Caller(_) => Ok(patterns),
+        _ if patterns.iter().all(|pattern| *pattern == ResourcePattern::ALL) => Ok(vec![ResourcePattern::ALL]),
+        _ => Err("a key's or secret's policy applies to that key or secret; write \"*\", or leave it out".to_owned()),
+    }
+}
+
+/// Reads an action pattern, which must match something that the statement can affect.
+fn action(text: &str, effect: Effect, kind: Kind, is_global: bool) -> Result<Glob, &'static str> {
+    let pattern = Glob::new(text.strip_prefix("kms:").unwrap_or(text));
+    let lower = pattern.to_lowercase();
+    let classes: Vec<_> = Permission::ALL
+        .iter()
+        .filter(|permission| lower.matches(&permission.action().to_ascii_lowercase()))
+        .map(|permission| permission.class())
+        .collect();
+    let has = |class| classes.contains(&class);
+    match (kind, effect) {
+        _ if classes.is_empty() => {
+            Err("matches no action; actions are named like RPCs, as in kms:Decrypt")
+        }
+        (Kind::Key, _) if !has(Class::Key) => Err("is no action on a key"),
+        (Kind::Secret, _) if !has(Class::Secret) => Err("is no action on a secret"),
+        _ if has(Class::Key) || has(Class::Secret) => Ok(pattern),
+        (_, Effect::Allow) if has(Class::Basic) => Ok(pattern),
+        (_, Effect::Allow) => {
+            Err("is administrative, and only a role can allow it; see `twinkeep access grant`")
+        }
+        (_, Effect::Deny) if is_global => Ok(pattern),
+        (_, Effect::Deny) => Err(
+            "is not on a key or secret, so only a cluster-wide policy with the Resource \"*\" can deny it",
+        ),
+    }
+}
+
+fn condition(operator: &str, key: &str, texts: Vec<String>) -> Result<Condition, String> {
+    let values = match operator {
+        "StringEquals" | "StringNotEquals" => Values::Equals(texts),
+        "StringLike" | "StringNotLike" => Values::Like(texts.into_iter().map(Glob::new).collect()),
+        "IpAddress" | "NotIpAddress" if key == SOURCE => {
+            let ranges = texts.iter().map(|text| range(text)).collect::<Result<_, _>>()?;
+            return Ok(Condition { test: Test::Source(ranges), negated: operator.contains("Not") });
+        }
+        "IpAddress" | "NotIpAddress" => return Err(format!("this operator takes the key {SOURCE}")),
+        _ => return Err("the operators are StringEquals, StringNotEquals, StringLike, StringNotLike, IpAddress and NotIpAddress".to_owned()),
+    };
+    let test = match (key.strip_prefix(TAG), key.strip_prefix(CONTEXT)) {
+        (Some(tag), _) => Test::Tag(
+            tag.parse::<TagKey>().map_err(|error| error.to_string())?.as_str().to_owned(),
+            values,
+        ),
+        (_, Some(name)) if (1..=VALUE_BYTES_MAX).contains(&name.len()) => {
+            Test::Context(name.to_owned(), values)
+        }
+        _ => return Err(format!("this operator takes the keys {TAG}NAME and {CONTEXT}NAME")),
+    };
+    Ok(Condition { test, negated: operator.contains("Not") })
+}
+
+/// Reads a CIDR, or one address.
+pub fn range(text: &str) -> Result<Cidr, String> {
+    match text.trim().parse::<IpAddr>() {
+        Ok(address) => ipnet::IpNet::from(address.to_canonical()).to_string().parse(),
+        Err(_) => text.parse(),
+    }
+}
+
+/// Writes a policy in its canonical form, which [`parse`] reads back.
+#[must_use]
+pub fn render(policy: &Policy) -> String {
+    json!({ "Version": "1", "Statement": policy.statements().iter().map(render_statement).collect::<Vec<_>>() }).to_string()
+}
+
+/// Writes one statement.
+pub fn render_statement(statement: &Statement) -> Value {
+    let mut conditions = Map::new();
+    for Condition { test, negated } in &statement.conditions {
+        let not = if *negated { "Not" } else { "" };
+        let of = |key: String, values: &Values| match values {
+            Values::Equals(texts) => (format!("String{not}Equals"), key, json!(texts)),
+            Values::Like(globs) => {
+                (format!("String{not}Like"), key, globs.iter().map(Glob::as_str).collect())
+            }
+        };
+        let (operator, key, values) = match test {
+            Test::Tag(name, values) => of(format!("{TAG}{name}"), values),
+            Test::Context(name, values) => of(format!("{CONTEXT}{name}"), values),
+            Test::Source(ranges) => (
+                format!("{not}IpAddress"),
+                SOURCE.to_owned(),
+                ranges.iter().map(Cidr::to_string).collect(),
+            ),
+        };
+        conditions.entry(operator).or_insert_with(|| json!({}))[key] = values;
+    }
+    let members: [(&str, Option<Value>); 6] = [
+        ("Sid", (!statement.sid.is_empty()).then(|| json!(statement.sid))),
+        ("Effect", Some(json!(statement.effect.as_str()))),
+        (
+            "Principal",
+            (!statement.principals.is_empty())
+                .then(|| statement.principals.iter().map(Glob::as_str).collect()),
+        ),
+        (
+            "Action",
+            Some(
+                statement.actions.iter().map(|action| format!("kms:{}", action.as_str())).collect(),
+            ),
+        ),
+        ("Resource", Some(statement.resources.iter().map(ResourcePattern::to_string).collect())),
+        ("Condition", (!conditions.is_empty()).then_some(Value::Object(conditions))),
+    ];
+    members.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}

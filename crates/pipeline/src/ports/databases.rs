@@ -1,0 +1,106 @@
+//! The databases whose passwords secrets rotate.
+
+use std::sync::Arc;
+
+use twinkeep_core::secret::{Database, DatabaseEngine};
+use twinkeep_database::{Engine, Error, Login, Server, Session};
+use twinkeep_outbound::Guard;
+
+/// Connects to databases. Every call has a deadline, and no error contains a password.
+#[async_trait::async_trait]
+pub trait Databases: Send + Sync {
+    /// Tests the address and TLS, without a credential.
+    async fn probe(&self, database: &Database) -> Result<(), Error>;
+
+    /// Logs in and disconnects.
+    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error>;
+
+    /// Opens a session.
+    async fn connect(
+        &self,
+        database: &Database,
+        login: Login<'_>,
+    ) -> Result<Box<dyn DatabaseSession>, Error>;
+}
+
+/// One database session. An implementation must never reconnect: the lock fences only the
+/// statements of the session that holds it.
+#[async_trait::async_trait]
+pub trait DatabaseSession: Send {
+    /// Checks that the session may change other accounts.
+    async fn check_administrator(&mut self) -> Result<(), Error>;
+
+    /// Takes an exclusive lock until the session ends.
+    async fn lock(&mut self, name: &str) -> Result<(), Error>;
+
+    /// Creates an account with another one's privileges, unless it exists.
+    async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error>;
+
+    /// Sets an account's password.
+    async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error>;
+
+    /// Ends the session. So does dropping it, but the database then logs a warning.
+    async fn close(self: Box<Self>);
+}
+
+/// The PostgreSQL and MariaDB servers that an allow-list permits.
+pub struct SqlDatabases(pub Arc<Guard>);
+
+impl SqlDatabases {
+    fn server(
+        &self,
+        Database { engine, address, name, ca_pem, .. }: &Database,
+    ) -> Result<Server, Error> {
+        Server::new(Arc::clone(&self.0), driver(*engine), address, name, ca_pem)
+    }
+}
+
+/// Returns the driver of a stored engine type.
+pub const fn driver(engine: DatabaseEngine) -> Engine {
+    match engine {
+        DatabaseEngine::Postgres => Engine::Postgres,
+        DatabaseEngine::MariaDb => Engine::MariaDb,
+    }
+}
+
+#[async_trait::async_trait]
+impl Databases for SqlDatabases {
+    async fn probe(&self, database: &Database) -> Result<(), Error> {
+        self.server(database)?.probe().await
+    }
+
+    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error> {
+        self.server(database)?.test_login(login).await
+    }
+
+    async fn connect(
+        &self,
+        database: &Database,
+        login: Login<'_>,
+    ) -> Result<Box<dyn DatabaseSession>, Error> {
+        Ok(Box::new(self.server(database)?.connect(login).await?))
+    }
+}
+
+#[async_trait::async_trait]
+impl DatabaseSession for Session {
+    async fn check_administrator(&mut self) -> Result<(), Error> {
+        Self::check_administrator(self).await
+    }
+
+    async fn lock(&mut self, name: &str) -> Result<(), Error> {
+        Self::lock(self, name).await
+    }
+
+    async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
+        Self::create_account(self, new, like).await
+    }
+
+    async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error> {
+        Self::set_password(self, login).await
+    }
+
+    async fn close(self: Box<Self>) {
+        Self::close(*self).await;
+    }
+}

@@ -1,0 +1,262 @@
+//! The key sets of JWT issuers, and the tokens that were verified lately.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use metrics::counter;
+use parking_lot::Mutex;
+use twinkeep_core::clock::{Clock, UnixMs};
+use twinkeep_core::credential::{JwtIssuer, JwtIssuers, KeySource};
+use twinkeep_core::id::Revision;
+use twinkeep_core::name::IssuerName;
+use twinkeep_outbound::{Client, Guard, Limits, trusting};
+use twinkeep_pki::text::plain;
+
+use crate::error::Unauthenticated;
+use crate::limits::RECORDS_CACHED_MAX;
+use crate::metrics::JWKS_FETCHES_TOTAL;
+use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, UNTRUSTED, Unverified};
+use crate::state::cache::Bounded;
+use crate::state::records::Records;
+
+/// How long a token's signature is not checked again.
+const VERIFIED_MS: u64 = 60_000;
+/// How long a fetched key set is used before it is fetched again.
+const REFRESH_MS: u64 = 5 * 60_000;
+/// How long it is used while its server is unreachable.
+const KEPT_MS: u64 = 24 * 3_600_000;
+/// The least time between two fetches, whatever tokens arrive.
+const RETRY_MS: u64 = 10_000;
+/// How long a token that an older key set can verify waits for the new one.
+const REFRESH_WAIT: Duration = Duration::from_millis(500);
+/// Most calls that wait for key sets. They are not authenticated yet, and each holds a permit of
+/// the audit log.
+const WAITERS_MAX: usize = 256;
+const FETCH: Limits = Limits { time: Duration::from_secs(3), response_bytes: KEY_SET_BYTES_MAX };
+
+/// A token whose issuer's signature was verified.
+#[derive(Debug)]
+pub struct Verified {
+    /// The token's claims.
+    pub claims: Claims,
+    /// The issuer whose key verified it.
+    pub issuer: IssuerName,
+    revision: Revision,
+    checked_ms: UnixMs,
+}
+
+impl Verified {
+    /// Tells whether its issuer is unchanged.
+    pub(crate) fn is_trusted_by(&self, all: &JwtIssuers) -> bool {
+        all.issuers.get(&self.issuer).is_some_and(|(_, revision)| *revision == self.revision)
+    }
+}
+
+#[derive(Clone, Default)]
+struct Loaded {
+    keys: Option<(Arc<KeySet>, UnixMs)>,
+    tried_ms: Option<UnixMs>,
+    failed: bool,
+}
+
+impl Loaded {
+    fn may_try(&self, now_ms: UnixMs) -> bool {
+        self.tried_ms.is_none_or(|tried_ms| now_ms.abs_diff(tried_ms) >= RETRY_MS)
+    }
+
+    fn younger_than(&self, age_ms: u64, now_ms: UnixMs) -> Option<Arc<KeySet>> {
+        self.keys
+            .clone()
+            .filter(|(_, at_ms)| now_ms.abs_diff(*at_ms) < age_ms)
+            .map(|(keys, _)| keys)
+    }
+}
+
+/// The keys of one revision of an issuer.
+#[derive(Default)]
+struct Slot {
+    loading: tokio::sync::Mutex<()>,
+    loaded: Mutex<Loaded>,
+}
+
+pub(crate) struct Jwts {
+    guard: Arc<Guard>,
+    clock: Arc<dyn Clock>,
+    waiters: Arc<tokio::sync::Semaphore>,
+    slots: Mutex<HashMap<(IssuerName, Revision), Arc<Slot>>>,
+    /// By the token's SHA-256.
+    verified: Bounded<[u8; 32], Arc<Verified>>,
+}
+
+impl Jwts {
+    pub(crate) fn new(guard: Arc<Guard>, clock: Arc<dyn Clock>) -> Self {
+        // Registered at zero, so that an alert sees the first failure as an increase.
+        for outcome in ["done", "failed"] {
+            counter!(JWKS_FETCHES_TOTAL, "outcome" => outcome).increment(0);
+        }
+        Self {
+            guard,
+            clock,
+            waiters: Arc::new(tokio::sync::Semaphore::new(WAITERS_MAX)),
+            slots: Mutex::default(),
+            verified: Bounded::new("jwts", RECORDS_CACHED_MAX),
+        }
+    }
+
+    /// Returns the cached result for a token that needs no new verification.
+    pub(crate) fn known(
+        &self,
+        sha256: &[u8; 32],
+        all: &JwtIssuers,
+        now_ms: UnixMs,
+    ) -> Option<Arc<Verified>> {
+        let holds = |known: &Arc<Verified>| {
+            now_ms < known.claims.expires_ms
+                && now_ms.abs_diff(known.checked_ms) < VERIFIED_MS
+                && known.is_trusted_by(all)
+        };
+        self.verified.get(sha256).filter(holds)
+    }
+
+    /// Verifies a token against each issuer that has its `iss`. Several Kubernetes clusters may
+    /// have the same.
+    pub(crate) async fn verify(
+        &self,
+        token: &Unverified<'_>,
+        sha256: [u8; 32],
+        all: &JwtIssuers,
+        records: &Records,
+    ) -> Result<Arc<Verified>, Unauthenticated> {
+        let mut refusal = UNTRUSTED;
+        for (name, (issuer, revision)) in
+            all.issuers.iter().filter(|(_, (issuer, _))| issuer.issuer == token.issuer())
+        {
+            let keys = self.keys(self.slot(name, *revision, all), name, issuer, token).await;
+            let keys = keys.ok_or(Unauthenticated::Unverifiable(
+                "this node cannot load the keys of the JWT's issuer; its log says why",
+            ));
+            let checked_ms = self.clock.unix_ms();
+            match keys.and_then(|keys| token.verify(issuer, &keys, checked_ms)) {
+                Ok(claims) => {
+                    let verified = Arc::new(Verified {
+                        claims,
+                        issuer: name.clone(),
+                        revision: *revision,
+                        checked_ms,
+                    });
+                    let tenant = records.tenant_of(&verified.claims.caller);
+                    self.verified.insert(sha256, Arc::clone(&verified), tenant);
+                    return Ok(verified);
+                }
+                Err(error) if refusal == UNTRUSTED => refusal = error,
+                Err(_) => {}
+            }
+        }
+        Err(refusal)
+    }
+
+    fn slot(&self, name: &IssuerName, revision: Revision, all: &JwtIssuers) -> Arc<Slot> {
+        let mut slots = self.slots.lock();
+        slots.retain(|(name, revision), _| {
+            all.issuers.get(name).is_some_and(|(_, now)| now == revision)
+        });
+        Arc::clone(slots.entry((name.clone(), revision)).or_default())
+    }
+
+    async fn keys(
+        &self,
+        slot: Arc<Slot>,
+        name: &IssuerName,
+        issuer: &JwtIssuer,
+        token: &Unverified<'_>,
+    ) -> Option<Arc<KeySet>> {
+        let (before, now_ms) = (slot.loaded.lock().clone(), self.clock.unix_ms());
+        let has_key = |age_ms| {
+            before.younger_than(age_ms, now_ms).is_some_and(|keys| keys.has_key_for(token))
+        };
+        if !has_key(REFRESH_MS)
+            && before.may_try(now_ms)
+            && let Ok(waiter) = Arc::clone(&self.waiters).try_acquire_owned()
+        {
+            let (slot, name, issuer) = (Arc::clone(&slot), name.clone(), issuer.clone());
+            let (guard, clock) = (Arc::clone(&self.guard), Arc::clone(&self.clock));
+            // In a task, so that a caller cannot cancel it by disconnecting and start another.
+            let loading = tokio::spawn(async move {
+                let (_waiter, _only_one) = (waiter, slot.loading.lock().await);
+                if !slot.loaded.lock().may_try(clock.unix_ms()) {
+                    return;
+                }
+                let keys = load(guard, &issuer).await;
+                let keys = keys.inspect_err(|error| tracing::warn!(issuer = %name, error, "cannot load the keys of a JWT issuer")).ok();
+                let (mut loaded, now_ms) = (slot.loaded.lock(), clock.unix_ms());
+                (loaded.tried_ms, loaded.failed) = (Some(now_ms), keys.is_none());
+                loaded.keys = keys.map(|keys| (Arc::new(keys), now_ms)).or(loaded.keys.take());
+            });
+            // A server that is known to be down delays no call that the cached keys can verify.
+            match has_key(KEPT_MS) {
+                true if before.failed => {}
+                true => drop(tokio::time::timeout(REFRESH_WAIT, loading).await),
+                false => drop(loading.await),
+            }
+        }
+        slot.loaded.lock().younger_than(KEPT_MS, self.clock.unix_ms())
+    }
+}
+
+/// Reads or fetches an issuer's keys.
+pub async fn load(guard: Arc<Guard>, issuer: &JwtIssuer) -> Result<KeySet, String> {
+    let url = match &issuer.keys {
+        KeySource::Static(json) => return Ok(KeySet::parse(json.as_bytes())?),
+        KeySource::Url(url) => Some(url.clone()),
+        KeySource::Discovery => None,
+    };
+    let fetch = async {
+        let client =
+            Client::new(Some(guard), trusting(&issuer.ca_pem).map_err(|error| error.to_string())?);
+        let url = match url {
+            Some(url) => url,
+            None => discover(&client, &issuer.issuer).await?,
+        };
+        Ok::<_, String>(KeySet::parse(&get(&client, &url).await?)?)
+    };
+    let keys = fetch.await;
+    counter!(JWKS_FETCHES_TOTAL, "outcome" => if keys.is_ok() { "done" } else { "failed" })
+        .increment(1);
+    keys.map_err(|problem| plain(&problem))
+}
+
+async fn discover(client: &Client, issuer: &str) -> Result<String, String> {
+    let body =
+        get(client, &format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))
+            .await?;
+    let configuration: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let url = configuration["jwks_uri"].as_str().filter(|_| configuration["issuer"] == issuer);
+    Ok(url.ok_or("the OpenID configuration has no `jwks_uri`, or its `issuer` differs; check for a trailing slash")?.to_owned())
+}
+
+/// Parses an HTTPS URL without credentials.
+pub fn https_url(text: &str) -> Result<http::Uri, &'static str> {
+    let is_plain = |uri: &http::Uri| {
+        text.len() <= 2048
+            && uri.scheme_str() == Some("https")
+            && uri.authority().is_some_and(|host| !host.as_str().contains('@'))
+    };
+    text.parse()
+        .ok()
+        .filter(is_plain)
+        .ok_or("keys are fetched only from an https:// URL without a user name")
+}
+
+async fn get(client: &Client, url: &str) -> Result<Bytes, String> {
+    let uri = https_url(url)?;
+    let request = http::Request::get(&uri).body(Bytes::new()).map_err(|error| error.to_string())?;
+    let response = client.send(request, FETCH).await.map_err(|error| format!("{uri}: {error}"))?;
+    match response.status() {
+        http::StatusCode::OK => Ok(response.into_body()),
+        status => Err(format!(
+            "{uri} answered {status}; it must be readable without credentials or redirects, or give the key set itself"
+        )),
+    }
+}

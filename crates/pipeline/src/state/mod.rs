@@ -1,0 +1,75 @@
+//! A node's in-memory caches of the replicated state.
+
+mod budget;
+mod cache;
+mod cache_shard;
+pub mod caller;
+pub(crate) mod client_key;
+pub mod jwts;
+pub(crate) mod keyed_locks;
+pub(crate) mod old_callers;
+pub mod open_keys;
+pub mod orders;
+pub mod page;
+pub mod peers;
+pub(crate) mod quota;
+pub(crate) mod rate_limiter;
+pub mod records;
+mod tenant;
+pub(crate) mod usage;
+
+use std::sync::Arc;
+
+use self::open_keys::OpenKeys;
+use self::records::Records;
+use self::usage::UsedKeys;
+use crate::ports::Ports;
+
+/// A caller and the index of an RPC, so that neither another tenant nor DisableKey queues behind
+/// slow rotations.
+pub(crate) type RetryQueue = (twinkeep_core::name::CallerName, usize);
+
+/// Shared by all calls of a node.
+pub struct Caches {
+    /// Decoded records.
+    pub records: Records,
+    /// Decrypted key material.
+    pub open_keys: OpenKeys,
+    pub(crate) orders: orders::Orders,
+    pub(crate) jwts: jwts::Jwts,
+    /// The keys whose use is still to be reported.
+    pub usage: UsedKeys,
+    /// Recent uses of certificates from an old CA.
+    pub old_callers: old_callers::OldCallers,
+    pub(crate) retries: keyed_locks::KeyedLocks<RetryQueue>,
+    /// This node's share of each instance's quota.
+    pub quotas: quota::Quotas,
+    pub(crate) rate_limiter: rate_limiter::RateLimiter,
+    /// What the other nodes last reported.
+    pub peers: peers::Peers,
+    /// The cluster-wide admins, as of the scheduler's last scan of all bindings.
+    pub admins: parking_lot::Mutex<Option<Vec<twinkeep_core::name::CallerName>>>,
+    /// The delivery of audit records.
+    pub delivery: Arc<twinkeep_delivery::Delivery>,
+}
+
+impl Caches {
+    /// Creates empty caches.
+    pub fn new(ports: &Ports) -> Self {
+        let budget = budget::Budget::of(ports.key_cache_bytes, ports.secret_cache_bytes);
+        Self {
+            records: Records::new(ports, budget),
+            open_keys: OpenKeys::new(ports, budget.open_keys),
+            jwts: jwts::Jwts::new(Arc::clone(&ports.outbound), Arc::clone(&ports.clock)),
+            delivery: Arc::clone(&ports.delivery),
+            retries: keyed_locks::KeyedLocks::default(),
+            orders: orders::Orders::default(),
+            usage: UsedKeys::default(),
+            old_callers: old_callers::OldCallers::default(),
+            admins: parking_lot::Mutex::default(),
+            quotas: quota::Quotas::default(),
+            rate_limiter: rate_limiter::RateLimiter::default(),
+            peers: peers::Peers::new(ports.cluster.status().node),
+        }
+    }
+}

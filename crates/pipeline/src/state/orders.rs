@@ -1,0 +1,298 @@
+//! The sort orders of keys and secrets, built in memory when a sorted list is first requested.
+//!
+//! An order holds only positions: texts that sort as their entries do, and end with the entry's id.
+//! Callers share it, and each page reads and authorizes the records itself. Entries are tracked in
+//! groups, and only a group whose stamp has changed is read again.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use indexmap::IndexMap;
+use parking_lot::Mutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::instance::KeyCount;
+use twinkeep_core::lifecycle::keys_of;
+use twinkeep_core::list::List;
+use twinkeep_core::policy::Subject;
+use twinkeep_core::record::{KeyRecord, Record};
+use twinkeep_core::secret::{Secret, SecretCount};
+use twinkeep_core::state::{Fault, Read, RowMark};
+
+use crate::limits::ORDERS_BYTES_MAX;
+use crate::ports::ControlPlane;
+
+/// Records that are read before other calls get to run.
+const CHUNK_ROWS: usize = 32;
+/// How much of an alias is compared, so that a position fits an encrypted page token.
+const ALIAS_BYTES_MAX: usize = 200;
+/// The memory of a position, without its text.
+const POSITION_BYTES: usize = 80;
+
+/// What a list is sorted by.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Sort {
+    /// By name.
+    Name,
+    /// By creation time.
+    Created,
+}
+
+impl Sort {
+    /// Returns the start of every position.
+    pub const fn tag(self) -> &'static str {
+        match self {
+            Self::Name => "name:",
+            Self::Created => "created:",
+        }
+    }
+}
+
+/// Returns the key id or the secret's name in a position.
+pub fn id_in(position: &str) -> &str {
+    position.rsplit([':', ' ']).next().unwrap_or_default()
+}
+
+/// A key or a secret.
+pub trait Listed: Sized + Send + Sync {
+    /// How the targets of its policies start.
+    const KIND: &'static str;
+
+    /// Returns a mark for each group. It changes at least when the group's positions do.
+    fn marks(instance: InstanceId) -> Vec<RowMark>;
+
+    /// Reads [`CHUNK_ROWS`] entries of a group after an id, or fewer at its end.
+    fn chunk(
+        view: &dyn Read,
+        instance: InstanceId,
+        group: u8,
+        after: Option<&str>,
+    ) -> Result<Vec<Self>, Fault>;
+
+    /// Returns the text by which this record is sorted.
+    fn position(&self, sort: Sort) -> String;
+
+    /// Loads a record of an instance by its id.
+    fn find(view: &dyn Read, instance: InstanceId, id: &str) -> Result<Option<Self>, Fault>;
+
+    /// Returns the length of the list without filters, if it is stored.
+    fn stored_count(view: &dyn Read, instance: InstanceId) -> Result<Option<u64>, Fault>;
+
+    /// Returns what policies see of this record.
+    fn subject(&self) -> Subject<'_>;
+}
+
+impl Listed for KeyRecord {
+    const KIND: &'static str = "key/";
+
+    fn marks(instance: InstanceId) -> Vec<RowMark> {
+        (0..=u8::MAX).map(|group| List::key_group_mark(instance, group)).collect()
+    }
+
+    fn chunk(
+        view: &dyn Read,
+        instance: InstanceId,
+        group: u8,
+        after: Option<&str>,
+    ) -> Result<Vec<Self>, Fault> {
+        let before_group = (u128::from(group) << 120).checked_sub(1);
+        let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
+        let ids = keys_of(
+            view,
+            instance,
+            after.and_then(|id| id.parse().ok()).or(before_group),
+            CHUNK_ROWS,
+        )?;
+        let in_group = ids.iter().filter(|id| id.as_bytes()[0] == group);
+        in_group.filter_map(|id| Self::load(view, id).transpose()).collect()
+    }
+
+    fn position(&self, sort: Sort) -> String {
+        let (tag, id) = (sort.tag(), self.id);
+        match (sort, self.lifecycle.aliases.keys().next()) {
+            (Sort::Created, _) => format!("{tag}{:015}:{id}", self.created_ms),
+            // A space sorts before every character of an alias.
+            (Sort::Name, Some(alias)) => format!("{tag}{:.ALIAS_BYTES_MAX$} {id}", alias.as_str()),
+            (Sort::Name, None) => format!("{tag}{id}"),
+        }
+    }
+
+    fn find(view: &dyn Read, _: InstanceId, id: &str) -> Result<Option<Self>, Fault> {
+        id.parse().map_or(Ok(None), |id| Self::load(view, &id))
+    }
+
+    fn stored_count(view: &dyn Read, instance: InstanceId) -> Result<Option<u64>, Fault> {
+        Ok(KeyCount::load(view, &instance)?.map(|count| count.keys))
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::Key(self)
+    }
+}
+
+impl Listed for Secret {
+    const KIND: &'static str = "secret/";
+
+    /// A secret's position never changes, and each creation or deletion writes the count.
+    fn marks(instance: InstanceId) -> Vec<RowMark> {
+        vec![RowMark::of(SecretCount::TABLE, &SecretCount::row(&instance))]
+    }
+
+    fn chunk(
+        view: &dyn Read,
+        instance: InstanceId,
+        _: u8,
+        after: Option<&str>,
+    ) -> Result<Vec<Self>, Fault> {
+        let after = after.and_then(|name| name.parse().ok());
+        Self::page(view, instance, "", after.as_ref(), CHUNK_ROWS)
+    }
+
+    fn position(&self, sort: Sort) -> String {
+        match sort {
+            Sort::Name => format!("{}{}", sort.tag(), self.name),
+            Sort::Created => format!("{}{:015}:{}", sort.tag(), self.created_ms, self.name),
+        }
+    }
+
+    fn find(view: &dyn Read, instance: InstanceId, id: &str) -> Result<Option<Self>, Fault> {
+        id.parse().map_or(Ok(None), |name| Self::load(view, &(instance, name)))
+    }
+
+    fn stored_count(view: &dyn Read, instance: InstanceId) -> Result<Option<u64>, Fault> {
+        Ok(Some(SecretCount::of(view, instance)?.secrets))
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject::Secret(self)
+    }
+}
+
+#[derive(Default)]
+struct Group {
+    /// The stamp before the group's first entry was read.
+    stamp: Option<u64>,
+    /// In the order of the store.
+    positions: Vec<Arc<str>>,
+    /// Whether more entries follow the last position.
+    is_partial: bool,
+}
+
+/// One list in one order.
+#[derive(Default)]
+pub struct Order {
+    groups: Vec<Group>,
+    positions: BTreeSet<Arc<str>>,
+}
+
+impl Order {
+    /// Returns up to `limit` positions that have a prefix, from a bound on.
+    pub fn walk(
+        &self,
+        from: Bound<&str>,
+        descends: bool,
+        prefix: &str,
+        limit: usize,
+    ) -> Vec<String> {
+        let end = format!("{prefix}{}", char::MAX);
+        let range = match (from, descends) {
+            (Included(at) | Excluded(at), false) if at >= prefix => (from, Unbounded),
+            (Included(at) | Excluded(at), true) if at < end.as_str() => (Unbounded, from),
+            (_, false) => (Included(prefix), Unbounded),
+            (_, true) => (Unbounded, Excluded(end.as_str())),
+        };
+        let mut range = self.positions.range::<str, _>(range);
+        let found = std::iter::from_fn(|| if descends { range.next_back() } else { range.next() });
+        found.take_while(|at| at.starts_with(prefix)).take(limit).map(ToString::to_string).collect()
+    }
+}
+
+type OrderId = (&'static str, InstanceId, Sort);
+/// An order, and the memory of its positions.
+type SharedOrder = (Arc<AsyncMutex<Order>>, Arc<AtomicUsize>);
+
+/// The node's orders.
+#[derive(Default)]
+pub struct Orders {
+    /// Least recently used first.
+    all: Mutex<IndexMap<OrderId, SharedOrder>>,
+    /// Builds take turns, one chunk each, so that together they use at most one core.
+    building: AsyncMutex<()>,
+}
+
+impl Orders {
+    /// Returns an order that is at least as new as this node's applied index. Calls for one order
+    /// take turns, and a cancelled call leaves what it has read to the next.
+    pub async fn current<R: Listed>(
+        &self,
+        control: &dyn ControlPlane,
+        instance: InstanceId,
+        sort: Sort,
+    ) -> Result<OwnedMutexGuard<Order>, Fault> {
+        let (order, bytes) = self.used((R::KIND, instance, sort));
+        let mut order = order.lock_owned().await;
+        let (Order { groups, positions }, marks) = (&mut *order, R::marks(instance));
+        groups.resize_with(marks.len(), Group::default);
+        for (number, mark) in (0..=u8::MAX).zip(marks) {
+            let (group, stamp) = (&mut groups[usize::from(number)], Some(control.changed_at(mark)));
+            while group.is_partial || group.stamp != stamp {
+                let _turn = self.building.lock().await;
+                if group.is_partial {
+                    let after = group.positions.last().map(|at| id_in(at));
+                    let chunk = R::chunk(&*control.view(), instance, number, after)?;
+                    for entry in &chunk {
+                        let position: Arc<str> = entry.position(sort).into();
+                        bytes.fetch_add(POSITION_BYTES + position.len(), Relaxed);
+                        group.positions.push(Arc::clone(&position));
+                        positions.insert(position);
+                    }
+                    group.is_partial = chunk.len() == CHUNK_ROWS;
+                } else {
+                    let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
+                    for former in group.positions.drain(kept..) {
+                        positions.remove(&former);
+                        bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
+                    }
+                    (group.stamp, group.is_partial) = (stamp.filter(|_| kept == 0), kept == 0);
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(order)
+    }
+
+    /// Returns an order, and drops others until the rest fit [`ORDERS_BYTES_MAX`].
+    fn used(&self, id: OrderId) -> SharedOrder {
+        let size = |(_, bytes): &SharedOrder| 256 * size_of::<Group>() + bytes.load(Relaxed);
+        // Freed after the lock is released.
+        let mut dropped = Vec::new();
+        let mut all = self.all.lock();
+        let order = all.shift_remove(&id).unwrap_or_default();
+        let mut total = size(&order) + all.values().map(size).sum::<usize>();
+        while total > ORDERS_BYTES_MAX
+            && let Some((_, oldest)) = all.shift_remove_index(0)
+        {
+            total = total.saturating_sub(size(&oldest));
+            dropped.push(oldest);
+        }
+        all.insert(id, order.clone());
+        order
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn least_recently_used_order_is_dropped_over_the_limit() {
+        let orders = Orders::default();
+        let bytes = |n| orders.used(("key/", InstanceId::from_bytes([n; 16]), Sort::Name)).1;
+        for n in [1, 2, 1, 3] {
+            bytes(n).store(ORDERS_BYTES_MAX / 3, Relaxed);
+        }
+        assert_eq!([3, 1, 2].map(|n| bytes(n).load(Relaxed) > 0), [true, true, false]);
+    }
+}

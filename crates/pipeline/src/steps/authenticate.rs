@@ -1,0 +1,234 @@
+//! Resolves a call's credential to a caller, and tells later whether it was revoked meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use twinkeep_core::access_key::AccessKeyId;
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers, Serial};
+use twinkeep_core::id::ClusterId;
+use twinkeep_core::name::CallerName;
+use twinkeep_core::state::Fault;
+
+use super::bearer::Presented;
+use super::message::AuditFields;
+use super::principal::{Peer, Principal};
+use crate::error::{CallError, Unauthenticated};
+use crate::parse::jwt::{UNTRUSTED, Unverified};
+use crate::ports::Freshness;
+use crate::state::Caches;
+use crate::state::client_key::ParsedClientKey;
+use crate::state::jwts::Verified;
+use crate::state::records::{Cached, CallerCas, Records};
+
+const UNKNOWN_TOKEN: Unauthenticated =
+    Unauthenticated::Signature("the bearer token is unknown or incomplete");
+
+/// A caller who has proven its name.
+#[derive(Clone)]
+pub(crate) struct Authenticated {
+    pub name: CallerName,
+    /// When the credential expires.
+    pub expires_ms: Option<UnixMs>,
+    pub(crate) proof: Proof,
+}
+
+/// The credential, with the state that validated it.
+#[derive(Clone)]
+pub enum Proof {
+    /// Its serial number, whether it is revoked, and its CA.
+    Certificate(Serial, Cached<bool>, IssuedBy),
+    /// A bearer token.
+    Token(Cached<Credential>),
+    /// A JWT, and the issuers that were trusted when it was verified.
+    Jwt(Arc<Verified>, Cached<JwtIssuers>),
+    /// A request signed with an AccessKey.
+    AccessKey(AccessKeyId),
+    /// A request signed with a client key.
+    ClientKey(Cached<ParsedClientKey>),
+}
+
+/// The generation of a certificate's CA, with the state that trusted it.
+#[derive(Clone)]
+pub struct IssuedBy {
+    pub generation: u32,
+    trusted: Cached<CallerCas>,
+}
+
+impl IssuedBy {
+    fn holds(&self, records: &Records) -> Result<bool, Fault> {
+        Ok(records.is_current(&self.trusted) || records.caller_cas()?.trusts(self.generation))
+    }
+}
+
+impl Authenticated {
+    pub(super) async fn of(
+        peer: &Peer,
+        caches: &Caches,
+        cluster: ClusterId,
+        now_ms: UnixMs,
+    ) -> Result<Self, CallError> {
+        let Principal::Bearer(bearer) = &peer.principal else {
+            let name = peer.caller(cluster, now_ms / 1000)?;
+            if let Some(id) = peer.access_key() {
+                return Ok(Self { name, expires_ms: None, proof: Proof::AccessKey(id.clone()) });
+            }
+            if let Principal::ClientKey(signed) = &peer.principal {
+                let expires_ms = Some(signed.0.record.not_after_ms);
+                return Ok(Self { name, expires_ms, proof: Proof::ClientKey(signed.0.clone()) });
+            }
+            let facts = peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
+            let id = CredentialId::Certificate(facts.serial);
+            let is_revoked = caches.records.is_revoked(id)?;
+            if *is_revoked {
+                return Err(Unauthenticated::Revoked(id).into());
+            }
+            // TLS checked the CA only when the connection was opened.
+            let (generation, trusted) = (facts.generation, caches.records.caller_cas()?);
+            if !trusted.trusts(generation) {
+                return Err(Unauthenticated::RetiredCa.into());
+            }
+            if trusted.other == Some(generation) {
+                caches.old_callers.note(generation, facts.serial, &name, now_ms);
+            }
+            return Ok(Self {
+                name,
+                expires_ms: Some(facts.not_after_unix.saturating_mul(1000)),
+                proof: Proof::Certificate(
+                    facts.serial,
+                    is_revoked,
+                    IssuedBy { generation, trusted },
+                ),
+            });
+        };
+        let bearer = &*bearer.0;
+        if let Some(refusal) = bearer.refusal.get() {
+            return Err(refusal.clone().into());
+        }
+        let result = match bearer.id {
+            Some(id) => token(bearer, CredentialId::Token(id), &caches.records, now_ms),
+            None => jwt(bearer, caches, now_ms).await,
+        };
+        match result {
+            Ok(known) => {
+                let left = Duration::from_millis(known.expires_ms.unwrap_or(0).saturating_sub(now_ms));
+                bearer.connection.iter().for_each(|connection| connection.keep_for(left));
+                Ok(known)
+            }
+            // The token or its issuer may be newer than this node's state.
+            Err(CallError::Unauthenticated(refusal)) if [UNKNOWN_TOKEN, UNTRUSTED].contains(&refusal) && caches.records.control().freshness() != Freshness::Fresh => {
+                Err(Unauthenticated::Unverifiable("this node does not know the bearer token and has not heard from a leader; call another node").into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tells whether the credential is still accepted, apart from its expiry.
+    pub(super) fn holds(&self, records: &Records) -> Result<bool, Fault> {
+        Ok(match &self.proof {
+            Proof::Certificate(serial, seen, issued_by) => {
+                let id = CredentialId::Certificate(*serial);
+                (records.is_current(seen) || !*records.is_revoked(id)?)
+                    && issued_by.holds(records)?
+            }
+            Proof::Token(seen) => {
+                records.is_current(seen)
+                    || records.token(seen.id)?.is_some_and(|now| now.revoked_ms.is_none())
+            }
+            Proof::Jwt(verified, seen) => {
+                records.is_current(seen)
+                    || records.jwt_issuers()?.is_some_and(|now| verified.is_trusted_by(&now))
+            }
+            Proof::AccessKey(id) => records.active_access_key(id)?.is_some(),
+            Proof::ClientKey(seen) => {
+                records.is_current(seen) || records.client_key(seen.record.id)?.is_some()
+            }
+        })
+    }
+
+    /// Returns how long the credential of a stream is still valid.
+    pub(super) fn time_left(
+        &self,
+        peer: &Peer,
+        cluster: ClusterId,
+        now_ms: UnixMs,
+    ) -> Result<Duration, Unauthenticated> {
+        let left =
+            Duration::from_millis(self.expires_ms.unwrap_or(u64::MAX).saturating_sub(now_ms));
+        match peer.principal {
+            Principal::Bearer(_) if left.is_zero() => Err(Unauthenticated::TokenExpired),
+            Principal::Bearer(_) => Ok(left),
+            // A certificate is valid through its last second.
+            _ => peer
+                .caller(cluster, now_ms / 1000)
+                .map(|_| left.saturating_add(Duration::from_secs(1))),
+        }
+    }
+
+    /// Names the credential in the audit record. Certificates and AccessKeys are named there from
+    /// the start.
+    pub(super) fn annotate(&self, fields: &mut AuditFields) {
+        match &self.proof {
+            Proof::Token(token) => fields.detail("token", token.id),
+            Proof::ClientKey(key) => fields.detail("client-key", key.record.id),
+            Proof::Jwt(verified, _) => {
+                fields.detail("jwt-issuer", &verified.issuer);
+                fields.detail("jwt-subject", &verified.claims.subject);
+            }
+            Proof::Certificate(..) | Proof::AccessKey(_) => {}
+        }
+    }
+}
+
+fn token(
+    bearer: &Presented,
+    id: CredentialId,
+    records: &Records,
+    now_ms: UnixMs,
+) -> Result<Authenticated, CallError> {
+    let token = records.token(id)?.ok_or(UNKNOWN_TOKEN)?;
+    let details = token
+        .details
+        .as_ref()
+        .filter(|details| verify_slices_are_equal(&details.sha256.0, &bearer.sha256).is_ok())
+        .ok_or(UNKNOWN_TOKEN)?;
+    if token.revoked_ms.is_some() {
+        return Err(Unauthenticated::Revoked(id).into());
+    }
+    if details.expires_ms <= now_ms {
+        return Err(Unauthenticated::TokenExpired.into());
+    }
+    Ok(Authenticated {
+        name: details.caller.clone(),
+        expires_ms: Some(details.expires_ms),
+        proof: Proof::Token(token),
+    })
+}
+
+async fn jwt(
+    bearer: &Presented,
+    caches: &Caches,
+    now_ms: UnixMs,
+) -> Result<Authenticated, CallError> {
+    let all = caches.records.jwt_issuers()?;
+    let known = all.as_ref().and_then(|all| caches.jwts.known(&bearer.sha256, all, now_ms));
+    let (verified, all) = match (known, all) {
+        (Some(known), Some(all)) => (known, all),
+        (_, all) => {
+            let check = async {
+                let (token, all) = (Unverified::parse(&bearer.text)?, all.ok_or(UNTRUSTED)?);
+                Ok::<_, Unauthenticated>((
+                    caches.jwts.verify(&token, bearer.sha256, &all, &caches.records).await?,
+                    all,
+                ))
+            };
+            Box::pin(check).await?
+        }
+    };
+    Ok(Authenticated {
+        name: verified.claims.caller.clone(),
+        expires_ms: Some(verified.claims.expires_ms),
+        proof: Proof::Jwt(verified, all),
+    })
+}

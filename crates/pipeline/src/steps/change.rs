@@ -1,0 +1,302 @@
+//! Changes of the replicated state on behalf of a caller: proposals, tokens, outcomes.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use twinkeep_core::access::Permission;
+use twinkeep_core::clock::Clock;
+use twinkeep_core::command::{Command, Proposal};
+use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::idempotency::TokenRecord;
+use twinkeep_core::outcome::{Applied, Outcome, Refusal};
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Digest, Record as _, Token};
+use twinkeep_core::root::RootState;
+use twinkeep_proto::v1::PendingZone;
+
+use crate::error::{CallError, ControlError, Invalid};
+use crate::limits::TOKEN_BYTES;
+use crate::ports::{ControlPlane, Freshness, Ports, Reached, Vault};
+use crate::steps::AdmittedCall;
+use crate::steps::message::Tokened;
+
+/// How often a stale node checks whether it is still stale.
+const STALE_PAUSE: Duration = Duration::from_millis(5);
+/// The part of a call's timeout that is reserved for sending the response.
+const RESPONSE_TIME: Duration = Duration::from_millis(100);
+
+/// Access changes whose result depends on their order. Their audit records have the Raft log index,
+/// because a record is written when its call ends, which may be after a later change.
+const INDEXED: &[Permission] = &[
+    Permission::GrantRoles,
+    Permission::RevokeRoles,
+    Permission::SetDefaultInstances,
+    Permission::PutPolicy,
+    Permission::DeletePolicy,
+    Permission::PutJwtIssuer,
+    Permission::DeleteJwtIssuer,
+    Permission::PutAccessPoint,
+    Permission::DeleteAccessPoint,
+    Permission::PutAccessPointPolicy,
+    Permission::DeleteAccessPointPolicy,
+    Permission::PutNetworkRule,
+    Permission::DeleteNetworkRule,
+    Permission::TagKey,
+    Permission::UntagKey,
+    Permission::CreateAlias,
+    Permission::UpdateAlias,
+    Permission::DeleteAlias,
+    Permission::UpdateSecret,
+];
+
+/// Proposes changes of the replicated state.
+#[derive(Clone)]
+pub struct Changes {
+    control: Arc<dyn ControlPlane>,
+    vault: Arc<dyn Vault>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+/// The outcome of a change.
+#[derive(Debug)]
+pub enum Done {
+    /// The change was applied: the new record, and its index and durability.
+    Applied(Applied, Reached),
+    /// The change was refused: the reason, and the index and durability of the state that refused
+    /// it.
+    Refused(Refusal, Reached),
+}
+
+impl Done {
+    /// Takes the record, or leaves with the refusal.
+    pub fn applied(self) -> Result<(Applied, Reached), CallError> {
+        match self {
+            Self::Applied(applied, reached) => Ok((applied, reached)),
+            Self::Refused(refusal, _) => Err(refusal.into()),
+        }
+    }
+}
+
+/// Where revoked access may still be usable.
+#[derive(Debug)]
+pub struct Effect {
+    /// Whether every node has applied the change or stopped serving.
+    pub effective_everywhere: bool,
+    /// The zones that may not have applied it.
+    pub pending_in: Vec<PendingZone>,
+}
+
+impl Effect {
+    /// Of a change that takes nothing away.
+    pub const EVERYWHERE: Self = Self { effective_everywhere: true, pending_in: Vec::new() };
+}
+
+impl Changes {
+    /// Connects to a node's ports.
+    pub fn new(ports: &Ports) -> Self {
+        Self {
+            control: Arc::clone(&ports.control),
+            vault: Arc::clone(&ports.vault),
+            clock: Arc::clone(&ports.clock),
+        }
+    }
+
+    /// Returns the replicated state.
+    pub fn control(&self) -> &dyn ControlPlane {
+        &*self.control
+    }
+
+    /// Returns the port to the keyring.
+    pub fn vault(&self) -> &dyn Vault {
+        &*self.vault
+    }
+
+    /// Returns the cluster's record, if all members understand a version. A command that older ones
+    /// cannot read is not left to `apply`: they would refuse the whole batch, and newer ones that
+    /// command alone.
+    pub fn cluster_from(&self, needed: ClusterVersion) -> Result<ClusterRecord, CallError> {
+        let cluster = ClusterRecord::load(&*self.control.view(), &())?;
+        let cluster =
+            cluster.ok_or_else(|| CallError::Missing("the cluster's record".to_owned()))?;
+        if cluster.version < needed {
+            return Err(Refusal::VersionTooLow { present: cluster.version, needed }.into());
+        }
+        Ok(cluster)
+    }
+
+    /// Tells whether the cluster version enforces the assignments of shared resources.
+    pub fn assigns_resources(&self) -> Result<bool, CallError> {
+        Ok(self.cluster_from(ClusterVersion(0))?.version >= ClusterVersion::TENANTS)
+    }
+
+    /// Waits until this node's state is fresh, and checks that the caller still has the roles that
+    /// admitted the call. A node that was partitioned or suspended would otherwise act on revoked
+    /// roles.
+    ///
+    /// # Errors
+    /// [`ControlError::NoLeader`] if the state is still stale at the deadline;
+    /// [`CallError::ConcurrentChange`].
+    pub async fn still_allowed(&self, call: &AdmittedCall) -> Result<(), CallError> {
+        // In this order: roles that are read later are no older.
+        while let Freshness::Stale { .. } = self.control.freshness() {
+            if Instant::now() + RESPONSE_TIME >= call.deadline() {
+                return Err(ControlError::NoLeader.into());
+            }
+            sleep(STALE_PAUSE).await;
+        }
+        if call.roles_unchanged()? { call.reauthorize() } else { Err(CallError::ConcurrentChange) }
+    }
+
+    /// Checks that the caller is still authorized, proposes a change on its behalf, and waits for
+    /// the outcome.
+    pub async fn propose(
+        &self,
+        call: &AdmittedCall,
+        token: Option<Token>,
+        command: Command,
+    ) -> Result<Done, CallError> {
+        // In this order: a switch of the root key that revokes the caller after the check also
+        // ends this epoch.
+        let epoch = self.control.epoch()?;
+        self.still_allowed(call).await?;
+        let is_indexed = INDEXED.contains(&call.permission());
+        // `apply` would repeat the earlier outcome too, but the record would claim a new change.
+        if is_indexed && let Some(earlier) = Box::pin(self.earlier(call, token.as_ref())).await? {
+            return Ok(earlier);
+        }
+        let proposal = Proposal { actor: Some(call.caller().clone()), token, command };
+        let committed = self.control.propose_in(epoch, proposal, call.deadline()).await?;
+        if is_indexed && matches!(committed.outcome, Outcome::Applied(_)) {
+            let index = committed.reached.index;
+            call.audit_record().annotate(|fields| fields.detail("state-index", index));
+        }
+        Ok(match committed.outcome {
+            Outcome::Applied(applied) => Done::Applied(applied, committed.reached),
+            Outcome::Refused(refusal) => Done::Refused(refusal, committed.reached),
+        })
+    }
+
+    /// Runs a change once for its token: [`Self::replay`], then [`Self::propose_with_retries`].
+    pub async fn propose_on_latest(
+        &self,
+        call: &AdmittedCall,
+        token: Option<Token>,
+        command: &(dyn Fn() -> Result<Command, CallError> + Sync),
+    ) -> Result<(Applied, Reached), CallError> {
+        match self.replay(call, token.as_ref()).await? {
+            Some(earlier) => Ok(earlier),
+            None => self.propose_with_retries(call, token, command).await,
+        }
+    }
+
+    /// Catches up with the leader, and returns the result of an earlier request with the same
+    /// token. After `None`, a command can be built from this node's state without stale state
+    /// refusing it.
+    pub async fn replay(
+        &self,
+        call: &AdmittedCall,
+        token: Option<&Token>,
+    ) -> Result<Option<(Applied, Reached)>, CallError> {
+        self.control.catch_up(call.deadline()).await?;
+        let Some(earlier) = self.earlier(call, token).await? else { return Ok(None) };
+        let (Done::Applied(_, reached) | Done::Refused(_, reached)) = earlier;
+        self.caught_up(call, reached).await?;
+        earlier.applied().map(Some)
+    }
+
+    /// Proposes a command that is built from this node's state and names a revision, and builds it
+    /// again if another change came first. Returns once this node has applied it. Call
+    /// [`Self::replay`] first.
+    pub async fn propose_with_retries(
+        &self,
+        call: &AdmittedCall,
+        token: Option<Token>,
+        command: &(dyn Fn() -> Result<Command, CallError> + Sync),
+    ) -> Result<(Applied, Reached), CallError> {
+        let mut guard = None;
+        let mut earlier = None;
+        loop {
+            let done = match earlier {
+                Some(earlier) => earlier,
+                None => {
+                    let command = command()?;
+                    self.propose(call, token.clone(), command).await?
+                }
+            };
+            let (Done::Applied(_, reached) | Done::Refused(_, reached)) = done;
+            self.caught_up(call, reached).await?;
+            if !matches!(done, Done::Refused(Refusal::RevisionMismatch { .. }, _))
+                || !call.may_retry(&mut guard).await
+            {
+                return done.applied();
+            }
+            call.audit_record().retried();
+            // The change that came first may be a copy of this request.
+            earlier = self.earlier(call, token.as_ref()).await?;
+        }
+    }
+
+    /// Waits until this node has applied what was just committed elsewhere.
+    pub async fn caught_up(&self, call: &AdmittedCall, reached: Reached) -> Result<(), CallError> {
+        Ok(self.control.wait_applied(reached.index, call.deadline()).await?)
+    }
+
+    /// Returns a request's idempotency token, bound to its content; `None` if it has no token.
+    pub fn token(
+        &self,
+        call: &AdmittedCall,
+        request: &impl Tokened,
+    ) -> Result<Option<Token>, CallError> {
+        let mut bare = request.clone();
+        let token = bare.take_token();
+        if token.is_empty() {
+            return Ok(None);
+        }
+        self.bind_token(call, &token, &bare.encode_to_vec()).map(Some)
+    }
+
+    fn bind_token(
+        &self,
+        call: &AdmittedCall,
+        token: &[u8],
+        request: &[u8],
+    ) -> Result<Token, CallError> {
+        let exact = <[u8; TOKEN_BYTES]>::try_from(token).map_err(|_| Invalid::OutOfRange {
+            field: "length of idempotency_token",
+            number: token.len() as u64,
+            range: "send 16 random bytes, or none",
+        })?;
+        let digest: Digest = self.vault.request_digest(&*self.control.view(), request)?;
+        Ok(Token { token: exact, operation: call.permission(), digest })
+    }
+
+    /// Returns the outcome of an earlier request with the same token, if this node has applied it.
+    /// That avoids generating key material that would be discarded. The earlier request may still
+    /// be waiting for its acknowledgement, or may have timed out, so this one waits for it too.
+    pub async fn earlier(
+        &self,
+        call: &AdmittedCall,
+        token: Option<&Token>,
+    ) -> Result<Option<Done>, CallError> {
+        let Some(token) = token.filter(|_| !is_off(Guarantee::Idempotency)) else {
+            return Ok(None);
+        };
+        let id = (token.token, call.caller().clone());
+        let record = TokenRecord::load(&*self.control.view(), &id)?;
+        let Some(record) = record else { return Ok(None) };
+        let switch = RootState::current(&*self.control.view())?.switch;
+        if !record.matches(token, switch.map(|(_, at_ms)| at_ms)) {
+            return Err(Refusal::TokenReused.into());
+        }
+        let reached = self.control.acknowledged(call.deadline()).await?;
+        Ok(Some(match record.outcome {
+            Outcome::Applied(applied) => Done::Applied(applied, reached),
+            Outcome::Refused(refusal) => Done::Refused(refusal, reached),
+        }))
+    }
+}
+
+/// The error for an outcome that does not match its command, which is a bug.
+pub fn unexpected_outcome(applied: Applied) -> CallError {
+    CallError::UnexpectedOutcome(Box::new(applied))
+}

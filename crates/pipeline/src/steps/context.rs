@@ -1,0 +1,104 @@
+//! The metadata of a call, which its front end provides.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use twinkeep_audit::Text;
+use twinkeep_audit::call::Surface;
+
+use super::deadline;
+use super::principal::Peer;
+use crate::limits::TRACE_BYTES_MAX;
+
+/// The protocol that carried a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FrontEnd {
+    /// A gRPC call.
+    Grpc,
+    /// A message on a gRPC crypto stream.
+    GrpcStream,
+    /// The JSON API. Check `Operations::records_https` first.
+    Https,
+}
+
+impl From<FrontEnd> for Surface {
+    fn from(front_end: FrontEnd) -> Self {
+        match front_end {
+            FrontEnd::Grpc => Self::Grpc,
+            FrontEnd::GrpcStream => Self::GrpcStream,
+            FrontEnd::Https => Self::Https,
+        }
+    }
+}
+
+/// A variant of Encrypt that only a front end can ask for. Other RPCs ignore it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EncryptMode {
+    /// As over gRPC.
+    #[default]
+    Plain,
+    /// The ciphertext gets the [text flag](twinkeep_envelope::text). Needs cluster version 15,
+    /// because older nodes cannot decrypt it.
+    Text,
+    /// The ciphertext is decrypted once before it is returned, and after its checksum is computed.
+    /// That is part of the Encrypt call, and has no permission, quota or audit record of its own.
+    TrialDecryption,
+}
+
+/// A call's sender, front end and deadline. The pipeline assigns the request id.
+#[derive(Debug)]
+pub struct RequestContext {
+    pub(super) peer: Arc<Peer>,
+    pub(super) front_end: FrontEnd,
+    pub(super) trace: Option<Text<TRACE_BYTES_MAX>>,
+    pub(super) waited: Duration,
+    pub(super) deadline: Instant,
+    pub(super) details: Vec<(&'static str, String)>,
+    pub(super) encrypt_mode: EncryptMode,
+    pub(super) may_shed: bool,
+}
+
+impl RequestContext {
+    /// Describes a call with the caller's `timeout`, which has been queued for `waited`.
+    #[must_use]
+    pub fn new(
+        peer: Arc<Peer>,
+        front_end: FrontEnd,
+        timeout: Option<Duration>,
+        waited: Duration,
+    ) -> Self {
+        Self {
+            peer,
+            front_end,
+            trace: None,
+            waited,
+            deadline: deadline::of(timeout, waited),
+            details: Vec::new(),
+            encrypt_mode: EncryptMode::Plain,
+            may_shed: false,
+        }
+    }
+
+    /// Adds named values to the audit record. They must be printable, and no secrets.
+    #[must_use]
+    pub fn with_details(self, details: Vec<(&'static str, String)>) -> Self {
+        Self { details, ..self }
+    }
+
+    /// Selects a variant of Encrypt.
+    #[must_use]
+    pub fn with_encrypt_mode(self, encrypt_mode: EncryptMode) -> Self {
+        Self { encrypt_mode, ..self }
+    }
+
+    /// Says whether the caller allows the node to shed the call.
+    pub fn with_may_shed(self, may_shed: bool) -> Self {
+        Self { may_shed, ..self }
+    }
+
+    /// Adds the caller's `traceparent`, for the audit record.
+    #[must_use]
+    pub fn with_trace(self, traceparent: Option<String>) -> Self {
+        Self { trace: traceparent.map(Text::new), ..self }
+    }
+}

@@ -1,0 +1,602 @@
+//! The gate, which runs the steps of every call in the order that the parent module lists.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
+use twinkeep_audit::Log;
+use twinkeep_core::access::Class;
+use twinkeep_core::clock::Clock;
+use twinkeep_core::id::{ClusterId, RequestId};
+use twinkeep_core::name::CallerName;
+use twinkeep_proto::v1::method::Method;
+use twinkeep_proto::v1::{ErrorReason, ItemError};
+
+use super::audit::PendingRecord;
+use super::authenticate::Authenticated;
+use super::batch::{self, BatchState};
+use super::call::AdmittedCall;
+use super::context::RequestContext;
+use super::message::{RequestMessage as _, ResponseMessage, Wiped};
+use super::meter::Meter;
+use super::names::annotate_refused;
+use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
+use super::permits::{CallerPermits, Permit};
+use super::principal::{Peer, Principal};
+use super::rate_limit::count_for_caller;
+use super::refusals::Refusals;
+use super::session::Session;
+use super::shed::Cause;
+use super::trace;
+use crate::error::failure::{self, Failure};
+use crate::error::{CallError, Invalid, Unauthenticated};
+use crate::limits::{
+    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX, QUEUE_TIME_MAX,
+    RECHECK_ATTEMPTS_MAX, check,
+};
+use crate::ports::{ControlPlane, Ports};
+use crate::state::Caches;
+use crate::state::caller::Caller;
+use crate::state::records::Cached;
+
+/// Runs one operation. The gate may call it again with the same request if state that it depends on
+/// changed meanwhile ([`CallError::ConcurrentChange`]).
+pub trait Handle<O: Operation>: Send + Sync {
+    /// Handles an admitted call.
+    fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &O::Request,
+    ) -> impl Future<Output = Result<O::Response, CallError>> + Send;
+}
+
+/// Opens the stream of one operation.
+pub trait HandleStream<O: Operation>: Send + Sync {
+    /// Handles an admitted call by opening a stream. Before each message, the gate checks that the
+    /// caller is still authorized.
+    fn open(
+        &self,
+        call: &AdmittedCall,
+        request: &O::Request,
+    ) -> impl Future<Output = Result<ResponseStream<O>, CallError>> + Send;
+}
+
+/// The messages of a stream.
+pub type ResponseStream<O> =
+    Pin<Box<dyn Stream<Item = Result<<O as Operation>::Response, CallError>> + Send>>;
+
+/// The messages of a stream as a front end receives them.
+pub type Responses<T> = BoxStream<'static, Result<T, Failure>>;
+
+/// The single entry point of all calls. Shared by all services of a node.
+pub struct Gate {
+    cluster: ClusterId,
+    control: Arc<dyn ControlPlane>,
+    caches: Arc<Caches>,
+    audit: Arc<Log>,
+    clock: Arc<dyn Clock>,
+    call_permits: CallerPermits,
+    /// Of streams of calls.
+    stream_permits: CallerPermits,
+    requests: RequestIds,
+    refusals: Refusals,
+    meter: Meter,
+}
+
+impl Gate {
+    /// Creates the gate of a node.
+    pub fn new(cluster: ClusterId, ports: &Ports, caches: Arc<Caches>) -> Self {
+        Self {
+            cluster,
+            control: Arc::clone(&ports.control),
+            caches,
+            audit: Arc::clone(&ports.audit),
+            clock: Arc::clone(&ports.clock),
+            call_permits: CallerPermits::new(CALLER_CALLS_MAX, || CallError::Busy),
+            stream_permits: CallerPermits::new(CALLER_STREAMS_MAX, || CallError::TooManyStreams),
+            requests: RequestIds::default(),
+            refusals: Refusals::default(),
+            meter: Meter::default(),
+        }
+    }
+
+    /// Runs one call from any front end. Its audit record is written when this returns.
+    pub async fn call<O, H>(
+        &self,
+        operation: &'static OperationSpec,
+        handler: &H,
+        context: RequestContext,
+        message: O::Request,
+    ) -> (RequestId, Result<O::Response, CallError>)
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        let message = Wiped(message);
+        let audit_record = self.new_audit_record(operation.method, operation.audit, context);
+        audit_record.annotate(|fields| message.annotate(fields));
+        let id = audit_record.request;
+        let result = match self.admit(operation, audit_record, message.min_state_index()).await {
+            Ok(call) => {
+                let result = self.run_handler::<O, H>(handler, &call, &message).await;
+                self.finish(&call, result).await
+            }
+            Err((audit_record, error)) => {
+                Err(self.audit_refusal(&audit_record, error).await.at_admission())
+            }
+        };
+        trace::end(result.as_ref().err());
+        (id, result)
+    }
+
+    /// Opens a stream of calls. The opening has its own audit record, and each call on the stream
+    /// goes through [`Self::call`].
+    pub async fn open(
+        self: &Arc<Self>,
+        operation: &'static OperationSpec,
+        context: RequestContext,
+    ) -> Result<(RequestId, Session), Failure> {
+        let peer = Arc::clone(&context.peer);
+        let audit_record = self.new_audit_record(operation.method, operation.audit, context);
+        let id = audit_record.request;
+        match self.admit(operation, audit_record, 0).await {
+            Ok(call) => {
+                let permit = self.stream_permits.take(&call.caller.name);
+                let error = permit.as_ref().err();
+                if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await
+                {
+                    return Err(self.status(&call.audit_record, &unrecorded));
+                }
+                match permit {
+                    Ok(permit) => Ok((
+                        id,
+                        Session {
+                            gate: Arc::clone(self),
+                            peer,
+                            authenticated: call.authenticated,
+                            _permit: permit,
+                        },
+                    )),
+                    Err(error) => Err(self.status(&call.audit_record, &error)),
+                }
+            }
+            Err((audit_record, error)) => Err(self.refuse(&audit_record, error).await),
+        }
+    }
+
+    /// Runs a batch. Each item is authorized, rechecked and audited separately.
+    pub async fn batch<O, H>(
+        &self,
+        handler: &H,
+        context: RequestContext,
+        batch: O::Batch,
+    ) -> Result<(RequestId, O::Results), Failure>
+    where
+        O: Batched,
+        H: Handle<O>,
+    {
+        let audit_record = self.new_audit_record(O::BATCH, O::SPEC.audit, context);
+        let id = audit_record.request;
+        let (items, min_state_index) = O::items(batch);
+        let min_state_index =
+            items.iter().map(|item| item.min_state_index()).fold(min_state_index, u64::max);
+        let call = match self.admit(O::SPEC, audit_record, min_state_index).await {
+            Ok(call) => call,
+            Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
+        };
+        if let Err(error) = check_batch(&items) {
+            return Err(self.refuse(&call.audit_record, error).await);
+        }
+        let shared = Arc::new(BatchState::new(items.len()));
+        // Each item leaves a record of its own; the batch as a whole leaves none beside them.
+        call.audit_record.hand_over_to_items(items.len());
+        let calls = items
+            .iter()
+            .enumerate()
+            .map(|(at, item)| self.item::<O, H>(handler, call.item(Arc::clone(&shared), at), item));
+        let mut results = batch::run_all(calls).await;
+        // A batch is shed as a whole, so that clients never have to merge results.
+        let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+        if let Some(shed) = errors.find(|error| error.reason() == ErrorReason::NodeSlow) {
+            let error = CallError::AuditLogSlow;
+            trace::end(Some(&error));
+            let message = shed.message.clone();
+            return Err(Failure { message, ..self.status(&call.audit_record, &error) });
+        }
+        let observed_index =
+            results.iter_mut().flatten().map(|response| *response.state_index()).max();
+        let results = O::results(results, observed_index.unwrap_or(call.state_index));
+        trace::end(None);
+        Ok((id, results))
+    }
+
+    async fn item<O, H>(
+        &self,
+        handler: &H,
+        call: AdmittedCall,
+        item: &O::Request,
+    ) -> Result<O::Response, ItemError>
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        call.audit_record.annotate(|fields| item.annotate(fields));
+        let permitted = call.audit_record.take_permit(&self.audit);
+        let result = match permitted.and_then(|()| call.audit_record.shed_if_disk_is_slow()) {
+            Ok(()) => self.run_handler::<O, H>(handler, &call, item).await,
+            Err(error) => Err(error),
+        };
+        self.finish(&call, result).await.map_err(|error| {
+            failure::item_error(&error, call.audit_record.request, call.audit_record.method)
+        })
+    }
+
+    /// Runs a server-streaming call. Its audit record is written before the first message.
+    pub async fn stream<O, H>(
+        self: &Arc<Self>,
+        handler: &H,
+        context: RequestContext,
+        message: O::Request,
+    ) -> Result<(RequestId, Responses<O::Response>), Failure>
+    where
+        O: Operation + Declared,
+        H: HandleStream<O>,
+    {
+        let operation = O::SPEC;
+        let message = Wiped(message);
+        let audit_record = self.new_audit_record(operation.method, operation.audit, context);
+        audit_record.annotate(|fields| message.annotate(fields));
+        let call = match self.admit(operation, audit_record, message.min_state_index()).await {
+            Ok(call) => call,
+            Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
+        };
+        let id = call.audit_record.request;
+        let opened = handler.open(&call, &message).await;
+        let error = opened.as_ref().err();
+        if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await {
+            return Err(self.status(&call.audit_record, &unrecorded));
+        }
+        trace::end(error);
+        match opened {
+            Ok(responses) => {
+                let outgoing = Arc::clone(self).guard_stream(call, responses);
+                Ok((id, outgoing))
+            }
+            Err(error) => Err(self.status(&call.audit_record, &error)),
+        }
+    }
+
+    /// Forwards the messages of a stream while the caller remains authorized.
+    fn guard_stream<T: Send + 'static>(
+        self: Arc<Self>,
+        call: AdmittedCall,
+        responses: BoxStream<'static, Result<T, CallError>>,
+    ) -> Responses<T> {
+        Box::pin(stream::unfold(Some((self, call, responses)), |state| async move {
+            let (gate, call, mut responses) = state?;
+            let message = match responses.next().await? {
+                Ok(message) => gate.still_allowed(&call).map(|()| message),
+                Err(error) => Err(error),
+            };
+            Some(match message {
+                Ok(message) => (Ok(message), Some((gate, call, responses))),
+                Err(error) => (Err(gate.status(&call.audit_record, &error)), None),
+            })
+        }))
+    }
+
+    fn still_allowed(&self, call: &AdmittedCall) -> Result<(), CallError> {
+        self.time_left(&call.authenticated, &call.audit_record.peer)?;
+        if call.roles_unchanged()? { Ok(()) } else { Err(CallError::ConcurrentChange) }
+    }
+
+    fn new_audit_record(
+        &self,
+        method: Method,
+        audit: AuditClass,
+        context: RequestContext,
+    ) -> PendingRecord {
+        let (request, clock) = (self.requests.next(), Arc::clone(&self.clock));
+        trace::name(request);
+        PendingRecord::new(method, audit, request, context, clock, self.meter.clone())
+    }
+
+    /// Authenticates the caller and checks that it has the permission in some scope, before the
+    /// request is validated.
+    async fn admit(
+        &self,
+        operation: &'static OperationSpec,
+        audit_record: PendingRecord,
+        min_state_index: u64,
+    ) -> Result<AdmittedCall, (PendingRecord, CallError)> {
+        let deadline = audit_record.deadline;
+        let admitted = self.check_caller(operation, &audit_record, deadline, min_state_index).await;
+        let CheckedCaller { authenticated, caller, permit, state_index } = match admitted {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                // An overloaded or slow node refuses without reading its state.
+                if !matches!(error, CallError::Overloaded | CallError::Busy)
+                    && Cause::of(&error).is_none()
+                {
+                    self.annotate_instance(operation, &audit_record);
+                }
+                return Err((audit_record, error));
+            }
+        };
+        Ok(AdmittedCall {
+            operation,
+            audit_record,
+            authenticated,
+            caller,
+            managed_keys: Mutex::default(),
+            used_access: Mutex::default(),
+            read_secret: Mutex::default(),
+            _permit: permit,
+            caches: Arc::clone(&self.caches),
+            dependencies: Mutex::default(),
+            counted_in: Mutex::default(),
+            is_rate_counted: AtomicBool::new(false),
+            deadline,
+            admitted_at: Instant::now(),
+            state_index,
+            observed: AtomicU64::new(0),
+            batch: None,
+        })
+    }
+
+    /// Records the instance of the key or secret that a refused call names.
+    fn annotate_instance(&self, operation: &OperationSpec, audit_record: &PendingRecord) {
+        let records = &self.caches.records;
+        let caller = audit_record.caller().and_then(|name| records.caller(&name).ok());
+        let asked = (caller.as_deref(), operation.permission);
+        // If the store fails, the record has only what the request names.
+        audit_record
+            .annotate(|fields| drop(annotate_refused(fields, records, &audit_record.peer, asked)));
+    }
+
+    async fn check_caller(
+        &self,
+        operation: &OperationSpec,
+        audit_record: &PendingRecord,
+        deadline: Instant,
+        min_state_index: u64,
+    ) -> Result<CheckedCaller, CallError> {
+        audit_record.take_permit(&self.audit)?;
+        let authenticated =
+            Authenticated::of(&audit_record.peer, &self.caches, self.cluster, self.clock.unix_ms())
+                .await
+                .inspect_err(|error| {
+                    if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
+                        audit_record.annotate(|fields| fields.detail("revoked-credential", id));
+                    }
+                })?;
+        let name = &authenticated.name;
+        audit_record.set_principal(audit_record.peer.principal(Some(name)));
+        audit_record.annotate(|fields| authenticated.annotate(fields));
+        if is_too_late(operation, audit_record.waited) {
+            return Err(CallError::Overloaded);
+        }
+        audit_record.shed_if_disk_is_slow()?;
+        // Before roles and keys are looked up: an old disk that lacks one would cause a
+        // non-retryable error.
+        if !self.control.is_disk_confirmed() && needs_confirmed_disk(operation.method) {
+            return Err(CallError::DiskUnconfirmed);
+        }
+        // Before the wait below, which any authenticated caller can reach.
+        let is_counted =
+            !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
+        let permit = is_counted.then(|| self.call_permits.take(name)).transpose()?;
+        if min_state_index > self.control.applied_index() {
+            let applied = self.control.wait_applied(min_state_index, deadline);
+            audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
+        }
+        // Read before the state, so that the response never claims a newer index than it reflects.
+        let state_index = self.control.applied_index();
+        let caller = self.caches.records.caller(name)?;
+        // Before the permission, because a denied write costs a synced audit record.
+        count_for_caller(&self.caches, operation, &caller, &*self.clock)?;
+        if !caller.holds(operation.permission) {
+            return Err(CallError::Denied(operation.permission));
+        }
+        if let Some(statement) =
+            caller.denying_statement(operation.permission, audit_record.source())
+        {
+            audit_record.annotate(|fields| fields.denied_by(statement));
+            return Err(CallError::DeniedByPolicy(operation.permission));
+        }
+        // The wait above may have applied its revocation.
+        if !authenticated.holds(&self.caches.records)? {
+            return Err(CallError::ConcurrentChange);
+        }
+        // Other permissions are authorized by the handler, for each resource.
+        audit_record.set_authorized(operation.permission.class() == Class::Basic);
+        Ok(CheckedCaller { authenticated, caller, permit, state_index })
+    }
+
+    /// Runs the handler and the recheck, and repeats both if the handler's dependencies changed.
+    async fn run_handler<O, H>(
+        &self,
+        handler: &H,
+        call: &AdmittedCall,
+        message: &O::Request,
+    ) -> Result<O::Response, CallError>
+    where
+        O: Operation,
+        H: Handle<O>,
+    {
+        let mut attempt = 1;
+        loop {
+            let result = handler.handle(call, message).await;
+            match call.recheck(result) {
+                Err(CallError::ConcurrentChange) if attempt < RECHECK_ATTEMPTS_MAX => {
+                    attempt += 1;
+                    call.audit_record.retried();
+                    if !call.roles_unchanged()? {
+                        return Err(CallError::ConcurrentChange);
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Writes the audit record; only then the result may leave.
+    async fn finish<T: ResponseMessage>(
+        &self,
+        call: &AdmittedCall,
+        result: Result<T, CallError>,
+    ) -> Result<T, CallError> {
+        let output_bytes = result.as_ref().map_or(0, |response| response.output_bytes());
+        if let Ok(response) = &result {
+            call.audit_record.annotate(|fields| response.annotate(fields));
+        }
+        call.audit_record.complete(&self.refusals, result.as_ref().err(), output_bytes).await?;
+        let mut response = result?;
+        let state_index = response.state_index();
+        *state_index = call.observed_index().max(*state_index);
+        if let Some(state_age_ms) = response.state_age_ms() {
+            *state_age_ms = call.audit_record.state_age_ms();
+        }
+        Ok(response)
+    }
+
+    async fn refuse(&self, audit_record: &PendingRecord, error: CallError) -> Failure {
+        let error = self.audit_refusal(audit_record, error).await;
+        trace::end(Some(&error));
+        self.status(audit_record, &error)
+    }
+
+    /// Writes the audit record of a refusal, and returns why the call fails.
+    async fn audit_refusal(&self, audit_record: &PendingRecord, error: CallError) -> CallError {
+        audit_record.complete(&self.refusals, Some(&error), 0).await.err().unwrap_or(error)
+    }
+
+    pub(super) fn audit(&self) -> &Log {
+        &self.audit
+    }
+
+    /// Writes the records of refusals that were only counted.
+    pub fn flush_refusals(&self) {
+        self.refusals.flush(&self.audit, self.clock.unix_ms());
+    }
+
+    fn status(&self, audit_record: &PendingRecord, error: &CallError) -> Failure {
+        self.failure(error, audit_record.request, audit_record.method)
+    }
+
+    /// Returns what the caller learns of an error, with the leader's address.
+    pub fn failure(&self, error: &CallError, request: RequestId, method: Method) -> Failure {
+        Failure::new(error, request, method, self.control.leader().map(|leader| leader.address))
+    }
+
+    pub(super) fn time_left(
+        &self,
+        authenticated: &Authenticated,
+        peer: &Peer,
+    ) -> Result<Duration, Unauthenticated> {
+        if matches!(authenticated.holds(&self.caches.records), Ok(false)) {
+            return Err(Unauthenticated::Signature(
+                "the credential was revoked, its CA was retired, or its JWT issuer has changed",
+            ));
+        }
+        authenticated.time_left(peer, self.cluster, self.clock.unix_ms())
+    }
+
+    /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever
+    /// happens in between.
+    pub async fn accepts(&self, peer: &Peer) -> bool {
+        peer.certificate().is_some() || self.bearer_caller(peer).await.is_some()
+    }
+
+    /// As [`Self::accepts`], for a bearer token only; returns its caller.
+    pub async fn bearer_caller(&self, peer: &Peer) -> Option<CallerName> {
+        let Principal::Bearer(bearer) = &peer.principal else { return None };
+        let refusal =
+            match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
+                Ok(known) => return Some(known.name),
+                Err(CallError::Unauthenticated(refusal)) => refusal,
+                Err(_) => Unauthenticated::Unverifiable(
+                    "this node cannot read its state; call another node",
+                ),
+            };
+        bearer.0.refusal.get_or_init(|| refusal);
+        None
+    }
+}
+
+/// A caller that has passed the gate's checks.
+struct CheckedCaller {
+    authenticated: Authenticated,
+    caller: Cached<Caller>,
+    permit: Option<Permit>,
+    state_index: u64,
+}
+
+/// Tells whether a call is refused while the node's disk may be an old copy. Operators may still
+/// inspect and unseal the node, and the calls of a stream are refused individually.
+fn needs_confirmed_disk(method: Method) -> bool {
+    method.service != "ClusterService" && method.name != "TailAudit" && !method.client_streaming
+}
+
+/// Tells whether a cryptographic call was queued too long. Opening a stream is exempt: it costs
+/// little, and flow control bounds its messages.
+fn is_too_late(operation: &OperationSpec, waited: Duration) -> bool {
+    waited > QUEUE_TIME_MAX
+        && matches!(operation.method.service, "CryptoService" | "DataKeyService")
+        && !operation.method.client_streaming
+}
+
+fn check_batch<R: prost::Message>(items: &[R]) -> Result<(), CallError> {
+    if items.is_empty() {
+        let hint = "give at least one item";
+        return Err(Invalid::Missing { field: "items", hint }.into());
+    }
+    check("items", items.len(), BATCH_ITEMS_MAX, "split the batch")?;
+    let bytes = items.iter().map(prost::Message::encoded_len).sum();
+    Ok(check("bytes of all items", bytes, BATCH_BYTES_MAX, "split the batch")?)
+}
+
+/// Gives each request an id: eight random bytes of the process, then a counter.
+struct RequestIds {
+    process: u64,
+    next: AtomicU64,
+}
+
+impl Default for RequestIds {
+    fn default() -> Self {
+        // The standard library seeds its hasher from the operating system; ids are names, not
+        // secrets.
+        use std::hash::{BuildHasher as _, RandomState};
+        Self { process: RandomState::new().hash_one(0_u8), next: AtomicU64::new(0) }
+    }
+}
+
+impl RequestIds {
+    fn next(&self) -> RequestId {
+        let count = self.next.fetch_add(1, Ordering::Relaxed);
+        let mut bytes = [0; 16];
+        bytes[..8].copy_from_slice(&self.process.to_be_bytes());
+        bytes[8..].copy_from_slice(&count.to_be_bytes());
+        RequestId::from_bytes(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::steps::operation::{CreateKey, CryptoStream, Encrypt, Seal};
+
+    #[test]
+    fn use_of_keys_is_shed_and_control_is_not() {
+        let late = QUEUE_TIME_MAX + Duration::from_millis(1);
+        assert!(is_too_late(Encrypt::SPEC, late));
+        assert!(!is_too_late(Encrypt::SPEC, QUEUE_TIME_MAX));
+        assert!(!is_too_late(CreateKey::SPEC, late) && !is_too_late(Seal::SPEC, late));
+        assert!(!is_too_late(CryptoStream::SPEC, late));
+    }
+}

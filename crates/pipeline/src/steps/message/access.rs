@@ -1,0 +1,152 @@
+//! Messages of `PolicyService` and `CredentialService`.
+
+use twinkeep_core::access::{Grant, Scope};
+use twinkeep_core::credential::{JwtIssuer, KeySource, Serial};
+use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::name::{IssuerName, PolicyName};
+use twinkeep_core::policy::{Holder, Matched, PolicyLocation};
+use twinkeep_proto::v1;
+
+use super::{AuditFields, DENIED_BY, request, response};
+
+impl AuditFields {
+    fn target(&mut self, target: Option<&v1::PolicyTarget>) {
+        let Some(target) = target else { return };
+        self.caller(&target.caller);
+        self.parsed::<PolicyName>("policy", &target.name);
+        self.key(&target.key_id);
+        self.secret(&target.secret_name, &target.instance_id);
+    }
+
+    /// Adds each grant as `ROLE@cluster` or `ROLE@ID`.
+    pub fn resolved_grants(&mut self, grants: &[Grant]) {
+        for grant in grants {
+            let role = grant.role.as_str().to_uppercase().replace('-', "_");
+            let scope = match grant.scope {
+                Scope::Cluster => "cluster".to_owned(),
+                Scope::Instance(id) => id.to_string(),
+                Scope::Key(id) => id.to_string(),
+            };
+            self.detail("resolved-grant", format!("{role}@{scope}"));
+        }
+    }
+
+    /// Adds a policy's scope, as `cluster` or an instance id, and what it is attached to.
+    pub fn resolved_policy(&mut self, PolicyLocation { scope, target }: &PolicyLocation) {
+        let scope =
+            if *scope == InstanceId::CLUSTER { "cluster".to_owned() } else { scope.to_string() };
+        self.detail("resolved-policy", format!("{scope}/{target}"));
+    }
+
+    /// Adds an issuer's settings. Each rule is its caller, followed by its claims and patterns.
+    pub fn jwt_issuer(&mut self, issuer: &JwtIssuer) {
+        let JwtIssuer { issuer, audiences, keys, ca_pem, rules } = issuer;
+        self.detail("iss", issuer);
+        audiences.iter().for_each(|audience| self.detail("audience", audience));
+        for rule in rules {
+            self.detail("maps-to", &rule.caller);
+            for (name, pattern) in &rule.claims {
+                self.detail("claim", name);
+                self.detail("pattern", pattern.as_str());
+            }
+        }
+        match keys {
+            KeySource::Static(json) => self.detail("jwks", json),
+            KeySource::Url(url) => self.detail("jwks-url", url),
+            KeySource::Discovery => {}
+        }
+        for fingerprint in twinkeep_xks::fingerprints(ca_pem) {
+            self.detail("ca-certificate", fingerprint);
+        }
+    }
+
+    /// Adds a policy's digest, and its text in pieces that each fit a resource.
+    pub fn document(&mut self, mut text: &str) {
+        self.detail(
+            "document-sha256",
+            crate::steps::bearer::sha256(text).map(|byte| format!("{byte:02x}")).concat(),
+        );
+        while !text.is_empty() {
+            let (piece, rest) = text.split_at(text.floor_char_boundary(240));
+            self.detail("document", piece);
+            text = rest;
+        }
+    }
+
+    /// Adds the statement that denied the call.
+    pub(crate) fn denied_by(&mut self, matched: Matched<'_>) {
+        let policy = match matched.holder {
+            Holder::Caller(attached) if attached.scope == InstanceId::CLUSTER => {
+                format!("cluster/{}", attached.name)
+            }
+            Holder::Caller(attached) => format!("instance/{}", attached.name),
+            Holder::Key => "key".to_owned(),
+            Holder::Secret => "secret".to_owned(),
+        };
+        self.detail(DENIED_BY, format!("{policy}#{}", matched.number));
+    }
+
+    /// Adds a caller's default instances.
+    pub fn default_instances(&mut self, instances: &[impl std::fmt::Display]) {
+        instances.iter().for_each(|instance| self.detail("default-instance", instance));
+    }
+
+    fn credentials<'a>(&mut self, credentials: impl IntoIterator<Item = &'a v1::Credential>) {
+        for credential in credentials {
+            let is_token = credential.r#type() == v1::CredentialType::Token;
+            self.detail(if is_token { "token-id" } else { "serial" }, &credential.id);
+            if !is_token {
+                self.word("credential", &credential.public_key_sha256);
+            }
+        }
+    }
+}
+
+request!(PutPolicyRequest, |m, a| {
+    a.target(m.target.as_ref());
+    a.word("template", &m.template);
+});
+response!(PutPolicyResponse);
+request!(DeletePolicyRequest, |m, a| a.target(m.target.as_ref()));
+response!(DeletePolicyResponse);
+request!(ListPoliciesRequest, |m, a| a.target(m.filter.as_ref()));
+response!(ListPoliciesResponse);
+request!(ExplainAccessRequest, |m, a| {
+    a.caller(&m.caller);
+    a.key(&m.key_id);
+    a.secret(&m.secret_name, &m.instance_id);
+});
+response!(ExplainAccessResponse);
+request!(ValidatePolicyRequest, |m, a| a.target(m.target.as_ref()));
+response!(ValidatePolicyResponse);
+
+request!(ListCredentialsRequest, |m, a| a.caller(&m.caller));
+response!(ListCredentialsResponse);
+request!(RevokeCertificateRequest, |m, a| a.parsed::<Serial>("named-serial", &m.serial));
+response!(RevokeCertificateResponse, |m, a| {
+    m.certificates.first().iter().for_each(|named| a.caller(&named.caller));
+    a.credentials(&m.certificates);
+});
+request!(RenewCertificateRequest, |_m, _a| ());
+response!(RenewCertificateResponse, |m, a| a.credentials(&m.certificate));
+request!(CreateTokenRequest, |m, a| a.caller(&m.caller));
+response!(CreateTokenResponse, |m, a| {
+    a.credentials(&m.credential);
+    m.credential.iter().for_each(|token| a.detail("expires-unix-ms", token.expires_unix_ms));
+});
+request!(RevokeTokenRequest, |m, a| a.parsed::<TokenId>("token-id", &m.token_id));
+response!(RevokeTokenResponse, |m, a| m
+    .credential
+    .iter()
+    .for_each(|token| a.caller(&token.caller)));
+request!(PutJwtIssuerRequest, |m, a| m
+    .issuer
+    .iter()
+    .for_each(|issuer| a.parsed::<IssuerName>("issuer", &issuer.name)));
+response!(PutJwtIssuerResponse);
+request!(DeleteJwtIssuerRequest, |m, a| a.parsed::<IssuerName>("issuer", &m.name));
+response!(DeleteJwtIssuerResponse);
+request!(ListJwtIssuersRequest, |_m, _a| ());
+response!(ListJwtIssuersResponse);
+request!(GetCallerIdentityRequest, |_m, _a| ());
+response!(GetCallerIdentityResponse);

@@ -1,0 +1,48 @@
+//! The steps of every call, whichever front end carried it.
+//!
+//! [`Gate`] runs them in this order: audit permit, authentication, the caller's limit of open
+//! calls, the wait for `min_state_index`, the caller's rate limit, the permission in any scope, the
+//! handler, the freshness recheck, the audit record. A handler gets an [`AdmittedCall`] and must
+//! authorize each resource that it touches. A caller without the permission learns nothing about
+//! its request.
+
+mod admission;
+mod attempt;
+mod audit;
+mod authenticate;
+mod batch;
+pub mod bearer;
+mod call;
+pub mod change;
+mod context;
+mod deadline;
+mod gate;
+pub mod message;
+mod meter;
+mod names;
+pub mod operation;
+mod paging;
+mod permits;
+mod principal;
+pub mod propagation;
+mod rate_limit;
+pub mod recheck;
+mod refusals;
+mod secrets;
+mod session;
+mod shed;
+pub(crate) mod trace;
+mod traffic;
+
+pub use bearer::Bearer;
+pub use context::{EncryptMode, FrontEnd, RequestContext};
+pub use principal::{ClientSigned, Peer, Principal, Signed};
+
+pub use attempt::{Actor, Attempt};
+pub use authenticate::Proof;
+pub use call::{AdmittedCall, Authorized};
+pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
+pub use names::{home_instance, unreleased};
+pub use permits::CallerPermits;
+pub use refusals::WINDOW as REFUSAL_WINDOW;
+pub use session::{CallOptions, Session};

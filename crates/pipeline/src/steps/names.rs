@@ -1,0 +1,241 @@
+//! Resolves unqualified names and omitted instances, so that another tenant cannot change what they
+//! mean.
+
+use std::borrow::Cow;
+
+use twinkeep_core::access::{Permission, Resource, Scope};
+use twinkeep_core::id::{InstanceId, KeyId};
+use twinkeep_core::policy::Subject;
+use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::state::Fault;
+
+use super::message::AuditFields;
+use super::{AdmittedCall, Peer};
+use crate::error::{CallError, Invalid};
+use crate::parse::reference::AliasRef;
+use crate::state::caller::Caller;
+use crate::state::records::Records;
+
+/// Where the unqualified names of a call resolve.
+pub(super) enum NameScope<'a> {
+    /// In every instance, for a caller with cluster-wide access.
+    All,
+    Within(Cow<'a, [InstanceId]>),
+    /// Nowhere: the caller has access to several instances, and none is its default.
+    Ambiguous,
+}
+
+impl<'a> NameScope<'a> {
+    fn of(
+        records: &Records,
+        peer: &'a Peer,
+        caller: &'a Caller,
+        permission: Permission,
+    ) -> Result<Self, Fault> {
+        let defaults = &caller.binding.attached.defaults;
+        if peer.instance.is_some() || !defaults.pinned && caller.cluster_wide.contains(permission) {
+            return Ok(Self::of_endpoint(peer));
+        }
+        if !defaults.instances.is_empty() {
+            return Ok(Self::Within(defaults.instances.as_slice().into()));
+        }
+        let accessible = unreleased(records, records.instances_of(caller)?)?;
+        // Before that version no caller has defaults, and names resolve in all of its instances.
+        if accessible.len() > 1 && records.cluster_version()? >= ClusterVersion::TENANTS {
+            return Ok(Self::Ambiguous);
+        }
+        Ok(Self::Within(accessible.into()))
+    }
+
+    /// Returns the instances that the connection reaches.
+    fn of_endpoint(peer: &'a Peer) -> Self {
+        match peer.instance {
+            Some(_) => Self::Within(peer.instance.as_slice().into()),
+            None => Self::All,
+        }
+    }
+
+    /// Returns its instances, or `None` for all.
+    pub(super) fn instances(&self) -> Option<&[InstanceId]> {
+        match self {
+            Self::All => None,
+            Self::Within(instances) => Some(&instances[..]),
+            Self::Ambiguous => Some(&[]),
+        }
+    }
+
+    /// Returns its instance, if it has exactly one.
+    pub(super) fn only(&self) -> Option<InstanceId> {
+        match self {
+            Self::Within(instances) if instances.len() == 1 => Some(instances[0]),
+            _ => None,
+        }
+    }
+}
+
+/// Leaves out the instances that were released.
+pub fn unreleased(records: &Records, instances: &[InstanceId]) -> Result<Vec<InstanceId>, Fault> {
+    let mut kept = Vec::new();
+    for id in instances {
+        kept.extend(records.instance(*id)?.filter(|found| !found.is_released()).map(|_| *id));
+    }
+    Ok(kept)
+}
+
+/// Returns the instance in which a caller's unqualified key names resolve, if there is only one.
+pub fn home_instance(
+    records: &Records,
+    peer: &Peer,
+    caller: &Caller,
+) -> Result<Option<InstanceId>, Fault> {
+    Ok(match NameScope::of(records, peer, caller, Permission::DescribeKey)? {
+        NameScope::All => {
+            let all = records.instances()?;
+            all.unreleased().first().copied().filter(|_| all.unreleased().len() == 1)
+        }
+        scope => scope.only(),
+    })
+}
+
+impl AdmittedCall {
+    pub(super) fn name_scope(&self) -> Result<NameScope<'_>, Fault> {
+        NameScope::of(self.records(), &self.audit_record.peer, &self.caller, self.permission())
+    }
+
+    /// Returns the instance of a request that names none.
+    pub fn default_instance(&self) -> Result<InstanceId, CallError> {
+        self.only_instance(|id| {
+            self.caller.decide(&self.request(Subject::Instance(id))).has_allow()
+        })
+    }
+
+    /// Returns the only instance of the name scope, or the only one that `is_usable`.
+    pub(super) fn only_instance(
+        &self,
+        is_usable: impl Fn(InstanceId) -> bool,
+    ) -> Result<InstanceId, CallError> {
+        let candidates = match self.name_scope()? {
+            NameScope::All => {
+                let all = self.records().instances()?;
+                self.narrowed(all.unreleased().iter(), is_usable)?
+            }
+            NameScope::Within(instances) if instances.len() == 1 => instances.into_owned(),
+            NameScope::Within(instances) => {
+                self.narrowed(unreleased(self.records(), &instances)?.iter(), is_usable)?
+            }
+            NameScope::Ambiguous => Vec::new(),
+        };
+        let hint = "give an instance's name or id (--instance); it can be omitted only if the caller has exactly one default instance (`twinkeep access set-default-instances`)";
+        let [only] = candidates[..] else {
+            return Err(Invalid::Missing { field: "instance_id", hint }.into());
+        };
+        Ok(only)
+    }
+
+    /// Returns a single candidate as it is, and of several the first two that are usable.
+    fn narrowed<'a>(
+        &self,
+        candidates: impl ExactSizeIterator<Item = &'a InstanceId>,
+        is_usable: impl Fn(InstanceId) -> bool,
+    ) -> Result<Vec<InstanceId>, CallError> {
+        if candidates.len() <= 1 {
+            return Ok(candidates.copied().collect());
+        }
+        let usable: Vec<_> = candidates.copied().filter(|id| is_usable(*id)).take(2).collect();
+        if usable.is_empty() { Err(CallError::Denied(self.permission())) } else { Ok(usable) }
+    }
+
+    /// Finds the key of an alias. A key that will be denied is returned too, so that the audit
+    /// record names it.
+    pub(super) fn resolve(&self, alias: &AliasRef) -> Result<KeyId, CallError> {
+        let scope = match alias.instance {
+            Some(_) => NameScope::of_endpoint(&self.audit_record.peer),
+            None => self.name_scope()?,
+        };
+        if let NameScope::Ambiguous = scope {
+            return Err(CallError::NoDefaultInstance(alias.to_string()));
+        }
+        let (mut first, mut more) = (None, Vec::new());
+        self.records().alias_targets(alias, scope.instances(), |instance, key| match first {
+            None => first = Some((instance, key)),
+            Some(_) => more.push((instance, key)),
+        })?;
+        if !more.is_empty() {
+            let mut by_key = Vec::new();
+            for grant in &self.caller.binding.grants {
+                if let Scope::Key(id) = grant.scope {
+                    by_key.extend(self.records().key(id)?.map(|key| key.instance));
+                }
+            }
+            // Every role that can do anything with a key can describe it.
+            let has_access = |instance| {
+                self.caller.has_policy_in(instance)
+                    || self
+                        .caller
+                        .rights
+                        .allow(Permission::DescribeKey, Resource::Instance(instance))
+                    || by_key.contains(&instance)
+            };
+            let mut own = first.into_iter().chain(more).filter(|(id, _)| has_access(*id));
+            first = own.next();
+            if own.next().is_some() {
+                return Err(CallError::AmbiguousAlias(alias.name.clone()));
+            }
+        }
+        let Some((instance, key)) = first else {
+            self.audit_record.annotate(|fields| fields.instance = fields.instance.or(scope.only()));
+            return Err(self.missing(
+                "a key with the alias",
+                alias.to_string(),
+                Permission::ListKeys,
+            ));
+        };
+        self.audit_record.annotate(|fields| fields.resolved_key(instance, key));
+        Ok(key)
+    }
+}
+
+/// Resolves the names of a call that was refused before its handler ran, so that its record is the
+/// same as if the handler had refused it.
+pub(super) fn annotate_refused(
+    fields: &mut AuditFields,
+    records: &Records,
+    peer: &Peer,
+    (caller, permission): (Option<&Caller>, Permission),
+) -> Result<(), Fault> {
+    let alias = fields.first_alias();
+    let is_unqualified = match &alias {
+        Some(alias) => alias.instance.is_none(),
+        None => {
+            permission.class().has_resource()
+                && fields.instance_name.is_none()
+                && fields.first_key().is_none()
+        }
+    };
+    let scope = match caller.filter(|_| is_unqualified) {
+        Some(caller) => match NameScope::of(records, peer, caller, permission)? {
+            NameScope::Within(none) if none.is_empty() => NameScope::All,
+            scope => scope,
+        },
+        None if alias.is_some() => NameScope::of_endpoint(peer),
+        None => NameScope::All,
+    };
+    if let Some(name) = fields.instance_name.take()
+        && let Some(instance) = records.instance_named(&name)?
+    {
+        fields.instance = Some(instance);
+        fields.resolved_instance(instance);
+    }
+    if let Some(alias) = alias {
+        let mut targets = Vec::new();
+        records.alias_targets(&alias, scope.instances(), |instance, key| {
+            targets.push((instance, key));
+        })?;
+        if let [(instance, key)] = targets[..] {
+            fields.resolved_key(instance, key);
+        }
+    }
+    let key = fields.first_key().map(|id| records.key(id)).transpose()?.flatten();
+    fields.instance = fields.instance.or(key.map(|key| key.instance)).or(scope.only());
+    Ok(())
+}

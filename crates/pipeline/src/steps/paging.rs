@@ -1,0 +1,30 @@
+//! Binds page tokens to the call that returns them.
+
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::record::ClusterVersion;
+
+use super::AdmittedCall;
+use crate::error::CallError;
+use crate::ports::Vault;
+use crate::state::orders::Orders;
+use crate::state::page::Tokens;
+
+impl AdmittedCall {
+    /// Returns the cached sort orders of lists.
+    pub fn orders(&self) -> &Orders {
+        &self.caches.orders
+    }
+
+    /// Returns the caller's page tokens for this RPC's list in an instance.
+    pub fn page_tokens<'a>(
+        &self,
+        vault: &'a dyn Vault,
+        instance: InstanceId,
+    ) -> Result<Tokens<'a>, CallError> {
+        Ok(Tokens {
+            vault,
+            list: format!("{}/{instance}/{}", self.operation.method.name, self.caller()),
+            may_encrypt: self.records().cluster_version()? >= ClusterVersion::SCALING,
+        })
+    }
+}

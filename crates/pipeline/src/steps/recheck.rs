@@ -1,0 +1,185 @@
+//! The use of keys, and the check that follows every handler.
+//!
+//! A key may be disabled, a role revoked or the node sealed while a call runs. A result is
+//! discarded unless key, material, instance, roles and vault are unchanged afterwards, and the
+//! node's state is fresh enough for the key. A process that was suspended in between may find all
+//! of them unchanged here and changed everywhere else.
+//!
+//! Opening a key registers it for this check, so a handler cannot skip it.
+
+use twinkeep_core::access::Permission;
+use twinkeep_core::clock::Clock;
+use twinkeep_core::control::{Guarantee, is_off};
+use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::key::KeyState;
+use twinkeep_core::record::{InstanceRecord, KeyRecord, KeyVersionRecord};
+use twinkeep_crypto::{Call, KeyHandle};
+
+use super::{AdmittedCall, Authorized};
+use crate::error::CallError;
+use crate::ports::{Backend, Backends, Freshness};
+use crate::state::open_keys::{OpenKeys, Opened};
+use crate::state::records::Cached;
+
+/// The state of one key as a call found it.
+pub(super) struct KeyDependency {
+    key: Cached<KeyRecord>,
+    /// An index that shows the key version.
+    version_shown_at: u64,
+    instance: Cached<InstanceRecord>,
+    /// `None` for a call that needs only the public key.
+    opened: Option<Opened>,
+}
+
+impl Authorized<'_, Cached<KeyRecord>> {
+    /// Fails unless the key's state allows its use.
+    pub fn check_enabled(&self) -> Result<(), CallError> {
+        check_enabled(self.resource(), &*self.call().audit_record.clock)
+    }
+
+    /// Opens a version of the key in its instance's backend.
+    pub async fn open<'b>(
+        &self,
+        backends: &'b Backends,
+        limit: Call,
+        version: &Cached<KeyVersionRecord>,
+    ) -> Result<(Backend<'b>, KeyHandle), CallError> {
+        let mut dependency = self.dependency(version)?;
+        let (call, backend) =
+            (self.call(), backends.of(&dependency.instance, || self.call().attribution())?);
+        let opened =
+            call.caches.open_keys.open(limit, &**backend, self.resource(), version).await?;
+        let handle = opened.handle.clone();
+        dependency.opened = Some(opened);
+        call.dependencies.lock().push(dependency);
+        Ok((backend, handle))
+    }
+
+    /// Declares that the response contains the public key of a version.
+    pub fn use_public_key(&self, version: &Cached<KeyVersionRecord>) -> Result<(), CallError> {
+        let dependency = self.dependency(version)?;
+        self.call().dependencies.lock().push(dependency);
+        Ok(())
+    }
+
+    fn dependency(&self, version: &Cached<KeyVersionRecord>) -> Result<KeyDependency, CallError> {
+        self.check_enabled()?;
+        let instance = self.call().records().instance_of(self.resource())?;
+        self.call().admit_to(&instance)?;
+        Ok(KeyDependency {
+            key: self.resource().clone(),
+            version_shown_at: version.shown_at(),
+            instance,
+            opened: None,
+        })
+    }
+}
+
+impl AdmittedCall {
+    /// Returns a handler's result if everything that it depends on is unchanged and fresh enough.
+    ///
+    /// A handler that uses a key and then proposes calls this in between, so that it is not run
+    /// again after its change.
+    pub fn recheck<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
+        let dependencies = std::mem::take(&mut *self.dependencies.lock());
+        let response = result?;
+        for dependency in &dependencies {
+            dependency.check(self, &self.caches.open_keys)?;
+            self.caches.usage.note(&dependency.key);
+        }
+        // No key grants a grace period for this secret. Random bytes are the exception: they reveal
+        // nothing.
+        if dependencies.is_empty()
+            && self.operation.method.returns_secret
+            && self.operation.permission != Permission::GenerateRandom
+        {
+            if let Freshness::Stale { age } = self.records().control().freshness() {
+                return Err(CallError::StaleState { age });
+            }
+            if !self.roles_unchanged()? {
+                return Err(CallError::ConcurrentChange);
+            }
+        }
+        Ok(response)
+    }
+}
+
+impl KeyDependency {
+    /// Checks that nothing has changed, and notes the index that shows it. Costs a few memory loads
+    /// unless a row's stamp has moved. The row is then read again, since rows share stamps.
+    ///
+    /// # Errors
+    /// [`CallError::ConcurrentChange`] or [`CallError::StaleState`]: the result of the call must be
+    /// discarded.
+    fn check(&self, call: &AdmittedCall, handles: &OpenKeys) -> Result<(), CallError> {
+        // A lease covers only reads that come after it. If it were read last, a partitioned node
+        // could have obtained it by applying the very change that the comparisons below ran too
+        // early to see.
+        let freshness = call.records().control().freshness();
+        let holds = call.roles_unchanged()?
+            && call.secret_unchanged()?
+            && self.same_key(call)?
+            && self.same_instance(call)?
+            && self.same_material(handles)?;
+        if !holds && !is_off(Guarantee::SecondCheck) {
+            return Err(CallError::ConcurrentChange);
+        }
+        // The VPC's ranges are not part of the instance's record.
+        call.check_source(&self.instance)?;
+        call.observe(self.key.shown_at().max(self.version_shown_at).max(self.instance.shown_at()));
+        self.check_freshness(call, freshness)
+    }
+
+    /// Refuses the call if the node's state is too stale for the key; otherwise records the state's
+    /// age.
+    fn check_freshness(&self, call: &AdmittedCall, freshness: Freshness) -> Result<(), CallError> {
+        let Freshness::Stale { age } = freshness else { return Ok(()) };
+        let when_stale = when_stale(&self.key, &self.instance);
+        match age.filter(|age| *age < when_stale.grace()) {
+            Some(age) => {
+                call.audit_record().stale(age);
+                Ok(())
+            }
+            None => Err(CallError::StaleState { age }),
+        }
+    }
+
+    fn same_key(&self, call: &AdmittedCall) -> Result<bool, CallError> {
+        if call.records().is_current(&self.key) {
+            return Ok(true);
+        }
+        let now = call.records().key(self.key.id)?;
+        Ok(now.is_some_and(|now| now.revision == self.key.revision))
+    }
+
+    fn same_instance(&self, call: &AdmittedCall) -> Result<bool, CallError> {
+        if call.records().is_current(&self.instance) {
+            return Ok(true);
+        }
+        let now = call.records().instance(self.instance.id)?;
+        Ok(now.is_some_and(|now| now.revision == self.instance.revision))
+    }
+
+    fn same_material(&self, handles: &OpenKeys) -> Result<bool, CallError> {
+        self.opened.as_ref().map_or(Ok(true), |opened| handles.is_still_valid(&self.key, opened))
+    }
+}
+
+/// Returns whether a key is used on a node whose state may be old.
+pub fn when_stale(key: &KeyRecord, instance: &InstanceRecord) -> WhenStale {
+    key.when_stale.or(instance.when_stale).unwrap_or(WhenStale::DEFAULT)
+}
+
+/// Fails unless a key's state allows its use.
+pub fn check_enabled(key: &KeyRecord, clock: &dyn Clock) -> Result<(), CallError> {
+    // By this node's clock, so that material also expires on a node that is cut off, and while
+    // its deletion is held.
+    let has_expired = |at_ms| at_ms <= clock.unix_ms();
+    match key.state {
+        KeyState::Enabled if key.lifecycle.material_expires_ms.is_some_and(has_expired) => {
+            Err(CallError::KeyUnusable { key: key.id, state: KeyState::PendingImport })
+        }
+        KeyState::Enabled => Ok(()),
+        state => Err(CallError::KeyUnusable { key: key.id, state }),
+    }
+}
