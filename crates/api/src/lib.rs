@@ -1,13 +1,10 @@
-//! The operations of a node: [`Operations`], one handler for each RPC, the scheduler and the gRPC
-//! front end.
+//! The operations of a node: [`Operations`], one handler for each RPC, and the scheduler.
 //!
 //! Every call passes the gate of [`twinkeep_pipeline`] before and after its handler.
 
-mod grpc;
 mod handlers;
 
-pub use grpc::{arrival, health, reflection, routes};
 pub use handlers::{
-    ClientKeyError, EncodedRpc, Home, ListKind, ListSummary, Namespace, NamespaceError, Operations,
-    Rpc, XksStatus,
+    ClientKeyError, Crypto, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary, Namespace,
+    NamespaceError, Operations, Rpc, XksStatus,
 };

@@ -280,7 +280,7 @@ async fn reflection_lists_public_services_and_not_those_of_peers() {
 async fn sealed_node_reports_its_key_services_as_not_serving() {
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_server::Health as _;
-    use twinkeep_api::health::{Condition, report};
+    use twinkeep_grpc::health::{Condition, report};
 
     let reporter = tonic_health::server::HealthReporter::new();
     let service = tonic_health::server::HealthService::from_health_reporter(reporter.clone());

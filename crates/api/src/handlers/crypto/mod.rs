@@ -33,7 +33,7 @@ use super::objects::EncryptionCounter;
 
 /// `twinkeep.v1.CryptoService`. Cheap to clone: each stream has one.
 #[derive(Clone)]
-pub(crate) struct Crypto {
+pub struct Crypto {
     backends: Backends,
     counter: Arc<EncryptionCounter>,
     /// CallerPermits for calls that wait until their key may be used.

@@ -18,8 +18,7 @@ use twinkeep_pipeline::{Gate, Peer, REFUSAL_WINDOW, RequestContext, operation as
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method;
 
-pub(crate) use self::rpc::EncodedStreamRpc;
-pub use self::rpc::{EncodedRpc, Rpc};
+pub use self::rpc::{EncodedRpc, EncodedStreamRpc, Rpc};
 use self::rpc::{Outcome, Routed, ServiceRpcs};
 use super::access::Access;
 use super::access_points::AccessPoints;
@@ -101,6 +100,24 @@ impl Operations {
         request: R,
     ) -> impl Future<Output = Outcome<R::Response>> + Send {
         request.run(self, context)
+    }
+
+    /// Returns the gate, for a front end that opens a stream of calls.
+    #[must_use]
+    pub const fn gate(&self) -> &Arc<Gate> {
+        &self.gate
+    }
+
+    /// Returns the handler of the calls on such a stream.
+    #[must_use]
+    pub const fn crypto(&self) -> &Crypto {
+        &self.crypto
+    }
+
+    /// Returns the node's ports.
+    #[must_use]
+    pub const fn ports(&self) -> &Ports {
+        &self.ports
     }
 
     /// Tells whether a sender has a client certificate or a valid bearer token. If not, its call

@@ -85,20 +85,21 @@ impl EncodedRpc {
 
 /// A server-streaming RPC whose messages are protobuf bytes.
 #[derive(Clone, Copy)]
-pub(crate) struct EncodedStreamRpc {
-    pub(crate) method: Method,
+pub struct EncodedStreamRpc {
+    /// Which RPC.
+    pub method: Method,
     pub(super) start:
         for<'a> fn(&'a Operations, RequestContext, Bytes) -> Started<'a, Responses<Encoded>>,
 }
 
 impl EncodedStreamRpc {
     /// Returns all server-streaming RPCs.
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
+    pub fn all() -> impl Iterator<Item = Self> {
         SERVICES.iter().flat_map(|service| service.streams).copied()
     }
 
     /// Decodes a request and returns the call that opens its stream.
-    pub(crate) fn open<'a>(
+    pub fn open<'a>(
         &self,
         operations: &'a Operations,
         context: RequestContext,

@@ -30,7 +30,6 @@ use tonic::service::interceptor::{InterceptedService, InterceptorLayer};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Status};
 use twinkeep_api::Operations;
-use twinkeep_api::arrival::Arrivals;
 use twinkeep_audit::call::Call;
 use twinkeep_audit::record::Entry;
 use twinkeep_audit::{Identity as LogIdentity, Log, OpenError, Options};
@@ -41,6 +40,7 @@ use twinkeep_core::id::{ClusterId, InstanceId, KeyId, NodeId};
 use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::record::{Roots, SealedRecord};
 use twinkeep_core::state::Read;
+use twinkeep_grpc::arrival::Arrivals;
 use twinkeep_pipeline::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
 use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_pki::{Facts, Identity};
@@ -286,8 +286,8 @@ async fn serve(operations: &Arc<Operations>) -> Channel {
     let server = Server::builder()
         .layer(Arrivals)
         .layer(InterceptorLayer::new(identify as fn(Request<()>) -> Result<Request<()>, Status>))
-        .add_routes(twinkeep_api::routes(operations));
-    let server = twinkeep_api::reflection(server);
+        .add_routes(twinkeep_grpc::routes(operations));
+    let server = twinkeep_grpc::reflection(server);
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }

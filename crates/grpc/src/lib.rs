@@ -16,6 +16,7 @@ use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_reflection::server::Builder;
+use twinkeep_api::Operations;
 use twinkeep_pipeline::limits::REQUEST_BYTES_MAX;
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};
@@ -24,7 +25,6 @@ use twinkeep_proto::v1::method::ENCRYPT;
 use self::context::split;
 use self::encoded::EncodedService;
 use self::status::respond;
-use crate::handlers::Operations;
 
 struct Crypto(Arc<Operations>);
 

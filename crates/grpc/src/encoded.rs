@@ -16,13 +16,13 @@ use tonic::codegen::{Body as HttpBody, StdError};
 use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Request, Response, Status};
 use tower::Service;
+use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations};
 use twinkeep_pipeline::limits::REQUEST_BYTES_MAX;
 use twinkeep_proto::v1::method::Method;
 use zeroize::Zeroizing;
 
 use super::context::split;
 use super::status::{respond, status};
-use crate::handlers::{EncodedRpc, EncodedStreamRpc, Operations};
 
 type Encoded = Zeroizing<Vec<u8>>;
 

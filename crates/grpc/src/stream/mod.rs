@@ -21,6 +21,7 @@ mod pending;
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status, Streaming};
+use twinkeep_api::{Crypto, Operations};
 use twinkeep_pipeline::Session;
 use twinkeep_pipeline::metrics::StreamMeter;
 use twinkeep_pipeline::operation::{CryptoStream, Declared as _};
@@ -29,8 +30,6 @@ use twinkeep_proto::v1;
 pub(crate) use self::driver::Driver;
 use super::context::split;
 use super::status::respond;
-use crate::handlers::Operations;
-use crate::handlers::crypto::Crypto;
 
 /// State that all calls of a stream share.
 struct Shared {
@@ -45,10 +44,10 @@ pub(super) async fn open(
     request: Request<Streaming<v1::CryptoStreamRequest>>,
 ) -> Result<Response<Driver>, Status> {
     let (context, incoming) = split(request);
-    let opened = operations.gate.open(CryptoStream::SPEC, context).await;
+    let opened = operations.gate().open(CryptoStream::SPEC, context).await;
     respond(opened.map(|(id, session)| {
         let shared =
-            Shared { session, crypto: operations.crypto.clone(), meter: StreamMeter::default() };
-        (id, Driver::new(Arc::new(shared), incoming, operations.ports.stop.clone()))
+            Shared { session, crypto: operations.crypto().clone(), meter: StreamMeter::default() };
+        (id, Driver::new(Arc::new(shared), incoming, operations.ports().stop.clone()))
     }))
 }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::CatchUnwind;
+use twinkeep_api::Crypto;
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::error::reason::code_of;
 use twinkeep_pipeline::operation::{Declared, Operation};
@@ -17,7 +18,6 @@ use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 use twinkeep_proto::v1::{self, ErrorReason};
 
 use super::Shared;
-use crate::handlers::crypto::Crypto;
 
 /// A call in progress. Never panics: a bug in one call fails only that call.
 pub(super) struct RunningCall {

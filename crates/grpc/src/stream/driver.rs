@@ -24,7 +24,7 @@ use twinkeep_proto::v1::{CryptoStreamRequest, CryptoStreamResponse, ErrorReason}
 
 use super::pending::PendingCalls;
 use super::{Shared, dispatch};
-use crate::grpc::status::with_reason;
+use crate::status::with_reason;
 
 /// Longest time between checks of the credential's expiry, since the wall clock may be stepped.
 const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
