@@ -169,7 +169,7 @@ impl RecoveryMarker {
     /// Archives the files of the ended incarnation, and moves the files in `next/` into their
     /// place. Resumes an interrupted attempt.
     pub(crate) fn switch(&self, data: &DataDir) -> anyhow::Result<()> {
-        crate::ports::seal_files::delete_enrollment(data)?;
+        crate::admin::seal_files::delete_enrollment(data)?;
         let (ended, next) = (self.folder(data), data.path(STAGING_DIR));
         fs::create_dir_all(&ended).with_context(|| format!("cannot create {}", ended.display()))?;
         for name in INCARNATION_FILES {

@@ -3,6 +3,7 @@
 //! `twinkeepd` calls [`main`]. Simulations run the same node through [`run_on`], with their own
 //! [`Host`].
 
+mod admin;
 mod clock;
 mod config;
 mod host;

@@ -42,12 +42,12 @@ use twinkeep_sysmem::Arena;
 
 use super::assembly::{Assembly, assemble};
 use super::{node_key, random};
+use crate::admin::authorities::Authorities;
+use crate::admin::unseal::PASSPHRASE_LEN_MIN;
 use crate::config::Config;
 use crate::host::Host;
 use crate::identity::{DataDir, Identity};
-use crate::ports::authorities::Authorities;
 use crate::ports::issuer::NODE_LIFETIME;
-use crate::ports::unseal::PASSPHRASE_LEN_MIN;
 
 /// Lifetime of the first administrator's certificate: one year.
 const ADMIN_LIFETIME: Duration = Duration::from_millis(Credential::FIRST_ADMIN_LIFETIME_MS);

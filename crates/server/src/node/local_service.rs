@@ -19,9 +19,9 @@ use zeroize::Zeroizing;
 
 use super::admin_recovery;
 use super::assembly::Assembly;
+use crate::admin::unseal::Unsealer;
 use crate::config::Role;
 use crate::identity::DataDir;
-use crate::ports::unseal::Unsealer;
 
 /// Serves the admin socket until the process exits.
 pub(crate) fn open(data: &DataDir, assembly: &Arc<Assembly>, role: Role) -> anyhow::Result<()> {

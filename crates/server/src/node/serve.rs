@@ -40,17 +40,17 @@ use super::verification::{Verification, remember};
 use super::{
     damage, endpoint, fence, https, instance_names, local_service, outbound, root_follower,
 };
+use crate::admin::hsm_seal::HsmSeal;
+use crate::admin::root_rotation::RootRotation;
+use crate::admin::unseal::SealCause;
 use crate::config::{Config, Role};
 use crate::host::LaneServer;
 use crate::identity::DataDir;
 use crate::ports::cluster::{Cluster, watch_topology};
 use crate::ports::diagnosis::{Diagnostics, comparable_settings, report_machine_stats};
-use crate::ports::hsm_seal::HsmSeal;
 use crate::ports::hsms::{NodeHsms, installation};
 use crate::ports::log_reader::LogReader;
-use crate::ports::root_rotation::RootRotation;
 use crate::ports::snapshot_saver::SnapshotSaver;
-use crate::ports::unseal::SealCause;
 use crate::resource_limits::Connections;
 use crate::telemetry::{Disk, Scrape, TraceCalls, TraceStart};
 use crate::{incarnations, metrics};

@@ -13,9 +13,9 @@ use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _};
 
 use super::assembly::Assembly;
 use super::auto_unseal;
+use crate::admin::hsm_seal::HsmSeal;
+use crate::admin::unseal::read_unseal_secret;
 use crate::config::UnsealConfig;
-use crate::ports::hsm_seal::HsmSeal;
-use crate::ports::unseal::read_unseal_secret;
 
 /// How long a node looks for a leader before it decides that its state is current.
 const LEADER_MAX: Duration = Duration::from_secs(3);

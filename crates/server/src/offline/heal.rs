@@ -5,25 +5,23 @@
 //! `heal-switch` moves all of the node's files, including its audit log, into `damaged-<n>/`, where
 //! they stay for inspection. Both can be interrupted and run again.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::json;
 use twinkeep_core::id::NodeId;
-use twinkeep_pki::input;
-use twinkeep_pki::pem;
 use twinkeep_pki::text::from_toml;
+use twinkeep_pki::{input, pem};
 
+use crate::admin::seal_files::delete_enrollment;
 use crate::config::{Config, Role};
 use crate::identity::{DataDir, JoinPass};
 use crate::incarnations::RECOVERY_PASS;
 use crate::node::node_key;
-use crate::ports::seal_files::delete_enrollment;
 
 /// The folder with the key of the replacement node.
 const SUCCESSOR: &str = "successor";

@@ -23,12 +23,12 @@ use twinkeep_core::record::{ClusterRecord, ClusterVersion, NodeRecord, Record};
 use twinkeep_core::recovery::{RecoveryOrder, Survivor};
 use twinkeep_core::topology::Standing;
 use twinkeep_keyring::CommandVerifier;
-use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
-use twinkeep_pki::{Nodes, RecoveryOrderFile, pem, trusted_roots};
+use twinkeep_pki::{Nodes, RecoveryOrderFile, input, pem, trusted_roots};
 use twinkeep_raft::recovery::{PreviousIncarnation, RecoveredNode};
 use twinkeep_storage::{LogDb, SnapshotStore, StateDb};
 
+use crate::admin::unseal::{Unsealer, read_unseal_secret};
 use crate::clock::SystemClock;
 use crate::config::Config;
 use crate::identity::{DataDir, Identity, JoinPass, PinnedPeer};
@@ -37,8 +37,6 @@ use crate::incarnations::{
 };
 use crate::node::node_key;
 use crate::ports::issuer::Issuer;
-use crate::ports::unseal::Unsealer;
-use crate::ports::unseal::read_unseal_secret;
 use crate::ports::vault::NodeVault;
 
 /// Connect timeout when probing a node that should be powered off.

@@ -31,10 +31,10 @@ use super::control::Control;
 use super::diagnosis::Diagnostics;
 use super::issuer::{Issuer, requested_key};
 use super::log_reader::LogReader;
-use super::removal;
-use super::root_rotation::RootRotation;
 use super::snapshot_saver::SnapshotSaver;
-use super::unseal::{SealCause, Unsealer};
+use crate::admin::removal;
+use crate::admin::root_rotation::RootRotation;
+use crate::admin::unseal::{SealCause, Unsealer};
 use crate::identity::{Identity, JoinPass, PinnedPeer};
 use crate::node::possession::PossessionChecker;
 
@@ -65,13 +65,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn node(&self) -> &Node {
+    pub(crate) fn node(&self) -> &Node {
         self.control.node()
     }
 
     /// Returns the epoch for a caller's command. Read it before waiting for anything, because a
     /// switch of the root key may revoke the caller.
-    pub(super) fn epoch(&self) -> Result<Epoch, ControlError> {
+    pub(crate) fn epoch(&self) -> Result<Epoch, ControlError> {
         Ok(self.control.epoch()?)
     }
 
@@ -164,7 +164,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn request_error(error: IssueError) -> ClusterError {
+pub(crate) fn request_error(error: IssueError) -> ClusterError {
     match error {
         IssueError::Sealed => ControlError::Sealed.into(),
         IssueError::BadRequest(why) => ClusterError::BadRequest(why),

@@ -48,7 +48,7 @@ impl Control {
     }
 
     /// Proposes a caller's command, for the epoch in which the caller was checked.
-    pub(super) async fn command(
+    pub(crate) async fn command(
         &self,
         epoch: Epoch,
         actor: &CallerName,

@@ -29,14 +29,14 @@ use twinkeep_pipeline::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
 
 use super::control::Control;
-use super::hsm_seal::HsmSeal;
 use super::vault::{NodeVault, vault_error};
+use crate::admin::hsm_seal::HsmSeal;
 use crate::config::HsmConfig;
 
 /// How often connections and health are reconciled with the state.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay between the logins of consecutive nodes.
-pub(super) const LOGIN_STAGGER: Duration = Duration::from_millis(150);
+pub(crate) const LOGIN_STAGGER: Duration = Duration::from_millis(150);
 /// Timeout for one attempt to report a refused password to the cluster.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of configured endpoints in a response.

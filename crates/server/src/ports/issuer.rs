@@ -14,8 +14,8 @@ use twinkeep_pipeline::ports::{CallerIssuer, IssueError, Issued, VaultError};
 use twinkeep_pki::authority::{AuthorityError, Purpose};
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 
-use super::authorities::Authorities;
 use super::vault::{NodeVault, vault_error};
+use crate::admin::authorities::Authorities;
 
 /// Maximum lifetime of a node certificate. The node renews it well before expiry (`node::renewal`).
 pub(crate) const NODE_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -81,7 +81,7 @@ impl NodeVault {
 
     /// Keeps the keyring of the next epoch until the switch. Returns `false` if the vault is sealed
     /// or in another epoch, or keeps the one that it has.
-    pub(super) fn stage(&self, next: Arc<Keyring>, origin: Origin) -> bool {
+    pub(crate) fn stage(&self, next: Arc<Keyring>, origin: Origin) -> bool {
         let key = next.command_key();
         let mut succession = self.succession.lock();
         let is_accepted = self.epoch().and_then(Epoch::next) == Some(key.epoch)

@@ -19,9 +19,9 @@ pub(super) use self::request::PendingRequest;
 use self::request::Wanted;
 pub(super) use self::service::RootKeyService;
 use super::assembly::Assembly;
+use crate::admin::seal_files::Enrollment;
 use crate::config::UnsealConfig;
 use crate::metrics::AUTO_UNSEAL_ATTEMPTS_TOTAL;
-use crate::ports::seal_files::Enrollment;
 
 /// The pause between attempts doubles from the first value to the second.
 const RETRY_MIN: Duration = Duration::from_millis(250);

@@ -7,8 +7,8 @@ use twinkeep_envelope::SecretBytes;
 use twinkeep_keyring::seal::passphrase;
 use twinkeep_pki::input;
 
+use crate::admin::unseal::PASSPHRASE_LEN_MIN;
 use crate::identity::read_secret;
-use crate::ports::unseal::PASSPHRASE_LEN_MIN;
 
 /// Returns the `given` passphrase, or else the current one from the node's `file`. The error says
 /// why neither is suitable.

@@ -9,7 +9,7 @@ use twinkeep_core::topology::Standing;
 use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, RaisedVersion};
 use twinkeep_raft::PeerStatus;
 
-use super::cluster::Cluster;
+use crate::ports::cluster::Cluster;
 
 /// A member's reported version is ignored after this much silence. Nodes exchange hellos once a
 /// second.
@@ -17,7 +17,7 @@ const SILENT_MAX: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Raises the version, unless it is already that high.
-    pub(super) async fn raise(
+    pub(crate) async fn raise(
         &self,
         actor: &CallerName,
         to: Option<ClusterVersion>,

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Refuses to remove a voter if too few other voters respond, or while Raft does not yet count a
 /// promoted node as a voter. Responses from before this call are ignored, because their senders may
 /// have failed since.
-pub(super) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
+pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
     let asked = Instant::now();
     loop {
         let waited = asked.elapsed();

@@ -12,10 +12,10 @@ use twinkeep_keyring::Keyring;
 use twinkeep_pipeline::ports::{ClusterError, ControlError};
 use twinkeep_pki::{Facts, Validity, certificate, pem};
 
-use crate::ports::authorities::Authorities;
+use crate::admin::authorities::Authorities;
+use crate::admin::unseal::failed;
 use crate::ports::cluster::request_error;
 use crate::ports::issuer::requested_key;
-use crate::ports::unseal::failed;
 
 /// Lifetime of the new administrator's certificate. Its holder can issue longer ones.
 const ADMIN_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);

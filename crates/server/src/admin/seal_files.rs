@@ -46,7 +46,7 @@ pub(crate) struct SealFiles {
     holder: Holder,
     config: UnsealConfig,
     /// The configured auto-unseal methods.
-    pub(super) methods: Vec<&'static str>,
+    pub(crate) methods: Vec<&'static str>,
 }
 
 impl SealFiles {
@@ -66,22 +66,22 @@ impl SealFiles {
     }
 
     /// Tells whether an operator has sealed the node. An I/O error counts as yes.
-    pub(super) fn is_marked_sealed(&self) -> bool {
+    pub(crate) fn is_marked_sealed(&self) -> bool {
         self.data.path(SEALED).try_exists().unwrap_or(true)
     }
 
     /// Records an operator's seal. Each step is tried even if the other fails.
-    pub(super) fn mark_sealed(&self) -> anyhow::Result<()> {
+    pub(crate) fn mark_sealed(&self) -> anyhow::Result<()> {
         let deleted = self.unenroll();
         self.data.write(SEALED, &[]).and(deleted)
     }
 
-    pub(super) fn unenroll(&self) -> anyhow::Result<()> {
+    pub(crate) fn unenroll(&self) -> anyhow::Result<()> {
         delete_enrollment(&self.data)
     }
 
     /// Deletes the files of methods that are no longer configured.
-    pub(super) fn delete_unused(&self) -> anyhow::Result<()> {
+    pub(crate) fn delete_unused(&self) -> anyhow::Result<()> {
         for files in [Enrollment::CURRENT, Enrollment::STAGED] {
             if !self.config.from_peers {
                 delete(&self.data, files.ticket)?;
@@ -93,7 +93,7 @@ impl SealFiles {
         Ok(())
     }
 
-    pub(super) fn delete_staged(&self) -> anyhow::Result<()> {
+    pub(crate) fn delete_staged(&self) -> anyhow::Result<()> {
         Enrollment::STAGED.delete(&self.data)
     }
 
@@ -104,14 +104,14 @@ impl SealFiles {
     }
 
     /// Stores what the configured methods need at the next start.
-    pub(super) fn enroll(&self, keyring: &Keyring) -> anyhow::Result<()> {
+    pub(crate) fn enroll(&self, keyring: &Keyring) -> anyhow::Result<()> {
         delete(&self.data, SEALED)?;
         self.delete_unused()?;
         self.write(Enrollment::CURRENT, keyring)
     }
 
     /// Stores what they need after the switch to a staged root key.
-    pub(super) fn enroll_staged(&self, next: &Keyring) -> anyhow::Result<()> {
+    pub(crate) fn enroll_staged(&self, next: &Keyring) -> anyhow::Result<()> {
         self.write(Enrollment::STAGED, next)
     }
 

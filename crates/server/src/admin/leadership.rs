@@ -15,7 +15,7 @@ use twinkeep_pipeline::ports::{
     Reached,
 };
 
-use super::cluster::Cluster;
+use crate::ports::cluster::Cluster;
 
 /// How often the current leader is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -24,7 +24,7 @@ const MOVE_MAX: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Applies a change. After a drain, waits until leadership has left the zone.
-    pub(super) async fn make_leadership_change(
+    pub(crate) async fn make_leadership_change(
         &self,
         actor: &CallerName,
         change: &LeadershipChange,

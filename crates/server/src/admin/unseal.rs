@@ -22,8 +22,8 @@ use twinkeep_sysmem::Arena;
 use zeroize::Zeroizing;
 
 use super::seal_files::SealFiles;
-use super::vault::{NodeVault, Origin};
 use crate::identity::read_secret;
+use crate::ports::vault::{NodeVault, Origin};
 
 /// Minimum length of a new passphrase, in characters.
 pub(crate) const PASSPHRASE_LEN_MIN: usize = 12;
@@ -41,7 +41,7 @@ pub(crate) enum SealCause {
 
 /// How an unseal was triggered.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trigger {
+pub(crate) enum Trigger {
     /// By shares, the passphrase or an approved join. These lift an operator's seal.
     Manual,
     Automatic,
@@ -201,7 +201,7 @@ impl Unsealer {
         })
     }
 
-    pub(super) fn seal_of(
+    pub(crate) fn seal_of(
         &self,
         is_wanted: impl Fn(&SealKind) -> bool,
         what: &'static str,
@@ -213,7 +213,7 @@ impl Unsealer {
             .ok_or(ClusterError::NoSuchSeal { what })
     }
 
-    pub(super) fn open(&self, key: &SealKey, trigger: Trigger) -> Result<(), ClusterError> {
+    pub(crate) fn open(&self, key: &SealKey, trigger: Trigger) -> Result<(), ClusterError> {
         let arena = Arena::new(Keyring::SLOTS).map_err(failed)?;
         let keyring = self.state.view(|state| Keyring::open(state, key, arena)).map_err(failed)?;
         let rotated = |_| {
@@ -328,7 +328,7 @@ impl Unsealer {
 
     /// Saves an operator's seal. Without auto-unseal a failure is harmless, because the node starts
     /// sealed.
-    pub(super) async fn save_seal(self: &Arc<Self>) -> Result<(), ClusterError> {
+    pub(crate) async fn save_seal(self: &Arc<Self>) -> Result<(), ClusterError> {
         let unsealer = Arc::clone(self);
         let saving = tokio::task::spawn_blocking(move || unsealer.save());
         let error = match tokio::time::timeout(SAVE_MAX, saving).await {
@@ -454,7 +454,7 @@ pub(crate) fn read_unseal_secret(path: &Path) -> anyhow::Result<UnsealSecret> {
     })
 }
 
-pub(super) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {
+pub(crate) fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClusterError {
     ClusterError::Failed(error.into())
 }
 

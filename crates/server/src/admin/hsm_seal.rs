@@ -15,9 +15,9 @@ use twinkeep_pkcs11::{Credential, Installation};
 use twinkeep_pki::input;
 
 use super::unseal::{Trigger, Unsealer};
-use super::vault::NodeVault;
 use crate::config::HsmConfig;
 use crate::identity::read_secret;
+use crate::ports::vault::NodeVault;
 
 /// Time between two attempts to unseal: after a power cut the HSM may be slower to come back than
 /// the node.
@@ -39,7 +39,7 @@ type LastLogin = Option<(SecretBytes, Credential)>;
 
 impl HsmSeal {
     /// Creates a seal; returns its record and the root key wrapped by it.
-    pub(super) async fn create(
+    pub(crate) async fn create(
         &self,
         vault: &NodeVault,
         last_login: &mut LastLogin,
@@ -50,7 +50,7 @@ impl HsmSeal {
     }
 
     /// Creates a seal with a new key in the HSM; returns its record and its seal key.
-    pub(super) async fn create_key(
+    pub(crate) async fn create_key(
         &self,
         last_login: &mut LastLogin,
     ) -> anyhow::Result<(SealRecord, SealKey)> {
@@ -93,7 +93,7 @@ impl HsmSeal {
         let password = self.password().context("hsm.seal-password-file")?;
         // Stagger the logins, so that nodes that start together each see whether theirs would be
         // the last attempt before a lockout.
-        let delay = super::hsms::LOGIN_STAGGER * (self.node.get() % STAGGER_SLOTS) as u32;
+        let delay = crate::ports::hsms::LOGIN_STAGGER * (self.node.get() % STAGGER_SLOTS) as u32;
         last_login.take_if(|(before, _)| !before.same_as(&password));
         let (_, credential) = last_login.get_or_insert_with(|| {
             (

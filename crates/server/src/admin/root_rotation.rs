@@ -27,11 +27,11 @@ use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _, Re
 use twinkeep_storage::StateDb;
 use twinkeep_sysmem::Arena;
 
-use super::control::Control;
 use super::hsm_seal::HsmSeal;
 use super::unseal::{Unsealer, failed};
-use super::vault::{NodeVault, Origin};
 use crate::node::possession::PossessionChecker;
+use crate::ports::control::Control;
+use crate::ports::vault::{NodeVault, Origin};
 
 /// Timeout for committing a staged key. It does not depend on the caller's deadline, because a key
 /// that is committed after this node has stopped waiting is lost.
@@ -52,7 +52,7 @@ pub(crate) struct RootRotation {
 
 impl RootRotation {
     /// Generates the next root key, stores it under its new seals, and keeps it in the vault.
-    pub(super) async fn stage(
+    pub(crate) async fn stage(
         self: &Arc<Self>,
         actor: &CallerName,
         stage: Stage,
@@ -171,7 +171,7 @@ impl RootRotation {
     }
 
     /// Makes the staged root key the current one.
-    pub(super) async fn switch(
+    pub(crate) async fn switch(
         &self,
         actor: &CallerName,
         confirmations: Vec<Approval>,
