@@ -1,4 +1,4 @@
-//! The operations of a node: [`Operations`], one handler for each RPC, and the scheduler.
+//! The operations of a node: [`Operations`], and one handler for each RPC.
 //!
 //! Every call passes the gate of [`twinkeep_pipeline`] before and after its handler.
 
@@ -6,5 +6,5 @@ mod handlers;
 
 pub use handlers::{
     ClientKeyError, Crypto, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary, Namespace,
-    NamespaceError, Operations, Rpc, XksStatus,
+    NamespaceError, Operations, Rpc, XksStatus, maintenance,
 };

@@ -87,7 +87,7 @@ pub(super) fn check_version(changes: &Changes, url: &BucketUrl) -> Result<(), Ca
 }
 
 /// Returns a stored bucket with the secret that is sealed under `id`.
-pub(super) fn stored(
+pub fn stored(
     state: &dyn Read,
     vault: &dyn Vault,
     id: DestinationId,

@@ -240,7 +240,7 @@ impl Put {
 }
 
 /// Reads a connection that must exist.
-pub(super) fn load(
+pub fn load(
     view: &dyn Read,
     instance: InstanceId,
     name: &ConnectionName,

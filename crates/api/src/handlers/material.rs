@@ -50,7 +50,7 @@ pub(crate) fn seal_generated(
 }
 
 /// Generates the random bytes of an id.
-pub(crate) fn random_id() -> Result<[u8; 16], CallError> {
+pub fn random_id() -> Result<[u8; 16], CallError> {
     let mut bytes = [0; 16];
     random::fill(&mut bytes)?;
     Ok(bytes)

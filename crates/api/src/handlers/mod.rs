@@ -18,13 +18,13 @@ mod hsm;
 mod instances;
 mod keys;
 mod list_summary;
+pub mod maintenance;
 mod material;
 mod mounts;
 mod network;
 mod objects;
 mod operations;
 mod policies;
-mod scheduler;
 mod secrets;
 mod sorted;
 

@@ -464,7 +464,7 @@ impl DataNode<'_> {
         let Services { operations, audit, .. } = services;
         let (reporter, health) = health::service(shutdown.ending.clone());
         tokio::spawn(hsms.follow(reporter.clone(), shutdown.leaving.clone()));
-        tokio::spawn(operations.background(assembly.me.node));
+        tokio::spawn(twinkeep_jobs::background(operations, assembly.me.node));
         let watched = (Arc::clone(assembly), Arc::clone(audit), Arc::clone(operations));
         let readiness = Readiness::default();
         tokio::spawn(report_health(watched, shutdown.leaving.clone(), reporter, readiness.clone()));

@@ -18,7 +18,7 @@ use super::Cluster;
 use super::expiry::{expiry, find_admins};
 use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
-use crate::handlers::scheduler::rotation_problems;
+use crate::handlers::secrets::rotation_problems;
 
 const LISTED_CALLERS_MAX: usize = 20;
 

@@ -17,18 +17,19 @@ const ADMINS_MAX: usize = 20;
 const PAGE: usize = 256;
 
 /// What expires. Ends are in unix seconds.
-pub(crate) struct Expiry {
+pub struct Expiry {
     /// The issuing CAs. One that does not decode is skipped: every connection would report that.
-    pub(crate) cas: Vec<(&'static str, u64)>,
+    pub cas: Vec<(&'static str, u64)>,
     /// The latest end of each admin's valid certificates, earliest first. The name is empty for the
     /// certificate from `init`.
-    pub(crate) admins: Vec<(String, u64)>,
-    pub(crate) root_created_ms: UnixMs,
+    pub admins: Vec<(String, u64)>,
+    /// When the root key was created.
+    pub root_created_ms: UnixMs,
 }
 
 /// Returns the callers with the cluster-wide admin role. No index lists them, so this reads all
 /// bindings.
-pub(crate) async fn find_admins(control: &dyn ControlPlane) -> Result<Vec<CallerName>, Fault> {
+pub async fn find_admins(control: &dyn ControlPlane) -> Result<Vec<CallerName>, Fault> {
     let (mut admins, mut from) = (Vec::new(), Vec::new());
     loop {
         let page = Binding::list(&*control.view(), &[], &from, PAGE)?;
@@ -42,7 +43,7 @@ pub(crate) async fn find_admins(control: &dyn ControlPlane) -> Result<Vec<Caller
 }
 
 /// Reads what expires. `admins` may be an earlier result of [`find_admins`].
-pub(crate) fn expiry(
+pub fn expiry(
     state: &dyn Read,
     admins: &[CallerName],
     now_ms: UnixMs,

@@ -38,7 +38,7 @@ impl Hardware {
 }
 
 /// Runs background HSM maintenance until the node stops.
-pub(crate) async fn maintain(ports: Ports, counter: Arc<EncryptionCounter>, me: NodeId) {
+pub async fn maintain(ports: Ports, counter: Arc<EncryptionCounter>, me: NodeId) {
     let all = futures::future::join3(
         counter.report_for_ever(&ports),
         counter.rotate_for_ever(&ports),

@@ -27,7 +27,7 @@ use crate::handlers::Operations;
 const TICK: Duration = Duration::from_millis(250);
 
 /// Publishes this node's health and load, and reads the others', until the node stops.
-pub(crate) async fn exchange_reports(ports: Ports, caches: Arc<Caches>) {
+pub async fn exchange_reports(ports: Ports, caches: Arc<Caches>) {
     let bytes = |id: &InstanceId| Bytes::copy_from_slice(id.as_bytes());
     let mut last = Instant::now();
     while ports.stop.run_until_cancelled(sleep(TICK)).await.is_some() {

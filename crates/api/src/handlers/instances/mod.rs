@@ -28,9 +28,10 @@ use twinkeep_pipeline::state::Caches;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-pub(crate) use self::health::exchange_reports;
-pub(crate) use self::terms::renewed;
-pub(crate) use self::warnings::{show_metrics, warnings};
+pub use self::health::exchange_reports;
+pub use self::terms::renewed;
+pub use self::warnings::show_metrics;
+pub(crate) use self::warnings::warnings;
 use crate::handlers::convert;
 use crate::handlers::hsm::Hardware;
 

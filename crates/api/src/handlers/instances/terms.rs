@@ -143,7 +143,7 @@ pub(super) fn changed(
 }
 
 /// Extends the end date, from now if it has passed.
-pub(crate) fn renewed(terms: Terms, months: u32, now_ms: UnixMs) -> Result<Terms, InstanceRefusal> {
+pub fn renewed(terms: Terms, months: u32, now_ms: UnixMs) -> Result<Terms, InstanceRefusal> {
     let from_ms = terms.expires_ms.ok_or(InstanceRefusal::NoEndDate)?.max(now_ms);
     Ok(Terms { expires_ms: Some(add_months(from_ms, months).unwrap_or(LATEST_MS)), ..terms })
 }

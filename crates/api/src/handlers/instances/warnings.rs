@@ -72,11 +72,8 @@ pub(crate) fn warnings(
     Ok(all)
 }
 
-pub(crate) fn show_metrics(
-    caches: &Caches,
-    instances: &InstanceSet,
-    now_ms: UnixMs,
-) -> Result<(), Fault> {
+/// Sets the gauges of the instances' quotas and terms.
+pub fn show_metrics(caches: &Caches, instances: &InstanceSet, now_ms: UnixMs) -> Result<(), Fault> {
     let all = levels(caches, instances)?;
     for quota in ["qps", "keys", "secrets"] {
         gauge!(QUOTA_USAGE_MAX_RATIO, "quota" => quota)

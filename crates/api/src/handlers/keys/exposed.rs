@@ -25,7 +25,7 @@ use crate::handlers::objects::propose;
 const CHUNK: usize = 128;
 
 /// Tells whether the root key that was replaced at a log index protected a version's material.
-pub(crate) fn is_exposed(version: &KeyVersionRecord, exposed_before: u64) -> bool {
+pub fn is_exposed(version: &KeyVersionRecord, exposed_before: u64) -> bool {
     version.backend != BackendKind::Pkcs11 && version.created_index < exposed_before
 }
 
@@ -42,10 +42,7 @@ impl Keys {
 
 /// Rotates every exposed key that encrypts secrets, if that is possible. A key that is skipped is
 /// tried again when a secret is written under it.
-pub(crate) async fn rotate_exposed_secret_keys(
-    ports: &Ports,
-    records: &Records,
-) -> Result<(), CallError> {
+pub async fn rotate_exposed_secret_keys(ports: &Ports, records: &Records) -> Result<(), CallError> {
     if RootState::current(&*ports.control.view())?.exposed_before.is_none() {
         return Ok(());
     }
@@ -72,7 +69,7 @@ pub(crate) async fn rotate_exposed_secret_keys(
 ///
 /// # Errors
 /// [`CallError::KeyExposed`] if the key cannot be rotated.
-pub(crate) async fn rotate_if_exposed(
+pub async fn rotate_if_exposed(
     ports: &Ports,
     records: &Records,
     id: KeyId,

@@ -25,9 +25,10 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
-pub(crate) use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
-pub(crate) use self::rotate::prepare_rotation;
-pub(crate) use self::secrets::{held_by_secrets, secret_keys_due};
+pub use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
+pub use self::rotate::prepare_rotation;
+pub use self::secrets::held_by_secrets;
+pub(crate) use self::secrets::secret_keys_due;
 use crate::handlers::convert;
 
 /// `twinkeep.v1.KeyService`.

@@ -112,7 +112,7 @@ impl Keys {
 
 /// Generates a key's next version. Returns the command that adds it and, for a hardware key, its
 /// HSM object.
-pub(crate) async fn prepare_rotation(
+pub async fn prepare_rotation(
     ports: &Ports,
     records: &Records,
     key: &KeyRecord,

@@ -72,7 +72,7 @@ fn due_within(state: &dyn Read, task: Task, within_ms: u64) -> Result<Vec<Due>, 
 }
 
 /// Returns the keys whose waiting period has ended, and whose destruction waits for secrets.
-pub(crate) fn held_by_secrets(state: &dyn Read) -> Result<Vec<Due>, Fault> {
+pub fn held_by_secrets(state: &dyn Read) -> Result<Vec<Due>, Fault> {
     due_within(state, Task::AwaitSecrets, 0)
 }
 

@@ -37,7 +37,7 @@ const ROTATION_BACKOFF: Duration = Duration::from_secs(30);
 const STEPS: u64 = 1 << 14;
 
 /// The encryptions of this node.
-pub(crate) struct EncryptionCounter {
+pub struct EncryptionCounter {
     control: Arc<dyn ControlPlane>,
     counts: Counts,
     /// Keys that were used since the last rotation check.
@@ -51,7 +51,7 @@ impl EncryptionCounter {
 
     /// Counts a finished encryption. Over the limit it fails, and the ciphertext must not be
     /// returned.
-    pub(crate) fn count(&self, version: &KeyVersionRecord) -> Result<(), CallError> {
+    pub fn count(&self, version: &KeyVersionRecord) -> Result<(), CallError> {
         self.counts.add((version.key, version.id), || self.recorded(version.id))
     }
 

@@ -29,11 +29,11 @@ use twinkeep_pipeline::{Actor, Attempt, Authorized};
 use super::propose;
 
 /// How long an HSM is waited for where no caller does, and how long a key's reservation lasts.
-pub(crate) const WORK_MAX: Duration = Duration::from_secs(180);
+pub const WORK_MAX: Duration = Duration::from_secs(180);
 
 /// Creates and destroys objects in the HSM of one instance, on behalf of an actor.
 #[derive(Clone)]
-pub(crate) struct ObjectFactory {
+pub struct ObjectFactory {
     ports: Ports,
     pub(crate) hsm: Arc<dyn Hsm>,
     instance: InstanceId,
@@ -42,7 +42,7 @@ pub(crate) struct ObjectFactory {
 }
 
 /// A reserved object. Unless it is kept, dropping this abandons and destroys it.
-pub(crate) struct Pending {
+pub struct Pending {
     pub(crate) reserved: Reservation,
     factory: Option<ObjectFactory>,
 }
@@ -59,7 +59,7 @@ impl ObjectFactory {
     }
 
     /// Fails before anything is logged where this node's HSM does not serve.
-    pub(crate) async fn new(
+    pub async fn new(
         ports: &Ports,
         instance: &InstanceRecord,
         actor: Actor,
@@ -119,7 +119,7 @@ impl ObjectFactory {
     }
 
     /// Destroys an object that nothing may use any more.
-    pub(crate) async fn destroy(&self, object: Object) -> Result<(), CallError> {
+    pub async fn destroy(&self, object: Object) -> Result<(), CallError> {
         self.actor.announce(&self.ports, self.instance, Attempt::Destroy(object)).await?;
         Ok(self.hsm.destroy_object(Call::within(WORK_MAX), object).await?)
     }
@@ -141,7 +141,7 @@ impl ObjectFactory {
 
 impl Pending {
     /// Leaves the object in the HSM.
-    pub(crate) fn keep(mut self) {
+    pub fn keep(mut self) {
         self.factory = None;
     }
 }

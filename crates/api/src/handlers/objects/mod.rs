@@ -12,14 +12,12 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::ports::Ports;
 
-pub(crate) use self::counter::{EncryptionCounter, may_exist_elsewhere, next_version};
-pub(crate) use self::factory::{ObjectFactory, Pending, WORK_MAX};
+pub use self::counter::EncryptionCounter;
+pub(crate) use self::counter::{may_exist_elsewhere, next_version};
+pub use self::factory::{ObjectFactory, Pending, WORK_MAX};
 
 /// Commits a change on behalf of the cluster, and waits until this node has applied it.
-pub(crate) async fn propose(
-    ports: &Ports,
-    change: impl Into<Command>,
-) -> Result<Applied, CallError> {
+pub async fn propose(ports: &Ports, change: impl Into<Command>) -> Result<Applied, CallError> {
     let deadline = Instant::now() + DEADLINE_DEFAULT;
     let proposal = Proposal { actor: None, token: None, command: change.into() };
     let committed = ports.control.propose(proposal, deadline).await?;

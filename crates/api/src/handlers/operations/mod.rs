@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
-use futures::future::join5;
 use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
 use twinkeep_pipeline::operation::Declared as _;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::state::Caches;
-use twinkeep_pipeline::{Gate, Peer, REFUSAL_WINDOW, RequestContext, operation as op};
+use twinkeep_pipeline::{Gate, Peer, RequestContext, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method;
 
@@ -28,13 +27,12 @@ use super::credentials::Credentials;
 use super::crypto::Crypto;
 use super::databases::Connections;
 use super::external::ExternalInstances;
-use super::hsm::{self, Hardware};
-use super::instances::{Instances, exchange_reports};
+use super::hsm::Hardware;
+use super::instances::Instances;
 use super::keys::Keys;
 use super::network::Networks;
 use super::objects::EncryptionCounter;
 use super::policies::Policies;
-use super::scheduler;
 use super::secrets::Secrets;
 
 /// All operations of a node.
@@ -120,6 +118,18 @@ impl Operations {
         &self.ports
     }
 
+    /// Returns the node's caches.
+    #[must_use]
+    pub const fn caches(&self) -> &Arc<Caches> {
+        &self.caches
+    }
+
+    /// Returns the counts of encryptions that are still to be reported.
+    #[must_use]
+    pub const fn counter(&self) -> &Arc<EncryptionCounter> {
+        &self.counter
+    }
+
     /// Tells whether a sender has a client certificate or a valid bearer token. If not, its call
     /// fails whatever the request is, so a front end need not read that.
     pub async fn accepts(&self, peer: &Peer) -> bool {
@@ -136,33 +146,6 @@ impl Operations {
                 cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::LIFECYCLE);
             self.records_https.fetch_or(allowed, Ordering::Relaxed) || allowed
         }
-    }
-
-    /// Returns the background work of the node `me`: the scheduler, HSM maintenance, proxy health
-    /// checks and reports to peers. It runs until the node stops.
-    pub fn background(&self, me: NodeId) -> impl Future<Output = ()> + use<> {
-        let hardware = hsm::maintain(self.ports.clone(), Arc::clone(&self.counter), me);
-        let reports = exchange_reports(self.ports.clone(), Arc::clone(&self.caches));
-        let (gate, stop) = (Arc::clone(&self.gate), self.ports.stop.clone());
-        let refusals = async move {
-            while stop.run_until_cancelled(tokio::time::sleep(REFUSAL_WINDOW)).await.is_some() {
-                gate.flush_refusals();
-            }
-        };
-        join5(
-            Arc::clone(&self.ports.backends.external)
-                .follow(Arc::clone(&self.ports.instances), self.ports.stop.clone()),
-            refusals,
-            hardware,
-            reports,
-            scheduler::run(
-                self.ports.clone(),
-                Arc::clone(&self.caches),
-                Arc::clone(&self.counter),
-                me,
-            ),
-        )
-        .map(drop)
     }
 
     /// Starts audit delivery and retention on the node `me`.

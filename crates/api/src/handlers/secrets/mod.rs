@@ -1,6 +1,7 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
 mod password;
+mod problems;
 mod put;
 mod re_encrypt;
 mod read;
@@ -23,8 +24,10 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 
-pub(super) use self::password::generate as generate_password;
-pub(super) use self::rotation_policy::is_clone;
+pub use self::password::generate as generate_password;
+pub(super) use self::problems::rotation_problems;
+pub use self::problems::{ROTATION_PROBLEMS, rotations_until};
+pub use self::rotation_policy::is_clone;
 use super::convert;
 use super::crypto::Crypto;
 use super::keys::Keys;

@@ -18,7 +18,8 @@ impl Handle<op::GetRandomPassword> for Secrets {
     }
 }
 
-pub(crate) async fn generate(request: &v1::GetRandomPasswordRequest) -> Result<String, CallError> {
+/// Generates a random password.
+pub async fn generate(request: &v1::GetRandomPasswordRequest) -> Result<String, CallError> {
     let length = match request.length {
         0 => 32,
         length @ 8..=128 => length as usize,

@@ -255,6 +255,6 @@ impl<'a> RotationPolicy<'a> {
 }
 
 /// Tells whether an account is named as the clone of another.
-pub(crate) fn is_clone(account: &AccountName, original: &AccountName) -> bool {
+pub fn is_clone(account: &AccountName, original: &AccountName) -> bool {
     account.as_str().strip_suffix(CLONE_SUFFIX) == Some(original.as_str())
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use metrics::counter;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use twinkeep_api::maintenance::{current_head, folder, has_snapshot, newest_snapshot, propose};
 use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::backup::{LogBackup, LogGap, LogHead, LogReport, Plan, Schedule};
 use twinkeep_core::clock::UnixMs;
@@ -23,8 +24,6 @@ use twinkeep_pipeline::metrics::{BACKUP_GAPS_TOTAL, BACKUP_LOG_OBJECTS_TOTAL};
 use twinkeep_pipeline::ports::LogPart;
 
 use super::{INTERVAL, Scheduler};
-use crate::handlers::backup_chain::{current_head, folder, has_snapshot, newest_snapshot};
-use crate::handlers::objects::propose;
 
 /// Pause between two rounds. It doubles with each failure in a row, up to the second limit.
 const PAUSE: Duration = Duration::from_secs(2);

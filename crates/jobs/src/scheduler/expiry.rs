@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use metrics::gauge;
 use tokio::time::sleep;
+use twinkeep_api::maintenance::{expiry, find_admins};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::{
     ADMIN_CERTIFICATE_LEFT_SECONDS, CA_LEFT_SECONDS, ROOT_KEY_AGE_SECONDS,
 };
 
 use super::Scheduler;
-use crate::handlers::cluster::expiry::{expiry, find_admins};
 
 /// Pause between reports, each of which reads all bindings.
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);

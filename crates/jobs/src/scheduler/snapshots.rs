@@ -15,6 +15,9 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::sleep;
+use twinkeep_api::maintenance::{
+    current_head, folder, is_usable, newest_snapshot, propose, random_id, stored_bucket,
+};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::backup::{
     BackupChange, BackupEdit, Backups, Failure, LogBackup, Plan, Schedule, Success,
@@ -32,10 +35,6 @@ use twinkeep_pipeline::metrics::{
 use twinkeep_pipeline::ports::SavedSnapshot;
 
 use super::{INTERVAL, Scheduler};
-use crate::handlers::backup_chain::{current_head, folder, is_usable, newest_snapshot};
-use crate::handlers::bucket;
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
 
 /// Wait after a failure, unless the interval is shorter or the schedule changes.
 const RETRY_AFTER_S: u32 = 60;
@@ -156,7 +155,7 @@ impl Scheduler {
     pub(super) async fn open_bucket(&self, plan: &Plan) -> Result<Writer, CallError> {
         let ports = &self.ports;
         let access =
-            bucket::stored(&*ports.control.view(), &*ports.vault, plan.credential, &plan.bucket)?;
+            stored_bucket(&*ports.control.view(), &*ports.vault, plan.credential, &plan.bucket)?;
         Ok(Writer::open(access, Arc::clone(&ports.outbound)).await?)
     }
 

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use twinkeep_api::maintenance::propose;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::lifecycle::{LastUsed, LifecycleChange};
 use twinkeep_core::record::Record as _;
 
 use super::Scheduler;
-use crate::handlers::objects::propose;
 
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// How often keys that stay in use are looked at again.

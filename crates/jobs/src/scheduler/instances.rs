@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use metrics::counter;
 use tokio::time::sleep;
+use twinkeep_api::maintenance::{propose, random_id, renewed, show_metrics};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::UnixMs;
@@ -21,9 +22,6 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::SCHEDULED_TASKS_TOTAL;
 
 use super::Scheduler;
-use crate::handlers::instances::{renewed, show_metrics};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How long before its end date an instance is renewed automatically.

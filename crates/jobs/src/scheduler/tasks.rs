@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use twinkeep_api::maintenance::{ObjectFactory, WORK_MAX, prepare_rotation, propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::id::{KeyId, RequestId};
@@ -14,9 +15,6 @@ use twinkeep_pipeline::change::unexpected_outcome;
 use twinkeep_pipeline::error::CallError;
 
 use super::Scheduler;
-use crate::handlers::keys::prepare_rotation;
-use crate::handlers::material::random_id;
-use crate::handlers::objects::{ObjectFactory, WORK_MAX, propose};
 
 impl Scheduler {
     pub(super) async fn run_task(&self, task: Task, id: KeyId) -> Result<(), CallError> {

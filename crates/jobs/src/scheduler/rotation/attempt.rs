@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use metrics::{Counter, counter, histogram};
 use tonic::Code;
+use twinkeep_api::maintenance::{generate_password, is_clone, load_connection, propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -30,10 +31,6 @@ use zeroize::Zeroizing;
 
 use super::Scheduler;
 use super::values::{Values, unusable};
-use crate::handlers::databases;
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
-use crate::handlers::secrets::{generate_password, is_clone};
 
 /// Most bytes of a stored error message.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -103,7 +100,7 @@ impl<'a> Attempt<'a> {
             values: Values { node, request: RequestId::from_bytes(random_id()?) },
             task,
             secret: Secret::clone(&secret),
-            connection: databases::load(
+            connection: load_connection(
                 &*node.ports.control.view(),
                 due.instance,
                 &due.connection,

@@ -13,23 +13,18 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use twinkeep_api::maintenance::rotations_until;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::secret::{RotationDue, SecretName};
-use twinkeep_core::state::Fault;
-use twinkeep_pipeline::ports::ControlPlane;
-use twinkeep_pipeline::state::page::records_after;
 
-pub(crate) use self::problems::rotation_problems;
 use super::{INTERVAL, Scheduler};
 
 /// How often the leader looks for due secrets. A caller of RotateSecret waits that long.
 const POLL: Duration = Duration::from_millis(100);
 /// The pause grows by [`POLL`] for so many due secrets, which bounds the cost of reading them.
 const ENTRIES_PER_POLL: usize = 1000;
-/// Index entries that are read before other work gets to run.
-const CHUNK: usize = 64;
 /// Most concurrent attempts. Each has up to two database sessions.
 const CONNECTION_ATTEMPTS_MAX: usize = 4;
 const INSTANCE_ATTEMPTS_MAX: usize = 32;
@@ -44,7 +39,7 @@ impl Scheduler {
             if self.is_leader() {
                 // A store that fails stops the node.
                 let due =
-                    entries_until(&*self.ports.control, self.wall_ms()).await.unwrap_or_default();
+                    rotations_until(&*self.ports.control, self.wall_ms()).await.unwrap_or_default();
                 pause = POLL * u32::try_from(1 + due.len() / ENTRIES_PER_POLL).unwrap_or(1);
                 for entry in queue.admit(due) {
                     attempts
@@ -112,24 +107,5 @@ impl Queue {
         if is_deferred {
             self.deferred.insert((entry.instance, entry.name), Instant::now() + INTERVAL);
         }
-    }
-}
-
-/// Reads the index up to a time.
-async fn entries_until(
-    control: &dyn ControlPlane,
-    until_ms: UnixMs,
-) -> Result<Vec<RotationDue>, Fault> {
-    let mut entries: Vec<RotationDue> = Vec::new();
-    loop {
-        let mut chunk: Vec<RotationDue> =
-            records_after(&*control.view(), RotationDue::PREFIX, entries.last(), CHUNK)?;
-        chunk.retain(|entry| entry.at_ms <= until_ms);
-        let is_last = chunk.len() < CHUNK;
-        entries.append(&mut chunk);
-        if is_last {
-            return Ok(entries);
-        }
-        tokio::task::yield_now().await;
     }
 }

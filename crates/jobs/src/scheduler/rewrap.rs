@@ -6,6 +6,7 @@
 
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
+use twinkeep_api::maintenance::{random_id, rotate_exposed_secret_keys};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::command::Proposal;
 use twinkeep_core::id::{Epoch, RequestId};
@@ -20,8 +21,6 @@ use twinkeep_pipeline::metrics::{
 };
 
 use super::{INTERVAL, PAGE, RETRY_AFTER, Scheduler};
-use crate::handlers::keys::rotate_exposed_secret_keys;
-use crate::handlers::material::random_id;
 
 /// Most records of one command.
 const RECORDS_MAX: usize = 128;

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use metrics::counter;
 use tokio::time::sleep;
+use twinkeep_api::maintenance::{propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::apply::now_ms;
 use twinkeep_core::id::RequestId;
@@ -13,8 +14,6 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::SCHEDULED_TASKS_TOTAL;
 
 use super::{CONCURRENCY, INTERVAL, Scheduler};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
 
 impl Scheduler {
     pub(super) async fn delete_secrets(&self) {

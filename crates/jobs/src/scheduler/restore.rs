@@ -1,6 +1,7 @@
 //! Writes the audit record of a restore, which runs offline and cannot write one itself.
 
 use tokio::time::sleep;
+use twinkeep_api::maintenance::{propose, random_id};
 use twinkeep_core::command::Command;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::record::RestoreRecord;
@@ -8,8 +9,6 @@ use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::CallError;
 
 use super::{INTERVAL, Scheduler};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
 
 impl Scheduler {
     /// The record is written at least once: a restart or a new leader may write it again.

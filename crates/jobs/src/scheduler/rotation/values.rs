@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use twinkeep_api::maintenance::{is_exposed, random_id, rotate_if_exposed};
 use twinkeep_core::id::{KeyId, RequestId, ValueId};
 use twinkeep_core::key::Algorithm;
 use twinkeep_core::name::CallerName;
@@ -21,8 +22,6 @@ use twinkeep_xks::Attribution;
 use zeroize::Zeroizing;
 
 use super::Scheduler;
-use crate::handlers::keys::{is_exposed, rotate_if_exposed};
-use crate::handlers::material::random_id;
 
 /// The keys of secrets, for one attempt.
 #[derive(Clone, Copy)]

@@ -23,6 +23,7 @@ use futures::future::{join, join_all, join3, join4, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
+use twinkeep_api::maintenance::{EncryptionCounter, held_by_secrets, propose};
 use twinkeep_core::apply::{has_backlog, now_ms};
 use twinkeep_core::command::Command;
 use twinkeep_core::id::{KeyId, NodeId};
@@ -35,10 +36,6 @@ use twinkeep_pipeline::metrics::{
 };
 use twinkeep_pipeline::ports::{Freshness, Ports};
 use twinkeep_pipeline::state::Caches;
-
-pub(super) use self::rotation::rotation_problems;
-use super::keys::held_by_secrets;
-use super::objects::{EncryptionCounter, propose};
 
 /// How often each loop looks for work.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +58,7 @@ struct Scheduler {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(
+pub(crate) async fn run(
     ports: Ports,
     caches: Arc<Caches>,
     counter: Arc<EncryptionCounter>,

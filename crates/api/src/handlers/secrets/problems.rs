@@ -1,20 +1,18 @@
 //! The rotations that need attention, for metrics and `doctor`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use metrics::gauge;
-use tokio::time::sleep;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::secret::RotationDue;
+use twinkeep_core::state::Fault;
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::error::CallError;
-use twinkeep_pipeline::metrics::ROTATION_PROBLEM_SECRETS;
+use twinkeep_pipeline::ports::ControlPlane;
+use twinkeep_pipeline::state::page::records_after;
 use twinkeep_proto::v1;
 
-use super::{Scheduler, entries_until};
-
-const REPORT_EVERY: Duration = Duration::from_secs(10);
+/// Index entries that are read before other work gets to run.
+const CHUNK: usize = 64;
 /// Longer than the default grace period, which a rotation waits out after the loss of a node.
 const OVERDUE_AFTER_MS: u64 = 2 * 3_600_000;
 /// Most instances and secrets that a diagnosis names for one problem.
@@ -23,7 +21,8 @@ const NAMED_MAX: usize = 20;
 /// Tells whether a secret has a problem at a time.
 type Test = fn(&RotationDue, UnixMs) -> bool;
 
-const PROBLEMS: [(&str, Test); 3] = [
+/// The kinds of problem, each with its name.
+pub const ROTATION_PROBLEMS: [(&str, Test); 3] = [
     ("failing", |entry, _| entry.is_failing),
     ("paused", |entry, _| entry.is_paused),
     ("overdue", |entry, now| {
@@ -31,33 +30,15 @@ const PROBLEMS: [(&str, Test); 3] = [
     }),
 ];
 
-impl Scheduler {
-    /// Runs on every node, so that the alerts do not depend on a leader.
-    pub(in super::super) async fn report_rotation_problems(&self) {
-        loop {
-            // A store that fails stops the node.
-            let entries =
-                entries_until(&*self.ports.control, UnixMs::MAX).await.unwrap_or_default();
-            let now = self.ports.clock.unix_ms();
-            for (kind, applies) in PROBLEMS {
-                let count = entries.iter().filter(|entry| applies(entry, now)).count();
-                gauge!(ROTATION_PROBLEM_SECRETS, "problem" => kind).set(count as f64);
-            }
-            drop(entries);
-            sleep(REPORT_EVERY).await;
-        }
-    }
-}
-
 /// Returns the problems that some secret has. An operator may not list secrets, and sees only their
 /// instances.
 pub(crate) async fn rotation_problems(
     call: &AdmittedCall,
     now: UnixMs,
 ) -> Result<Vec<v1::RotationProblem>, CallError> {
-    let entries = entries_until(&**call.records().control(), UnixMs::MAX).await?;
+    let entries = rotations_until(&**call.records().control(), UnixMs::MAX).await?;
     let mut problems = Vec::new();
-    for (kind, applies) in PROBLEMS {
+    for (kind, applies) in ROTATION_PROBLEMS {
         let affected: Vec<_> = entries.iter().filter(|entry| applies(entry, now)).collect();
         let instances: BTreeSet<_> = affected.iter().map(|entry| entry.instance).collect();
         let mut secrets = Vec::new();
@@ -76,4 +57,23 @@ pub(crate) async fn rotation_problems(
     }
     problems.retain(|problem| problem.count > 0);
     Ok(problems)
+}
+
+/// Reads the index of due rotations up to a time.
+pub async fn rotations_until(
+    control: &dyn ControlPlane,
+    until_ms: UnixMs,
+) -> Result<Vec<RotationDue>, Fault> {
+    let mut entries: Vec<RotationDue> = Vec::new();
+    loop {
+        let mut chunk: Vec<RotationDue> =
+            records_after(&*control.view(), RotationDue::PREFIX, entries.last(), CHUNK)?;
+        chunk.retain(|entry| entry.at_ms <= until_ms);
+        let is_last = chunk.len() < CHUNK;
+        entries.append(&mut chunk);
+        if is_last {
+            return Ok(entries);
+        }
+        tokio::task::yield_now().await;
+    }
 }

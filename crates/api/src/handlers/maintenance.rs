@@ -1,0 +1,14 @@
+//! The parts of the handlers that background jobs run too. They authorize nobody.
+
+pub use super::backup_chain::{current_head, folder, has_snapshot, is_usable, newest_snapshot};
+pub use super::bucket::stored as stored_bucket;
+pub use super::cluster::expiry::{Expiry, expiry, find_admins};
+pub use super::databases::load as load_connection;
+pub use super::hsm::maintain as maintain_hsms;
+pub use super::instances::{exchange_reports, renewed, show_metrics};
+pub use super::keys::{
+    held_by_secrets, is_exposed, prepare_rotation, rotate_exposed_secret_keys, rotate_if_exposed,
+};
+pub use super::material::random_id;
+pub use super::objects::{EncryptionCounter, ObjectFactory, Pending, WORK_MAX, propose};
+pub use super::secrets::{ROTATION_PROBLEMS, generate_password, is_clone, rotations_until};
