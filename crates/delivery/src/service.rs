@@ -37,6 +37,9 @@ const LAST_DELIVERY_MAX: Duration = Duration::from_secs(20);
 /// Most test writes of one scope at a time.
 const TESTS_MAX: usize = 8;
 
+/// Reported in place of a panic, which is retried like any other failure.
+pub(crate) const PANICKED: &str = "internal error; see the node's logs";
+
 /// The replicated state, as far as delivery needs it.
 #[derive(Clone, Debug)]
 pub struct Settings {

@@ -44,6 +44,8 @@ struct World {
     calls: AtomicU64,
     /// Selects the audit key.
     key_seed: Mutex<u8>,
+    /// The method that panics, if any.
+    panics_in: Mutex<&'static str>,
 }
 
 impl Clock for World {
@@ -58,6 +60,7 @@ impl Clock for World {
 
 impl Signer for World {
     fn sign(&self, message: &[u8]) -> Option<(PublicKey, [u8; 64])> {
+        assert_ne!(*self.panics_in.lock(), "sign");
         let pair = Ed25519KeyPair::from_seed_unchecked(&[*self.key_seed.lock(); 32]).unwrap();
         Some((
             PublicKey(pair.public_key().as_ref().try_into().unwrap()),
@@ -73,6 +76,7 @@ impl Cluster for World {
     }
 
     fn access(&self, id: DestinationId) -> Result<Access, String> {
+        assert_ne!(*self.panics_in.lock(), "access");
         let all = self.settings().unwrap().destinations;
         Ok(access(all.iter().find(|one| one.id == id).ok_or("gone")?.bucket.url.parse().unwrap()))
     }
@@ -112,6 +116,7 @@ impl World {
             ahead_ms,
             calls,
             key_seed: Mutex::new(1),
+            panics_in: Mutex::default(),
         })
     }
 

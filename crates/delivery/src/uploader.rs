@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use metrics::counter;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -17,7 +19,7 @@ use crate::bucket::{Bucket, BucketError, REQUEST_MAX, text};
 use crate::manifest::Manifest;
 use crate::metrics::{DELIVERED_RECORDS_TOTAL, DELIVERY_FAILURES_TOTAL};
 use crate::name::{Kind, sha256};
-use crate::service::Cluster;
+use crate::service::{Cluster, PANICKED};
 use crate::slot::Slot;
 use crate::spool::{Closed, manifest_path, part_path};
 
@@ -53,7 +55,8 @@ pub(crate) async fn run(slot: Weak<Slot>, uploads: Arc<Uploads>, cluster: Arc<dy
     while let Some(slot) = slot.upgrade() {
         let mut uploader =
             Uploader { slot: &slot, uploads: &uploads, cluster: &*cluster, done: &mut done };
-        let wait = match uploader.upload_all().await {
+        let uploaded = AssertUnwindSafe(uploader.upload_all()).catch_unwind().await;
+        let wait = match uploaded.unwrap_or_else(|_| Err(text(PANICKED))) {
             Ok(()) => {
                 pause = RETRY_MIN;
                 uploader.report_drained().await

@@ -5,6 +5,7 @@
 //! data node; a sealed one refuses before anything is proposed.
 
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -220,7 +221,9 @@ impl<P: Proposer> Batcher<P> {
             let (batch, rest) = gather(first, &mut queue);
             held_over = rest;
             let proposer = Arc::clone(&self.proposer);
-            if let Some((bytes, batch, deadline)) = self.sign(batch) {
+            // A panic fails only its batch, whose callers time out.
+            let signed = catch_unwind(AssertUnwindSafe(|| self.sign(batch)));
+            if let Ok(Some((bytes, batch, deadline))) = signed {
                 let span = trace::batch(batch.iter().map(|waiting| &waiting.span));
                 let work = async move {
                     let result = proposer.propose(bytes, deadline).await;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use twinkeep_core::id::{DestinationId, InstanceId};
 
 use self::trail::{Context, Lines, Trail};
 use crate::manifest::Last;
-use crate::service::{Cluster, Delivery, Settings};
+use crate::service::{Cluster, Delivery, PANICKED, Settings};
 use crate::spool::{self, Spool};
 
 /// Holds [`Spooler::looked`].
@@ -81,6 +82,15 @@ impl Spooler {
 
     /// Does what is due, and tells whether more is due at once. If the node `is_removed`, every destination gets its last manifest.
     pub(crate) fn tick(&mut self, is_removed: bool) -> bool {
+        catch_unwind(AssertUnwindSafe(|| self.do_due_work(is_removed))).unwrap_or_else(|_| {
+            // Each trail continues from what it has saved, as after a failed write.
+            self.for_each(|_| Err(io::Error::other(PANICKED)));
+            std::thread::sleep(SLOW_TICK);
+            false
+        })
+    }
+
+    fn do_due_work(&mut self, is_removed: bool) -> bool {
         let (delivery, cluster) = (Arc::clone(&self.delivery), Arc::clone(&self.cluster));
         let (log, clock) = (&delivery.log, &delivery.clock);
         let head = log.status().head.sequence;

@@ -126,3 +126,23 @@ async fn undelivered_records_of_a_removed_log_are_a_signed_gap() {
     let report = world.verify("a", Range::default()).await;
     assert!(report.trails[0].gaps[0].contains("records 2 to 6 were missing"), "{report:?}");
 }
+
+/// The spooler signs, and the uploader asks for access. A panic used to end either unnoticed.
+#[tokio::test]
+async fn panic_is_reported_and_loses_no_record() {
+    for method in ["sign", "access"] {
+        let world = World::new(&[1]);
+        let id = world.enable(A, "a", Policy::DEFAULT);
+        let node = Node::start(&world, 1);
+        node.flush(id).await;
+        *world.panics_in.lock() = method;
+        node.record(A, 3, 0).await;
+        let error = node.try_flush(id).await.error;
+        assert!(error.contains("internal error"), "{method}: {error}");
+        *world.panics_in.lock() = "";
+        until(|| node.delivery.progress(id).error.is_empty()).await;
+        node.flush(id).await;
+        let report = world.verify("a", Range::default()).await;
+        assert!(report.intact && report.trails[0].records == 3, "{method}: {report:?}");
+    }
+}

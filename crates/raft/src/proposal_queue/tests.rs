@@ -10,6 +10,7 @@ use super::*;
 
 struct TestSigner {
     is_sealed: AtomicBool,
+    panics: AtomicBool,
     /// The epoch that it reports, and the one that it then signs in.
     epochs: Mutex<(Epoch, Epoch)>,
 }
@@ -17,6 +18,7 @@ struct TestSigner {
 impl CommandSigner for TestSigner {
     fn sign(&self, purpose: Purpose, _: &[u8]) -> Option<(Epoch, [u8; 64])> {
         assert_eq!(purpose, Purpose::Command);
+        assert!(!self.panics.swap(false, Ordering::Relaxed));
         (!self.is_sealed()).then_some((self.epochs.lock().1, [7; 64]))
     }
 
@@ -79,7 +81,7 @@ fn queue(leader: &Arc<Leader>) -> (ProposalQueue, Arc<TestSigner>) {
         node: NodeId::FIRST,
     };
     let epochs = Mutex::new((Epoch::FIRST, Epoch::FIRST));
-    let signer = Arc::new(TestSigner { is_sealed: AtomicBool::new(false), epochs });
+    let signer = Arc::new(TestSigner { is_sealed: false.into(), panics: false.into(), epochs });
     (ProposalQueue::start(Arc::clone(leader), me, signer.clone(), Arc::new(FixedClock)), signer)
 }
 
@@ -189,4 +191,12 @@ async fn command_is_never_signed_in_another_epoch() {
     current.unwrap();
     let proposed: Vec<_> = leader.batches.lock().iter().flat_map(|b| b.commands.clone()).collect();
     assert_eq!(proposed, [clock_command(3)]);
+}
+
+#[tokio::test]
+async fn panic_while_signing_fails_only_that_batch() {
+    let (queue, signer) = queue(&Arc::default());
+    signer.panics.store(true, Ordering::Relaxed);
+    queue.propose(clock_command(1), soon()).await.unwrap_err();
+    assert_eq!(queue.propose(clock_command(2), soon()).await.unwrap().index, 9);
 }
