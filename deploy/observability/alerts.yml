@@ -316,6 +316,20 @@ groups:
         annotations:
           summary: 'The scheduled task {{ $labels.task }} keeps failing'
           runbook_url: docs/runbook.md#scheduled-work-fails
+      - alert: TwinkeepJobPanicked
+        expr: sum by (zone, node, name) (increase(twinkeep_jobs_panics_total{job="twinkeep"}[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The background job {{ $labels.name }} has panicked on node {{ $labels.node }}'
+          runbook_url: docs/runbook.md#job-panicked
+      - alert: TwinkeepJobStalled
+        expr: max by (zone, node, name) (twinkeep_jobs_heartbeat_age_seconds{job="twinkeep"}) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The background job {{ $labels.name }} has not run for 15 minutes on node {{ $labels.node }}'
+          runbook_url: docs/runbook.md#job-stalled
       - alert: TwinkeepQuotaHigh
         expr: max by (quota) (twinkeep_api_quota_usage_max_ratio{job="twinkeep"}) >= 0.7
         for: 5m

@@ -267,6 +267,28 @@ tests:
           - exp_labels: { task: rotate, severity: warning }
             exp_annotations: { summary: The scheduled task rotate keeps failing, runbook_url: docs/runbook.md#scheduled-work-fails }
 
+  - name: a background job panics, and another stalls
+    interval: 1m
+    input_series:
+      - { series: 'twinkeep_jobs_panics_total{job="twinkeep", zone="a", node="a1", name="clock"}', values: '0 0 1x20' }
+      - { series: 'twinkeep_jobs_panics_total{job="twinkeep", zone="a", node="a1", name="snapshots"}', values: '0x22' }
+      - { series: 'twinkeep_jobs_heartbeat_age_seconds{job="twinkeep", zone="a", node="a1", name="clock"}', values: '1x22' }
+      - { series: 'twinkeep_jobs_heartbeat_age_seconds{job="twinkeep", zone="a", node="a1", name="snapshots"}', values: '0+60x22' }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: TwinkeepJobPanicked, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: TwinkeepJobPanicked
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, name: clock, severity: warning }
+            exp_annotations: { summary: The background job clock has panicked on node a1, runbook_url: docs/runbook.md#job-panicked }
+      - { eval_time: 20m, alertname: TwinkeepJobPanicked, exp_alerts: [] }
+      - { eval_time: 14m, alertname: TwinkeepJobStalled, exp_alerts: [] }
+      - eval_time: 17m
+        alertname: TwinkeepJobStalled
+        exp_alerts:
+          - exp_labels: { zone: a, node: a1, name: snapshots, severity: warning }
+            exp_annotations: { summary: The background job snapshots has not run for 15 minutes on node a1, runbook_url: docs/runbook.md#job-stalled }
+
   - name: rotations of secrets fail, are paused and are overdue
     interval: 1m
     input_series:

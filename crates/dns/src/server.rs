@@ -39,8 +39,7 @@ impl Listeners {
     }
 
     /// Serves until `stop`.
-    pub async fn serve(self, zone: Zone, stop: CancellationToken) {
-        let zone = Arc::new(zone);
+    pub async fn serve(self: Arc<Self>, zone: Arc<Zone>, stop: CancellationToken) {
         stop.run_until_cancelled(async {
             tokio::join!(self.serve_udp(&zone), self.serve_tcp(&zone))
         })

@@ -1,35 +1,85 @@
-//! The background work of a data node: the scheduler, HSM maintenance, proxy health checks and
-//! reports to peers.
+//! The background jobs of a node, and the [`Supervisor`] that keeps them running.
+//!
+//! [`background`] lists the jobs that work on the replicated state. The server adds those that
+//! maintain the node itself, such as certificate renewal.
 
+pub mod metrics;
 mod scheduler;
+mod supervisor;
 
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::future::join5;
+use futures::future::BoxFuture;
+use tokio::task::JoinSet;
 use twinkeep_api::Operations;
-use twinkeep_api::maintenance::{exchange_reports, maintain_hsms};
+use twinkeep_api::maintenance::{exchange_reports, sweep_orphans};
 use twinkeep_core::id::NodeId;
+use twinkeep_core::lifecycle::Task;
 use twinkeep_pipeline::REFUSAL_WINDOW;
 
-/// Returns the background work of the node `me`. It runs until the node stops.
-pub fn background(operations: &Operations, me: NodeId) -> impl Future<Output = ()> + use<> {
-    let (ports, caches, counter) = (operations.ports(), operations.caches(), operations.counter());
-    let hardware = maintain_hsms(ports.clone(), Arc::clone(counter), me);
-    let reports = exchange_reports(ports.clone(), Arc::clone(caches));
-    let (gate, stop) = (Arc::clone(operations.gate()), ports.stop.clone());
-    let refusals = async move {
-        while stop.run_until_cancelled(tokio::time::sleep(REFUSAL_WINDOW)).await.is_some() {
-            gate.flush_refusals();
-        }
+use self::scheduler::Scheduler;
+pub use self::supervisor::{Schedule, Supervisor};
+
+/// Runs the jobs of the data node `me`, each in a task of its own, until the node stops or the
+/// returned future is dropped.
+pub fn background(
+    operations: &Operations,
+    me: NodeId,
+    supervisor: &Supervisor,
+) -> BoxFuture<'static, ()> {
+    let scheduler = Arc::new(Scheduler::new(operations, me));
+    let mut tasks = JoinSet::new();
+    let mut add = |name: &str, job: Job| {
+        let scheduler = Arc::clone(&scheduler);
+        let start = move || {
+            let (scheduler, job) = (Arc::clone(&scheduler), Arc::clone(&job));
+            async move { job(&scheduler).await }.boxed()
+        };
+        tasks.spawn(supervisor.supervise(name, Schedule::Periodic, Box::new(start)));
     };
-    join5(
-        Arc::clone(&ports.backends.external)
-            .follow(Arc::clone(&ports.instances), ports.stop.clone()),
-        refusals,
-        hardware,
-        reports,
-        scheduler::run(ports.clone(), Arc::clone(caches), Arc::clone(counter), me),
-    )
-    .map(drop)
+    for (name, job) in JOBS {
+        add(name, Arc::new(job));
+    }
+    // One job for each task: an HSM that hangs in a rotation must not delay deletions.
+    for task in Task::ALL.iter().copied().filter(|task| *task != Task::AwaitSecrets) {
+        add(&format!("keys-{task}"), Arc::new(move |node| node.work_on(task).boxed()));
+    }
+    operations.ports().stop.clone().cancelled_owned().map(move |()| drop(tasks)).boxed()
+}
+
+type Job = Arc<dyn Fn(&Scheduler) -> BoxFuture<'_, ()> + Send + Sync>;
+type JobFn = fn(&Scheduler) -> BoxFuture<'_, ()>;
+
+const JOBS: &[(&str, JobFn)] = &[
+    ("clock", |node| node.advance_clock().boxed()),
+    ("restore-records", |node| node.record_restores().boxed()),
+    ("key-erasure", |node| node.follow_state().boxed()),
+    ("key-usage", |node| node.report_usage().boxed()),
+    ("rewrap", |node| node.rewrap_records().boxed()),
+    ("instances", |node| node.run_instance_tasks().boxed()),
+    ("secret-deletion", |node| node.delete_secrets().boxed()),
+    ("secret-rotation", |node| node.rotate_secrets().boxed()),
+    ("snapshots", |node| node.save_snapshots().boxed()),
+    ("continuous-backup", |node| node.ship_log().boxed()),
+    ("root-metrics", |node| node.report_root().boxed()),
+    ("expiry-metrics", |node| node.report_expiry().boxed()),
+    ("rotation-metrics", |node| node.report_rotation_problems().boxed()),
+    ("backup-metrics", |node| node.report_backup_age().boxed()),
+    ("encryption-counts", |node| node.counter.report_for_ever(&node.ports).boxed()),
+    ("encryption-limits", |node| node.counter.rotate_for_ever(&node.ports).boxed()),
+    ("hsm-orphans", |node| sweep_orphans(&node.ports, node.me).boxed()),
+    ("peer-reports", |node| exchange_reports(node.ports.clone(), Arc::clone(&node.caches)).boxed()),
+    ("external-proxies", |node| {
+        let (proxies, instances) = (&node.ports.backends.external, &node.ports.instances);
+        Arc::clone(proxies).follow(Arc::clone(instances), node.ports.stop.clone()).boxed()
+    }),
+    ("audit-refusals", |node| flush_refusals(node).boxed()),
+];
+
+async fn flush_refusals(node: &Scheduler) {
+    loop {
+        tokio::time::sleep(REFUSAL_WINDOW).await;
+        node.gate.flush_refusals();
+    }
 }

@@ -45,6 +45,7 @@ pub(crate) const SCRAPES_TOTAL: &str = "twinkeep_server_scrapes_total";
 /// Registers the help text of all crates' metrics with the recorder.
 pub(crate) fn describe_all() {
     twinkeep_pipeline::metrics::describe();
+    twinkeep_jobs::metrics::describe();
     twinkeep_audit::metrics::describe();
     twinkeep_delivery::metrics::describe();
     twinkeep_dns::describe_metrics();
@@ -136,6 +137,7 @@ pub(crate) fn register_node_sampler(scrape: &Scrape, assembly: &Arc<Assembly>, r
         if role == Role::Data {
             gauge!(IS_SEALED).set(f64::from(u8::from(assembly.unsealer.is_sealed())));
         }
+        assembly.jobs.sample();
         sample_certificate("node", &assembly, &assembly.credential);
     });
 }
@@ -209,7 +211,8 @@ mod tests {
     use super::*;
 
     const DOCS: &str = include_str!("../../../docs/operations/observability.md");
-    const CRATES: [&str; 8] = ["api", "audit", "dns", "pkcs11", "raft", "server", "storage", "xks"];
+    const CRATES: [&str; 9] =
+        ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.
     const UNITS: [&str; 28] = [
         "secrets",
@@ -281,11 +284,12 @@ mod tests {
     #[test]
     fn no_two_crates_share_a_name() {
         let mut names = BTreeSet::new();
-        let describes: [fn(); 9] = [
+        let describes: [fn(); 10] = [
             twinkeep_xks::metrics::describe,
             twinkeep_delivery::metrics::describe,
             twinkeep_dns::describe_metrics,
             twinkeep_pipeline::metrics::describe,
+            twinkeep_jobs::metrics::describe,
             twinkeep_audit::metrics::describe,
             twinkeep_pkcs11::metrics::describe,
             twinkeep_raft::metrics::describe,

@@ -167,7 +167,11 @@ async fn two_schedulers_acting_as_leader_do_each_task_once() {
     assert!(edit(&node, &rotated, LifecycleEdit::SetRotation(Some(3))));
     pass_days(&node, 8);
     for _ in 0..2 {
-        tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST));
+        tokio::spawn(twinkeep_jobs::background(
+            &node.operations,
+            NodeId::FIRST,
+            &Default::default(),
+        ));
     }
     let done = || {
         let records = node.recorded().into_iter();

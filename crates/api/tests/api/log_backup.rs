@@ -57,7 +57,11 @@ impl Backup {
 
     /// Starts the scheduler, and waits for the first snapshot.
     async fn lead(&self) -> JoinHandle<()> {
-        let task = tokio::spawn(twinkeep_jobs::background(&self.node.operations, NodeId::FIRST));
+        let task = tokio::spawn(twinkeep_jobs::background(
+            &self.node.operations,
+            NodeId::FIRST,
+            &Default::default(),
+        ));
         until(|| (self.snapshot(), self.record()), |(snapshot, _)| snapshot.is_some()).await;
         task
     }

@@ -166,7 +166,7 @@ fn store_restore(node: &Json) {
 async fn leader_writes_the_audit_record_of_a_restore() {
     let node = &Json::start().await;
     store_restore(node);
-    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST));
+    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST, &Default::default()));
     let stored = || RestoreRecord::load(&*node.control.view(), &()).unwrap().unwrap();
     let deadline = Instant::now() + Duration::from_secs(30);
     while !stored().is_recorded {

@@ -81,7 +81,7 @@ fn outdated(node: &Json) -> Vec<Wrapped> {
 }
 
 fn run_scheduler(node: &Json) {
-    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST));
+    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST, &Default::default()));
 }
 
 async fn until_progress(node: &Json, expected: Option<Progress>) {

@@ -17,7 +17,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 impl Scheduler {
     /// Runs on every data node, sealed or not, so that the alerts do not depend on the leader.
-    pub(super) async fn report_expiry(&self) {
+    pub(crate) async fn report_expiry(&self) {
         loop {
             if let Err(error) = self.set_expiry_gauges().await {
                 tracing::warn!(%error, "the expiry metrics were not updated");

@@ -35,7 +35,7 @@ fn is_renewal_due(terms: Terms, now: UnixMs) -> bool {
 }
 
 impl Scheduler {
-    pub(super) async fn run_instance_tasks(&self) {
+    pub(crate) async fn run_instance_tasks(&self) {
         let count =
             |task, outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => task, "outcome" => outcome);
         // Registered at zero, so that an alert sees the first failure as an increase.

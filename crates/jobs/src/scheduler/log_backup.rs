@@ -40,7 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 const CHECK_MAX: Duration = Duration::from_secs(10);
 
 impl Scheduler {
-    pub(super) async fn ship_log(&self) {
+    pub(crate) async fn ship_log(&self) {
         // Registered at zero, so that an alert sees the first one as an increase.
         counter!(BACKUP_GAPS_TOTAL).increment(0);
         for outcome in ["done", "failed"] {

@@ -19,10 +19,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all, join3, join4, join5};
 use futures::{StreamExt as _, stream};
 use metrics::{counter, gauge};
 use tokio::time::{Instant, sleep};
+use twinkeep_api::Operations;
 use twinkeep_api::maintenance::{EncryptionCounter, held_by_secrets, propose};
 use twinkeep_core::apply::{has_backlog, now_ms};
 use twinkeep_core::command::Command;
@@ -30,12 +30,15 @@ use twinkeep_core::id::{KeyId, NodeId};
 use twinkeep_core::lifecycle::{Due, Erasure, Hold, Task};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record};
+use twinkeep_pipeline::Gate;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::metrics::{
     DELETIONS_HELD, SCHEDULED_TASKS_TOTAL, SECRET_KEY_DELETIONS_HELD,
 };
 use twinkeep_pipeline::ports::{Freshness, Ports};
 use twinkeep_pipeline::state::Caches;
+
+use crate::supervisor::isolated;
 
 /// How often each loop looks for work.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -50,52 +53,26 @@ const PAGE: usize = 256;
 /// Keys that one task works on at a time.
 const CONCURRENCY: usize = 16;
 
-struct Scheduler {
-    ports: Ports,
-    caches: Arc<Caches>,
-    counter: Arc<EncryptionCounter>,
-    me: NodeId,
-}
-
-/// Runs until the node stops.
-pub(crate) async fn run(
-    ports: Ports,
-    caches: Arc<Caches>,
-    counter: Arc<EncryptionCounter>,
-    me: NodeId,
-) {
-    let scheduler = Scheduler { ports, caches, counter, me };
-    // One loop for each task: an HSM that hangs in a rotation must not delay deletions.
-    let tasks = join_all(
-        Task::ALL
-            .iter()
-            .filter(|task| **task != Task::AwaitSecrets)
-            .map(|task| scheduler.work_on(*task)),
-    );
-    let all = join5(
-        join(scheduler.advance_clock(), Box::pin(scheduler.record_restores())),
-        join3(
-            scheduler.follow_state(),
-            scheduler.report_root(),
-            Box::pin(scheduler.rewrap_records()),
-        ),
-        join(scheduler.report_usage(), scheduler.report_expiry()),
-        join4(
-            scheduler.run_instance_tasks(),
-            join3(
-                scheduler.delete_secrets(),
-                Box::pin(scheduler.rotate_secrets()),
-                scheduler.report_rotation_problems(),
-            ),
-            join(Box::pin(scheduler.save_snapshots()), Box::pin(scheduler.ship_log())),
-            scheduler.report_backup_age(),
-        ),
-        tasks,
-    );
-    scheduler.ports.stop.run_until_cancelled(all).await;
+/// What the jobs of a data node share.
+pub(crate) struct Scheduler {
+    pub(crate) ports: Ports,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) caches: Arc<Caches>,
+    pub(crate) counter: Arc<EncryptionCounter>,
+    pub(crate) me: NodeId,
 }
 
 impl Scheduler {
+    pub(crate) fn new(operations: &Operations, me: NodeId) -> Self {
+        Self {
+            ports: operations.ports().clone(),
+            gate: Arc::clone(operations.gate()),
+            caches: Arc::clone(operations.caches()),
+            counter: Arc::clone(operations.counter()),
+            me,
+        }
+    }
+
     /// Reads a record of which there is one. A store that fails stops the node.
     fn load<R: Record<Id = ()>>(&self) -> Option<R> {
         R::load(&*self.ports.control.view(), &()).ok().flatten()
@@ -121,7 +98,7 @@ impl Scheduler {
         now_ms(&*self.ports.control.view()).is_ok_and(|replicated| lag(replicated) > CLOCK_LAG)
     }
 
-    async fn advance_clock(&self) {
+    pub(crate) async fn advance_clock(&self) {
         loop {
             sleep(INTERVAL).await;
             if self.is_leader() && self.clock_lags() {
@@ -148,7 +125,7 @@ impl Scheduler {
     }
 
     /// On every node: drops deleted material from memory, and shows the holds as metrics.
-    async fn follow_state(&self) {
+    pub(crate) async fn follow_state(&self) {
         let (held, mut seen) = (gauge!(DELETIONS_HELD), None);
         let held_keys = gauge!(SECRET_KEY_DELETIONS_HELD);
         loop {
@@ -164,7 +141,7 @@ impl Scheduler {
         }
     }
 
-    async fn work_on(&self, task: Task) {
+    pub(crate) async fn work_on(&self, task: Task) {
         // Registered at zero, so that an alert sees the first failure as an increase.
         let count = |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => task.as_str(), "outcome" => outcome);
         let (done, failed) = (count("done"), count("failed"));
@@ -180,8 +157,9 @@ impl Scheduler {
                     .map(|due| due.key)
                     .filter(|key| !retry_at.contains_key(key))
                     .collect();
-                let runs = stream::iter(keys)
-                    .map(|key| async move { (key, self.run_task(task, key).await) });
+                let runs = stream::iter(keys).map(|key| async move {
+                    (key, isolated(Box::pin(self.run_task(task, key))).await)
+                });
                 for (key, result) in runs.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await {
                     match result {
                         Ok(()) => done.increment(1),

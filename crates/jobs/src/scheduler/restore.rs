@@ -12,7 +12,7 @@ use super::{INTERVAL, Scheduler};
 
 impl Scheduler {
     /// The record is written at least once: a restart or a new leader may write it again.
-    pub(super) async fn record_restores(&self) {
+    pub(crate) async fn record_restores(&self) {
         let mut is_written = false;
         loop {
             sleep(INTERVAL).await;

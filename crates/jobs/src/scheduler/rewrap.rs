@@ -38,7 +38,7 @@ struct Pass {
 
 impl Scheduler {
     /// On every node: shows the ceremony and the re-wrap as metrics.
-    pub(super) async fn report_root(&self) {
+    pub(crate) async fn report_root(&self) {
         let (left, staged) = (gauge!(REWRAP_PENDING_RECORDS), gauge!(ROOT_CEREMONY_STAGED));
         loop {
             let rewrap = self.load::<RootState>().and_then(|root| root.rewrap);
@@ -49,7 +49,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) async fn rewrap_records(&self) {
+    pub(crate) async fn rewrap_records(&self) {
         let count =
             |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => "rewrap", "outcome" => outcome);
         let (done, failed) = (count("done"), count("failed"));

@@ -16,7 +16,7 @@ use twinkeep_pipeline::metrics::SCHEDULED_TASKS_TOTAL;
 use super::{CONCURRENCY, INTERVAL, Scheduler};
 
 impl Scheduler {
-    pub(super) async fn delete_secrets(&self) {
+    pub(crate) async fn delete_secrets(&self) {
         let count = |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => "delete-secret", "outcome" => outcome);
         let (done, failed) = (count("done"), count("failed"));
         loop {

@@ -49,7 +49,7 @@ impl Scheduler {
     }
 
     /// Runs on every node, so that the alert does not depend on the leader.
-    pub(super) async fn report_backup_age(&self) {
+    pub(crate) async fn report_backup_age(&self) {
         let (age, limit) = (gauge!(BACKUP_AGE_SECONDS), gauge!(BACKUP_AGE_LIMIT_SECONDS));
         let lag = gauge!(BACKUP_LAG_SECONDS);
         loop {
@@ -64,7 +64,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) async fn save_snapshots(&self) {
+    pub(crate) async fn save_snapshots(&self) {
         let count =
             |outcome| counter!(SCHEDULED_TASKS_TOTAL, "task" => "snapshot", "outcome" => outcome);
         let (done, failed) = (count("done"), count("failed"));

@@ -20,7 +20,7 @@ const PRECISION_MS: u64 = 3_600_000;
 const KEYS_MAX: usize = 1000;
 
 impl Scheduler {
-    pub(super) async fn report_usage(&self) {
+    pub(crate) async fn report_usage(&self) {
         let (usage, mut rearmed) = (&self.caches.usage, Instant::now());
         loop {
             sleep(REPORT_EVERY).await;

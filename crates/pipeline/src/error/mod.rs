@@ -419,6 +419,9 @@ pub enum CallError {
     /// The replicated state lacks a record that another one names.
     #[error("the replicated state lacks {0}")]
     Missing(String),
+    /// Background work on one key or secret panicked.
+    #[error("the work panicked")]
+    Panicked,
 }
 
 impl CallError {

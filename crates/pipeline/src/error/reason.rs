@@ -191,6 +191,7 @@ impl Coded for CallError {
             | Self::AuditTail(_)
             | Self::State(_)
             | Self::UnexpectedOutcome(_)
+            | Self::Panicked
             | Self::Missing(_) => R::Internal,
         }
     }

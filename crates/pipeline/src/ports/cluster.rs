@@ -369,6 +369,8 @@ pub struct Diagnosis {
     pub public_key: Vec<u8>,
     /// The keys and values of `DiagnoseResponse.settings`, without the allow-list.
     pub settings: Vec<(&'static str, Vec<String>)>,
+    /// Its background jobs that have panicked or are stalled.
+    pub job_problems: Vec<twinkeep_proto::v1::JobProblem>,
 }
 
 /// A node's latest information about a peer.

@@ -12,6 +12,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::record::{Admission, ClusterRecord, NodeRecord, Record};
 use twinkeep_core::timing::TimingProfile;
+use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::certificate::SpkiSha256;
 use twinkeep_pki::tls::PeerTls;
@@ -74,6 +75,8 @@ pub(crate) struct Assembly {
     pub(crate) peer_port_closed: CancellationToken,
     /// A data node's audit log, once it is open.
     pub(crate) audit: Arc<OnceLock<Arc<twinkeep_audit::Log>>>,
+    /// Keeps the background jobs running.
+    pub(crate) jobs: Supervisor,
     started: Once,
 }
 
@@ -86,6 +89,17 @@ impl Assembly {
     /// Starts Raft, at most once: a node that has just initialized the cluster is already running.
     pub(crate) fn run(&self) {
         self.started.call_once(|| self.node().run());
+    }
+
+    /// Starts a supervised job that works on this node.
+    pub(crate) fn spawn_job<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        name: &str,
+        schedule: Schedule,
+        start: impl Fn(Arc<Self>) -> F + Send + 'static,
+    ) {
+        let this = Arc::clone(self);
+        self.jobs.spawn(name, schedule, move || start(Arc::clone(&this)));
     }
 
     /// Waits until this node is unsealed.
@@ -188,6 +202,7 @@ pub(crate) async fn assemble(
         removed: CancellationToken::new(),
         peer_port_closed: CancellationToken::new(),
         audit: Arc::default(),
+        jobs: Supervisor::default(),
         started: Once::new(),
     };
     serve_peers(config, data, &assembly, &tls).await?;

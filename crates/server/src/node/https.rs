@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
+use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_pki::net::network;
 use twinkeep_pki::proxy::BehindProxies;
 use twinkeep_pki::sni::{InstanceCertificates, with_instances};
@@ -18,6 +19,7 @@ use crate::resource_limits::Connections;
 /// Reads the operator's certificate, if one is configured, and reloads it on SIGHUP.
 pub(super) fn supplied_certificate(
     config: &Config,
+    jobs: &Supervisor,
 ) -> anyhow::Result<Option<Arc<SuppliedCertificate>>> {
     let Some((chain, key)) =
         config.https.certificate_file.clone().zip(config.https.key_file.clone())
@@ -27,7 +29,10 @@ pub(super) fn supplied_certificate(
     let supplied = SuppliedCertificate::from_files(chain, key)
         .context("https.certificate-file and https.key-file cannot be used")?;
     let supplied = Arc::new(supplied);
-    tokio::spawn(reload_on_hangup(Arc::clone(&supplied)));
+    let reloaded = Arc::clone(&supplied);
+    jobs.spawn("https-certificate-reload", Schedule::OnEvent, move || {
+        reload_on_hangup(Arc::clone(&reloaded))
+    });
     Ok(Some(supplied))
 }
 
@@ -47,7 +52,7 @@ pub(super) async fn listen(
         .map_err(|error| listen_error("https.address", address, &error))?;
     let listener = BehindProxies { listener, proxies: config.api.trusted_proxies.clone() };
     let cluster = assembly.me.cluster;
-    let tls = trust::caller_port(assembly, move |roots| {
+    let tls = trust::caller_port(assembly, "https-trust", move |roots| {
         let tls = match supplied.clone() {
             Some(supplied) => tls::https(supplied, roots, cluster)?,
             None => tls::https(Arc::<Credential>::clone(&endpoint), roots, cluster)?,

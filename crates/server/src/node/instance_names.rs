@@ -12,6 +12,7 @@ use twinkeep_api::Operations;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::endpoint;
 use twinkeep_dns::{Listeners, Zone};
+use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_pki::authority::Hosts;
 use twinkeep_pki::sni::InstanceCertificates;
 use twinkeep_pki::{Credential, PrivateKey};
@@ -28,6 +29,7 @@ pub(super) async fn serve_dns(
     config: &Config,
     domain: &str,
     operations: Arc<Operations>,
+    jobs: &Supervisor,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let Some(address) = &config.dns.address else { return Ok(()) };
@@ -41,7 +43,10 @@ pub(super) async fn serve_dns(
         .await
         .map_err(|error| listen_error("dns.address", address, &error))?;
     tracing::info!(%address, zone = endpoint::zone(domain), "serving DNS");
-    tokio::spawn(listeners.serve(zone, stop));
+    let (listeners, zone) = (Arc::new(listeners), Arc::new(zone));
+    jobs.spawn("dns", Schedule::OnEvent, move || {
+        Arc::clone(&listeners).serve(Arc::clone(&zone), stop.clone())
+    });
     Ok(())
 }
 

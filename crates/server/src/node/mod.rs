@@ -18,6 +18,7 @@ mod fence;
 mod https;
 mod init;
 mod instance_names;
+mod jobs;
 mod join;
 mod join_service;
 mod local_service;

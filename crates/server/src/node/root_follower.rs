@@ -7,11 +7,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 use twinkeep_api::Operations;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::root::{RootLabel, RootState, Staged};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_jobs::Schedule;
 use twinkeep_keyring::Keyring;
 use twinkeep_raft::Freshness;
 use twinkeep_sysmem::Arena;
@@ -26,14 +30,22 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after a failed request for the staged key doubles up to this.
 const RETRY_MAX: Duration = Duration::from_secs(3);
 
-/// Runs until it is dropped. `operations` is set once the node serves callers.
-pub(super) async fn run(
-    assembly: Arc<Assembly>,
+/// Starts following, until `stop`. `operations` is set once the node serves callers.
+pub(super) fn start(
+    assembly: &Arc<Assembly>,
     unsealing: Unsealing,
     operations: Arc<OnceLock<Arc<Operations>>>,
+    stop: &CancellationToken,
 ) {
-    // Separately, so that an unreachable peer delays nothing else.
-    tokio::join!(fetch_staged_keys(&assembly), follow(&assembly, unsealing, &operations));
+    let (unsealing, stop) = (Arc::new(Mutex::new(unsealing)), stop.clone());
+    assembly.spawn_job("root-key", Schedule::Periodic, move |assembly| {
+        let (unsealing, operations) = (Arc::clone(&unsealing), Arc::clone(&operations));
+        let both = async move {
+            // Separately, so that an unreachable peer delays nothing else.
+            tokio::join!(fetch_staged_keys(&assembly), follow(&assembly, &unsealing, &operations));
+        };
+        stop.clone().run_until_cancelled_owned(both).map(drop)
+    });
 }
 
 async fn fetch_staged_keys(assembly: &Assembly) {
@@ -75,7 +87,7 @@ async fn fetch_staged_key(assembly: &Assembly) -> anyhow::Result<()> {
 
 async fn follow(
     assembly: &Assembly,
-    mut unsealing: Unsealing,
+    unsealing: &Mutex<Unsealing>,
     operations: &OnceLock<Arc<Operations>>,
 ) {
     let mut reported = String::new();
@@ -87,7 +99,7 @@ async fn follow(
             }
             let needs = assembly.unsealer.status().needs;
             tracing::warn!(needs, "the node is sealed, because it missed a root key rotation");
-            unsealing.restart();
+            unsealing.lock().restart();
         }
         // Only the leader re-wraps the records, and it needs the keys for that.
         if assembly.vault.is_sealed() && is_rewrapping(assembly) {

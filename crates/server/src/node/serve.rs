@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use futures::future::{OptionFuture, try_join};
 use futures::{FutureExt as _, TryFutureExt as _};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
@@ -21,8 +20,8 @@ use twinkeep_delivery::Delivery;
 use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
 use twinkeep_grpc::arrival::Arrivals;
-use twinkeep_grpc::health::Condition;
 use twinkeep_grpc::{health, reflection, routes};
+use twinkeep_jobs::Schedule;
 use twinkeep_outbound::Guard;
 use twinkeep_pipeline::ports::{Backends, InstanceTable, Ports};
 use twinkeep_pipeline::trace_streams;
@@ -31,14 +30,12 @@ use twinkeep_pki::proxy::BehindProxies;
 use twinkeep_pki::sni::{InstanceCertificates, with_instances, with_node_certificate};
 use twinkeep_pki::supplied::SuppliedCertificate;
 use twinkeep_pki::{Credential, Lane, Limits, lanes, tls};
-use twinkeep_raft::Freshness;
 
 use super::assembly::Assembly;
-use super::renewal::Renewal;
 use super::unsealing::{self, Unsealing};
 use super::verification::{Verification, remember};
 use super::{
-    damage, endpoint, fence, https, instance_names, local_service, outbound, root_follower,
+    damage, endpoint, https, instance_names, jobs, local_service, outbound, root_follower,
 };
 use crate::admin::hsm_seal::HsmSeal;
 use crate::admin::root_rotation::RootRotation;
@@ -71,8 +68,6 @@ const METADATA_BYTES_MAX: u32 = 2 * BEARER_BYTES_MAX as u32;
 const FOLDER_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the node checks whether it was removed.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often the health status is updated.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs an assembled node until shutdown.
 pub(crate) async fn serve(
@@ -86,14 +81,7 @@ pub(crate) async fn serve(
     metrics::register_node_sampler(scrape, &assembly, config.node.role);
     assembly.run();
     local_service::open(data, &assembly, config.node.role)?;
-    tokio::spawn(renewal(config, data, &assembly).run_for_node());
-    tokio::spawn(reload_on_hangup(Arc::clone(&assembly), "node", Arc::clone(&assembly.credential)));
-    tokio::spawn(super::addresses::follow(
-        config.node.clone(),
-        data.clone(),
-        Arc::clone(&assembly),
-    ));
-    tokio::spawn(fence::fence_excluded_nodes(Arc::clone(&assembly)));
+    jobs::start_on_every_node(config, data, &assembly);
     let node = assembly.node().clone();
     let stop = Shutdown::default();
     let work = async {
@@ -203,10 +191,6 @@ async fn removed(assembly: &Assembly) {
     }
 }
 
-fn renewal(config: &Config, data: &DataDir, assembly: &Arc<Assembly>) -> Renewal {
-    Renewal { config: config.clone(), data: data.clone(), assembly: Arc::clone(assembly) }
-}
-
 /// Runs the API of a data node: unseals, starts the services, and serves callers until shutdown.
 async fn serve_callers(
     config: &Config,
@@ -217,7 +201,7 @@ async fn serve_callers(
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let stop = &shutdown.ending;
-    let supplied = https::supplied_certificate(config)?;
+    let supplied = https::supplied_certificate(config, &assembly.jobs)?;
     // On a shutdown before serving has started, there are no calls to finish.
     let Some(cluster) = stop.run_until_cancelled(cluster_record(assembly)).await else {
         return Ok(());
@@ -303,8 +287,7 @@ impl DataNode<'_> {
             cluster: cluster.id,
         };
         let unsealing = Unsealing::start(&config.unseal, assembly, hsm_seal.clone(), stop);
-        let follower = root_follower::run(Arc::clone(assembly), unsealing, operations);
-        tokio::spawn(stop.clone().run_until_cancelled_owned(follower));
+        root_follower::start(assembly, unsealing, operations, stop);
         Ok(hsm_seal)
     }
 
@@ -335,7 +318,7 @@ impl DataNode<'_> {
         let Self { config, data, assembly, shutdown, .. } = *self;
         let audit = open_audit(config, data, assembly)?;
         assembly.audit.get_or_init(|| Arc::clone(&audit));
-        let guard = outbound::guard(config)?;
+        let guard = outbound::guard(config, &assembly.jobs)?;
         let delivery = Delivery::new(
             Arc::clone(&audit),
             data.path("audit-delivery"),
@@ -407,13 +390,19 @@ impl DataNode<'_> {
             unsealer: Arc::clone(&assembly.unsealer),
             possession: assembly.possession.clone(),
             clock: Arc::clone(&assembly.clock),
-            topology: watch_topology(assembly.node().clone(), assembly.me.node, stop),
+            topology: watch_topology(
+                assembly.node().clone(),
+                assembly.me.node,
+                &assembly.jobs,
+                stop,
+            ),
             diagnostics: Diagnostics {
                 log: assembly.log.clone(),
                 disk: Disk(config.node.data_dir.clone()),
                 node: Arc::clone(&assembly.credential),
                 endpoint: Arc::clone(&certificates.endpoint),
                 https: certificates.supplied.clone(),
+                jobs: assembly.jobs.clone(),
                 settings: comparable_settings(config),
                 clock: Arc::clone(&assembly.clock),
             },
@@ -463,13 +452,18 @@ impl DataNode<'_> {
         let Self { config, data, assembly, shutdown, .. } = *self;
         let Services { operations, audit, .. } = services;
         let (reporter, health) = health::service(shutdown.ending.clone());
-        tokio::spawn(hsms.follow(reporter.clone(), shutdown.leaving.clone()));
-        tokio::spawn(twinkeep_jobs::background(operations, assembly.me.node));
-        let watched = (Arc::clone(assembly), Arc::clone(audit), Arc::clone(operations));
         let readiness = Readiness::default();
-        tokio::spawn(report_health(watched, shutdown.leaving.clone(), reporter, readiness.clone()));
-        tokio::spawn(renewal(config, data, assembly).run_for_endpoint(Arc::clone(endpoint)));
-        tokio::spawn(reload_on_hangup(Arc::clone(assembly), "endpoint", Arc::clone(endpoint)));
+        let (reporting, leaving) = (reporter.clone(), shutdown.leaving.clone());
+        assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
+            Arc::clone(&hsms).follow(reporting.clone(), leaving.clone())
+        });
+        tokio::spawn(twinkeep_jobs::background(operations, assembly.me.node, &assembly.jobs));
+        let watched = (Arc::clone(assembly), Arc::clone(audit), Arc::clone(operations));
+        let (ready, leaving) = (readiness.clone(), shutdown.leaving.clone());
+        assembly.jobs.spawn("health", Schedule::Periodic, move || {
+            jobs::report_health(watched.clone(), leaving.clone(), reporter.clone(), ready.clone())
+        });
+        jobs::start_for_endpoint(config, data, assembly, endpoint);
         (health, readiness)
     }
 
@@ -483,7 +477,14 @@ impl DataNode<'_> {
         let listener = config.node.client_port().listen().await?;
         let grpc = BehindProxies { listener, proxies: config.api.trusted_proxies.clone() };
         let stop = shutdown.ending.clone();
-        instance_names::serve_dns(config, &cluster.domain, Arc::clone(operations), stop).await?;
+        instance_names::serve_dns(
+            config,
+            &cluster.domain,
+            Arc::clone(operations),
+            &assembly.jobs,
+            stop,
+        )
+        .await?;
         let instances: Arc<dyn InstanceCertificates> = Arc::new(instance_names::Certificates {
             assembly: Arc::clone(assembly),
             operations: Arc::clone(operations),
@@ -512,7 +513,7 @@ impl DataNode<'_> {
         let https_router =
             config.https.address.as_ref().map(|_| twinkeep_gateway::router(operations, readiness));
         let (cluster, node) = (cluster.id, Arc::clone(&self.assembly.credential));
-        let grpc_tls = super::trust::caller_port(self.assembly, move |roots| {
+        let grpc_tls = super::trust::caller_port(self.assembly, "grpc-trust", move |roots| {
             let tls = tls::endpoint(Arc::clone(&endpoint), roots, cluster)?;
             let tls = with_instances(tls, Arc::clone(&instances));
             Ok(with_node_certificate(tls, Arc::clone(&node)))
@@ -636,65 +637,4 @@ fn open_audit(config: &Config, data: &DataDir, assembly: &Assembly) -> anyhow::R
     };
     let log = assembly.host.open_audit(&data.path("audit"), identity, &options);
     log.context("the audit log cannot be opened")
-}
-
-/// Reports the node's health to load balancers and clients. Reports it as down once shutdown
-/// starts.
-async fn report_health(
-    (assembly, audit, operations): (Arc<Assembly>, Arc<Log>, Arc<Operations>),
-    leaving: CancellationToken,
-    reporter: tonic_health::server::HealthReporter,
-    readiness: Readiness,
-) {
-    let (mut reported, mut reported_fresh) = (None, None);
-    while !leaving.is_cancelled() {
-        let condition = if audit.status().outage.is_some() {
-            // Every call fails while its audit record cannot be written, so callers should use
-            // other nodes.
-            Condition::Down
-        } else if assembly.unsealer.is_sealed() {
-            Condition::Sealed
-        } else if !assembly.node().is_disk_confirmed() {
-            Condition::Unconfirmed
-        } else {
-            Condition::Serving
-        };
-        if reported != Some(condition) {
-            health::report(&reporter, condition).await;
-            readiness.set(condition == Condition::Serving);
-            operations.set_serving(condition == Condition::Serving);
-            reported = Some(condition);
-        }
-        let is_fresh =
-            condition == Condition::Serving && assembly.node().freshness() == Freshness::Fresh;
-        if reported_fresh.replace(is_fresh) != Some(is_fresh) {
-            health::report_fresh(&reporter, is_fresh).await;
-        }
-        leaving.run_until_cancelled(sleep(HEALTH_INTERVAL)).await;
-    }
-    readiness.set(false);
-    operations.set_serving(false);
-    health::report(&reporter, Condition::Down).await;
-    health::report_fresh(&reporter, false).await;
-}
-
-/// Reloads a certificate on SIGHUP.
-async fn reload_on_hangup(
-    assembly: Arc<Assembly>,
-    what: &'static str,
-    credential: Arc<Credential>,
-) {
-    let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
-    while hangup.recv().await.is_some() {
-        match credential.reload(assembly.clock.unix_ms() / 1000) {
-            Ok(_) => tracing::info!(what, "the certificate was reloaded"),
-            Err(error) => {
-                let error = format!("{:#}", anyhow::Error::from(error));
-                tracing::error!(what, error, "the old certificate stays in use");
-            }
-        }
-        if Arc::ptr_eq(&credential, &assembly.credential) {
-            assembly.node().redial();
-        }
-    }
 }

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use twinkeep_core::ca::CaRecord;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::state::Read;
+use twinkeep_jobs::Schedule;
 use twinkeep_pki::authority::Purpose;
 use twinkeep_pki::tls::{ConfigError, PeerTls};
 use twinkeep_pki::{
@@ -26,10 +27,11 @@ type Built = Result<Arc<ServerConfig>, ConfigError>;
 /// the caller CA change.
 pub(super) fn caller_port(
     assembly: &Assembly,
-    build: impl Fn(&[CertificateDer<'static>]) -> Built + Send + 'static,
+    job: &str,
+    build: impl Fn(&[CertificateDer<'static>]) -> Built + Send + Sync + 'static,
 ) -> anyhow::Result<ServerTls> {
     let tls = ServerTls::from(build(&roots::<Callers>(&assembly.state.latest())?)?);
-    follow::<Callers>(assembly, tls.clone(), build);
+    follow::<Callers>(assembly, job, tls.clone(), build);
     Ok(tls)
 }
 
@@ -42,7 +44,7 @@ pub(super) fn peer_port(
 ) -> anyhow::Result<ServerTls> {
     let tls = ServerTls::from(peers.server()?);
     let (data, peers) = (data.clone(), peers.clone());
-    follow::<Nodes>(assembly, tls.clone(), move |roots| {
+    follow::<Nodes>(assembly, "peer-trust", tls.clone(), move |roots| {
         peers.set_roots(roots.to_vec());
         if let Err(error) = data.write("node-root.pem", pem::certificates(roots).as_bytes()) {
             tracing::warn!(error = format!("{error:#}"), "node-root.pem is outdated");
@@ -52,35 +54,35 @@ pub(super) fn peer_port(
     Ok(tls)
 }
 
-/// Starts a task that replaces a configuration after each step of a CA rotation.
+/// Starts a job that replaces a configuration after each step of a CA rotation.
 fn follow<P: Purpose + 'static>(
     assembly: &Assembly,
+    job: &str,
     tls: ServerTls,
-    build: impl Fn(&[CertificateDer<'static>]) -> Built + Send + 'static,
+    build: impl Fn(&[CertificateDer<'static>]) -> Built + Send + Sync + 'static,
 ) {
-    let (state, mut applied) = (Arc::clone(&assembly.state), assembly.node().applied());
-    let mut followed: Option<CaRecord> = None;
-    let mut update = move || -> anyhow::Result<()> {
+    let (state, applied) = (Arc::clone(&assembly.state), assembly.node().applied());
+    let update = Arc::new(move |followed: &mut Option<CaRecord>| -> anyhow::Result<()> {
         let state = state.latest();
         let record = CaRecord::load(&state, &())?;
-        if record != followed {
+        if record != *followed {
             tls.replace(build(&roots::<P>(&state)?)?);
             tracing::info!(ca = P::NAME, "a port now uses the trusted CAs");
-            followed = record;
+            *followed = record;
         }
         Ok(())
-    };
-    tokio::spawn(async move {
-        loop {
-            if let Err(error) = update() {
-                tracing::error!(
-                    ca = P::NAME,
-                    error = format!("{error:#}"),
-                    "a port keeps its former CAs"
-                );
-            }
-            if applied.changed().await.is_err() {
-                return;
+    });
+    assembly.jobs.spawn(job, Schedule::OnEvent, move || {
+        let (update, mut applied, mut followed) = (Arc::clone(&update), applied.clone(), None);
+        async move {
+            loop {
+                if let Err(error) = update(&mut followed) {
+                    let error = format!("{error:#}");
+                    tracing::error!(ca = P::NAME, error, "a port keeps its former CAs");
+                }
+                if applied.changed().await.is_err() {
+                    return;
+                }
             }
         }
     });

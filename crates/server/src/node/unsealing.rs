@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use futures::FutureExt as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_envelope::OpenKey;
+use twinkeep_jobs::Schedule;
 use twinkeep_keyring::UnsealError;
 use twinkeep_pipeline::ports::{ClusterError, ControlError, ControlPlane as _};
 
@@ -69,8 +71,11 @@ impl Unsealing {
 
     fn spawn_attempts(&self) {
         auto_unseal::start(&self.config, &self.assembly, &self.attempts);
-        let by_hsm = self.hsm_seal.clone().unseal(Arc::clone(&self.assembly.unsealer));
-        tokio::spawn(self.attempts.clone().run_until_cancelled_owned(by_hsm));
+        let (hsm_seal, attempts) = (self.hsm_seal.clone(), self.attempts.clone());
+        self.assembly.spawn_job("hsm-unseal", Schedule::OnEvent, move |assembly| {
+            let by_hsm = hsm_seal.clone().unseal(Arc::clone(&assembly.unsealer));
+            attempts.clone().run_until_cancelled_owned(by_hsm).map(drop)
+        });
     }
 }
 

@@ -16,6 +16,7 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
+use twinkeep_jobs::{Schedule, Supervisor};
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_pipeline::ports::{
     Admit, Admitted, ClusterControl, ClusterError, Committed, ControlError, ControlPlane,
@@ -370,18 +371,22 @@ impl ClusterControl for Cluster {
 pub(crate) fn watch_topology(
     node: Node,
     me: NodeId,
+    jobs: &Supervisor,
     stop: CancellationToken,
 ) -> watch::Receiver<Topology> {
     let (sender, receiver) = watch::channel(topology(&node, me));
-    tokio::spawn(async move {
-        let mut tick = interval(TOPOLOGY_INTERVAL);
-        while !sender.is_closed() && stop.run_until_cancelled(tick.tick()).await.is_some() {
-            let now = topology(&node, me);
-            sender.send_if_modified(|current| {
-                let changed = *current != now;
-                *current = now;
-                changed
-            });
+    jobs.spawn("topology", Schedule::Periodic, move || {
+        let (node, sender, stop) = (node.clone(), sender.clone(), stop.clone());
+        async move {
+            let mut tick = interval(TOPOLOGY_INTERVAL);
+            while !sender.is_closed() && stop.run_until_cancelled(tick.tick()).await.is_some() {
+                let now = topology(&node, me);
+                sender.send_if_modified(|current| {
+                    let changed = *current != now;
+                    *current = now;
+                    changed
+                });
+            }
         }
     });
     receiver

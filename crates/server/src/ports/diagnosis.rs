@@ -32,6 +32,7 @@ pub(crate) struct Diagnostics {
     /// The certificate that HTTPS callers get instead, if the operator supplied one.
     pub(crate) https: Option<Arc<twinkeep_pki::supplied::SuppliedCertificate>>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) jobs: twinkeep_jobs::Supervisor,
     /// The result of [`comparable_settings`].
     pub(crate) settings: Vec<(&'static str, Vec<String>)>,
 }
@@ -70,6 +71,7 @@ impl Diagnostics {
             takes_part: node.is_participating(),
             public_key: self.node.public_key().map(|key| key.spki()).unwrap_or_default(),
             settings: self.settings.clone(),
+            job_problems: self.jobs.problems(),
         }
     }
 }

@@ -50,6 +50,7 @@ impl Handle<op::Diagnose> for Cluster {
         };
         Ok(v1::DiagnoseResponse {
             rotation_problems,
+            job_problems: machine.job_problems,
             callers_without_default_instance,
             node_id: node.node.get(),
             software_version: node.software_version.to_owned(),

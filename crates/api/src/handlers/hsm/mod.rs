@@ -8,9 +8,6 @@ mod import;
 mod orphans;
 mod seal;
 
-use std::sync::Arc;
-
-use twinkeep_core::id::NodeId;
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::CallError;
@@ -19,9 +16,9 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 
 pub(crate) use self::describe::describe_all;
+pub use self::orphans::sweep_for_ever as sweep_orphans;
 use super::instances::named_or_only;
 use super::keys::Keys;
-use super::objects::EncryptionCounter;
 
 /// `twinkeep.v1.HsmService`.
 pub(crate) struct Hardware {
@@ -35,16 +32,6 @@ impl Hardware {
         let keys = Keys::new(ports);
         Self { changes: Changes::new(ports), keys, ports: ports.clone() }
     }
-}
-
-/// Runs background HSM maintenance until the node stops.
-pub async fn maintain(ports: Ports, counter: Arc<EncryptionCounter>, me: NodeId) {
-    let all = futures::future::join3(
-        counter.report_for_ever(&ports),
-        counter.rotate_for_ever(&ports),
-        orphans::sweep_for_ever(&ports, me),
-    );
-    ports.stop.run_until_cancelled(all).await;
 }
 
 /// Authorises a call on the hardware instance that it names.

@@ -65,7 +65,8 @@ impl Handle<op::DestroyHsmOrphan> for Hardware {
     }
 }
 
-pub(super) async fn sweep_for_ever(ports: &Ports, me: NodeId) {
+/// On the leader, periodically sweeps the HSMs for objects that belong to no key.
+pub async fn sweep_for_ever(ports: &Ports, me: NodeId) {
     let found = gauge!(ORPHAN_OBJECTS);
     let (mut checks_as_leader, mut counts) = (0, HashMap::new());
     loop {

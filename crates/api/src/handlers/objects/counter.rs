@@ -55,7 +55,8 @@ impl EncryptionCounter {
         self.counts.add((version.key, version.id), || self.recorded(version.id))
     }
 
-    pub(crate) async fn report_for_ever(&self, ports: &Ports) {
+    /// Adds this node's counts to the replicated ones.
+    pub async fn report_for_ever(&self, ports: &Ports) {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             for (version, count) in self.counts.take_used() {
@@ -73,7 +74,7 @@ impl EncryptionCounter {
 
     /// Runs separately from the reports, on which the limit depends: an HSM may take minutes to
     /// generate a key.
-    pub(crate) async fn rotate_for_ever(&self, ports: &Ports) {
+    pub async fn rotate_for_ever(&self, ports: &Ports) {
         let mut pause = REPORT_EVERY;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, REPORT_EVERY)).await;

@@ -169,6 +169,7 @@ impl ClusterControl for FakeCluster {
     fn diagnose(&self) -> Diagnosis {
         let ms = Duration::from_millis;
         Diagnosis {
+            job_problems: Vec::new(),
             unix_ms: START_MS,
             virtual_machine: true,
             timing_profile: TimingProfile::Default,

@@ -35,6 +35,8 @@ pub(crate) enum Fault {
     RequestLost,
     /// The connection breaks after the operation.
     ResponseLost,
+    /// The driver panics before the operation.
+    Panic,
 }
 
 impl FakeDatabase {
@@ -51,6 +53,7 @@ impl FakeDatabase {
         let mut state = self.0.lock();
         let fault = state.fault.filter(|(at, _)| *at == state.log.len()).map(|(_, fault)| fault);
         state.log.push(format!("{verb} {account}"));
+        assert_ne!(fault, Some(Fault::Panic));
         if fault != Some(Fault::RequestLost) {
             work(&mut state)?;
         }

@@ -328,3 +328,14 @@ async fn rotation_cannot_be_removed_while_a_retry_sets_the_password() {
     until(&node, |rotation| rotation.completed == 1).await;
     assert!(logs_in(&node, "ACSCurrent").await);
 }
+
+/// Drivers parse bytes from a tenant's database, and a panic there used to end all scheduled work.
+#[tokio::test]
+async fn panic_in_a_driver_fails_only_that_attempt() {
+    let node = start_rotating(json!({})).await;
+    take_log(&node);
+    node.database.0.lock().fault = Some((0, Fault::Panic));
+    assert_rotation_fails(&node, "internal error").await;
+    assert_eq!(rotate(&node, json!({})).await["versionId"], "v2");
+    assert!(logs_in(&node, "ACSCurrent").await);
+}

@@ -25,7 +25,7 @@ const UPDATE: &str = "UpdateSecretRotationPolicy";
 /// `admin` and `app` may do everything with secrets.
 async fn start() -> Json {
     let node = Json::start().await;
-    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST));
+    tokio::spawn(twinkeep_jobs::background(&node.operations, NodeId::FIRST, &Default::default()));
     for account in ["keeper", "app", "billing", "unlisted"] {
         node.database.set(account, FIRST_PASSWORD);
     }

@@ -31,6 +31,7 @@ use zeroize::Zeroizing;
 
 use super::Scheduler;
 use super::values::{Values, unusable};
+use crate::supervisor::isolated;
 
 /// Most bytes of a stored error message.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -56,7 +57,7 @@ impl Scheduler {
             Ok(None) => return false,
             Err(_) => return true,
         };
-        match Box::pin(attempt.run()).await {
+        match isolated(Box::pin(attempt.run())).await {
             Ok(()) => false,
             Err(
                 CallError::ConcurrentChange

@@ -31,7 +31,7 @@ const INSTANCE_ATTEMPTS_MAX: usize = 32;
 const ATTEMPTS_MAX: usize = 256;
 
 impl Scheduler {
-    pub(super) async fn rotate_secrets(&self) {
+    pub(crate) async fn rotate_secrets(&self) {
         attempt::register_metrics();
         let (mut queue, mut attempts) = (Queue::default(), FuturesUnordered::new());
         loop {

@@ -14,7 +14,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 impl Scheduler {
     /// Runs on every node, so that the alerts do not depend on a leader.
-    pub(in super::super) async fn report_rotation_problems(&self) {
+    pub(crate) async fn report_rotation_problems(&self) {
         loop {
             // A store that fails stops the node.
             let entries =

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::FutureExt as _;
 use metrics::counter;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_core::id::NodeId;
 use twinkeep_envelope::OpenKey;
+use twinkeep_jobs::Schedule;
 
 pub(super) use self::request::PendingRequest;
 use self::request::Wanted;
@@ -40,8 +42,10 @@ pub(super) fn start(config: &UnsealConfig, assembly: &Arc<Assembly>, stop: &Canc
         // failure.
         let _ = with_credential(assembly, name);
     }
-    let retries = retry(config.clone(), Arc::clone(assembly));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(retries));
+    let (config, stop) = (config.clone(), stop.clone());
+    assembly.spawn_job("auto-unseal", Schedule::OnEvent, move |assembly| {
+        stop.clone().run_until_cancelled_owned(retry(config.clone(), assembly)).map(drop)
+    });
 }
 
 /// Asks each data node once for the staged root key. Returns it and the node that sent it.
