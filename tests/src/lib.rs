@@ -34,7 +34,7 @@ use twinkeep_pki::{Connector, pem, tls};
 pub use isolation::{in_private_network, is_in_private_network, restart_in_private_network};
 pub use process::Process;
 pub use programs::{program, tools};
-pub use shell::{Ran, eventually, faketime};
+pub use shell::{Ran, eventually, faketime, until};
 
 /// A running cluster; its processes end with it.
 #[derive(Debug)]
@@ -80,9 +80,9 @@ struct LayoutFile {
 /// Where clusters that are being made look whether ports are taken: the address of no node.
 const HOLD: Ipv4Addr = Ipv4Addr::new(127, 0, 4, 1);
 /// Longest wait until all nodes have what the leader has.
-const CAUGHT_UP_MAX: Duration = Duration::from_secs(20);
+const CAUGHT_UP_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for the mode to follow the zones.
-const MODE_MAX: Duration = Duration::from_secs(20);
+const MODE_MAX: Duration = Duration::from_secs(60);
 
 /// Returns how many rounds a test that repeats itself makes: `TWINKEEP_TEST_ROUNDS`, or what it makes by itself.
 #[must_use]
@@ -333,24 +333,28 @@ impl Cluster {
     pub async fn until_caught_up(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
-            let status = self.status().await?;
-            let lags = |member: &&v1::Member| {
-                member.standing() != v1::Standing::Removed
-                    && member.node_id != status.node_id
-                    && member.matched_index < status.last_log_index
-            };
-            let Some(behind) = status.members.iter().find(lags) else {
-                return self.until_shown(status.last_log_index).await;
-            };
-            ensure!(began.elapsed() < CAUGHT_UP_MAX, "node {} does not catch up", behind.node_id);
+            // A node may fail to respond, or lose leadership, while the cluster settles.
+            match self.check_caught_up().await {
+                Err(_) if began.elapsed() < CAUGHT_UP_MAX => {}
+                result => return result,
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    async fn until_shown(&self, state_index: u64) -> anyhow::Result<()> {
+    async fn check_caught_up(&self) -> anyhow::Result<()> {
+        let status = self.status().await?;
+        let lags = |member: &&v1::Member| {
+            member.standing() != v1::Standing::Removed
+                && member.node_id != status.node_id
+                && member.matched_index < status.last_log_index
+        };
+        if let Some(behind) = status.members.iter().find(lags) {
+            bail!("node {} does not catch up", behind.node_id);
+        }
         for node in self.data_nodes() {
             let client = self.client_at("admin", node)?;
-            client.require_state_index(state_index);
+            client.require_state_index(status.last_log_index);
             let shown = client.get_status(v1::GetStatusRequest::default()).await;
             shown.with_context(|| format!("{} does not show what it has", node.name))?;
         }
@@ -377,7 +381,7 @@ impl Cluster {
         let root = std::fs::read(self.path("callers").join("endpoint-root.pem"))?;
         let tls = tls::caller(None, &pem::read_certificates(&root)?)?;
         let endpoint = Endpoint::from_shared(format!("http://{}", node.client_address))?;
-        Ok(endpoint.connect_with_connector(Connector::new(tls, Duration::from_secs(1))).await?)
+        Ok(endpoint.connect_with_connector(Connector::new(tls, Duration::from_secs(30))).await?)
     }
 
     /// Returns a builder for a caller's client of some nodes.

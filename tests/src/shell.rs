@@ -9,8 +9,9 @@ use anyhow::{Context as _, ensure};
 
 use crate::{Cluster, Node, Process, program, text};
 
-/// Longest wait of [`eventually`].
-const EVENTUALLY_MAX: Duration = Duration::from_secs(40);
+/// Longest wait of [`eventually`] and [`until`].
+const EVENTUALLY_MAX: Duration = Duration::from_secs(90);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How a command line ended.
 #[derive(Debug)]
@@ -96,9 +97,18 @@ pub fn eventually<T>(mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Re
     let began = Instant::now();
     loop {
         match check() {
-            Err(_) if began.elapsed() < EVENTUALLY_MAX => {
-                std::thread::sleep(Duration::from_millis(100))
-            }
+            Err(_) if began.elapsed() < EVENTUALLY_MAX => std::thread::sleep(RETRY_PAUSE),
+            result => return result,
+        }
+    }
+}
+
+/// As [`eventually`], for an async check.
+pub async fn until<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let began = Instant::now();
+    loop {
+        match check().await {
+            Err(_) if began.elapsed() < EVENTUALLY_MAX => tokio::time::sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }

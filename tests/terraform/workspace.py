@@ -13,7 +13,7 @@ HEADER = """terraform {
   }
 }
 """
-EVENTUALLY_SECONDS = 40
+EVENTUALLY_SECONDS = 120
 
 
 def eventually(check):

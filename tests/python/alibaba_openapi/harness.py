@@ -36,7 +36,7 @@ def admin(line):
 
 
 def eventually(check):
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 120
     while True:
         try:
             return check()

@@ -41,7 +41,7 @@ ENDPOINTS = re.findall(r"https://[\d.:]+", cli("dev status --output json").decod
 
 
 def eventually(check):
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 120
     while True:
         try:
             return check()

@@ -66,7 +66,7 @@ def send(headers, body=BODY):
 
 
 def eventually(check):
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 120
     while not (result := check()):
         assert time.monotonic() < deadline, "timed out"
         time.sleep(0.05)

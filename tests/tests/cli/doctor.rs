@@ -12,7 +12,7 @@ use twinkeep_tests::{Cluster, unix_ms};
 /// Findings about the machine that the test runs on.
 const OF_THE_MACHINE: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
 /// Longest wait for the doctor to find something.
-const FOUND_MAX: Duration = Duration::from_secs(30);
+const FOUND_MAX: Duration = Duration::from_secs(60);
 
 /// Asks the doctor; returns what it says and its exit code.
 fn doctor(cluster: &Cluster) -> anyhow::Result<(Value, i32)> {

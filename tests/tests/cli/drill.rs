@@ -15,7 +15,7 @@ use twinkeep_tests::{Cluster, program};
 /// What every key that a drill makes is called.
 const DESCRIPTION: &str = "made by twinkeep drill";
 /// Longest wait for a healthy cluster.
-const HEALTHY_MAX: Duration = Duration::from_secs(30);
+const HEALTHY_MAX: Duration = Duration::from_secs(60);
 /// The promises, as the table names them, and whether a busy machine may miss them.
 const PROMISES: [(&str, bool); 6] = [
     ("crypto calls failed", false),

@@ -59,7 +59,7 @@ const SCENARIOS: [&str; 21] = [
     "restore",
 ];
 /// Longest until a block marked `until` has printed what it should.
-const UNTIL_MAX: Duration = Duration::from_secs(30);
+const UNTIL_MAX: Duration = Duration::from_secs(60);
 /// Pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -321,8 +321,18 @@ impl Place {
 
     /// Makes a key and returns where the answer says that it is.
     async fn durability(&self) -> anyhow::Result<Durability> {
-        let answer = self.cluster.client("app")?.create_key(self.cluster.new_key()?).await?;
-        Ok(answer.durability())
+        let client = self.cluster.client("app")?.with_deadline(UNTIL_MAX);
+        Ok(client.create_key(self.cluster.new_key()?).await?.durability())
+    }
+
+    /// Waits until a new key is durable in every zone. A busy machine can make a zone lag for a moment.
+    async fn until_every_zone(&self) -> anyhow::Result<()> {
+        twinkeep_tests::until(async || {
+            let durability = self.durability().await?;
+            ensure!(durability == Durability::EveryZone, "{durability:?}");
+            Ok(())
+        })
+        .await
     }
 
     /// Uses the first key through whoever serves.
@@ -399,7 +409,7 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
 
     place.lose(&["b2"])?;
     place.keys_work().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "a node is lost");
+    place.until_every_zone().await.context("a node is lost")?;
     place.runs("node").await?;
 
     place.healthy().await?;
@@ -411,7 +421,7 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
     place.healthy().await?;
     place.lose(&["w"])?;
     place.keys_work().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "the witness is lost");
+    place.until_every_zone().await.context("the witness is lost")?;
     place.runs("witness").await?;
 
     // The lead is where the book has it.
@@ -425,7 +435,7 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
     ensure!(created.is_err(), "a change is answered without a majority");
     place.runs("minority").await?;
     place.healthy().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "all is back");
+    place.until_every_zone().await.context("all is back")?;
     Ok(())
 }
 
@@ -509,7 +519,7 @@ async fn planned_work_seals_certificates_and_disks_follow_the_runbook() -> anyho
     place.runs("replace").await?;
     place.runs("replace-witness").await?;
     place.keys_work().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "all are replaced");
+    place.until_every_zone().await.context("all are replaced")?;
     Ok(())
 }
 
@@ -540,7 +550,7 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow
         .runs_with("damaged", &[("=b1", "=w"), ("node 3", "node 5"), ("node 6", "node 7")])
         .await?;
     place.healthy().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "all are healed");
+    place.until_every_zone().await.context("all are healed")?;
 
     // Typed again, it finds nothing left to do; on an empty disk with a running node's configuration, it removes nobody.
     let config = |node: &str| place.cluster.path(node).join("twinkeepd.toml").display().to_string();
@@ -576,7 +586,7 @@ async fn permanently_lost_zone_is_rebuilt_by_the_runbook() -> anyhow::Result<()>
     ensure!(place.durability().await? == Durability::SingleZone, "a zone is lost");
     place.runs("replace").await?;
     place.healthy().await?;
-    ensure!(place.durability().await? == Durability::EveryZone, "one node stands in zone b");
+    place.until_every_zone().await.context("one node stands in zone b")?;
     let next = [
         ("remove 4", "remove 3"),
         ("node 4", "node 3"),

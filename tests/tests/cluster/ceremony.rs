@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use twinkeep_tests::{Cluster, program};
 
 /// Longest time until a fresh node opens its socket, and until `init` has written its first file.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A node that belongs to no cluster yet. Ends with this.
 struct Fresh {

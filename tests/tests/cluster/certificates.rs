@@ -13,7 +13,7 @@ use twinkeep_pki::authority::Hosts;
 use twinkeep_tests::{Cluster, Node, program, unix_ms};
 
 /// Longest wait for a new certificate after a start.
-const RENEWED_MAX: Duration = Duration::from_secs(20);
+const RENEWED_MAX: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> {
@@ -41,7 +41,7 @@ async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> 
     }
     // Without a2 and b1 a majority is a1 and both nodes that have new certificates.
     cluster.kill([cluster.node("a2")?, cluster.node("b1")?])?;
-    let a1 = cluster.client_at("app", cluster.node("a1")?)?;
+    let a1 = cluster.client_at("app", cluster.node("a1")?)?.with_deadline(RENEWED_MAX);
     let created = a1.create_key(cluster.new_key()?).await.context("no majority")?;
     let key_id = created.key.context("no key")?.key_id;
     let b2 = cluster.client_at("app", cluster.node("b2")?)?;

@@ -55,7 +55,8 @@ async fn connections_cannot_exhaust_the_file_descriptors_that_storage_needs() ->
     let mut held = Vec::new();
     for _ in 0..1000 {
         // The node leaves connections over its limit in the listen queue, or closes them.
-        let channel = tokio::time::timeout(Duration::from_secs(1), cluster.channel(b2)).await;
+        let patience = Duration::from_secs(if held.len() < 300 { 30 } else { 1 });
+        let channel = tokio::time::timeout(patience, cluster.channel(b2)).await;
         let Ok(Ok(channel)) = channel else { break };
         held.push(channel);
     }
@@ -95,8 +96,11 @@ async fn deleted_audit_segment_is_noticed_replaced_and_reported_after_a_restart(
     cluster.succeeds("rm b1/data/audit/segment-*")?;
     until_logged(&cluster, b1, "the open audit segment was deleted")?;
     until_serving(&cluster, b1)?;
-    let doctor = cluster.shell("twinkeep doctor --output json")?;
-    ensure!(doctor.code == 1 && doctor.out.contains("audit-gap"), "{doctor:?}");
+    eventually(|| {
+        let doctor = cluster.shell("twinkeep doctor --output json")?;
+        ensure!(doctor.code == 1 && doctor.out.contains("audit-gap"), "{doctor:?}");
+        Ok(())
+    })?;
     let tail = cluster.succeeds(&format!("twinkeep audit tail --node {}", b1.client_address))?;
     ensure!(tail.contains("Encrypt"), "{tail}");
 

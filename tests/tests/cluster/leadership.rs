@@ -223,6 +223,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
     sleep(Duration::from_secs(1)).await;
     until_led_in(&admin, &cluster, follows).await?;
     cluster.twinkeep(&["zone", "undrain", &leads])?;
+    cluster.until_caught_up().await?;
     ensure!(zone_of(&zones(&cluster)?, &leads)["drained"] == false);
     let text = refused(&cluster, &["zone", "drain", "w"])?;
     ensure!(text.contains("zone w has no voting data node"), "{text}");

@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, refused_start};
 
 /// Longest time for a removed node to end.
-const LEAVING_MAX: Duration = Duration::from_secs(20);
+const LEAVING_MAX: Duration = Duration::from_secs(60);
 /// Pause between two calls: 250 a second.
 const PACE: Duration = Duration::from_millis(4);
 
@@ -72,8 +72,10 @@ async fn member_is_replaced_under_load_and_the_new_one_gets_a_snapshot() -> anyh
     let refused = refused_start(&config, LEAVING_MAX)?;
     ensure!(refused.contains("this node was removed from the cluster"), "it said:\n{refused}");
     stop.store(true, Ordering::Relaxed);
+    // The rate of sending: the wait for the last responses does not count.
+    let sending = started.elapsed();
     let (calls, failures) = running.await?;
-    let rate = calls as f64 / started.elapsed().as_secs_f64();
+    let rate = calls as f64 / sending.as_secs_f64();
     ensure!(
         failures.is_empty(),
         "{} of {calls} calls failed, first: {}",

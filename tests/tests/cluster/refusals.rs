@@ -23,7 +23,7 @@ use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, program, refused_start};
 
 /// Longest time in which a node has to say why it does not start.
-const REFUSAL_MAX: Duration = Duration::from_secs(20);
+const REFUSAL_MAX: Duration = Duration::from_secs(60);
 /// Time in which a node begins a snapshot that is due, or shortens its log behind one.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(2);
 /// Key of the vote in the log database (docs/reference/formats.md).

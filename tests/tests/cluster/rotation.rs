@@ -59,6 +59,7 @@ async fn rotate_under_load(cluster: &Cluster, rotations: u32) -> anyhow::Result<
     let newest = encrypt(&b, key_id).await?;
     cluster.kill(cluster.nodes())?;
     cluster.start_all()?;
+    cluster.until_caught_up().await?;
     let a1 = cluster.client_at("app", cluster.node("a1")?)?;
     let sample = ciphertexts[0].iter().step_by(ciphertexts[0].len() / 50 + 1);
     for ciphertext in sample.chain([&newest]) {
@@ -112,6 +113,7 @@ async fn node_that_missed_a_rotation_does_not_call_the_ciphertext_invalid() -> a
     };
     ensure!(format!("{refused:#}").contains("newest key version"), "{refused:#}");
     cluster.start_all()?;
+    cluster.until_caught_up().await?;
     ensure!(decrypt(&lagging, &new).await? == "kept");
     Ok(())
 }

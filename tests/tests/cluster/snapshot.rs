@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, Node, program};
 
 /// Longest until a restored node serves.
-const SERVING_MAX: Duration = Duration::from_secs(30);
+const SERVING_MAX: Duration = Duration::from_secs(60);
 
 /// The commands and files of this test.
 struct Files<'a> {

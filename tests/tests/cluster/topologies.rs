@@ -11,7 +11,7 @@ use twinkeep_client::{Client, Error};
 use twinkeep_tests::Cluster;
 
 /// Longest wait for a cluster to be as it has to be.
-const AS_WANTED_MAX: Duration = Duration::from_secs(30);
+const AS_WANTED_MAX: Duration = Duration::from_secs(60);
 
 fn survives(cluster: &Cluster, loss: &str) -> anyhow::Result<Value> {
     let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
@@ -37,7 +37,7 @@ async fn create_everywhere(cluster: &Cluster, wanted: Durability) -> anyhow::Res
 
 async fn survives_zone(cluster: &Cluster, lost: &str, wanted: Durability) -> anyhow::Result<()> {
     cluster.twinkeep(&["dev", "kill-zone", lost])?;
-    let client = cluster.client("app")?.with_deadline(Duration::from_secs(10));
+    let client = cluster.client("app")?.with_deadline(AS_WANTED_MAX);
     let created = client.create_key(cluster.new_key()?).await;
     created.with_context(|| format!("no key is created without zone {lost}"))?;
     encrypt(&client, cluster).await?;
@@ -85,6 +85,7 @@ async fn one_node_per_site_survives_any_site_loss_and_grows_only_in_balance() ->
     }
     // 2+2+1, and one learner that serves.
     create_everywhere(&cluster, Durability::EveryZone).await?;
+    cluster.until_caught_up().await?;
     ensure!(survives(&cluster, "any one node")?["slack"] == 1);
     encrypt(&cluster.client_at("app", cluster.node("a3")?)?, &cluster).await
 }

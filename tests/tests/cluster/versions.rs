@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tokio::time::sleep;
 use twinkeep_client::v1;
-use twinkeep_tests::Cluster;
+use twinkeep_tests::{Cluster, until};
 
 /// A version without forced recovery and without company at the start.
 const OLDER: &str = "3";
 /// How long what a node said of itself counts, and a little more.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(6);
 /// Longest until the nodes know each other's software.
-const KNOWN_MAX: Duration = Duration::from_secs(20);
+const KNOWN_MAX: Duration = Duration::from_secs(60);
 
 async fn version(cluster: &Cluster) -> anyhow::Result<u32> {
     Ok(cluster.status().await?.cluster_version)
@@ -64,7 +64,11 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
     let newest = version(&cluster).await?;
     ensure!(newest > 3, "the version went back to {newest}");
     ensure!(!codes(&cluster)?.contains(&"version-behind".to_owned()), "{:?}", codes(&cluster)?);
-    let created = cluster.client("app")?.create_key(cluster.new_key()?).await?;
-    ensure!(created.durability() == v1::Durability::EveryZone, "{:?}", created.durability());
-    Ok(())
+    // A zone that restarted later than the other is required again only after a while.
+    until(async || {
+        let created = cluster.client("app")?.create_key(cluster.new_key()?).await?;
+        ensure!(created.durability() == v1::Durability::EveryZone, "{:?}", created.durability());
+        Ok(())
+    })
+    .await
 }

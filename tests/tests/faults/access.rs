@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::network::{Fault, among_clients};
-use twinkeep_tests::{Cluster, create_fail_closed, eventually};
+use twinkeep_tests::{Cluster, create_fail_closed, eventually, until};
 
 const TAKE_AWAY: [&str; 3] = [
     "revoke-certificate callers/by-certificate.pem",
@@ -36,6 +36,16 @@ async fn served(clients: &[Client], key_id: &str) -> usize {
         );
     }
     served
+}
+
+/// Waits until both calls succeed for every client.
+async fn until_served(clients: &[Client], key_id: &str) -> anyhow::Result<()> {
+    until(async || {
+        let served = served(clients, key_id).await;
+        ensure!(served == 2 * clients.len(), "only {served} calls succeed");
+        Ok(())
+    })
+    .await
 }
 
 #[test]
@@ -75,7 +85,7 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
             ]);
             clients.extend(with_token.at(&address));
         }
-        ensure!(served(&clients, &key_id).await == 12);
+        until_served(&clients, &key_id).await?;
 
         let through = cluster.node("a1")?.client_address;
         let take_away = |command: &str, filter: &str| {
@@ -105,14 +115,6 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
             "old access was honored after it was gone everywhere"
         );
         let app = [cluster.client_at("app", cluster.node("b1")?)?];
-        tokio::task::block_in_place(|| {
-            eventually(|| {
-                ensure!(
-                    tokio::runtime::Handle::current().block_on(served(&app, &key_id)) == 2,
-                    "zone b serves nobody"
-                );
-                Ok(())
-            })
-        })
+        until_served(&app, &key_id).await.context("zone b serves nobody")
     })
 }

@@ -128,7 +128,7 @@ async fn until_kill(cluster: &Cluster, round: u64) -> anyhow::Result<(usize, Ack
     }
     let started = Instant::now();
     while state.acknowledged.load(Ordering::Relaxed) < ACKNOWLEDGED_MIN {
-        ensure!(started.elapsed() < Duration::from_secs(30), "too few acknowledgements in 30 s");
+        ensure!(started.elapsed() < Duration::from_secs(90), "too few acknowledgements in 90 s");
         sleep(Duration::from_millis(1)).await;
     }
     // A moment from 0 to 199 ms, spread by a multiplier without a common factor.

@@ -3,17 +3,39 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
-use twinkeep_tests::{Cluster, Node};
+use twinkeep_tests::{Cluster, until};
 
 /// A token and the key that was made by it.
 type Made = (Vec<u8>, String);
+
+/// State that the test shares with its calling tasks.
+#[derive(Default)]
+struct Load {
+    stop: AtomicBool,
+    keys: AtomicUsize,
+    calls: AtomicUsize,
+}
+
+impl Load {
+    /// Waits for 50 more keys and 500 more crypto calls.
+    async fn advance(&self) -> anyhow::Result<()> {
+        let counts = || [&self.keys, &self.calls].map(|count| count.load(Ordering::Relaxed));
+        let before = counts();
+        until(async || {
+            let (keys, calls) = (counts()[0] - before[0], counts()[1] - before[1]);
+            ensure!(keys >= 50 && calls >= 500, "only {keys} keys and {calls} crypto calls");
+            Ok(())
+        })
+        .await
+    }
+}
 
 async fn make(client: &Client, request: &v1::CreateKeyRequest) -> anyhow::Result<String> {
     let answer = client.create_key(request.clone()).await?;
@@ -25,11 +47,11 @@ async fn make_keys(
     client: Client,
     request: v1::CreateKeyRequest,
     writer: u8,
-    stop: Arc<AtomicBool>,
+    load: Arc<Load>,
 ) -> anyhow::Result<(Vec<Made>, Duration)> {
     let (mut made, mut longest) = (Vec::new(), Duration::ZERO);
     for number in 0u64.. {
-        if stop.load(Ordering::Relaxed) {
+        if load.stop.load(Ordering::Relaxed) {
             break;
         }
         let mut token = vec![writer; 16];
@@ -39,21 +61,21 @@ async fn make_keys(
         let began = Instant::now();
         made.push((token, make(&client, &request).await?));
         longest = longest.max(began.elapsed());
+        load.keys.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(10)).await;
     }
     Ok((made, longest))
 }
 
-async fn use_key(client: Client, key_id: String, stop: Arc<AtomicBool>) -> anyhow::Result<usize> {
-    let mut calls = 0;
-    while !stop.load(Ordering::Relaxed) {
+async fn use_key(client: Client, key_id: String, load: Arc<Load>) -> anyhow::Result<()> {
+    while !load.stop.load(Ordering::Relaxed) {
         let (key_id, plaintext) = (key_id.clone(), "a secret".into());
         let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
         client.encrypt(request).await.context("a call for a key failed")?;
-        calls += 1;
+        load.calls.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(2)).await;
     }
-    Ok(calls)
+    Ok(())
 }
 
 async fn all_keys(client: &Client) -> anyhow::Result<BTreeSet<String>> {
@@ -72,23 +94,22 @@ async fn all_keys(client: &Client) -> anyhow::Result<BTreeSet<String>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?.without_rate_limits()?;
-    let (admin, app) = (cluster.client("admin")?, cluster.client("app")?);
+    let app = cluster.client("app")?;
     let request = cluster.new_key()?;
     let before = all_keys(&app).await?;
-    let status = admin.get_status(v1::GetStatusRequest::default()).await?;
-    let is_leader = |node: &&Node| node.client_address.to_string() == status.leader_address;
-    let zone = cluster.data_nodes().find(is_leader).context("nobody leads")?.zone.clone();
+    let zone = cluster.until_mode(v1::ReplicationMode::Sync).await?.zone.clone();
 
-    let stop = Arc::new(AtomicBool::new(false));
+    let load = Arc::new(Load::default());
     let (mut makers, mut users) = (JoinSet::new(), JoinSet::new());
     for writer in 1..=4 {
-        makers.spawn(make_keys(app.clone(), request.clone(), writer, Arc::clone(&stop)));
-        users.spawn(use_key(app.clone(), cluster.first_key()?, Arc::clone(&stop)));
+        makers.spawn(make_keys(app.clone(), request.clone(), writer, Arc::clone(&load)));
+        users.spawn(use_key(app.clone(), cluster.first_key()?, Arc::clone(&load)));
     }
-    sleep(Duration::from_secs(1)).await;
+    load.advance().await?;
     cluster.kill(cluster.data_nodes().filter(|node| node.zone == zone))?;
-    sleep(Duration::from_secs(3)).await;
-    stop.store(true, Ordering::Relaxed);
+    // The error of a task that failed is reported first.
+    let resumed = load.advance().await;
+    load.stop.store(true, Ordering::Relaxed);
     let mut made = Vec::new();
     let mut longest = Duration::ZERO;
     while let Some(ended) = makers.join_next().await {
@@ -96,10 +117,11 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
         made.extend(keys);
         longest = longest.max(took);
     }
-    let mut calls = 0;
     while let Some(ended) = users.join_next().await {
-        calls += ended??;
+        ended??;
     }
+    resumed?;
+    let calls = load.calls.load(Ordering::Relaxed);
     let hedges: u64 = app.activity().nodes.iter().map(|node| node.hedges).sum();
     println!(
         "{} keys made, the longest took {longest:?}; {calls} calls, {hedges} hedges, none failed",
@@ -116,6 +138,6 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
     ensure!(expected.len() == made.len(), "two tokens made one key");
     expected.extend(before);
     ensure!(all_keys(&app).await? == expected, "there are keys that nobody made");
-    ensure!(made.len() > 50 && calls > 500, "too little was done: {} keys, {calls}", made.len());
+
     Ok(())
 }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::network::{Fault, Network, among_clients};
-use twinkeep_tests::{Cluster, Node, Process, program, rounds, seed, unix_ms};
+use twinkeep_tests::{Cluster, Node, Process, eventually, program, rounds, seed, unix_ms, until};
 
 /// Drills, one of each kind; `TWINKEEP_TEST_ROUNDS` asks for more.
 const ROUNDS: usize = 3;
@@ -510,10 +510,11 @@ async fn recovery_is_refused_while_a_quorum_or_the_witness_is_alive() -> anyhow:
     let said = plan("b")?;
     ensure!(said.contains("is reachable, and would have to be powered off"), "{said}");
     cluster.kill(cluster.zone("a"))?;
-    sleep(Duration::from_secs(4)).await;
-    let said = plan("b")?;
-    ensure!(said.contains("was seen"), "the witness lives: {said}");
-    Ok(())
+    // At first the refusal names a node of zone a. A plan that succeeds fails the test at once.
+    eventually(|| match plan("b") {
+        Ok(said) if !said.contains("of zone w was seen") => bail!("the witness is alive: {said}"),
+        other => Ok(other.map(drop)),
+    })?
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -531,15 +532,15 @@ async fn node_without_peer_confirmation_waits_for_a_manual_override() -> anyhow:
         sleep(Duration::from_millis(50)).await;
     }
     for node in &left {
-        let said = cluster.messages(node);
-        ensure!(said.contains("twinkeep recover override"), "{} said: {said}", node.name);
+        eventually(|| {
+            let said = cluster.messages(node);
+            ensure!(said.contains("twinkeep recover override"), "{} said: {said}", node.name);
+            Ok(())
+        })?;
         let socket = cluster.data(node).join("admin.sock").display().to_string();
         cluster.twinkeep(&["recover", "override", "--socket", &socket, "--yes"])?;
     }
-    let began = Instant::now();
-    while app.create_key(cluster.new_key()?).await.is_err() {
-        ensure!(began.elapsed() < Duration::from_secs(15), "no change after the override");
-        sleep(Duration::from_millis(50)).await;
-    }
-    Ok(())
+    let app = app.with_deadline(READY_MAX);
+    let created = until(async || Ok(app.create_key(cluster.new_key()?).await?)).await;
+    created.map(drop).context("no write succeeds after the override")
 }

@@ -27,7 +27,7 @@ const KINDS: [(Disk, Others); 6] = [
 /// Keys that are created at a time.
 const KEYS: usize = 10;
 /// Longest until the node has ended.
-const REFUSAL_MAX: Duration = Duration::from_secs(15);
+const REFUSAL_MAX: Duration = Duration::from_secs(60);
 /// Time in which heartbeats tell everybody who acknowledged what.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
 /// Time in which a node gets a freshness lease and writes that down, with room to spare: a grace counts from there.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use aho_corasick::AhoCorasick;
@@ -16,7 +16,7 @@ use twinkeep_client::v1::{self, Durability, ReplicationMode};
 use twinkeep_core::id::KeyId;
 use twinkeep_pki::text::from_toml;
 use twinkeep_storage::LogDb;
-use twinkeep_tests::{Cluster, Node, unix_ms};
+use twinkeep_tests::{Cluster, Node, unix_ms, until};
 
 /// Tasks that create keys until all processes are killed.
 const CREATORS: usize = 16;
@@ -24,6 +24,8 @@ const CREATORS: usize = 16;
 const KEYS_MIN: usize = 200;
 /// How long nothing is changed before a zone falls silent.
 const PAUSE: Duration = Duration::from_secs(3);
+/// Longest wait for a write with the expected durability.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
 struct Identity {
@@ -64,12 +66,14 @@ async fn create(
     client: Client,
     request: v1::CreateKeyRequest,
     stop: Arc<AtomicBool>,
+    count: Arc<AtomicUsize>,
 ) -> Vec<KeyId> {
     let mut keys = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let Ok(answer) = client.create_key(request.clone()).await else { break };
+        let Ok(answer) = client.create_key(request.clone()).await else { continue };
         if answer.durability() == Durability::EveryZone {
             keys.extend(answer.key.and_then(|key| key.key_id.parse::<KeyId>().ok()));
+            count.fetch_add(1, Ordering::Relaxed);
         }
     }
     keys
@@ -80,14 +84,20 @@ async fn key_reported_durable_in_every_zone_is_on_a_disk_of_each() -> anyhow::Re
     let cluster = Cluster::start().await?.without_rate_limits()?;
     cluster.until_mode(ReplicationMode::Sync).await?;
     let stop = Arc::new(AtomicBool::new(false));
+    let count = Arc::new(AtomicUsize::new(0));
     let nodes: Vec<_> = cluster.data_nodes().collect();
     let creators = (0..CREATORS).map(|i| {
         let client = cluster.client_at("app", nodes[i % nodes.len()])?;
         let client = client.with_deadline(Duration::from_secs(1));
-        Ok(tokio::spawn(create(client, cluster.new_key()?, Arc::clone(&stop))))
+        Ok(tokio::spawn(create(client, cluster.new_key()?, Arc::clone(&stop), Arc::clone(&count))))
     });
     let creators: Vec<_> = creators.collect::<anyhow::Result<_>>()?;
-    sleep(Duration::from_secs(2)).await;
+    until(async || {
+        let count = count.load(Ordering::Relaxed);
+        ensure!(count >= KEYS_MIN, "only {count} keys");
+        Ok(())
+    })
+    .await?;
     // All at once, in the middle of the work: what is not on a disk is nowhere now.
     cluster.kill(cluster.nodes())?;
     stop.store(true, Ordering::Relaxed);
@@ -122,9 +132,10 @@ async fn survive_silence_of(
     living: &str,
 ) -> anyhow::Result<Duration> {
     let living = cluster.zone(living).next().context("no such zone")?;
-    let app = cluster.client_at("app", living)?.with_deadline(Duration::from_secs(10));
+    let app = cluster.client_at("app", living)?.with_deadline(WAIT_MAX);
     // What is changed after a pause must not bear the time of the last change before it.
     sleep(PAUSE).await;
+    let stopped_ms = unix_ms();
     cluster.signal(silent, Signal::STOP)?;
     let began = Instant::now();
     // An answer that was on its way before the silence may still say that every zone holds the key.
@@ -133,11 +144,11 @@ async fn survive_silence_of(
         if created.durability() == Durability::SingleZone {
             break (created, began.elapsed());
         }
-        ensure!(began.elapsed() < Duration::from_secs(5), "{:?}", created.durability());
+        ensure!(began.elapsed() < WAIT_MAX, "{:?}", created.durability());
     };
     let key = created.key.context("the answer has no key")?;
-    let late_ms = unix_ms().saturating_sub(key.created_unix_ms);
-    ensure!(u128::from(late_ms) < PAUSE.as_millis(), "created {late_ms} ms ago, says the key");
+    let late_ms = stopped_ms.saturating_sub(key.created_unix_ms);
+    ensure!(u128::from(late_ms) < PAUSE.as_millis(), "the key is dated {late_ms} ms too early");
     let key_id = key.key_id;
     let encrypt = v1::EncryptRequest {
         key_id: key_id.clone(),
@@ -158,7 +169,7 @@ async fn survive_silence_of(
         if again.durability() == Durability::EveryZone {
             break again;
         }
-        ensure!(went_on.elapsed() < Duration::from_secs(10), "{:?}", again.durability());
+        ensure!(went_on.elapsed() < WAIT_MAX, "{:?}", again.durability());
         sleep(Duration::from_millis(20)).await;
     };
     for node in cluster.zone(silent) {

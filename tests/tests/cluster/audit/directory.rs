@@ -164,12 +164,15 @@ async fn full_backlog_stops_one_instance_and_a_node_delivers_before_it_leaves() 
     ensure!(refusal.reason() == Some(v1::ErrorReason::AuditBacklogFull), "{refusal}");
     client.encrypt(encrypt(&other_key, 0)).await?;
     cluster.succeeds("twinkeep instance audit flush other; twinkeep key describe $KEY")?;
-    ensure!(cluster.shell("twinkeep doctor")?.out.contains("key use is refused"));
-    let metrics = twinkeep_tests::prometheus::get(node.metrics_address, "/metrics")?;
-    ensure!(
-        metrics.lines().any(|line| line.starts_with("twinkeep_audit_backlog_max_ratio 1")),
-        "{metrics}"
-    );
+    eventually(|| {
+        ensure!(cluster.shell("twinkeep doctor")?.out.contains("key use is refused"));
+        let metrics = twinkeep_tests::prometheus::get(node.metrics_address, "/metrics")?;
+        ensure!(
+            metrics.lines().any(|line| line.starts_with("twinkeep_audit_backlog_max_ratio 1")),
+            "{metrics}"
+        );
+        Ok(())
+    })?;
     cluster.fails(&format!("twinkeep cluster remove {id} --yes"), 4, "--skip-audit-flush")?;
 
     cluster.succeeds("mv away buckets/main")?;

@@ -76,11 +76,14 @@ async fn every_record_is_delivered_once_through_crashes_and_outages() -> anyhow:
     drop(minio);
     load(4000).await?;
     cluster.fails("twinkeep audit flush", 1, "not every node")?;
-    let doctor = cluster.shell("twinkeep doctor --output json")?.out;
-    ensure!(
-        doctor.contains("audit-delivery-behind") && doctor.contains("cannot connect"),
-        "{doctor}"
-    );
+    eventually(|| {
+        let doctor = cluster.shell("twinkeep doctor --output json")?.out;
+        ensure!(
+            doctor.contains("audit-delivery-behind") && doctor.contains("cannot connect"),
+            "{doctor}"
+        );
+        Ok(())
+    })?;
     minio = Minio::start(&cluster)?;
     load(500).await?;
 

@@ -1,6 +1,8 @@
 //! What callers and operators see when HSMs fail.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use futures::future::try_join_all;
 use tonic_health::pb::HealthCheckRequest;
@@ -67,21 +69,20 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
         .opens(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })
         .await;
     ensure!(seen.is_err_and(|error| error.to_string().contains("cannot be decrypted")));
-    let ends = Instant::now() + Duration::from_secs(3);
+    let (began, refused) = (Instant::now(), AtomicU64::new(0));
+    let is_enough =
+        || began.elapsed() > Duration::from_secs(3) && refused.load(Ordering::Relaxed) > 100;
     let sender = async |_| {
-        let mut refused = 0;
-        while Instant::now() < ends {
-            refused += u64::from(
-                hostile
-                    .decrypt(garbage.clone())
-                    .await
-                    .is_err_and(|error| error.to_string().contains("cannot be decrypted")),
-            );
+        while !is_enough() && began.elapsed() < WAIT_MAX {
+            let result = hostile.decrypt(garbage.clone()).await;
+            if result.is_err_and(|error| error.to_string().contains("cannot be decrypted")) {
+                refused.fetch_add(1, Ordering::Relaxed);
+            }
         }
-        refused
     };
     site.unnoticed("beside garbage", async {
-        let refused: u64 = join_all((0..64).map(sender)).await.iter().sum();
+        join_all((0..64).map(sender)).await;
+        let refused = refused.load(Ordering::Relaxed);
         println!("{refused} garbage ciphertexts were refused");
         ensure!(refused > 100);
         Ok(())
@@ -156,13 +157,19 @@ async fn lost_hsms_are_reported_and_stop_only_calls_that_need_them() -> anyhow::
         })
         .await?;
     }
-    let said = site.doctor()?;
-    let is_needed =
-        |zone| said.lines().any(|line| line.starts_with(zone) && line.contains("NO HSM"));
-    ensure!(
-        said.matches("through hsm-a").count() == 2 && is_needed("zone b") && !is_needed("zone a"),
-        "{said}"
-    );
+    until(async || {
+        let said = site.doctor()?;
+        let is_needed =
+            |zone| said.lines().any(|line| line.starts_with(zone) && line.contains("NO HSM"));
+        ensure!(
+            said.matches("through hsm-a").count() == 2
+                && is_needed("zone b")
+                && !is_needed("zone a"),
+            "{said}"
+        );
+        Ok(())
+    })
+    .await?;
 
     remove_token("b").await?;
     let Err(refused) = app.sign(sign.clone()).await else { bail!("signed without an HSM") };
@@ -172,8 +179,11 @@ async fn lost_hsms_are_reported_and_stop_only_calls_that_need_them() -> anyhow::
         v1::VerifyRequest { key_id, message: sign.message, signature, ..Default::default() };
     ensure!(app.verify(verify).await?.valid);
     app.encrypt(software).await?;
-    ensure!(site.json("instance hsm status hardware")?["shown_as"] == "Degraded");
-    Ok(())
+    until(async || {
+        ensure!(site.json("instance hsm status hardware")?["shown_as"] == "Degraded");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

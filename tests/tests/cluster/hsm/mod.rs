@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures::future::join_all;
@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
 use twinkeep_hsm_shim::{SOFTHSM, Shim};
-use twinkeep_tests::Cluster;
+use twinkeep_tests::{Cluster, until};
 
 /// Longer than an endpoint's longest pause.
 const WAIT_MAX: Duration = Duration::from_secs(45);
@@ -172,15 +172,5 @@ impl Site {
         let seen = self.under_load(what, fault).await?;
         ensure!(seen.keys().eq([OK]), "{what}: {seen:?}");
         Ok(())
-    }
-}
-
-async fn until<T>(holds: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let began = Instant::now();
-    loop {
-        match holds().await {
-            Err(_) if began.elapsed() < WAIT_MAX => sleep(Duration::from_millis(100)).await,
-            result => return result,
-        }
     }
 }
