@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use twinkeep_client::{Context, DataKeyError, DataKeyOptions, DataKeys};
 
-use crate::fake::{Behavior, Cluster, Node};
+use crate::fake::{Behavior, Cluster, Node, until};
 
 const KEY: &str = "key-00112233445566778899aabbccddeeff";
 
@@ -115,11 +115,7 @@ async fn fetch_continues_after_its_caller_is_cancelled() {
     let keys = data_keys(&cluster, &node, DataKeyOptions::default());
     let first = keys.seal(b"", &Context::NONE);
     tokio::time::timeout(Duration::from_micros(1), first).await.ok();
-    let started = Instant::now();
-    while fetches(&node, "generate_data_key") == 0 {
-        assert!(started.elapsed() < Duration::from_secs(5));
-        sleep(Duration::from_millis(5)).await;
-    }
+    until("the fetch does not arrive", || fetches(&node, "generate_data_key") > 0).await;
     keys.seal(b"", &Context::NONE).await.unwrap();
     assert_eq!(fetches(&node, "generate_data_key"), 1);
 }

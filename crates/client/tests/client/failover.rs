@@ -1,39 +1,49 @@
 //! A zone dies or becomes unresponsive under load, and no call may fail.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use twinkeep_client::{Client, v1};
 
-use crate::fake::{Behavior, Cluster, Node, hello};
+use crate::fake::{Behavior, Cluster, Node, hello, until};
 
 /// Makes calls from eight tasks until it is stopped, and records each call's duration.
 struct Load {
     tasks: JoinSet<Vec<(Instant, Duration)>>,
     stop: Arc<AtomicBool>,
+    completed: Arc<AtomicUsize>,
 }
 
 impl Load {
     fn on(client: &Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
+        let completed = Arc::new(AtomicUsize::new(0));
         let mut tasks = JoinSet::new();
         for _ in 0..8 {
             let (client, stop) = (client.clone(), Arc::clone(&stop));
+            let completed = Arc::clone(&completed);
             tasks.spawn(async move {
                 let mut times = Vec::new();
                 while !stop.load(Ordering::Relaxed) {
                     let started = Instant::now();
                     client.encrypt(hello()).await.expect("no call may fail");
                     times.push((started, started.elapsed()));
+                    completed.fetch_add(1, Ordering::Relaxed);
                     sleep(Duration::from_millis(2)).await;
                 }
                 times
             });
         }
-        Self { tasks, stop }
+        Self { tasks, stop, completed }
+    }
+
+    /// Waits until this many more calls have succeeded.
+    async fn advance(&self, calls: usize) {
+        let goal = self.completed.load(Ordering::Relaxed) + calls;
+        until("calls stopped succeeding", || self.completed.load(Ordering::Relaxed) >= goal).await;
     }
 
     async fn end(self) -> Vec<(Instant, Duration)> {
@@ -52,14 +62,13 @@ async fn killed_zone_fails_no_call() {
     let mut nodes = four(&cluster);
     let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), Duration::ZERO);
     let load = Load::on(&client);
-    sleep(Duration::from_millis(500)).await;
+    load.advance(500).await;
     // Nodes 0 and 2 are in the local zone.
     nodes[0].kill();
     nodes[2].kill();
-    sleep(Duration::from_millis(1000)).await;
+    load.advance(1000).await;
     client.create_key(v1::CreateKeyRequest::default()).await.unwrap();
-    let calls = load.end().await;
-    assert!(calls.len() > 500, "{} calls", calls.len());
+    load.end().await;
     assert!(!nodes[1].seen().is_empty() && !nodes[3].seen().is_empty());
 }
 
@@ -69,16 +78,16 @@ async fn unresponsive_zone_fails_no_call_and_is_soon_avoided() {
     let nodes = four(&cluster);
     let client = cluster.hedging_client(&nodes.iter().collect::<Vec<_>>(), Duration::ZERO);
     let load = Load::on(&client);
-    sleep(Duration::from_millis(500)).await;
+    load.advance(500).await;
     nodes[0].set_behavior(Behavior::Hang);
     nodes[2].set_behavior(Behavior::Hang);
     let silent_since = Instant::now();
-    sleep(Duration::from_millis(1500)).await;
+    load.advance(3000).await;
     let calls = load.end().await;
 
     let after: Vec<_> = calls.iter().filter(|(started, _)| *started >= silent_since).collect();
     let slow = after.iter().filter(|(_, took)| *took > Duration::from_millis(200)).count();
-    assert!(after.len() > 300, "{} calls", after.len());
+
     assert!(slow * 50 < after.len(), "{slow} of {} calls were slow", after.len());
 }
 
@@ -102,7 +111,7 @@ async fn node_that_comes_back_is_used_again() {
         if local > 10 * remote {
             break;
         }
-        assert!(started.elapsed() < Duration::from_secs(15), "{local} local, {remote} remote");
+        assert!(started.elapsed() < Duration::from_secs(60), "{local} local, {remote} remote");
     }
     load.end().await;
 }

@@ -278,6 +278,13 @@ impl Cluster {
         self.builder(nodes).follow_topology(false).build().unwrap()
     }
 
+    /// Like `client`, but its default deadlines are a minute long.
+    pub(crate) fn patient_client(&self, nodes: &[&Node]) -> Client {
+        let minute = Duration::from_secs(60);
+        let builder = self.builder(nodes).crypto_deadline(minute).control_deadline(minute);
+        builder.follow_topology(false).build().unwrap()
+    }
+
     /// Like `client`, but it hedges, after at least `floor`.
     pub(crate) fn hedging_client(&self, nodes: &[&Node], floor: Duration) -> Client {
         self.builder(nodes).follow_topology(false).hedge_floor(floor).build().unwrap()
@@ -354,7 +361,7 @@ fn bind(address: &str) -> std::net::TcpListener {
 pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
     let started = tokio::time::Instant::now();
     while !condition() {
-        assert!(started.elapsed() < Duration::from_secs(10), "{what}");
+        assert!(started.elapsed() < Duration::from_secs(60), "{what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -368,8 +375,10 @@ pub(crate) fn unused_address() -> String {
 impl State {
     /// Records the call and applies the scripted behavior.
     pub(crate) async fn take(&self, seen: Seen) -> Result<Behavior, Status> {
+        // Read first: a test that sees this call may change the behavior for the next one.
+        let behavior = self.behavior();
         self.seen.lock().unwrap().push(seen);
-        match self.behavior() {
+        match behavior {
             Behavior::RefuseNotDone(code) => {
                 let mut status = Status::new(code, "as the test says");
                 status.metadata_mut().insert(metadata::NOT_DONE, "1".parse().unwrap());

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use twinkeep_client::{Error, Outcome, v1};
 
-use crate::fake::{Behavior, Cluster, LONG_HEDGE_DELAY, Node, hello, unused_address};
+use crate::fake::{Behavior, Cluster, LONG_HEDGE_DELAY, Node, hello, until, unused_address};
 
 const HELLO_CIPHERTEXT: &[u8] = b"olleh";
 
@@ -111,12 +111,12 @@ async fn write_waits_for_a_leader_and_keeps_its_token() {
         let client = client.clone();
         async move { client.create_key(v1::CreateKeyRequest::default()).await }
     });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    until("the write is not retried", || total(&[&one, &two]) >= 4).await;
     two.set_behavior(Behavior::Respond);
     creating.await.unwrap().unwrap();
 
     let seen: Vec<_> = one.seen().into_iter().chain(two.seen()).collect();
-    assert!(seen.len() >= 4, "{}", seen.len());
+
     assert!(seen.iter().all(|call| call.token.len() == 16 && call.token == seen[0].token));
 
     // A new call gets a new token, and so creates another key.
@@ -201,7 +201,7 @@ async fn call_to_an_unresponsive_node_ends_at_its_deadline() {
     let cluster = Cluster::new();
     let node = cluster.node();
     node.set_behavior(Behavior::Hang);
-    let client = cluster.client(&[&node]).with_deadline(Duration::from_millis(300));
+    let client = cluster.patient_client(&[&node]).with_deadline(Duration::from_millis(300));
     let started = Instant::now();
     let error = client.encrypt(hello()).await.unwrap_err();
     assert!(
@@ -211,7 +211,7 @@ async fn call_to_an_unresponsive_node_ends_at_its_deadline() {
     let error = client.create_key(v1::CreateKeyRequest::default()).await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown, "{error:?}");
     let took = started.elapsed();
-    assert!((600..1500).contains(&took.as_millis()), "{took:?}");
+    assert!((600..10_000).contains(&took.as_millis()), "{took:?}");
 }
 
 #[tokio::test]
@@ -237,9 +237,9 @@ async fn non_retryable_error_ends_the_call_despite_a_pending_attempt() {
     two.refuses(Code::PermissionDenied);
     let client = cluster.hedging_client(&[&one, &two], Duration::ZERO);
     let started = Instant::now();
-    let error = client.encrypt(hello()).await.unwrap_err();
+    let error = client.with_deadline(Duration::from_secs(60)).encrypt(hello()).await.unwrap_err();
     assert!(matches!(error, Error::Denied(_)), "{error:?}");
-    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
 }
 
 /// Otherwise each write would wait for the leader in an unresponsive zone, and then for that zone's

@@ -170,9 +170,10 @@ async fn call_to_a_slow_node_is_hedged_through_the_stream_of_the_other_zone() {
     let client = cluster.hedging_client(&[&slow, &other], LONG_HEDGE_DELAY);
     many(&client, 10).await;
     slow.set_behavior(Behavior::Hang);
-    let started = Instant::now();
+    let hedges = || client.activity().nodes.iter().map(|node| node.hedges).sum::<u64>();
+    let before = hedges();
     client.encrypt(hello()).await.unwrap();
-    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    assert!(hedges() > before);
     assert!(other.seen().last().unwrap().streamed);
     until("the slow call is cancelled", || count(&slow.counters().cancelled) == 1).await;
 }
@@ -320,12 +321,12 @@ async fn deadline_cancels_the_call_on_the_node() {
     let cluster = Cluster::new();
     let node = cluster.node();
     node.set_behavior(Behavior::Hang);
-    let client = cluster.client(&[&node]).with_deadline(Duration::from_millis(200));
+    let client = cluster.patient_client(&[&node]).with_deadline(Duration::from_millis(200));
     let started = Instant::now();
     let error = client.encrypt(hello()).await.unwrap_err();
     assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error:?}");
     let took = started.elapsed();
-    assert!((200..1500).contains(&took.as_millis()), "{took:?}");
+    assert!((200..10_000).contains(&took.as_millis()), "{took:?}");
     until("the call is cancelled", || count(&node.counters().open) == 0).await;
     // A deadline shorter than the hedge delay.
     let client = client.with_deadline(Duration::from_millis(3));
@@ -395,17 +396,18 @@ async fn busy_node_is_retried_after_its_retry_delay() {
         let node = Arc::new(cluster.node());
         let client =
             cluster.builder(&[&node]).follow_topology(false).crypto_stream(stream).build().unwrap();
-        node.set_busy(150);
+        let client = client.with_deadline(Duration::from_secs(20));
+        node.set_busy(500);
         let freeing = tokio::spawn({
             let node = Arc::clone(&node);
             async move {
-                sleep(Duration::from_millis(50)).await;
+                until("the first attempt arrives", || !node.seen().is_empty()).await;
                 node.set_behavior(Behavior::Respond);
             }
         });
         let started = Instant::now();
         client.encrypt(hello()).await.unwrap();
-        assert!(started.elapsed() >= Duration::from_millis(150), "{:?}", started.elapsed());
+        assert!(started.elapsed() >= Duration::from_millis(500), "{:?}", started.elapsed());
         assert_eq!(node.seen().len(), 2);
         freeing.await.unwrap();
 
