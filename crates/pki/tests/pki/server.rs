@@ -45,7 +45,7 @@ async fn garbage_and_broken_connections_do_not_stop_the_listener() {
 async fn silent_clients_are_cut_off_and_hold_up_nobody() {
     let authorities = authorities();
     let limits =
-        Limits { handshake: Duration::from_millis(300), handshakes_max: 4, ..Limits::default() };
+        Limits { handshake: Duration::from_secs(2), handshakes_max: 4, ..Limits::default() };
     let (address, mut accepted) = listen(authorities.endpoint(), limits).await;
     let began = Instant::now();
     let mut silent = Vec::new();

@@ -110,7 +110,7 @@ async fn commands_accumulate_while_batches_are_in_flight() {
     assert_eq!(seen, (0..600).map(clock_command).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_single_command_does_not_wait() {
     let leader = Arc::new(Leader::default());
     let (queue, _) = queue(&leader);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use twinkeep_core::topology::NodeRole;
-use twinkeep_raft::{Freshness, Laggard};
+use twinkeep_raft::{Freshness, Laggard, RaftRole};
 use twinkeep_testkit::records::LEASE_MS;
 
 use crate::support::{Cluster, config, id, soon};
@@ -134,16 +134,27 @@ async fn a_new_leader_waits_for_every_lease_that_may_have_begun_before_it() {
     let mut cluster = Cluster::five(config()).await;
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     let old = cluster.leader_among(&[1, 2, 3, 4]).await;
+    // The last moment without a new leader. A later one would depend on when this task runs.
+    let mut before_election = Instant::now();
     cluster.kill(old);
     let others: Vec<u64> = (1..=4).filter(|node| *node != old).collect();
-    let new = cluster.leader_among(&others).await;
-    let elected = Instant::now();
+    let deadline = soon();
+    let new = loop {
+        let now = Instant::now();
+        let leads = |node: &&u64| cluster.node(**node).status().role == RaftRole::Leader;
+        if let Some(new) = others.iter().find(leads) {
+            break *new;
+        }
+        assert!(now < deadline, "no new leader");
+        before_election = now;
+        sleep(Duration::from_millis(5)).await;
+    };
     let index = cluster.tick(new).await;
     let laggards = cluster.node(new).revocation_barrier(index, soon()).await.unwrap();
     let [Laggard { node, lease_left_ms }] = laggards[..] else { panic!("{laggards:?}") };
     assert_eq!(node, id(old));
     assert!(lease_left_ms <= 0);
-    let waited = elected.elapsed();
+    let waited = before_election.elapsed();
     assert!(waited + Duration::from_millis(100) >= LEASE, "only {waited:?}");
 
     // After a restart, the node is fresh again once it has caught up.
@@ -199,6 +210,9 @@ async fn without_a_majority_every_lease_expires_and_none_is_renewed() {
     until_fresh(&cluster, &[1, 2, 3, 4]).await;
     for node in [3, 4, 5] {
         cluster.kill(node);
+    }
+    for node in [3, 4, 5] {
+        cluster.wait_stopped(node).await;
     }
     sleep(LEASE + LEASE / 10).await;
     for node in [1, 2] {

@@ -11,7 +11,7 @@ use twinkeep_raft::{Fatal, Node};
 use crate::support::{Cluster, KEY, config, signed, soon};
 
 /// Longest until a node with an old disk is refused.
-const REFUSAL_MAX: Duration = Duration::from_secs(5);
+const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();

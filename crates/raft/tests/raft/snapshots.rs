@@ -27,6 +27,15 @@ async fn snapshot_of(cluster: &Cluster, number: u64, at_least: u64) -> u64 {
     }
 }
 
+/// Waits until a node's log no longer has the entry at `index`.
+async fn until_purged(cluster: &Cluster, number: u64, index: u64) {
+    let deadline = soon();
+    while cluster.node(number).read_committed(index - 1, index, 1).unwrap().is_some() {
+        assert!(Instant::now() < deadline, "node {number} still has entry {index}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_learner_gets_the_state_by_snapshot() {
     let mut cluster = Cluster::five(often()).await;
@@ -98,7 +107,7 @@ async fn a_purged_log_without_a_snapshot_does_not_start() {
         cluster.tick(1).await;
     }
     snapshot_of(&cluster, 5, 60).await;
-    sleep(Duration::from_millis(500)).await;
+    until_purged(&cluster, 5, 1).await;
     cluster.kill(5);
     cluster.wait_stopped(5).await;
     fs::remove_dir_all(cluster.machines[&5].folder.join("snapshots")).unwrap();
@@ -125,7 +134,7 @@ async fn a_snapshot_that_ends_below_the_purged_log_is_not_enough() {
         cluster.tick(1).await;
     }
     snapshot_of(&cluster, 5, old + 60).await;
-    sleep(Duration::from_millis(500)).await;
+    until_purged(&cluster, 5, old + 1).await;
     cluster.kill(5);
     cluster.wait_stopped(5).await;
     fs::remove_dir_all(&folder).unwrap();

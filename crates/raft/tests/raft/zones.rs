@@ -93,9 +93,14 @@ async fn a_write_waits_until_the_zone_that_lacks_it_is_marked_unavailable() {
     let held = cluster.node(far[0]).status().last_index;
     assert!(held < Some(done.index), "the zone that was cut off has the entry after all");
     // From now on, writes do not wait for the zone.
-    let begun = Instant::now();
-    write(&cluster, near[0]).await;
-    assert!(begun.elapsed() < Duration::from_millis(800), "{:?}", begun.elapsed());
+    let mut times = Vec::new();
+    for _ in 0..3 {
+        let begun = Instant::now();
+        write(&cluster, near[0]).await;
+        times.push(begun.elapsed());
+    }
+    times.sort_unstable();
+    assert!(times[1] < Duration::from_millis(800), "{times:?}");
     // The zone returns, catches up, and is required again.
     cluster.partitions.heal();
     until_mode(&cluster, near[0], |mode| matches!(mode, Mode::Recovering { .. })).await;

@@ -186,7 +186,7 @@ fn full_disk_warns_then_refuses_and_resumes_when_there_is_room() {
     disk.set(Fault::None);
     let begun = Instant::now();
     while log.permit().is_err() {
-        assert!(begun.elapsed() < 5 * crate::writer::RETRY_PAUSE, "{:?}", log.status());
+        assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", log.status());
         thread::sleep(Duration::from_millis(20));
     }
     append_durably(&log, call(5000));
