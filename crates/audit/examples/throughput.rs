@@ -14,25 +14,13 @@ use twinkeep_audit::call::{
     Context, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
 };
 use twinkeep_audit::{AppendError, Call, Identity, Log, Options, Text};
-use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::id::{ClusterId, InstanceId, KeyId, KeyVersionNumber, NodeId, RequestId};
 use twinkeep_core::name::ZoneName;
+use twinkeep_testkit::clock::SteadyClock;
 
 const THREADS: u64 = 4;
 const SPAN: Duration = Duration::from_secs(2);
 const IN_FLIGHT: usize = 256;
-
-struct SteadyClock(Instant);
-
-impl Clock for SteadyClock {
-    fn unix_ms(&self) -> UnixMs {
-        1_700_000_000_000
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.0.elapsed()
-    }
-}
 
 fn main() {
     let scratch = tempfile::tempdir().unwrap();
@@ -44,7 +32,7 @@ fn main() {
         node: NodeId::FIRST,
         zone: ZoneName::parse("zone-a").unwrap(),
     };
-    let clock = Arc::new(SteadyClock(Instant::now()));
+    let clock = Arc::new(SteadyClock::default());
     let log = Log::open(&directory, identity, &Options::default(), clock).unwrap();
     measure("answered when queued", &log, append_queued);
     measure("answered when synced", &log, append_durably);

@@ -1,4 +1,4 @@
-//! Test helpers: a small log, a manual clock and a disk with injected faults.
+//! Test helpers: a small log and a disk with injected faults.
 
 use std::fs::File;
 use std::io;
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
-use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::id::{ClusterId, InstanceId, KeyId, KeyVersionNumber, NodeId, RequestId};
 use twinkeep_core::name::ZoneName;
+pub(crate) use twinkeep_testkit::clock::ManualClock;
 
 use crate::call::{
     Call, Context, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
@@ -179,26 +179,6 @@ impl Signer for TestSigner {
         let pair = Ed25519KeyPair::from_seed_unchecked(&[self.0; 32]).unwrap();
         let key = PublicKey(pair.public_key().as_ref().try_into().unwrap());
         Some((key, pair.sign(message).as_ref().try_into().unwrap()))
-    }
-}
-
-/// A clock that stands until it is turned.
-#[derive(Default)]
-pub(crate) struct ManualClock(Mutex<Duration>);
-
-impl ManualClock {
-    pub(crate) fn turn(&self, by: Duration) {
-        *self.0.lock() += by;
-    }
-}
-
-impl Clock for ManualClock {
-    fn unix_ms(&self) -> UnixMs {
-        1_700_000_000_000 + u64::try_from(self.0.lock().as_millis()).unwrap()
-    }
-
-    fn elapsed(&self) -> Duration {
-        *self.0.lock()
     }
 }
 

@@ -189,41 +189,15 @@ impl Granted {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::Ordering;
+
+    use twinkeep_testkit::clock::ManualClock;
 
     use super::*;
 
     const BOOT: [u8; 16] = [7; 16];
     const LENGTH: Duration = Duration::from_secs(5);
     const MS: Duration = Duration::from_millis(1);
-
-    /// Clocks that are set by hand, both in milliseconds.
-    #[derive(Default)]
-    struct ManualClock {
-        steady: AtomicU64,
-        wall: AtomicU64,
-    }
-
-    impl ManualClock {
-        fn at(steady: u64, wall: u64) -> Self {
-            Self { steady: steady.into(), wall: wall.into() }
-        }
-
-        fn pass(&self, ms: u64) {
-            self.steady.fetch_add(ms, Ordering::Relaxed);
-            self.wall.fetch_add(ms, Ordering::Relaxed);
-        }
-    }
-
-    impl Clock for ManualClock {
-        fn unix_ms(&self) -> UnixMs {
-            self.wall.load(Ordering::Relaxed)
-        }
-
-        fn elapsed(&self) -> Duration {
-            Duration::from_millis(self.steady.load(Ordering::Relaxed))
-        }
-    }
 
     fn stale(age: Duration) -> Freshness {
         Freshness::Stale { age: Some(age) }
@@ -235,11 +209,11 @@ mod tests {
         let lease = Lease::new(BOOT, None, &clock);
         assert_eq!(lease.freshness(LENGTH, &clock), Freshness::Stale { age: None });
         let sent = Moment::now(&clock);
-        clock.pass(3_000);
+        clock.advance(3_000 * MS);
         lease.extend(sent);
-        clock.pass(1_999);
+        clock.advance(1_999 * MS);
         assert_eq!(lease.freshness(LENGTH, &clock), Freshness::Fresh);
-        clock.pass(1);
+        clock.advance(MS);
         assert_eq!(lease.freshness(LENGTH, &clock), stale(LENGTH));
 
         // A suspension that the monotonic clock missed.
@@ -269,7 +243,7 @@ mod tests {
         let lease = Lease::new(BOOT, None, &clock);
         lease.extend(Moment::now(&clock));
         let stored = lease.stamp().unwrap().encode();
-        clock.pass(100);
+        clock.advance(100 * MS);
         let restarted = Lease::new(BOOT, Some(&stored), &clock);
         assert_eq!(restarted.freshness(LENGTH, &clock), stale(100 * MS));
         // A reboot: the monotonic clock restarts and the wall clock continues.

@@ -1,5 +1,6 @@
-//! Crash-model file system, whole clusters of real processes, checkers, records to begin with.
+//! Test support: a crash-model file system, clocks, history checkers and initial records.
 
+pub mod clock;
 pub mod crashfs;
 pub mod database;
 pub mod history;

@@ -1,6 +1,6 @@
 use std::fs;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use openraft::storage::RaftLogStorage as _;
 use tempfile::TempDir;
@@ -9,6 +9,7 @@ use twinkeep_core::command::{Batch, Command, Proposal, SignedBatch};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_storage::Identity;
 use twinkeep_storage::state::Applied as Marker;
+use twinkeep_testkit::clock::ManualClock;
 use twinkeep_testkit::records::{cluster_record, create_key};
 
 use super::*;
@@ -17,19 +18,6 @@ use crate::log_store::LogStore;
 use crate::types::{Entry, LeaderId, Payload, SignedBytes};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
-
-#[derive(Default)]
-struct TestClock(AtomicU64);
-
-impl Clock for TestClock {
-    fn unix_ms(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn elapsed(&self) -> Duration {
-        Duration::ZERO
-    }
-}
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: 1 }, index)
@@ -40,7 +28,7 @@ struct Disk {
     backlog: Arc<Backlog>,
     log: Arc<LogDb>,
     state: Arc<StateDb>,
-    clock: Arc<TestClock>,
+    clock: Arc<ManualClock>,
     folder: TempDir,
 }
 
@@ -51,7 +39,7 @@ impl Disk {
         let identity = Identity { cluster: CLUSTER, node: NodeId::FIRST };
         let log = Arc::new(LogDb::open(&folder.path().join("log"), identity).unwrap());
         let state = Arc::new(StateDb::open(&folder.path().join("state"), identity).unwrap());
-        let (path, clock) = (folder.path().join("backlog"), Arc::new(TestClock::default()));
+        let (path, clock) = (folder.path().join("backlog"), Arc::new(ManualClock::at(0, 0)));
         let backlog = Arc::new(Backlog::open(path, log.clone(), state.clone(), clock.clone()));
         let disk = Self { backlog, log, state, clock, folder };
         disk.append((1..=last).map(|index| (index, Payload::Blank)));
@@ -160,13 +148,13 @@ async fn backlog_is_bounded() {
     disk.restart(2 * 332);
     disk.apply(log_id(1, 50), 1, Some(10));
     for index in [20, 30, 40] {
-        disk.clock.0.store(index, Ordering::Relaxed);
+        disk.clock.wall.store(index, Ordering::Relaxed);
         disk.purge(log_id(1, index)).await;
     }
     assert_eq!(disk.names(), ["21-30-30", "31-40-40"]);
     assert_eq!((disk.readable(10, 50), disk.readable(20, 50)), (None, Some(21..=50)));
 
-    disk.clock.0.store(AGE_MAX_MS + 35, Ordering::Relaxed);
+    disk.clock.wall.store(AGE_MAX_MS + 35, Ordering::Relaxed);
     disk.backlog.maintain().unwrap();
     assert_eq!(disk.names(), ["31-40-40"]);
 }

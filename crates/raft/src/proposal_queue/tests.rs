@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use twinkeep_core::command::{Command, Purpose, SignedBatch};
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::outcome::{Applied, Refusal};
+use twinkeep_testkit::clock::ManualClock;
 
 use super::*;
 
@@ -28,18 +29,6 @@ impl CommandSigner for TestSigner {
 
     fn is_sealed(&self) -> bool {
         self.is_sealed.load(Ordering::Relaxed)
-    }
-}
-
-struct FixedClock;
-
-impl Clock for FixedClock {
-    fn unix_ms(&self) -> u64 {
-        1_000
-    }
-
-    fn elapsed(&self) -> Duration {
-        Duration::ZERO
     }
 }
 
@@ -82,7 +71,8 @@ fn queue(leader: &Arc<Leader>) -> (ProposalQueue, Arc<TestSigner>) {
     };
     let epochs = Mutex::new((Epoch::FIRST, Epoch::FIRST));
     let signer = Arc::new(TestSigner { is_sealed: false.into(), panics: false.into(), epochs });
-    (ProposalQueue::start(Arc::clone(leader), me, signer.clone(), Arc::new(FixedClock)), signer)
+    let clock = Arc::new(ManualClock::at(0, 1_000));
+    (ProposalQueue::start(Arc::clone(leader), me, signer.clone(), clock), signer)
 }
 
 fn soon() -> Instant {

@@ -1,18 +1,11 @@
-use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use twinkeep_core::id::{ClusterId, Revision};
 use twinkeep_core::record::{ClusterVersion, CommandKey, Roots};
+use twinkeep_keyring::CommandVerifier;
 use twinkeep_testkit::memory::Memory;
 
 use super::*;
 use twinkeep_testkit::records::node_record;
-
-struct Ed25519;
-
-impl SignatureVerifier for Ed25519 {
-    fn verify(&self, public: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        UnparsedPublicKey::new(&ED25519, public).verify(message, signature).is_ok()
-    }
-}
 
 /// Signs as a node, in an epoch.
 struct TestSigner(NodeIdentity, Epoch, u8);
@@ -89,7 +82,8 @@ fn state() -> Memory {
 
 fn verified(signature: &[u8], by: u64, state: &Memory) -> Result<(), SignatureError> {
     let genesis_key = public(7);
-    let context = VerifyContext { me: me(3), genesis_key: &genesis_key, state, verifier: &Ed25519 };
+    let context =
+        VerifyContext { me: me(3), genesis_key: &genesis_key, state, verifier: &CommandVerifier };
     let by = NodeId::new(by).unwrap();
     SnapshotSignature::verify(signature, by, b"manifest", &context)
 }
@@ -134,7 +128,7 @@ fn snapshot_is_trusted_only_along_handovers() {
     }
     // A node that joined in the last epoch pins its key.
     let (genesis_key, empty) = (&public(30), &Memory::default());
-    let joiner = VerifyContext { me: me(3), genesis_key, state: empty, verifier: &Ed25519 };
+    let joiner = VerifyContext { me: me(3), genesis_key, state: empty, verifier: &CommandVerifier };
     SnapshotSignature::verify(&newest, NodeId::FIRST, b"manifest", &joiner).unwrap();
 
     let refused = |signer: TestSigner, handovers: &[Handover], state: &Memory| {

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -21,8 +21,7 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::{
-    Batch, Command, Genesis, Proposal, Purpose, SignatureVerifier, SignedBatch, Signer,
-    StandingChange,
+    Batch, Command, Genesis, Proposal, Purpose, SignedBatch, Signer, StandingChange,
 };
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, KeyId, KeyVersionNumber, NodeId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome};
@@ -30,6 +29,7 @@ use twinkeep_core::record::{
     Binding, ClusterRecord, CommandKey, KeyVersionRecord, NodeRecord, Record as _,
 };
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
+use twinkeep_keyring::CommandVerifier;
 use twinkeep_pki::tls::PeerTls;
 use twinkeep_pki::{
     Authority, Connector, Credential, Limits, Nodes, PeerTrust, PrivateKey, Validity, incoming,
@@ -60,14 +60,6 @@ pub(crate) static OPERATOR: LazyLock<Ed25519KeyPair> =
 
 pub(crate) fn public(key: &Ed25519KeyPair) -> [u8; 32] {
     key.public_key().as_ref().try_into().unwrap()
-}
-
-pub(crate) struct Ed25519;
-
-impl SignatureVerifier for Ed25519 {
-    fn verify(&self, public: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
-        UnparsedPublicKey::new(&ED25519, public).verify(message, signature).is_ok()
-    }
 }
 
 /// Signs for a node while it is unsealed.
@@ -272,7 +264,7 @@ pub(crate) fn stores(folder: &Path, number: u64, test_signer: Arc<TestSigner>) -
         snapshots: Arc::new(SnapshotStore::open(&folder.join("snapshots"), CLUSTER).unwrap()),
         roster: Roster::new(NodeId::FIRST, Vec::new()),
         trust: Trust { cluster: CLUSTER, genesis_key: public(&KEY) },
-        verifier: Arc::new(Ed25519),
+        verifier: Arc::new(CommandVerifier),
         signer: test_signer,
     }
 }

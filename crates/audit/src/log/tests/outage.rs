@@ -42,9 +42,9 @@ fn queued_returns_at_once_and_durable_only_after_the_sync() {
 fn calls_after_the_loss_window_wait_for_the_disk() {
     let (disk, clock, _directory, log) = hanging(&options());
     let oldest = log.append(call(1)).unwrap();
-    clock.turn(LOSS_WINDOW - Duration::from_millis(1));
+    clock.advance(LOSS_WINDOW - Duration::from_millis(1));
     let inside = log.append(call(2)).unwrap();
-    clock.turn(Duration::from_millis(1));
+    clock.advance(Duration::from_millis(1));
     let outside = log.append(call(3)).unwrap();
     assert!(is_ready(&oldest, Ticket::queued) && is_ready(&inside, Ticket::queued));
     assert!(!is_ready(&outside, Ticket::queued));
@@ -97,7 +97,7 @@ fn unresponsive_disk_fails_calls_without_blocking_them() {
     let begun = Instant::now();
     let ticket = log.append(call(1)).unwrap();
     assert_eq!(block_on(ticket.durable()), Err(Outage::Stalled));
-    clock.turn(Duration::from_millis(201));
+    clock.advance(Duration::from_millis(201));
     assert_eq!(log.permit().map(drop), Err(AppendError::Unavailable(Outage::Stalled)));
     assert_eq!(log.status().outage, Some(Outage::Stalled));
     assert_eq!(log.close(), Err(Outage::Stalled));
@@ -111,7 +111,7 @@ fn recovered_disk_accepts_calls_again() {
     let options = Options { stall_limit: Duration::from_millis(200), ..options() };
     let (disk, clock, _directory, log) = hanging(&options);
     let ticket = log.append(call(1)).unwrap();
-    clock.turn(Duration::from_secs(1));
+    clock.advance(Duration::from_secs(1));
     assert!(log.permit().is_err());
     disk.set(Fault::None);
     block_on(ticket.durable()).unwrap();

@@ -2,32 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-use std::time::{Duration, Instant};
-
 use twinkeep_audit::call::{Decision, Principal, PrincipalKind, Resources, Surface};
 use twinkeep_audit::{Call, Identity, Text};
-use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::id::{ClusterId, InstanceId, NodeId, RequestId};
 use twinkeep_core::name::ZoneName;
-
-/// Shows the process's own steady time, and one wall time for ever.
-pub(crate) struct SteadyClock(Instant);
-
-impl Default for SteadyClock {
-    fn default() -> Self {
-        Self(Instant::now())
-    }
-}
-
-impl Clock for SteadyClock {
-    fn unix_ms(&self) -> UnixMs {
-        1_700_000_000_000
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.0.elapsed()
-    }
-}
+pub(crate) use twinkeep_testkit::clock::SteadyClock;
 
 /// Whose log it is.
 pub(crate) fn identity() -> Identity {

@@ -5,11 +5,11 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tonic::Extensions;
-use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, Incarnation, NodeId};
 use twinkeep_core::record::{NodeRecord, Record};
 use twinkeep_core::topology::Standing;
 use twinkeep_storage::{Identity, LogDb, StateDb};
+use twinkeep_testkit::clock::ManualClock;
 use twinkeep_testkit::memory::Memory;
 use twinkeep_testkit::records::node_record;
 
@@ -54,18 +54,6 @@ impl Transport for SilentTransport {
     }
 }
 
-struct FixedClock;
-
-impl Clock for FixedClock {
-    fn unix_ms(&self) -> u64 {
-        0
-    }
-
-    fn elapsed(&self) -> Duration {
-        Duration::ZERO
-    }
-}
-
 fn client(folder: &Path, purpose: Purpose) -> (Arc<PeerLinks>, Client) {
     client_with(folder, purpose, Roster::new(NodeId::FIRST, Vec::new()), Arc::new(DeadTransport))
 }
@@ -84,8 +72,14 @@ fn client_with(
     let log = LogStore::new(Arc::new(log), Arc::new(state));
     let start = Start { number: 1, disk_state: log.disk_state().unwrap() };
     let boot = Boot::new(Ledger::new(node.get(), start, None), log);
-    let links =
-        PeerLinks::new(me, wire, roster, Arc::new(FixedClock), boot, crate::Timing::DEFAULT);
+    let links = PeerLinks::new(
+        me,
+        wire,
+        roster,
+        Arc::new(ManualClock::at(0, 0)),
+        boot,
+        crate::Timing::DEFAULT,
+    );
     let client = Client::new(&links, 2, &Contact::new("127.0.1.2:7401"), purpose);
     (links, client)
 }
