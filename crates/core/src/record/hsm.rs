@@ -11,15 +11,15 @@ use crate::name::{EndpointName, VswitchName, ZoneName};
 /// An instance's HSM cluster.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Connection {
-    /// What the administrator said.
+    /// The connection settings that the administrator supplied.
     #[n(0)]
     pub access: Access,
-    /// What a node found there.
+    /// What a node detected when it probed the HSM.
     #[n(1)]
     pub findings: Findings,
 }
 
-/// How an HSM cluster is reached and used, but for the password.
+/// The settings for reaching and using an HSM cluster, except the password.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Access {
     /// One for each of the two zones.
