@@ -8,7 +8,7 @@ pub use self::zone::{Resolver, Transport, Zone};
 
 const RESPONSES_TOTAL: &str = "twinkeep_dns_responses_total";
 
-/// Tells the process's recorder what the metrics of this crate mean.
+/// Registers the descriptions of this crate's metrics.
 pub fn describe_metrics() {
     metrics::describe_counter!(RESPONSES_TOTAL, "DNS responses, by `code`");
 }

@@ -1,4 +1,4 @@
-//! The UDP and TCP listeners. Askers are not authenticated, so everything that they can use is bounded.
+//! The UDP and TCP listeners. Clients are not authenticated, so every resource that they can use is bounded.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::zone::{Transport, Zone};
 
-/// Most open TCP connections; further ones wait in the backlog.
+/// The limit of open TCP connections; further ones wait in the backlog.
 pub const TCP_CONNECTIONS_MAX: usize = 32;
-/// Longest life of a TCP connection.
+/// The maximum lifetime of a TCP connection.
 const TCP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Largest query.
+/// The maximum size of a query.
 const QUERY_BYTES_MAX: usize = 1232;
-/// Pause after a socket error, which may last.
+/// Pause after a socket error, which may persist.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A UDP and a TCP socket on one address.
@@ -30,10 +30,10 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Binds both.
+    /// Binds both sockets.
     ///
     /// # Errors
-    /// Those of `bind(2)`.
+    /// When `bind(2)` fails.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         Ok(Self { udp: UdpSocket::bind(address).await?, tcp: TcpListener::bind(address).await? })
     }
@@ -58,7 +58,7 @@ impl Listeners {
             {
                 tracing::debug!(%client_ip, %error, "a DNS response was not sent");
             }
-            // A flood must not keep the thread from other work.
+            // A flood of queries must not starve other tasks.
             tokio::task::yield_now().await;
         }
     }

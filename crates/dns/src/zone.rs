@@ -1,4 +1,4 @@
-//! Turns one query into its response.
+//! Builds the response to a query.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,20 +10,21 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::instance::endpoint;
 
-/// How long responses may be cached, in seconds. Negative ones too.
+/// The TTL of positive and negative responses, in seconds.
 const TTL: u32 = 3;
 /// Largest UDP response with EDNS; it is not fragmented on common paths.
 const UDP_BYTES_MAX: u16 = 1232;
 
-/// Returns the addresses of an instance for an asker, in order, or `None` if the asker may not see its name. The number counts queries.
+/// Returns an instance's addresses for a client IP address, in order, or `None` if that client may not resolve the
+/// name. The last argument counts queries, for round-robin.
 pub type Resolver = Box<dyn Fn(InstanceId, IpAddr, usize) -> Option<Vec<IpAddr>> + Send + Sync>;
 
-/// What carried a query.
+/// The transport of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     /// Long responses are truncated.
     Udp,
-    /// They are not.
+    /// Responses are never truncated.
     Tcp,
 }
 
@@ -50,7 +51,7 @@ impl Zone {
         let origin = Name::from_ascii(format!("{}.", endpoint::zone(domain)))?;
         metrics::counter!(crate::RESPONSES_TOTAL, "code" => ResponseCode::NoError.to_str())
             .increment(0);
-        // There are no secondaries, so the serial and their timers mean nothing.
+        // There are no secondaries, so the serial and their timers are unused.
         let soa = SOA::new(
             origin.clone(),
             origin.prepend_label("hostmaster")?,
@@ -157,7 +158,7 @@ mod tests {
 
     const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-    /// An instance's id is its number of IPv4 addresses, sixteen times. Each but the first also has an IPv6 address.
+    /// Each byte of an instance's id is its number of IPv4 addresses. An instance with any also has an IPv6 address.
     fn zone() -> Zone {
         let resolver = |instance: InstanceId, _, _| {
             let count = instance.as_bytes()[0];

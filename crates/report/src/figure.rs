@@ -1,4 +1,4 @@
-//! One figure, what it has to be, and whether it is.
+//! A measured figure and its target.
 
 use std::fmt;
 
@@ -16,10 +16,10 @@ pub struct Figure {
     holds: bool,
 }
 
-/// One measurement, or the median of several with their lowest and highest.
+/// A single measurement, or the median and range of several.
 #[derive(Debug, Clone, Copy)]
 pub struct Value {
-    /// What is compared with the target.
+    /// The value that is compared with the target.
     pub median: f64,
     /// `None` for a single measurement.
     pub range: Option<[f64; 2]>,
@@ -31,14 +31,14 @@ impl From<f64> for Value {
     }
 }
 
-/// What a figure has to be.
+/// The target of a figure.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Target {
     /// No more than this.
     AtMost(f64),
     /// No less than this.
     AtLeast(f64),
-    /// Anything: the figure is shown for its own sake.
+    /// No target: the figure is informational.
     None,
 }
 
@@ -48,7 +48,7 @@ impl Figure {
         Self { name, value, range, unit, target, holds: target.holds(value) }
     }
 
-    /// Returns what was measured.
+    /// Returns the name of the measurement.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -66,26 +66,26 @@ impl Figure {
         self.unit
     }
 
-    /// Returns what the figure has to be.
+    /// Returns the figure's target.
     #[must_use]
     pub fn target(&self) -> Target {
         self.target
     }
 
-    /// Tells whether the figure is as it has to be.
+    /// Tells whether the figure meets its target.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.holds
     }
 }
 
-/// The width is that of the name.
+/// The formatter's width applies to the name.
 impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, value, range, unit, target, holds } = self;
         let width = f.width().unwrap_or(0);
         let decimals = match value.abs() {
-            // Counts are whole.
+            // Counts have no decimals.
             size if size.fract() == 0.0 => 0,
             ..10.0 => 2,
             _ => 1,
@@ -105,7 +105,7 @@ impl fmt::Display for Figure {
 }
 
 impl Target {
-    /// A value that is no number holds nowhere.
+    /// NaN misses every limit.
     fn holds(self, value: f64) -> bool {
         match self {
             Self::AtMost(limit) => value <= limit,

@@ -1,7 +1,7 @@
-//! Reports of commands that measure: figures for programs, beside the text for people.
+//! Reports of benchmarks and drills, as JSON and as text.
 //!
-//! A report is `{machine, commit, figures: [{name, value, unit, target, holds}]}`. A figure that is shown
-//! for its own sake has the target `none` and holds. The median of several rounds also has `range: [lowest, highest]`.
+//! A report is `{machine, commit, figures: [{name, value, unit, target, holds}]}`. An informational figure has the
+//! target `none`, and `holds` is true. The median of several rounds also has `range: [lowest, highest]`.
 
 pub mod chart;
 mod figure;
@@ -15,7 +15,7 @@ use serde::Serialize;
 
 pub use figure::{Figure, Target, Value};
 
-/// What a command measured, and on what.
+/// The figures that a command measured, with the machine and the commit.
 #[derive(Debug, Serialize)]
 pub struct Report {
     machine: String,
@@ -30,7 +30,7 @@ impl Default for Report {
 }
 
 impl Report {
-    /// Begins a report for this machine and the commit that the working folder stands at.
+    /// Creates an empty report for this machine and the working directory's commit.
     #[must_use]
     pub fn new() -> Self {
         Self { machine: machine(), commit: commit(), figures: Vec::new() }
@@ -52,7 +52,7 @@ impl Report {
         self.figures.extend_from_slice(figures);
     }
 
-    /// Tells whether every figure is as it has to be.
+    /// Tells whether every figure meets its target.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.figures.iter().all(Figure::holds)
@@ -70,16 +70,16 @@ impl Report {
         &self.machine
     }
 
-    /// Returns the first digits of the commit, or `unknown` outside a repository.
+    /// Returns the abbreviated commit hash, or `unknown` outside a repository.
     #[must_use]
     pub fn commit(&self) -> &str {
         &self.commit
     }
 
-    /// Writes `<command>.json` into a folder, which is made if need be, and returns its path.
+    /// Writes `<command>.json` into a directory, which is created if necessary, and returns the file's path.
     ///
     /// # Errors
-    /// What the file system says.
+    /// When the directory or the file cannot be written.
     pub fn write(&self, folder: &Path, command: &str) -> io::Result<PathBuf> {
         std::fs::create_dir_all(folder)?;
         let path = folder.join(command).with_extension("json");
