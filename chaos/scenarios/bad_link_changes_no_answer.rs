@@ -1,6 +1,6 @@
-//! A place's packets, those of callers too, are late, lost, out of order, doubled, or squeezed through a narrow link.
+//! A zone's packets, including those of clients, are delayed, lost, reordered, duplicated or rate-limited.
 //!
-//! Promise: calls may be slow or fail, and none is answered wrongly or carried out twice.
+//! Guarantee: calls may be slow or fail, but none gets a wrong response or is applied twice.
 
 use rand::RngExt;
 

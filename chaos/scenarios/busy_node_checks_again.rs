@@ -1,7 +1,7 @@
-//! A key is disabled while a zone is cut off. The zone comes back while its workers have hundreds of signatures to make with the key:
-//! calls that found the key enabled when they began, and find the lease good when they end.
+//! A key is disabled while a zone is partitioned. The zone rejoins while hundreds of Sign calls for the key are queued
+//! for its workers. Those calls saw an enabled key when they started, and see a valid lease when they finish.
 //!
-//! Promise: none of them gets its signature, since the key's revision is looked at once more.
+//! Guarantee: none of them returns a signature, because the node rechecks the key's revision.
 
 use std::time::{Duration, Instant};
 
@@ -16,17 +16,17 @@ use crate::router::{Effect, Link};
 use crate::run::Runner;
 use crate::testbed::{FaultSpec, caller};
 
-/// Calls that are under way at each node: a second of work, and as many as a stream takes.
+/// Calls in flight at each node: a second of work, and the limit of one stream.
 const CALLS: usize = 250;
-/// Time in which they reach their node.
+/// Time for the calls to reach their node.
 const BUSY_AFTER: Duration = Duration::from_millis(300);
-/// How long they insist, and how long each waits before it asks again.
+/// How long a call is retried, and the pause between its attempts.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
-/// Time of a change: RSA keys of this size take seconds to find.
+/// Deadline of a write: generating an RSA key of this size takes seconds.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
 
-/// How a call has ended.
+/// The result of a call.
 #[derive(PartialEq, Eq)]
 enum CallResult {
     Signature,
@@ -66,7 +66,7 @@ fn verify(results: &[CallResult]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a client in the other zone, one for each node of this zone, and a key that those have used.
+/// Returns a client in the other zone, a client for each node of this zone, and a key that those nodes have used.
 async fn prepare(runner: &Runner<'_>, zone: Zone) -> anyhow::Result<(Client, Vec<Client>, String)> {
     let other = if zone == Zone::A { Zone::B } else { Zone::A };
     let admin = with_all_nodes(caller("app"), runner.plan())
@@ -96,7 +96,7 @@ async fn prepare(runner: &Runner<'_>, zone: Zone) -> anyhow::Result<(Client, Vec
     Ok((admin, clients, key_id))
 }
 
-/// Asks until the node signs or says that the key is disabled.
+/// Retries until the node signs or reports that the key is disabled.
 async fn retry_until_decided(client: Client, request: v1::SignRequest) -> CallResult {
     let began = Instant::now();
     while began.elapsed() < RETRY_MAX {

@@ -1,6 +1,6 @@
-//! A node loses its power again and again: while it opens its databases, shakes hands, or takes a snapshot in.
+//! A node loses power repeatedly: while it opens its databases, runs the boot handshake, or installs a snapshot.
 //!
-//! Promise: wherever that stops it, it starts again, and nothing that was acknowledged is lost.
+//! Guarantee: the node restarts from any of these points, and no acknowledged write is lost.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,6 +1,7 @@
-//! A zone is cut off from the other nodes, and callers still reach it.
+//! A zone is partitioned from the other nodes, but not from clients.
 //!
-//! Promise: once a disable is acknowledged as effective everywhere, the zone does not use the key, of which it has not heard.
+//! Guarantee: once a disable is acknowledged as effective everywhere, the zone refuses the key, although it has not
+//! received the change.
 
 use crate::plan::Place;
 use crate::router::{Effect, Link};

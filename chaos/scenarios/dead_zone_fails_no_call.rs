@@ -1,6 +1,6 @@
-//! A zone loses its power: its nodes end, their disks lose what was not synced, and nothing answers at their addresses.
+//! A zone loses power: its nodes stop, their disks lose unsynced writes, and their addresses stop responding.
 //!
-//! Promise: where nothing else goes wrong, no call through the client library fails. Nothing that was acknowledged is lost.
+//! Guarantee: without other faults, no call through the client library fails. No acknowledged write is lost.
 
 use crate::machine::MachineFault;
 use crate::router::Effect;

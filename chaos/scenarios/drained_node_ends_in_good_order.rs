@@ -1,6 +1,6 @@
-//! A node is told to stop (SIGTERM) and started again, several times, whether or not anybody can take the lead from it.
+//! A node is stopped with SIGTERM and restarted several times, whether or not another node can take over leadership.
 //!
-//! Promise: it ends with code 0, and what it acknowledged on its way out stands.
+//! Guarantee: the node exits with code 0, and the writes that it acknowledged during shutdown are durable.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,6 +1,6 @@
-//! A caller's certificate ends while its connections and streams to all data nodes are open.
+//! A caller's certificate expires while its connections and streams to all data nodes are open.
 //!
-//! Promise: no node answers a call that is sent more than a second after the end, whatever else it has heard or missed.
+//! Guarantee: no node serves a call that is sent more than a second after the expiry, even if the node lags.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use crate::run::Runner;
 use crate::testbed::{caller, until};
 
 const LIFETIME: Duration = Duration::from_secs(5);
-/// Certificates count whole seconds, and hold through their last one.
+/// Certificates have a resolution of one second, and are valid through their last second.
 const SLACK: Duration = Duration::from_secs(1);
-/// How long it may take until some node is reached, once nothing else is wrong.
+/// Longest wait to reach a node after the other faults have ended.
 const REFUSAL_MAX: Duration = Duration::from_secs(15);
-/// Time of a call, and between two.
+/// Deadline of a call, and the pause between calls.
 const CALL_MAX: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -43,7 +43,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
         late += answered(runner) * usize::from(has_ended);
         runner.wait(PAUSE);
     }
-    // Silence is no refusal: during the other faults, perhaps nobody was reached.
+    // A timeout is not a refusal: the other faults may have made every node unreachable.
     runner.until_alone();
     let refused = until(REFUSAL_MAX, || {
         ensure!(ask_all(runner).iter().any(is_refusal), "no node has refused it");

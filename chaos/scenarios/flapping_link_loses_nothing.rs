@@ -1,6 +1,6 @@
-//! A place's links to the other nodes go down and come up, about as fast as elections and leases follow.
+//! A zone's links to the other nodes flap, with a period close to the election timeout and the lease.
 //!
-//! Promise: no change is lost between two leaders or two replication modes.
+//! Guarantee: no write is lost when the leader or the replication mode changes.
 
 use crate::plan::{Place, Zone};
 use crate::router::{Effect, Link};

@@ -1,7 +1,7 @@
-//! Bits flip in a node's table files, write-ahead log, vote or snapshots, and it is started on them.
+//! Bits flip in a node's table files, write-ahead log, vote or snapshots, and the node restarts on those files.
 //!
-//! Promise: it ends before it serves anybody, says `twinkeep heal`, and that command replaces it. A snapshot whose manifest is
-//! damaged is left out, and a node whose log still has all that was in it goes on.
+//! Guarantee: the node exits before it serves a call and suggests `twinkeep heal`, which replaces it. A snapshot with a
+//! damaged manifest is ignored, and the node keeps running if its log still covers that snapshot.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::plan::Node;
 use crate::run::Runner;
 use crate::testbed::{self, FaultSpec};
 
-/// How long a node takes to have looked at its files.
+/// Time for a node to check its files at startup.
 const START_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
@@ -29,13 +29,13 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.wait(Duration::MAX);
     runner.until_alone();
     if part == Part::Manifest {
-        // It may have been started a moment ago, by the end of another fault.
+        // The end of another fault may have just restarted the node.
         std::thread::sleep(START_MAX);
         if testbed::look(node)?.runs {
             return Ok(());
         }
     }
-    // Whatever stops Raft names the command too, and a snapshot is read by Raft.
+    // Raft reads the snapshots, and every fatal Raft error also suggests the command.
     let words = if part == Part::Manifest {
         "`twinkeep heal`"
     } else {
@@ -59,7 +59,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
 fn flip(node: Node, part: Part, seed: u64) -> anyhow::Result<(Part, usize)> {
     let flipped: Vec<String> = testbed::ask(node, &Request::Flip(part, seed))?;
     match (part, flipped.len()) {
-        // A young node has none of these yet.
+        // A new node has none of these files yet.
         (Part::Sst | Part::Snapshot | Part::Manifest, 0) => flip(node, Part::Wal, seed),
         (_, 0) => anyhow::bail!("{node}'s {part:?} was not found"),
         found => Ok(found),

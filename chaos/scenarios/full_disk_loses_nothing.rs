@@ -1,6 +1,6 @@
-//! A node's disk takes no further byte, and then there is room again.
+//! A node's disk fills up, and then has free space again.
 //!
-//! Promise: the node may end, and starts on the same files with nothing lost.
+//! Guarantee: the node may exit, but restarts on the same files and loses nothing.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;
@@ -11,6 +11,6 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.begin(format!("{node}'s disk full"));
     runner.may_exit(node, &["No space left"]);
     runner.inject_until_end([FaultSpec::Machine(node, MachineFault::FullDisk)])?;
-    // One that has met the full disk a moment ago would end after it was to be started.
+    // A node that has just hit the full disk could otherwise exit after the request to restart it.
     runner.hold([FaultSpec::Machine(node, MachineFault::Killed)])
 }

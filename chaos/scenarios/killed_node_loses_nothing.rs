@@ -1,6 +1,6 @@
-//! A node is killed, half of the times with what its disk had not synced.
+//! A node is killed. Half of the time, its disk also loses unsynced writes.
 //!
-//! Promise: nothing that was acknowledged is lost, and it starts again by itself.
+//! Guarantee: no acknowledged write is lost, and the node restarts without an operator.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,6 +1,7 @@
-//! A zone loses its HSM, and then its power, while an application in that zone makes and uses keys of a hardware instance.
+//! A zone loses its HSM, and then its power, while an application in that zone creates and uses keys of a hardware
+//! instance.
 //!
-//! Promise: no use of a key fails, and afterwards every node decrypts what was encrypted with each key that was acknowledged.
+//! Guarantee: no crypto call fails, and afterwards every node decrypts a ciphertext of each acknowledged key.
 
 use std::time::Duration;
 
@@ -15,19 +16,19 @@ use crate::run::Runner;
 use crate::testbed::{FaultSpec, caller, until};
 use crate::wire::shell;
 
-/// Makes the token and the instance at the first time, and prints the instance's id. All containers see the one volume.
+/// Creates the token and the instance on first use, and prints the instance's id. All containers share the volume.
 const PREPARE: &str = include_str!("lost_hsm.sh");
 const PLAINTEXT: &str = "kept in hardware";
-/// Rounds of uses for each new key, and the time between two.
+/// Uses of each new key, and the pause between them.
 const USES: usize = 20;
 const PAUSE: Duration = Duration::from_millis(10);
-/// Longer than a node takes to come back, and an endpoint's longest pause.
+/// Longer than a node's restart plus an endpoint's longest backoff.
 const BACK_MAX: Duration = Duration::from_secs(45);
 
 struct Application {
     client: Client,
     instance_id: String,
-    /// One for each key.
+    /// One ciphertext per key.
     ciphertexts: Vec<v1::DecryptRequest>,
 }
 
@@ -65,7 +66,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
 }
 
 impl Application {
-    /// Uses the newest key for a while, and makes another.
+    /// Uses the newest key for a while, and creates another.
     async fn work(&mut self) -> anyhow::Result<()> {
         for request in self.ciphertexts.last().into_iter().cycle().take(USES) {
             decrypts(&self.client, request).await?;

@@ -1,7 +1,7 @@
-//! A zone's key proxy falls silent, and then the rest of the zone loses power, while applications in that zone use an external key.
-//! The proxy is the first node of each zone, so the second one stays and has to fail over.
+//! A zone's key proxy stops responding, and then the rest of the zone loses power, while applications in that zone use
+//! an external key. The proxy is the first node of each zone, so the second node has to fail over.
 //!
-//! Promise: no use of the key fails, and afterwards every node decrypts again.
+//! Guarantee: no crypto call fails, and afterwards every node decrypts again.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,14 +18,14 @@ use crate::run::Runner;
 use crate::testbed::{FaultSpec, caller, until};
 use crate::wire::shell;
 
-/// Creates and connects the instance at the first time, and prints its key's id.
+/// Creates and connects the instance on first use, and prints its key's id.
 const PREPARE: &str = include_str!("lost_proxy.sh");
 const PLAINTEXT: &str = "kept elsewhere";
 const CALLERS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Long enough for circuit breakers to open.
 const PHASE: Duration = Duration::from_secs(3);
-/// Longer than a node takes to come back, and a breaker's longest pause.
+/// Longer than a node's restart plus a circuit breaker's longest backoff.
 const BACK_MAX: Duration = Duration::from_secs(45);
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {

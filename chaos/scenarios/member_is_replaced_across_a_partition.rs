@@ -1,6 +1,7 @@
-//! A node is removed and another one admitted and promoted, while zones a and b are apart and then one of them is lost.
+//! A node is removed and another is admitted and promoted, while zones a and b are partitioned and then one of them is
+//! lost.
 //!
-//! Promise: there are never two majorities, and `twinkeep heal`, typed again, goes on wherever it was cut off.
+//! Guarantee: there are never two majorities, and rerunning `twinkeep heal` resumes where it was interrupted.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use crate::machine::Request;
 use crate::run::Runner;
 use crate::testbed;
 
-/// How long the first try waits for the new node.
+/// How long the first attempt waits for the new node.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
-//! What goes wrong: one scenario in each file, named after what it promises.
+//! The fault scenarios: one per file, named after its guarantee.
 //!
-//! All are played under the same [load](crate::load), and every [rule](crate::checks) holds in each, so that most only say what
-//! breaks. After each the cluster has 30 s to be whole again.
+//! All run under the same [load](crate::load), and every [check](crate::checks) applies to each, so most scenarios only
+//! describe their fault. Afterwards the cluster has 30 s to become healthy.
 
 mod bad_link_changes_no_answer;
 mod busy_node_checks_again;
@@ -34,28 +34,29 @@ use anyhow::Context;
 
 use crate::run::Runner;
 
-/// A way for things to go wrong.
+/// A fault scenario.
 pub(crate) struct Scenario {
-    /// That of its file.
+    /// The name of its file.
     pub(crate) name: &'static str,
     pub(crate) class: Class,
-    /// Its fault in a few words, for the picture.
+    /// A short description for the chart.
     pub(crate) label: &'static str,
-    /// Fails where it cannot do what it is there for.
+    /// Fails if the scenario cannot inject its fault.
     pub(crate) run_scenario: fn(&mut Runner<'_>) -> anyhow::Result<()>,
 }
 
-/// What a scenario may be played beside.
+/// Which other scenarios a scenario may overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// Takes a zone away. One of these is played during each passing and each leading one.
+    /// Removes a zone. One such scenario overlaps each `Passing` and each `Leading` scenario.
     ZoneLoss,
-    /// Leaves nothing behind, and goes with everything.
+    /// Has no lasting effect, and can overlap any scenario.
     Passing,
-    /// Is only ever the first of a round: two damaged disks and a lost zone are more than is promised, and a certificate's end is
-    /// not judged by wrong clocks.
+    /// Runs only as the first scenario of a round: two damaged disks and a lost zone exceed the guarantees, and a
+    /// certificate's expiry cannot be checked with skewed clocks.
     Leading,
-    /// Loses a zone itself. Another loss would hide that zone from its callers, or take the majority that disables keys.
+    /// Removes a zone itself. A second zone loss would hide that zone from its clients, or remove the majority that
+    /// disables keys.
     Solo,
 }
 
@@ -65,7 +66,7 @@ macro_rules! scenarios {
     };
 }
 
-/// All scenarios, in the order of the picture.
+/// All scenarios, in the order of the chart.
 pub(crate) static ALL: &[Scenario] = scenarios! {
     dead_zone_fails_no_call, ZoneLoss, "zone without power";
     silent_zone_fails_no_call, ZoneLoss, "zone silent";

@@ -1,8 +1,8 @@
-//! A copy of a node's disk is put back after the node has acknowledged more, as by restoring a snapshot of its machine. Half of the
-//! times the node then hears callers and no peer, so that nobody can tell it.
+//! A node's disk is rolled back after the node has acknowledged newer writes, as when a VM snapshot is restored. Half
+//! of the time, only clients can then reach the node, so no peer can detect the rollback.
 //!
-//! Promise: it serves nobody, ends within 15 s of hearing its peers, says `twinkeep heal`, and that command replaces it. Nothing
-//! is lost.
+//! Guarantee: the node serves no call, exits within 15 s of reaching its peers and suggests `twinkeep heal`, which
+//! replaces it. Nothing is lost.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::router::{Effect, Link};
 use crate::run::Runner;
 use crate::testbed::{self, FaultSpec};
 
-/// How long it stays without peers after the round's other faults, which may have kept callers from it.
+/// How long the node stays without peers after the round's other faults, which may have kept clients from reaching it.
 const EXPOSED: Duration = Duration::from_secs(3);
 
 pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
@@ -51,7 +51,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Cuts a node from the other zones, and stops its neighbour, whom it reaches without the router.
+/// Partitions a node from the other zones, and pauses its zone's other node, which it reaches without the router.
 fn without_peers(node: Node) -> impl Iterator<Item = FaultSpec> {
     let cut = Link::between(Place::Node(node), node.zone().others(), Effect::Drop);
     let neighbours = node.zone().nodes().filter(move |one| *one != node);

@@ -1,6 +1,6 @@
-//! Packets from one place to one or both others are dropped, and those that go back arrive.
+//! Packets from one zone to one or both others are dropped. The reverse direction works.
 //!
-//! Promise: changes have one order.
+//! Guarantee: writes are linearizable.
 
 use rand::RngExt;
 

@@ -1,6 +1,8 @@
-//! Zones a and b are cut from each other, and both see the witness and the clients: either could have a majority.
+//! Zones a and b are partitioned from each other, and both reach the witness and the clients, so either could form a
+//! majority.
 //!
-//! Promise: changes have one order, and none is lost, also where the witness alone has the newest when the leader's zone is lost.
+//! Guarantee: writes are linearizable and none is lost, even if only the witness has the newest when the leader's zone
+//! is lost.
 
 use crate::plan::{Place, Zone};
 use crate::router::{Effect, Link};

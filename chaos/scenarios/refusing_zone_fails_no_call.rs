@@ -1,6 +1,6 @@
-//! A zone goes on running, and every connection to or from it is reset: failures are quick, and retries come thick.
+//! A zone keeps running, but every connection to or from it is reset, so calls fail fast and retries are frequent.
 //!
-//! Promise: where nothing else goes wrong, no call through the client library fails.
+//! Guarantee: without other faults, no call through the client library fails.
 
 use crate::router::Effect;
 use crate::run::Runner;

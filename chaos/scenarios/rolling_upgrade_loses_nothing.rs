@@ -1,7 +1,7 @@
-//! Every node is restarted with another build, one after the other, and then each with this one again. Without another build
-//! (`make chaos OTHER=…`) they are only restarted, and the history says so.
+//! Each node in turn is restarted with another build, and then with this build again. Without another build
+//! (`make chaos OTHER=…`) the nodes are only restarted, which the history records.
 //!
-//! Promise: the two builds understand each other's messages and files.
+//! Guarantee: the two builds understand each other's messages and files.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The root key is rotated. The round's faults meet the order, the staging, or the switch and the
 //! re-wrap. Meanwhile the starter does not wait for nodes that lack the new key.
 //!
-//! Promise: the ceremony completes after the faults, and every data node uses the new key. That
-//! includes a node that is then replaced and restarted, with only the new shares available.
+//! Guarantee: the ceremony completes after the faults, and every data node uses the new key. That includes a node that
+//! is then replaced and restarted, with only the new shares available.
 
 use std::path::Path;
 use std::time::Duration;

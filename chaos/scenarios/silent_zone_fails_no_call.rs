@@ -1,6 +1,6 @@
-//! A zone goes on running, and every packet to or from it is dropped.
+//! A zone keeps running, but every packet to or from it is dropped.
 //!
-//! Promise: where nothing else goes wrong, no call through the client library fails. The zone acknowledges nothing by itself.
+//! Guarantee: without other faults, no call through the client library fails. The zone alone acknowledges no write.
 
 use crate::router::Effect;
 use crate::run::Runner;

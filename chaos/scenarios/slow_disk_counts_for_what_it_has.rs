@@ -1,6 +1,6 @@
-//! Each sync of a node takes up to two seconds, and then the power goes in the middle of one.
+//! Each sync of a node takes up to two seconds, and then the node loses power during a sync.
 //!
-//! Promise: the node was counted only for what was on its disk, so that nothing is lost and its peers take it back.
+//! Guarantee: the node acknowledged only synced entries, so nothing is lost and its peers let it rejoin.
 
 use crate::machine::MachineFault;
 use crate::run::Runner;

@@ -1,6 +1,7 @@
-//! A node or a zone is stopped in the middle of whatever it does, for less or more than its leases last, and resumed.
+//! A node or a zone is paused at an arbitrary point, for less or more time than its leases last, and resumed.
 //!
-//! Promise: it uses no key that was disabled meanwhile, and a leader that wakes up acknowledges nothing that the next one lacks.
+//! Guarantee: it uses no key that was disabled meanwhile, and a resumed leader acknowledges no write that its successor
+//! lacks.
 
 use rand::RngExt;
 

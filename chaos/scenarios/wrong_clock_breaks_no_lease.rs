@@ -1,6 +1,7 @@
-//! A node's wall clock jumps by up to a minute, either way, or drifts by up to 5 %, in a step each second. Then it is set right.
+//! A node's wall clock jumps by up to a minute in either direction, or drifts by up to 5 % in steps of a second. Then
+//! it is corrected.
 //!
-//! Promise: no lease lasts longer for it, and no change is lost or made late.
+//! Guarantee: no lease is extended, and no write is lost or applied late.
 
 use std::time::Duration;
 

@@ -53,7 +53,7 @@ enum Inside {
     Run(run::RunOptions),
 }
 
-/// Does what the arguments of this process say.
+/// Runs the command that this process's arguments name.
 #[must_use]
 pub fn main() -> ExitCode {
     act(Arguments::parse().command).unwrap_or_else(|error| {

@@ -20,23 +20,24 @@ pub struct Experiment {
     pub(crate) load: Load,
 }
 
-/// What a history comes to.
+/// The result of checking a history.
 #[derive(Debug)]
 pub struct Summary {
     /// How many faults there were.
     pub faults: usize,
     /// How many calls returned.
     pub calls: usize,
-    /// Each case in which a rule was broken, in words.
+    /// A description of each violation.
     pub violations: Vec<String>,
 }
 
 impl Experiment {
-    /// Waits until the cluster is whole, and sets the callers to work on this runtime. `callers` is a folder with
-    /// `endpoint-root.pem`, and with `app.pem` and `app.key` of somebody who may make and use keys and read the status.
+    /// Waits until the cluster is healthy, and starts the workload on this runtime. `callers` is a directory with
+    /// `endpoint-root.pem`, and with `app.pem` and `app.key` of a caller that may create and use keys and read the
+    /// status.
     ///
     /// # Errors
-    /// When the history cannot be written, the cluster does not become whole, or it makes no first key.
+    /// When the history cannot be written, the cluster does not become healthy, or the first key cannot be created.
     pub async fn begin(
         plan: Plan,
         callers: &Path,
@@ -52,38 +53,38 @@ impl Experiment {
         Ok(Self { app, history, watch, load })
     }
 
-    /// Returns the time of the history.
+    /// Returns the current time on the history's clock.
     #[must_use]
     pub fn now(&self) -> Micros {
         self.history.now()
     }
 
-    /// Returns the data node that last said that it leads.
+    /// Returns the data node that last reported itself as the leader.
     #[must_use]
     pub fn leader(&self) -> Option<Node> {
         self.watch.leader()
     }
 
-    /// Writes down a fault that is over.
+    /// Records a fault that has ended.
     pub fn note_fault(&self, fault: Fault) {
         self.history.add(&Event::Fault(fault));
     }
 
-    /// Writes down that a node has ended by itself.
+    /// Records that a node has exited by itself.
     pub fn note_exit(&self, end: Ended) {
         self.history.add(&Event::Ended(end));
     }
 
-    /// Writes down whether something has held that the history does not show.
+    /// Records the result of an assertion that the checks cannot derive from the calls.
     pub fn note_promise(&self, what: String, kept: &anyhow::Result<()>) {
         let broken = kept.as_ref().err().map(|error| format!("{error:#}"));
         self.history.add(&Event::Promise(Promise { at: self.now(), what, broken }));
     }
 
-    /// Ends a round of faults, all of which are over: waits until the cluster is whole, and returns how long that took.
+    /// Ends a round whose faults are over: waits until the cluster is healthy, and returns how long that took.
     ///
     /// # Errors
-    /// What was still missing when its time was over. The trial is given up then, and not closed.
+    /// What was still unhealthy at the deadline. The caller should then abort the run without [`Self::close`].
     pub async fn end_round(
         &self,
         began: Micros,
@@ -96,12 +97,12 @@ impl Experiment {
         took
     }
 
-    /// Sends the callers home, and waits until each of their calls has returned.
+    /// Stops the workload, and waits until all its calls have returned.
     pub async fn stop(&self) {
         self.load.stop().await;
     }
 
-    /// Writes down which keys each node has in the end, and whether every ciphertext opens. After [`Self::stop`].
+    /// Records each node's final keys, and whether every ciphertext decrypts. Call it after [`Self::stop`].
     pub async fn close(&self) {
         let read = load::close(&self.app, &self.load.shared).await;
         self.note_promise("every node answers in the end".to_owned(), &read);
@@ -113,7 +114,7 @@ impl Experiment {
     }
 }
 
-/// Judges the history in a file by every rule.
+/// Checks the history in a file against every rule.
 ///
 /// # Errors
 /// When the file holds no history.

@@ -54,18 +54,18 @@ pub(crate) enum Event {
     SecretRotations(SecretRotations),
 }
 
-/// What was asked of the run.
+/// The parameters of the run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Begun {
-    /// What faults and calls are drawn from.
+    /// The seed of the faults and calls.
     pub seed: u64,
-    /// How long faults go on.
+    /// How long faults are injected.
     pub time_s: u64,
     /// The only scenario, if one was named.
     pub only: Option<String>,
 }
 
-/// A call, from before it was sent until after it was answered.
+/// A call, from before it was sent until after its response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Call {
     pub(crate) caller: Caller,
@@ -75,21 +75,21 @@ pub(crate) struct Call {
     pub(crate) outcome: Outcome,
 }
 
-/// Who calls.
+/// The sender of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Caller {
-    /// An application that prefers a zone, through the client library as it comes.
+    /// An application that prefers a zone, and uses the client library's defaults.
     Library(Zone),
     /// An application that calls over HTTP, through an agent that prefers a zone.
     Agent(Zone),
-    /// Somebody who asks one node alone, once, whatever state it has.
+    /// A client that makes one attempt at one node, and accepts any state.
     Probe(Node),
-    /// One of those who change keys, each with a client of their own and one call at a time.
+    /// A client that changes keys, one call at a time.
     Admin(u8),
 }
 
-/// What is asked.
+/// The request of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum CallKind {
@@ -112,14 +112,14 @@ pub(crate) enum CallKind {
     Decrypt,
 }
 
-/// What a caller was told.
+/// The response to a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
     Key(ObservedKey),
     /// A disable that is effective everywhere.
     Revoked(ObservedKey),
-    /// What the node drew for it, in hex.
+    /// The salt and IV that the node generated, in hex.
     Ciphertext {
         salt: String,
         iv: String,
@@ -131,15 +131,16 @@ pub(crate) enum Outcome {
     Changed,
     /// The key is disabled, not usable yet, or not known to the node.
     Unusable,
-    /// An error that no fault excuses: a key that the caller has seen is not there, or a good ciphertext does not open.
+    /// An error that no fault explains: a key that the caller has seen is missing, or a valid ciphertext does not
+    /// decrypt.
     Wrong(String),
-    /// It failed, and did not happen.
+    /// The call failed, and was not applied.
     Failed(String),
-    /// It failed, and may happen at any time.
+    /// The call failed, and may still be applied at any time.
     Unknown(String),
 }
 
-/// A key as an answer shows it.
+/// A key as a response shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ObservedKey {
     pub(crate) id: String,
@@ -148,28 +149,28 @@ pub(crate) struct ObservedKey {
     pub(crate) is_enabled: bool,
 }
 
-/// One scenario, played once.
+/// One run of a scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Fault {
     /// The name of its file in `chaos/scenarios`.
     pub scenario: String,
-    /// What went wrong where, in a few words.
+    /// A short description of the fault and its target.
     pub what: String,
-    /// When it began.
+    /// When the fault began.
     pub began: Micros,
-    /// When it was over.
+    /// When the fault ended.
     pub ended: Micros,
-    /// How many packets have met it in the network.
+    /// How many packets the fault affected.
     pub packets: u64,
 }
 
-/// Some faults at once, and the time after them.
+/// A set of overlapping faults, and the recovery after them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Round {
     pub(crate) began: Micros,
-    /// When the last of them had ended.
+    /// When the last fault ended.
     pub(crate) mended: Micros,
-    /// When the cluster was whole again, or why it never was.
+    /// When the cluster was healthy again, or why it never was.
     pub(crate) whole: Result<Micros, String>,
     /// Whether a zone was lost and nothing else went wrong.
     pub(crate) is_zone_loss_alone: bool,
@@ -182,40 +183,40 @@ pub(crate) struct ZoneLoss {
     pub(crate) writes: Vec<Resumed>,
 }
 
-/// Who says that it leads, from a time on.
+/// A change of the reported leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Lead {
     pub(crate) at: Micros,
-    /// None if no data node says so that the clients reach.
+    /// `None` if no reachable data node reports itself as the leader.
     pub(crate) node: Option<Node>,
     pub(crate) is_in_sync: bool,
 }
 
-/// A node has ended by itself.
+/// A node has exited by itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ended {
     /// When that was noticed.
     pub at: Micros,
-    /// Which one.
+    /// The node that exited.
     pub node: Node,
-    /// Exit code or signal, in words.
+    /// The exit code or signal, as text.
     pub status: String,
-    /// Its last line.
+    /// The node's last log line.
     pub said: String,
-    /// Whether a scenario had given it a reason, and it has named that one.
+    /// Whether a scenario expected the exit, and the log line names the expected cause.
     pub has_reason: bool,
 }
 
-/// Something that a scenario has looked at itself.
+/// An assertion of a scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Promise {
     pub(crate) at: Micros,
     pub(crate) what: String,
-    /// What was found instead.
+    /// The failure, if the assertion did not hold.
     pub(crate) broken: Option<String>,
 }
 
-/// All keys that a node has in the end.
+/// All keys that a node has at the end of the run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Listed {
     pub(crate) at: Micros,
@@ -223,23 +224,23 @@ pub(crate) struct Listed {
     pub(crate) keys: Vec<ObservedKey>,
 }
 
-/// How the ciphertexts of the run opened in the end.
+/// The results of decrypting the run's ciphertexts at its end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Opened {
     pub(crate) at: Micros,
-    /// How many gave their plaintext.
+    /// How many decrypted to their plaintext.
     pub(crate) right: u64,
-    /// What the first others gave.
+    /// The first few failures.
     pub(crate) wrong: Vec<String>,
 }
 
-/// Packets with an address of the testbed that the host has seen.
+/// Packets with a testbed address that were captured on the host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Captured {
-    /// The host's outer interfaces.
+    /// The host's external interfaces.
     pub(crate) interfaces: Vec<String>,
     pub(crate) outside: u64,
-    /// On a bridge of the testbed, up to a thousand; none where nobody could listen.
+    /// The count on a bridge of the testbed, up to a thousand; `None` if capturing was not possible.
     pub(crate) inside: Option<u64>,
 }
 
@@ -324,7 +325,7 @@ pub(crate) struct SecretRotations {
     pub(crate) status: String,
 }
 
-/// A whole history, by the kinds of its events.
+/// A whole history, grouped by kind of event.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) begun: Begun,
@@ -392,7 +393,7 @@ impl History {
         }
     }
 
-    /// Tells whether the run ended early, at a cluster that did not become whole. Nothing was read from that one.
+    /// Tells whether the run was aborted because the cluster did not become healthy. It has no final reads then.
     pub(crate) fn is_aborted(&self) -> bool {
         self.rounds.iter().any(|round| round.whole.is_err())
     }
@@ -420,7 +421,7 @@ impl Outcome {
         }
     }
 
-    /// Tells whether the caller is left without an answer to what it asked.
+    /// Tells whether the call got no usable response.
     pub(crate) fn is_failure(&self) -> bool {
         matches!(self, Self::Wrong(_) | Self::Failed(_) | Self::Unknown(_))
     }
@@ -438,34 +439,34 @@ pub(crate) fn is_enabled_at(revision: u64) -> bool {
     revision % 2 == 1
 }
 
-/// Writes a history, and keeps its time.
+/// Writes a history, and provides its clock.
 pub(crate) struct Recorder {
     began: Instant,
-    /// The last time that was told.
+    /// The last time that [`Self::now`] returned.
     told: Mutex<Micros>,
     file: Mutex<File>,
 }
 
 impl Recorder {
-    /// Writes behind what a file holds.
+    /// Appends to a file.
     pub(crate) fn append(path: &Path) -> anyhow::Result<Self> {
         let file = File::options().create(true).append(true).open(path);
         let file = file.with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Self { began: Instant::now(), told: Mutex::new(0), file: Mutex::new(file) })
     }
 
-    /// Never tells the same time twice: what happens within one tick of a simulated clock has its order too.
+    /// Never returns the same time twice, so that events within one tick of a simulated clock are ordered too.
     pub(crate) fn now(&self) -> Micros {
         let mut told = self.told.lock();
         *told = self.began.elapsed().as_micros().try_into().unwrap_or(Micros::MAX).max(*told + 1);
         *told
     }
 
-    /// Writes one line with one write, so that a run that is cut off leaves whole ones.
+    /// Writes each line with one system call, so that an interrupted run leaves only complete lines.
     pub(crate) fn add(&self, event: &Event) {
         let line = serde_json::to_string(event).expect("events are plain data") + "\n";
         if let Err(error) = self.file.lock().write_all(line.as_bytes()) {
-            // A history with holes would be judged wrongly, one way or the other.
+            // The checks could wrongly pass or fail an incomplete history.
             eprintln!("the history cannot be written: {error}");
             std::process::exit(1);
         }

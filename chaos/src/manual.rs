@@ -13,10 +13,10 @@ use crate::plan::{Node, Place};
 use crate::router::{Effect, Link, Shape};
 use crate::testbed::{self, FaultId, FaultSpec};
 
-/// How long a node that is healed may take to catch up.
+/// Time for a replacement node to catch up.
 const HEAL_MAX: Duration = Duration::from_secs(60);
 
-/// How long a node takes to have looked at its files.
+/// Time for a node to check its files at startup.
 const START_MAX: Duration = Duration::from_secs(1);
 
 /// What an operator does to a testbed.
@@ -246,7 +246,7 @@ fn disk_fault(text: &str) -> Result<MachineFault, &'static str> {
     }
 }
 
-/// Each command is a process of its own in one container.
+/// Each command is a separate process in the same container.
 fn own_id() -> FaultId {
     std::process::id().into()
 }

@@ -7,7 +7,7 @@
 //! | zone b | 10.66.2.0/24 | b1 .11, b2 .12 |
 //! | the witness | 10.66.3.0/24 | w .11 |
 //!
-//! The router is .254 in each. Each further slot has the next four ranges, so that testbeds stand side by side.
+//! The router is .254 in each. Each further slot uses the next four ranges, so that several testbeds can run at once.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,15 +19,15 @@ use clap::ValueEnum;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-/// A place that can be lost as a whole.
+/// A failure domain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Zone {
-    /// One of the two with data.
+    /// The first data zone.
     A,
-    /// The other one.
+    /// The second data zone.
     B,
-    /// The witness's.
+    /// The witness's zone.
     W,
 }
 
@@ -37,11 +37,11 @@ pub enum Zone {
 pub enum Node {
     /// The first data node of zone a.
     A1,
-    /// The second one.
+    /// The second data node of zone a.
     A2,
     /// The first data node of zone b.
     B1,
-    /// The second one.
+    /// The second data node of zone b.
     B2,
     /// The witness.
     W,
@@ -63,7 +63,7 @@ pub struct Plan {
 
 impl Zone {
     pub(crate) const ALL: [Self; 3] = [Self::A, Self::B, Self::W];
-    /// Those with data nodes.
+    /// The zones with data nodes.
     pub const DATA: [Self; 2] = [Self::A, Self::B];
 
     /// Returns its machines.
@@ -88,7 +88,7 @@ impl Node {
     /// All but the witness.
     pub const DATA: [Self; 4] = [Self::A1, Self::A2, Self::B1, Self::B2];
 
-    /// Returns where it stands.
+    /// Returns the node's zone.
     #[must_use]
     pub fn zone(self) -> Zone {
         match self {
@@ -100,7 +100,7 @@ impl Node {
 }
 
 impl Place {
-    /// Returns its zone; the clients stand in none.
+    /// Returns the zone, or `None` for the clients.
     pub(crate) fn zone(self) -> Option<Zone> {
         match self {
             Self::Zone(zone) => Some(zone),
@@ -114,7 +114,7 @@ impl Plan {
     /// How many testbeds fit into 10.66.0.0/16.
     pub(crate) const SLOTS: u8 = 64;
 
-    /// Returns the plan of a slot; they go round.
+    /// Returns the plan of a slot. Slot numbers wrap around.
     #[must_use]
     pub fn new(slot: u8) -> Self {
         Self { slot: slot % Self::SLOTS }
@@ -140,7 +140,7 @@ impl Plan {
         ]
     }
 
-    /// Returns a node's configuration, given its data folder and where its pass is put.
+    /// Returns a node's configuration, given the paths of its data directory and its join pass.
     #[must_use]
     pub fn configuration(self, node: Node, data: &Path, pass: &Path) -> String {
         let (zone, role) = (node.zone(), if node == Node::W { "witness" } else { "data" });
@@ -184,7 +184,7 @@ endpoints-dir = "/testbed/hsm"
         }
     }
 
-    /// Returns the router's address in a zone, or among the clients.
+    /// Returns the router's address in a zone, or in the clients' network.
     pub(crate) fn router(self, zone: Option<Zone>) -> Ipv4Addr {
         self.host(zone, 254)
     }

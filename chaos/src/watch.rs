@@ -12,11 +12,11 @@ use crate::history::{Event, Lead, Recorder};
 use crate::load::App;
 use crate::plan::Node;
 
-/// How long a cluster may take to be whole again once nothing goes wrong any more.
+/// Time for the cluster to become healthy after the faults end.
 const HEALTHY_MAX: Duration = Duration::from_secs(30);
-/// Time of a look at a node that has to be there: a busy machine is no cluster that is not whole.
+/// Deadline for polling a node that must be up. It is long, so that a busy machine does not look unhealthy.
 const SLOW_POLL_MAX: Duration = Duration::from_secs(2);
-/// Time of one at a node that may be lost, and between two.
+/// Deadline for polling a node that may be down, and the poll interval.
 const POLL_MAX: Duration = Duration::from_millis(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -28,7 +28,7 @@ pub(crate) struct Watch {
 type PollResult = Result<(Node, v1::GetStatusResponse), String>;
 
 impl Watch {
-    /// Writes down who leads, from now on and on this runtime.
+    /// Starts recording leader changes, on this runtime.
     pub(crate) fn start(app: &App, history: Arc<Recorder>) -> anyhow::Result<Arc<Self>> {
         let client = |node| anyhow::Ok((node, app.at(node)?));
         let clients = Node::DATA.into_iter().map(client).collect::<Result<_, _>>()?;
@@ -41,9 +41,8 @@ impl Watch {
         *self.leader.lock()
     }
 
-    /// Waits until five voters follow one leader in sync, have all that it had at one moment, and the data nodes are unsealed and
-    /// fresh.
-    /// Returns the end of the log at that moment; the error says what was missing last.
+    /// Waits until five voters follow one leader in sync mode and have caught up, and the data nodes are unsealed and
+    /// fresh. Returns the log index that they have reached, or the last unmet condition.
     pub(crate) async fn until_healthy(&self) -> Result<u64, String> {
         let (began, mut mark) = (Instant::now(), None);
         loop {
@@ -58,7 +57,7 @@ impl Watch {
         }
     }
 
-    /// A node may have everything and still wait for the answer to a renewal of its lease that a fault has taken.
+    /// A node may have caught up and still be waiting for a lease renewal whose response a fault dropped.
     async fn are_fresh(&self) -> Result<(), String> {
         for (node, client) in &self.clients {
             let client = client.with_deadline(SLOW_POLL_MAX);
@@ -96,7 +95,7 @@ impl Watch {
     }
 }
 
-/// Says what keeps the cluster from being whole. The mark is the end of the log at the first look with a leader.
+/// Returns why the cluster is not healthy. The mark is the last log index at the first poll that found a leader.
 fn check_healthy(polls: Vec<PollResult>, mark: &mut Option<u64>) -> Result<u64, String> {
     let polls = polls.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (_, leader) = leader_among(&polls).ok_or("no data node leads")?;
@@ -120,7 +119,7 @@ fn check_healthy(polls: Vec<PollResult>, mark: &mut Option<u64>) -> Result<u64, 
     }
 }
 
-/// Returns the node that says it leads; of several, the one of the latest term.
+/// Returns the node that reports itself as the leader; of several, the one with the highest term.
 fn leader_among(polls: &[(Node, v1::GetStatusResponse)]) -> Option<&(Node, v1::GetStatusResponse)> {
     polls
         .iter()

@@ -12,15 +12,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Longest wait for an answer: a command on a machine may take minutes.
+/// Longest wait for a response: a command on a machine may take minutes.
 const RESPONSE_MAX: Duration = Duration::from_secs(180);
 
-/// Answers requests for ever, each in a thread of its own.
+/// Serves requests forever, each in its own thread.
 pub(crate) fn serve<R: DeserializeOwned>(
     socket: &Path,
     response: impl Fn(R) -> anyhow::Result<Value> + Sync,
 ) -> anyhow::Result<()> {
-    // A container that was started again finds its old one.
+    // A restarted container finds its old socket.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket).with_context(|| socket.display().to_string())?;
     std::thread::scope(|threads| {
@@ -29,14 +29,14 @@ pub(crate) fn serve<R: DeserializeOwned>(
             threads.spawn(move || {
                 let answered =
                     read(&stream).and_then(response).map_err(|error| format!("{error:#}"));
-                // Who asked may have been interrupted.
+                // The requester may have been interrupted.
                 let _ = write(&stream, &answered);
             });
         }
     })
 }
 
-/// Asks, and returns the answer.
+/// Sends a request, and returns the response.
 pub(crate) fn ask<A: DeserializeOwned>(
     socket: &Path,
     request: &impl Serialize,
@@ -49,7 +49,7 @@ pub(crate) fn ask<A: DeserializeOwned>(
     read::<Result<A, String>>(&stream)?.map_err(|why| anyhow!(why))
 }
 
-/// Runs a program to its end and returns what it printed; what it complained of is the error.
+/// Runs a program and returns its standard output. On failure, the error holds its standard error.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot run {program}"))?;
@@ -61,7 +61,7 @@ pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a line of shell, which ends at the first command that fails.
+/// Runs a shell script, which stops at the first command that fails.
 pub(crate) fn shell(script: &str) -> anyhow::Result<String> {
     output(Command::new("bash").args(["-euo", "pipefail", "-c", script]))
 }

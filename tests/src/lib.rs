@@ -1,5 +1,5 @@
-//! Whole clusters of real processes, started as a user starts them: `twinkeep dev up` in a folder of the
-//! test's own, on free ports. Two copies of the tests run side by side without meeting.
+//! Clusters of real processes, started as a user starts them: `twinkeep dev up` in a temporary directory, on free
+//! ports. Several test runs can share a machine.
 
 pub mod agent;
 pub mod backup;
@@ -36,14 +36,14 @@ pub use process::Process;
 pub use programs::{program, tools};
 pub use shell::{Ran, eventually, faketime, until};
 
-/// A running cluster; its processes end with it.
+/// A running cluster. Dropping it kills its processes.
 #[derive(Debug)]
 pub struct Cluster {
     home: TempDir,
     nodes: Vec<Node>,
     /// The directory of another build, whose `twinkeep` is run instead of this one's.
     programs: Option<PathBuf>,
-    /// Keeps other clusters from its ports while its nodes are down; see `crates/cli/src/layout/mod.rs`.
+    /// Reserves the cluster's ports while its nodes are down; see `crates/cli/src/layout/mod.rs`.
     held: Vec<TcpListener>,
     _turn: Option<OwnedSemaphorePermit>,
 }
@@ -58,16 +58,16 @@ pub struct Node {
     pub zone: String,
     /// Whether it is the witness.
     pub witness: bool,
-    /// Where callers reach it.
+    /// The address for clients.
     pub client_address: SocketAddr,
-    /// Where nodes reach it.
+    /// The address for other nodes.
     pub peer_address: SocketAddr,
-    /// Where it shows its metrics.
+    /// The address of the metrics endpoint.
     pub metrics_address: SocketAddr,
-    /// Where it serves the JSON API. The witness has none.
+    /// The address of the JSON API. The witness has none.
     #[serde(default)]
     pub https_address: Option<SocketAddr>,
-    /// Where it serves DNS.
+    /// The address of the DNS server.
     #[serde(default)]
     pub dns_address: Option<SocketAddr>,
 }
@@ -77,21 +77,21 @@ struct LayoutFile {
     node: Vec<Node>,
 }
 
-/// Where clusters that are being made look whether ports are taken: the address of no node.
+/// The address on which a new cluster checks whether ports are taken. No node uses it.
 const HOLD: Ipv4Addr = Ipv4Addr::new(127, 0, 4, 1);
-/// Longest wait until all nodes have what the leader has.
+/// Longest wait for all nodes to catch up with the leader.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(60);
-/// Longest wait for the mode to follow the zones.
+/// Longest wait for a replication mode.
 const MODE_MAX: Duration = Duration::from_secs(60);
 
-/// Returns how many rounds a test that repeats itself makes: `TWINKEEP_TEST_ROUNDS`, or what it makes by itself.
+/// Returns the number of rounds of a repeated test: `TWINKEEP_TEST_ROUNDS`, or the test's default.
 #[must_use]
 pub fn rounds(by_itself: usize) -> usize {
     let asked = std::env::var("TWINKEEP_TEST_ROUNDS").ok().and_then(|rounds| rounds.parse().ok());
     asked.unwrap_or(by_itself)
 }
 
-/// Returns the seed of a test that draws what it does: `TWINKEEP_TEST_SEED`, or one of this run's own, to be printed.
+/// Returns the seed of a randomized test: `TWINKEEP_TEST_SEED`, or a random one. The test should print it.
 #[must_use]
 pub fn seed() -> u64 {
     let asked = std::env::var("TWINKEEP_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
@@ -109,7 +109,7 @@ pub fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Makes the key that is asked for such that no node uses it without having heard from a leader; returns its id.
+/// Creates a fail-closed key, which no node uses without a freshness lease, and returns its id.
 pub async fn create_fail_closed(
     client: &Client,
     request: v1::CreateKeyRequest,
@@ -202,7 +202,7 @@ impl Cluster {
         let Some(node) = self.nodes.first() else { return };
         let addresses = [node.client_address, node.peer_address, node.metrics_address];
         let addresses = addresses.into_iter().chain(node.https_address).chain(node.dns_address);
-        // In a network of its own there is nobody else, and this address may not be there.
+        // In a private network namespace this address may not exist, and no other cluster competes for the ports.
         let hold = |address: SocketAddr| TcpListener::bind((HOLD, address.port())).ok();
         self.held = addresses.filter_map(hold).collect();
     }
@@ -243,7 +243,7 @@ impl Cluster {
         Ok(out)
     }
 
-    /// Runs `twinkeep` on this cluster and returns how it ended.
+    /// Runs `twinkeep` on this cluster and returns its exit status and output.
     pub fn try_twinkeep(&self, arguments: &[&str]) -> anyhow::Result<Output> {
         let mut command = Command::new(self.program("twinkeep")?);
         command
@@ -275,7 +275,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts what does not run and waits until all data nodes serve.
+    /// Starts the stopped nodes, and waits until all data nodes serve.
     pub fn start_all(&self) -> anyhow::Result<()> {
         self.twinkeep(&["dev", "up"]).map(|_| ())
     }
@@ -301,7 +301,7 @@ impl Cluster {
         self.data_nodes().filter(move |node| node.zone == zone)
     }
 
-    /// Returns how the cluster stands, as its leader sees it, or any node while nobody leads.
+    /// Returns the cluster's status from the leader, or from any node while there is no leader.
     pub async fn status(&self) -> anyhow::Result<v1::GetStatusResponse> {
         let client = self.client("admin")?;
         let status = client.get_status(v1::GetStatusRequest::default()).await?;
@@ -329,7 +329,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node, the witness too, has all that the leader has, and every data node shows it.
+    /// Waits until every node, including the witness, has the leader's log, and every data node has applied it.
     pub async fn until_caught_up(&self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -366,7 +366,7 @@ impl Cluster {
         Ok(self.builder_of(caller, self.data_nodes()).build()?)
     }
 
-    /// Returns a client of an application that stands in a zone and knows all data nodes.
+    /// Returns a client that prefers a zone and knows all data nodes.
     pub fn client_in(&self, caller: &str, zone: &str) -> anyhow::Result<Client> {
         Ok(self.builder_of(caller, self.data_nodes()).zone(zone).build()?)
     }
@@ -411,7 +411,7 @@ impl Cluster {
         Ok(std::fs::read_to_string(self.path("first-instance"))?)
     }
 
-    /// Returns what a node has said.
+    /// Returns a node's log.
     #[must_use]
     pub fn messages(&self, node: &Node) -> String {
         std::fs::read_to_string(self.path(&node.name).join("messages.log")).unwrap_or_default()
@@ -444,7 +444,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("{}", self.last_messages());
         }
-        // Processes of a cluster that was only half made are in no layout that was read.
+        // If startup failed halfway, the layout with the running nodes has not been read yet.
         let _ = self.read_layout();
         let _ = self.kill(&self.nodes.clone());
     }
@@ -454,8 +454,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Tells whether a process runs; one that has ended and was not waited for does not. The first thread of
-/// a killed process may be gone while others still hold its files.
+/// Tells whether a process is running; a zombie is not. The main thread of a killed process may exit while other
+/// threads still hold its files.
 fn is_alive(pid: Pid) -> bool {
     let process = format!("/proc/{}", pid.as_raw_nonzero());
     let stat = std::fs::read_to_string(format!("{process}/stat"));
@@ -463,7 +463,7 @@ fn is_alive(pid: Pid) -> bool {
     stat.is_ok_and(|stat| !stat.contains(") Z ") || threads() > 1)
 }
 
-/// Runs a program to its end within a time and returns what it wrote to standard error.
+/// Starts a node that must exit with an error in time, and returns its standard error.
 pub fn refused_start(config: &Path, within: Duration) -> anyhow::Result<String> {
     let mut child = Command::new(program("twinkeepd")?)
         .args(["run", "--config"])

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::network::Network;
 use crate::{Cluster, Node, program};
 
-/// Pause between two looks at a process that is to end.
+/// The poll interval while waiting for a process to exit.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The process of a node or a script; it is killed when this is dropped.
@@ -15,14 +15,14 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Process(pub(crate) Child);
 
 impl Cluster {
-    /// Starts a node without waiting for what becomes of it. What it says is added to its [`Cluster::messages`].
+    /// Starts a node without waiting for it to serve. Its output is appended to its [`Cluster::messages`].
     ///
     /// For clusters on loopback. Neither [`Cluster::kill`] nor [`Cluster::start_all`] knows of this process.
     pub fn spawn(&self, node: &Node) -> anyhow::Result<Process> {
         self.spawn_in(None, node)
     }
 
-    /// Starts a node as [`Cluster::spawn`] does, in its zone of the network that the cluster stands in, if there is one.
+    /// As [`Cluster::spawn`], in the node's zone of a network, if one is given.
     pub fn spawn_in(&self, network: Option<&Network>, node: &Node) -> anyhow::Result<Process> {
         let folder = self.path(&node.name);
         let messages =
@@ -43,7 +43,7 @@ impl Cluster {
 }
 
 impl Process {
-    /// Waits until the node has ended by itself; `None` if it still runs at the deadline.
+    /// Waits until the node exits by itself; `None` if it is still running at the deadline.
     pub async fn ended(&mut self, deadline: Instant) -> anyhow::Result<Option<ExitStatus>> {
         loop {
             let status = self.0.try_wait()?;
@@ -57,7 +57,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! A real Prometheus, asked over its own interface.
+//! A real Prometheus, queried through its HTTP API.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,13 +10,13 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Longest wait for an answer over HTTP.
+/// Longest wait for an HTTP response.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for Prometheus to start.
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// Returns one of Prometheus' programs: from the path, or where scripts/setup unpacked it. `None`, said in
-/// one line, when there is none.
+/// Finds one of Prometheus' programs in `PATH`, or where scripts/setup unpacked it. Prints a notice and returns `None`
+/// if it is missing.
 pub fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
@@ -34,7 +34,7 @@ pub fn tool(name: &str) -> Option<PathBuf> {
 pub fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, ANSWER_MAX)?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
-    // By HTTP 1.0 the answer comes in one piece and ends with the connection.
+    // With HTTP/1.0 the response is not chunked, and ends with the connection.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -52,7 +52,7 @@ pub struct Prometheus {
     data: TempDir,
 }
 
-/// What a rule says.
+/// A recording or alerting rule.
 #[derive(Debug)]
 pub struct Rule {
     /// Its name.
@@ -66,7 +66,7 @@ pub struct Rule {
 }
 
 impl Prometheus {
-    /// Starts a Prometheus with a configuration, on a free port of the loopback.
+    /// Starts Prometheus with a configuration, on a free loopback port.
     pub fn start(program: &Path, config: &Path) -> anyhow::Result<Self> {
         let data = tempfile::Builder::new().prefix("twinkeep-prometheus-").tempdir()?;
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
@@ -122,7 +122,7 @@ impl Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        // It has nothing to keep.
+        // Its data is temporary, so it needs no clean shutdown.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -13,7 +13,7 @@ use crate::{Cluster, Node, Process, program, text};
 const EVENTUALLY_MAX: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How a command line ended.
+/// The result of a command line.
 #[derive(Debug)]
 pub struct Ran {
     /// The exit code.

@@ -1,5 +1,5 @@
-//! While a zone is lost and nothing else is wrong, and while it comes back, no call that uses a key fails through the client library
-//! or the agent (docs/reference/results.md, "Zone loss").
+//! During and after a zone loss without other faults, no crypto call fails through the client library or the agent
+//! (docs/reference/results.md, "Zone loss").
 
 use super::Verdict;
 use crate::history::{Caller, History, Outcome};

@@ -1,10 +1,10 @@
-//! Calls with one idempotency token are one change, however often it was sent.
+//! Groups calls by idempotency token: all attempts with one token are one change.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Call, CallKind, History, Micros, Outcome};
 
-/// All calls with one token, in the order in which they returned; one at least.
+/// All calls with one token, in the order in which they returned. Never empty.
 pub(super) struct Change<'h>(pub(super) Vec<&'h Call>);
 
 /// Returns the changes of a history.
@@ -28,12 +28,12 @@ impl<'h> Change<'h> {
         self.0[0].sent
     }
 
-    /// Returns the first call that tells what became of it.
+    /// Returns the first call with a known outcome.
     pub(super) fn decided(&self) -> Option<&'h Call> {
         self.0.iter().copied().find(|call| !call.outcome.is_failure())
     }
 
-    /// Tells whether it has happened, or nobody knows.
+    /// Tells whether the change was applied, or its outcome is unknown.
     pub(super) fn may_have_happened(&self) -> bool {
         match self.decided() {
             Some(call) => call.outcome.key().is_some(),

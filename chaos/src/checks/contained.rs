@@ -1,4 +1,5 @@
-//! None of the testbed's packets is on an outer interface of the host, where the same filter sees them on the testbed's own bridge.
+//! No packet of the testbed appears on an external interface of the host, although the same filter captures packets on
+//! the testbed's own bridge.
 
 use super::Verdict;
 use crate::history::{Captured, History};

@@ -1,5 +1,5 @@
-//! No ciphertext without a key, and no damaged key is used: whatever any node has encrypted gives its plaintext in the end
-//! (docs/internals/architecture.md, "Durability guarantees").
+//! Every ciphertext that any node returned decrypts to its plaintext at the end of the run, so no key was lost or
+//! damaged (docs/internals/architecture.md, "Durability guarantees").
 
 use super::Verdict;
 use crate::history::{CallKind, History, Outcome};

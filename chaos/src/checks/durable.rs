@@ -1,5 +1,5 @@
-//! Nothing that a caller was shown is lost, and in the end all data nodes have the same (docs/internals/architecture.md,
-//! "Durability guarantees").
+//! No state that a caller has seen is lost, and all data nodes have the same state at the end
+//! (docs/internals/architecture.md, "Durability guarantees").
 
 use std::collections::BTreeMap;
 

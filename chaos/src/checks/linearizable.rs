@@ -1,7 +1,7 @@
-//! Changes of a key, and what every node shows of it in the end, have one order that agrees with the clock: linearizability, see
-//! [`twinkeep_testkit::history::linear`]. Each key is judged by itself.
+//! The changes of a key, and its final state on every node, are linearizable; see
+//! [`twinkeep_testkit::history::linear`]. Each key is checked separately.
 //!
-//! `DescribeKey` answers from the node's own state and promises less: [`super::monotonic`].
+//! `DescribeKey` reads the node's local state and has a weaker guarantee: [`super::monotonic`].
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) fn check(history: &History) -> Verdict {
     for listed in &history.listed {
         for key in &listed.keys {
             let returned = Some((listed.at, key_state(key.is_enabled, key.revision)));
-            // One whose creation nobody heard of was never changed.
+            // A key whose creation no caller saw was never changed.
             if let Some(calls) = by_key.get_mut(&*key.id) {
                 calls.push(KeyCall { called: listed.at, returned, operation: Operation::Read });
             }
@@ -41,10 +41,10 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict.needs_cases(history)
 }
 
-/// Returns a change with its key; none if it is known not to have been carried out, or its key is not known.
+/// Returns a change with its key, or `None` if it was certainly not applied or its key is unknown.
 fn as_call<'h>(change: &Change<'h>) -> Option<(&'h str, KeyCall)> {
     let decided = change.decided();
-    // The answer to a repetition shows the key as it is by then, so this goes by what was asked.
+    // The response to a retry shows the key's later state, so use the request.
     let (key, operation, made) = match change.ask() {
         CallKind::Flip { key, expected, .. } => {
             let event = if is_enabled_at(*expected) { KeyEvent::Disable } else { KeyEvent::Enable };
@@ -67,7 +67,7 @@ fn key_state(is_enabled: bool, number: u64) -> Response {
     )
 }
 
-/// No key has revision 0; [`super::monotonic`] says so of an answer that shows it.
+/// No key has revision 0; [`super::monotonic`] reports a response that shows it.
 fn revision(number: u64) -> Revision {
     Revision::new(number).unwrap_or(Revision::FIRST)
 }

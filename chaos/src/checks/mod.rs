@@ -29,13 +29,13 @@ use serde::Serialize;
 
 use crate::history::{History, Micros};
 
-/// How a history stands with one rule.
+/// The result of checking a history against one rule.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verdict {
-    /// That of its file or function.
+    /// The name of the check's file or function.
     pub(crate) name: &'static str,
     pub(crate) rule: &'static str,
-    /// How many cases were looked at, and what they are.
+    /// How many cases were checked, and what they are.
     pub(crate) cases: u64,
     pub(crate) unit: &'static str,
     pub(crate) violations: Vec<Violation>,
@@ -48,7 +48,7 @@ pub(crate) struct Violation {
     pub(crate) what: String,
 }
 
-/// Judges a history by every rule.
+/// Checks a history against every rule.
 pub(crate) fn check_history(history: &History) -> Vec<Verdict> {
     let rules = [
         linearizable::check,
@@ -89,7 +89,7 @@ impl Verdict {
         }
     }
 
-    /// Counts it as a violation that a run which came to its end has had no case: its callers have not done their work.
+    /// Adds a violation if a completed run had no case, because then the workload did not work.
     fn needs_cases(mut self, history: &History) -> Self {
         if self.cases == 0 && !history.is_aborted() {
             self.add_violation(history.length(), "there was no case to look at".to_owned());

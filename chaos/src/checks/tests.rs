@@ -1,4 +1,4 @@
-//! A small history that keeps every rule, and for each rule a change of it that breaks that one.
+//! A small valid history, and for each rule a modification that violates it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::history::{
 };
 use crate::plan::{Node, Zone};
 
-/// Places in the good history's calls.
+/// Indexes into the valid history's calls.
 const CREATE: usize = 0;
 const FIRST_USE: usize = 1;
 const DISABLE: usize = 2;
@@ -130,7 +130,7 @@ fn good() -> History {
     }
 }
 
-/// Returns the rules that the good history breaks once it is changed.
+/// Returns the rules that the valid history violates after a modification.
 pub(super) fn broken_by(change: impl FnOnce(&mut History)) -> Vec<&'static str> {
     let mut history = good();
     change(&mut history);

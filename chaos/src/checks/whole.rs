@@ -1,4 +1,4 @@
-//! Liveness: once nothing goes wrong any more, five voters follow one leader in sync within 30 s.
+//! Liveness: within 30 s after the faults end, five voters follow one leader in sync mode.
 
 use super::Verdict;
 use crate::history::History;

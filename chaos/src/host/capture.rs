@@ -1,7 +1,7 @@
-//! Shows that a testbed's traffic stays inside it: tcpdump listens on the host's outer interfaces for the testbed's addresses, and
-//! for nothing else. Another one with the same filter listens on a bridge of the testbed, since a deaf one would hear nothing too.
+//! Shows that no traffic leaves the testbed: tcpdump captures only the testbed's addresses on the host's external
+//! interfaces. As a control, a second tcpdump with the same filter captures on a bridge of the testbed.
 //!
-//! The networks do not masquerade, so that a packet that left would still carry such an address.
+//! The networks do not masquerade, so a leaked packet would still carry such an address.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -14,10 +14,10 @@ use crate::history::Captured;
 use crate::plan::Plan;
 use crate::wire::output;
 
-/// Packets after which a listener has heard enough.
+/// Packets after which a capture stops.
 const PACKETS_MAX: &str = "1000";
 
-/// The listeners; none where this user may not listen.
+/// The running captures; empty if this user may not capture.
 pub(super) struct Capture {
     outer: Vec<Listener>,
     inner: Option<Listener>,
@@ -38,7 +38,7 @@ impl Capture {
         let outer = interfaces(&["show", "default"])?.into_iter();
         let outer =
             outer.map(|interface| Listener::start(interface, plan, &["--no-promiscuous-mode"]));
-        // A bridge shows what it passes on only in promiscuous mode.
+        // A bridge shows forwarded packets only in promiscuous mode.
         let listen = |bridge| Listener::start(bridge, plan, &[]);
         let mut inner =
             interfaces(&["get", &plan.router(None).to_string()])?.into_iter().map(listen);
@@ -55,7 +55,7 @@ impl Capture {
 }
 
 impl Listener {
-    /// Returns once it listens.
+    /// Returns once tcpdump is capturing.
     fn start(interface: String, plan: Plan, options: &[&str]) -> anyhow::Result<Self> {
         let mut command = Command::new("tcpdump");
         command.args(["-i", &interface, "--immediate-mode", "-n", "-c", PACKETS_MAX]).args(options);
@@ -75,7 +75,7 @@ impl Listener {
         Ok(listener)
     }
 
-    /// Returns how many packets it has heard.
+    /// Returns how many packets were captured.
     fn end(mut self) -> anyhow::Result<u64> {
         kill_process(Pid::from_child(&self.tcpdump), Signal::INT)?;
         let mut said = String::new();
@@ -97,7 +97,7 @@ impl Drop for Listener {
     }
 }
 
-/// Returns the interfaces of what `ip route` shows.
+/// Returns the interfaces in the output of `ip route`.
 fn interfaces(arguments: &[&str]) -> anyhow::Result<Vec<String>> {
     let routes: Vec<Value> = serde_json::from_str(&output(
         Command::new("ip").args(["-json", "route"]).args(arguments),

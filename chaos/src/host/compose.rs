@@ -1,4 +1,4 @@
-//! One testbed's containers, networks and volume, by docker-compose.
+//! Manages one testbed's containers, networks and volume with docker-compose.
 
 use std::io::{IsTerminal, Write};
 use std::path::Path;
@@ -12,14 +12,14 @@ use crate::wire::output;
 
 const FILE: &str = include_str!("../../../deploy/testbed/docker-compose.yml");
 
-/// A project of docker-compose.
+/// A docker-compose project.
 pub(crate) struct Compose {
     project: String,
     plan: Plan,
 }
 
 impl Compose {
-    /// Returns the testbed that is driven by hand: the one that `$TWINKEEP_TESTBED` names, or this machine's.
+    /// Returns the testbed for manual use: the one that `$TWINKEEP_TESTBED` names, or this machine's default.
     pub(crate) fn manual_testbed() -> Self {
         Self::named(
             std::env::var("TWINKEEP_TESTBED").unwrap_or_else(|_| "twinkeep-testbed".to_owned()),
@@ -30,15 +30,15 @@ impl Compose {
         Self { project, plan: Plan::new(0) }
     }
 
-    /// Makes everything, in the first free slot from one on, and waits until the cluster has begun.
+    /// Creates the testbed in the first free slot from `first_slot`, and waits until the cluster is initialized.
     pub(crate) fn up(&mut self, first_slot: u8) -> anyhow::Result<Plan> {
         let image =
             std::env::var("TWINKEEP_IMAGE").unwrap_or_else(|_| "twinkeep-testbed".to_owned());
-        // Compose would ask a registry for it.
+        // Compose would try to pull a missing image.
         output(Command::new("docker").args(["image", "inspect", &image])).context(
             "there is no image for a testbed: `make testbed-up` and `make chaos` build it",
         )?;
-        // What a restart of the host has left has no disks any more.
+        // Containers that are left from before a host restart have lost their disks.
         self.down()?;
         eprintln!("testbed: seven containers start, and a cluster begins in them");
         for step in 0..Plan::SLOTS {
@@ -48,7 +48,7 @@ impl Compose {
                     output(&mut self.in_client_container(["inside", "ready"].map(String::from)))?;
                     return Ok(self.plan);
                 }
-                // Docker gives a range to one network only.
+                // Docker assigns an address range to only one network.
                 Err(error) if error.to_string().contains("overlaps") => self.down()?,
                 Err(error) => return Err(error),
             }
@@ -69,7 +69,7 @@ impl Compose {
         state.is_ok_and(|state| state.trim() == "true")
     }
 
-    /// Runs this program among the clients, with this one's input and output, and ends as it does.
+    /// Runs this program in the clients' container with this process's standard streams, and returns its exit code.
     pub(crate) fn forward(
         &self,
         arguments: impl IntoIterator<Item = String>,
@@ -88,7 +88,7 @@ impl Compose {
             .map_or(ExitCode::FAILURE, ExitCode::from))
     }
 
-    /// Returns the command that runs this program among the clients.
+    /// Returns the command that runs this program in the clients' container.
     pub(super) fn in_client_container(
         &self,
         arguments: impl IntoIterator<Item = String>,
@@ -98,10 +98,10 @@ impl Compose {
         command
     }
 
-    /// Copies a file or folder of the volume into a folder of the host.
+    /// Copies a file or directory from the volume to a directory of the host.
     pub(super) fn fetch(&self, name: &str, folder: &Path) -> anyhow::Result<()> {
         let from = format!("{}:{}", self.clients(), testbed::path(name).display());
-        // A relative path with a colon would be a container's.
+        // Docker would read a relative path with a colon as a container's path.
         output(Command::new("docker").args(["cp", &from]).arg(folder.canonicalize()?)).map(drop)
     }
 

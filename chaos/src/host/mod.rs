@@ -1,4 +1,4 @@
-//! What happens outside the containers: they are made and removed, and what a run leaves is kept.
+//! The host's part: creates and removes the containers, and saves the output of a run.
 
 mod capture;
 mod compose;
@@ -18,7 +18,7 @@ pub(crate) use self::compose::Compose;
 use crate::history::{self, Event, Recorder};
 use crate::report;
 
-/// How long, from which seed, and where the report goes.
+/// The duration, seed and report directory of a run.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Chaos {
     /// How long to inject faults, such as 3m or 1h.
@@ -35,7 +35,7 @@ pub(crate) struct Chaos {
     out: PathBuf,
 }
 
-/// Starts the testbed that is driven by hand.
+/// Starts the testbed for manual use.
 pub(crate) fn up() -> anyhow::Result<()> {
     let mut compose = Compose::manual_testbed();
     if !compose.is_up() {
@@ -51,7 +51,7 @@ pub(crate) fn up() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes the testbed that is driven by hand.
+/// Removes the testbed for manual use.
 pub(crate) fn down() -> anyhow::Result<()> {
     let compose = Compose::manual_testbed();
     let was_up = compose.is_up();
@@ -70,7 +70,7 @@ impl Chaos {
         }
         let drawn = RandomState::new().hash_one(0);
         let seed = self.seed.unwrap_or(drawn % 1_000_000);
-        // What an earlier run of the seed has left may be all there is of a defect.
+        // An earlier run with this seed may hold the only evidence of a defect.
         let mut names = (2..).map(|number| format!("chaos-{seed}-{number}"));
         let mut folder = self.out.join(format!("chaos-{seed}"));
         while folder.exists() {
@@ -93,14 +93,14 @@ impl Chaos {
         Ok(verdict)
     }
 
-    /// Has a new testbed live through the run, and fetches its history and logs, also where it fails or is interrupted.
+    /// Runs in a new testbed, and fetches the history and logs, even if the run fails or is interrupted.
     async fn run_in_new_testbed(
         &self,
         compose: &mut Compose,
         seed: u64,
         folder: &Path,
     ) -> anyhow::Result<()> {
-        // From here on a signal ends the run and not this process, which has containers to remove.
+        // From here on a signal ends only the run, because this process still has to remove the containers.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let mut signals = Signals::unless_ignored(&kinds);
         let plan = compose.up(std::process::id().to_le_bytes()[0])?;

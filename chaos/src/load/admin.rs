@@ -1,5 +1,5 @@
-//! Those who change keys. Each change names the revision that it expects and has a token; it is sent again where nobody knows what
-//! became of it, and now and then where everybody does.
+//! The callers that change keys. Each change has an expected revision and an idempotency token. It is usually retried
+//! after an unknown outcome, and sometimes after a known one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::history::{CallKind, Caller, ObservedKey, Outcome, is_enabled_at};
 
 /// Longest pause between two calls, in milliseconds.
 const PAUSE_MAX_MS: u64 = 100;
-/// How many of the newest keys are changed: few, so that admins get in each other's way.
+/// How many of the newest keys are changed: few, so that the admins conflict.
 const CHANGED_KEYS: usize = 4;
-/// The shares of calls that are sent again: of those whose outcome is unknown, and of the others.
+/// The shares of calls that are retried: after an unknown outcome, and after a known one.
 const UNKNOWN_REPEATED: f64 = 0.7;
 const KNOWN_REPEATED: f64 = 0.1;
 
@@ -38,7 +38,7 @@ pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client
     }
 }
 
-/// Draws a call: one in ten creates a key, three describe one, and the rest disable or enable one.
+/// Generates a call: one in ten creates a key, three describe one, and the rest disable or enable one.
 fn random_call(shared: &Shared, random: &mut StdRng) -> CallKind {
     let token = hex::encode(random.random::<[u8; 16]>());
     let keys = shared.keys.lock();

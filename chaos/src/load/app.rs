@@ -1,4 +1,4 @@
-//! How callers find a cluster, and who they are.
+//! Endpoints and credentials for the workload's clients.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use twinkeep_client::{Builder, Client};
 
 use crate::plan::{Node, Plan};
 
-/// The caller `app`, who may do everything with keys.
+/// The caller `app`, which has every permission on keys.
 pub(crate) struct App {
     pub(super) plan: Plan,
     callers: PathBuf,
@@ -18,7 +18,7 @@ impl App {
         Self { plan, callers: callers.to_owned() }
     }
 
-    /// Begins a client that knows all data nodes.
+    /// Returns a builder for a client of all data nodes.
     pub(crate) fn everywhere(&self) -> Builder {
         with_all_nodes(caller_in(&self.callers, "app"), self.plan)
     }
@@ -29,7 +29,7 @@ impl App {
     }
 }
 
-/// Begins a client of a caller whose files are in a folder, without endpoints.
+/// Returns a builder with a caller's files from a directory, without endpoints.
 pub(crate) fn caller_in(callers: &Path, name: &str) -> Builder {
     let file = |ending| callers.join(format!("{name}.{ending}"));
     Client::builder()
@@ -37,14 +37,14 @@ pub(crate) fn caller_in(callers: &Path, name: &str) -> Builder {
         .identity_files(file("pem"), file("key"))
 }
 
-/// Gives a client all data nodes.
+/// Adds all data nodes as endpoints.
 pub(crate) fn with_all_nodes(builder: Builder, plan: Plan) -> Builder {
     Node::DATA.into_iter().fold(builder, |builder, node| {
         builder.endpoint_in(node.zone().to_string(), plan.client_address(node).to_string())
     })
 }
 
-/// Finishes a client that asks one node, once, and takes whatever state that has.
+/// Builds a client that makes one attempt at one node, and accepts any state.
 pub(crate) fn pinned(builder: Builder, plan: Plan, node: Node) -> anyhow::Result<Client> {
     let address = plan.client_address(node).to_string();
     let client = builder.endpoint(&address).follow_topology(false).health_probes(false).build()?;

@@ -12,23 +12,24 @@ use super::{App, Ciphertext, Shared, seen};
 use crate::history::{Event, Listed, ObservedKey, Opened};
 use crate::plan::Node;
 
-/// Time of each call: nobody is in a hurry any more.
+/// Deadline of each call. It is generous, because latency no longer matters.
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// Ciphertexts in one call.
 const BATCH: usize = 64;
 /// Keys that are enabled at a time.
 const ENABLED_AT_ONCE: usize = 16;
-/// How many ciphertexts that do not open are described.
+/// How many decryption failures are described.
 const WRONG_MAX: usize = 20;
 /// The start of a ciphertext, up to its key id and version (docs/reference/formats.md).
 const KEY_HEADER_BYTES: usize = 24;
 
-/// Lists the keys of every data node. Then enables all, which the history does not tell, and opens every ciphertext at one of them.
+/// Lists the keys of every data node. Then enables all keys, without recording that, and decrypts every ciphertext at
+/// one node.
 pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     let client = app.everywhere().build()?.with_deadline(CALL_MAX);
     let at =
         |node| client.at(&app.plan.client_address(node).to_string()).context("an address is one");
-    // A change that changes nothing: the state of its answer holds every earlier one, and all nodes are asked for that.
+    // A no-op write: its state index covers every earlier write, and all nodes are read at that index.
     enable(&client, &shared.steady_key).await?;
     let mut keys = Vec::new();
     for node in Node::DATA {

@@ -1,10 +1,10 @@
-//! The callers of a run. Every call of theirs goes into the history.
+//! The main workload. The history records every call.
 //!
-//! | who | does | shows |
+//! | caller | calls | shows |
 //! |---|---|---|
 //! | an application in each zone | encrypts and decrypts with one key that is never changed | what users of the library notice |
-//! | a probe for each data node | encrypts with the newest keys, enabled or not | what each node would do for whoever reaches it |
-//! | three admins | create, disable, enable and describe a few keys, against each other | whether changes have one order |
+//! | a probe for each data node | encrypts with the newest keys, enabled or not | what each node serves to a client that reaches it |
+//! | three admins | create, disable, enable and describe a few keys concurrently | whether writes are linearizable |
 
 mod admin;
 mod agent;
@@ -32,36 +32,36 @@ use crate::history::{Call, CallKind, Caller, Event, Micros, ObservedKey, Outcome
 use crate::plan::{Node, Zone};
 
 const ADMINS: u8 = 3;
-/// Time of a change: a disable may have to wait for a freshness lease to run out.
+/// Deadline of a write: a disable may have to wait for a freshness lease to expire.
 const CHANGE_MAX: Duration = Duration::from_secs(4);
-/// Time of a probe's call.
+/// Deadline of a probe's call.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 /// How much of an error's text is kept, in characters.
 const ERROR_CHARS_MAX: usize = 160;
 
-/// The callers at work.
+/// The running workload.
 pub(crate) struct Load {
     pub(crate) shared: Arc<Shared>,
     callers: Mutex<JoinSet<()>>,
 }
 
-/// What callers know together.
+/// State that the callers share.
 pub(crate) struct Shared {
     history: Arc<Recorder>,
-    /// The applications' key, which has the instance's grace.
+    /// The applications' key, which has the instance's grace period.
     pub(crate) steady_key: String,
     /// The admins' keys as last seen, oldest first. They are `fail_closed`.
     keys: Mutex<Vec<ObservedKey>>,
-    /// The newest state that an admin has heard of.
+    /// The highest state index that an admin has seen.
     state_index: AtomicU64,
     ciphertexts: Mutex<Vec<Ciphertext>>,
-    /// For each node, when the last probe was sent that it answered.
+    /// For each node, the send time of the last probe that it served.
     served: [AtomicU64; Node::ALL.len()],
     serial: AtomicU64,
     is_over: AtomicBool,
 }
 
-/// A ciphertext that was given out.
+/// A ciphertext that a node returned.
 #[derive(Clone)]
 struct Ciphertext {
     /// Its plaintext, big-endian.
@@ -122,7 +122,7 @@ impl Load {
 }
 
 impl Shared {
-    /// Tells whether a node has answered a probe that was sent after some time.
+    /// Tells whether a node has served a probe that was sent after `since`.
     pub(crate) fn has_served(&self, node: Node, since: Micros) -> bool {
         self.served[node as usize].load(Ordering::Relaxed) > since
     }
@@ -131,7 +131,7 @@ impl Shared {
         !self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Makes a call, which has not begun yet, and writes it down.
+    /// Runs a call that has not started yet, and records it.
     async fn record(
         &self,
         caller: Caller,
@@ -154,7 +154,7 @@ impl Shared {
         outcome
     }
 
-    /// Has a client ask for all that admins have heard of, and tells them what it has heard.
+    /// Exchanges state indexes between a client and the other admins.
     fn share_state(&self, client: &Client) {
         client.require_state_index(
             self.state_index.fetch_max(client.state_index(), Ordering::Relaxed),

@@ -1,4 +1,5 @@
-//! Those who use keys. They call at a steady rate, whether earlier calls have returned or not, as the world does.
+//! The callers that use keys. The load is open-loop: calls are sent at a fixed rate, whether or not earlier ones have
+//! returned.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use crate::plan::{Node, Zone};
 /// Time between two calls of an application, and of a probe.
 const APPLICATION_INTERVAL: Duration = Duration::from_millis(20);
 const PROBE_INTERVAL: Duration = Duration::from_millis(40);
-/// Among how many of the newest keys a probe chooses: some seconds' worth, so that it meets keys that stay disabled.
+/// How many of the newest keys a probe chooses from: several seconds' worth, so that some of them stay disabled.
 const PROBED_KEYS: usize = 16;
-/// Where a ciphertext has what was drawn for it (docs/reference/formats.md).
+/// The offsets of the random bytes in a ciphertext (docs/reference/formats.md).
 const SALT: Range<usize> = 24..40;
 const IV: Range<usize> = 72..84;
 
@@ -35,7 +36,7 @@ impl Cipher for Client {
     async fn ciphertext_of(&self, key_id: String, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
         let plaintext = plaintext.to_vec().into();
         let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
-        // Copied, since it would keep the whole buffer of its connection.
+        // Copied, because a slice would keep the connection's whole buffer alive.
         Ok(self.encrypt(request).await?.ciphertext.to_vec())
     }
 

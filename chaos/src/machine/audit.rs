@@ -1,4 +1,4 @@
-//! The audit logs of nodes that were replaced. No later start has marked how they ended.
+//! Checks the audit logs of replaced nodes. No restart has marked the end of those logs.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use twinkeep_audit::{Finding, verify};
 
 use super::DATA;
 
-/// Returns, for each log that `twinkeep heal` has set aside, what is wrong with it but for the end that a crash leaves.
+/// Returns the findings for each log that `twinkeep heal` has set aside, except for the torn end that a crash leaves.
 pub(super) fn replaced_log_findings() -> anyhow::Result<Vec<Vec<String>>> {
     let mut logs = Vec::new();
     for entry in fs::read_dir(DATA)? {

@@ -1,4 +1,4 @@
-//! Where bits are flipped: in what a node reads again, since a flip in padding or in a file that is about to go shows nothing.
+//! Flips bits in data that a node reads again. A flip in padding or in an obsolete file would go unnoticed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use twinkeep_testkit::crashfs::CrashFs;
 
-/// A table file of RocksDB begins with a block of rows that is longer than this.
+/// A RocksDB table file begins with a data block that is longer than this.
 const FIRST_BLOCK_BYTES: usize = 24;
 /// A write-ahead log is made of blocks of this size, whose last six bytes may be padding.
 const WAL_BLOCK_BYTES: usize = 32 << 10;
 
-/// What is damaged.
+/// The kind of data to damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 pub(crate) enum Part {
     /// The table files of the state.
@@ -28,7 +28,7 @@ pub(crate) enum Part {
     Vote,
 }
 
-/// Flips one bit in each file that holds the part, and returns which.
+/// Flips one bit in each file that holds the part, and returns those files.
 pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<String>> {
     let folder = match part {
         Part::Sst => "state",
@@ -48,7 +48,7 @@ pub(super) fn flip(disk: &CrashFs, part: Part, seed: u64) -> anyhow::Result<Vec<
     Ok(flipped)
 }
 
-/// Returns the byte of a file that is damaged, if any is.
+/// Returns the offset of the byte to damage, or `None` to skip the file.
 fn target_offset(part: Part, kind: &str, bytes: &[u8], random: &mut StdRng) -> Option<usize> {
     let mut below = |end: usize| (end > 0).then(|| random.random_range(0..end));
     match (part, kind) {
@@ -71,7 +71,7 @@ fn files_below(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         match entry?.path() {
-            // A snapshot that was not finished goes at the next start.
+            // An unfinished snapshot is deleted at the next start.
             path if path.to_string_lossy().contains("/work-") => {}
             path if path.is_dir() => files.extend(files_below(&path)?),
             path => files.push(path),

@@ -1,7 +1,8 @@
-//! A node's container: the machine that `twinkeepd` runs on, with a disk and a wall clock that can be made to fail.
+//! A node's container: the machine that runs `twinkeepd`, with fault injection for its disk and wall clock.
 //!
-//! Faults are *held*, each under its id, and the machine is as all that are held make it. So they overlap freely: a node that two
-//! faults have killed starts when both have ended. The disk is [`CrashFs`], in this process's memory; the clock is libfaketime's.
+//! Each fault is *held* under an id, and the machine's state is the combination of all held faults. Faults can
+//! therefore overlap: a node that two faults have killed restarts when both are released. The disk is [`CrashFs`], in
+//! this process's memory; the clock is libfaketime's.
 
 mod audit;
 mod damage;
@@ -31,70 +32,70 @@ use crate::wire::{self, shell};
 pub(crate) const DATA: &str = "/var/lib/twinkeep";
 /// The node's configuration.
 const CONFIG: &str = "/etc/twinkeep/twinkeepd.toml";
-/// What it adds to the plan's: snapshots are frequent, so that a node that was away for a fault's time needs one.
+/// Added to the plan's configuration: frequent snapshots, so that a node that was down during a fault needs one.
 const SNAPSHOTS: &str = "\n[snapshot]\nevery-entries = 600\nkept-entries = 200\n";
 /// The pass that the node joins with.
 pub(crate) const PASS: &str = "/etc/twinkeep/node.pass";
-/// Where libfaketime reads by how much the wall clock is wrong.
+/// The file from which libfaketime reads the wall clock's offset.
 const CLOCK: &str = "/run/clock";
 
-/// What a machine is asked.
+/// A request to a machine.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Begins a fault, or changes the one of this id.
+    /// Injects a fault, or replaces the fault with this id.
     Hold(FaultId, MachineFault),
-    /// Ends one, or all. The node starts if nothing holds it down, also one that had ended by itself.
+    /// Releases one fault, or all. The node starts unless another fault keeps it down, even if it had exited by itself.
     Release(Option<FaultId>),
-    /// Starts the node, if nothing holds it down.
+    /// Starts the node, unless a fault keeps it down.
     Start,
-    /// Kills the node, and has it started by [`Request::Start`] alone.
+    /// Kills the node. Only [`Request::Start`] starts it again.
     Disable,
     /// Unseals a running data node again, in the background.
     Unseal,
-    /// Says which program is started from now on.
+    /// Selects the build for later starts.
     Use(Build),
     /// Takes a copy of the disk.
     CopyDisk,
-    /// Puts that copy back. The node has to be held down.
+    /// Restores that copy. A fault must be keeping the node down.
     PutCopyBack,
-    /// Flips bits, drawn from a seed; the answer says which. The node has to be held down.
+    /// Flips bits that a seed selects, and returns which. A fault must be keeping the node down.
     Flip(Part, u64),
-    /// Checks the audit logs that healing has set aside; the answer has what is wrong with each.
+    /// Verifies the audit logs that `twinkeep heal` has set aside, and returns the findings for each.
     CheckAuditAside,
-    /// Runs a line of shell; the answer is what it printed.
+    /// Runs a shell script, and returns its output.
     Shell(String),
-    /// The answer is a [`NodeStatus`].
+    /// Returns a [`NodeStatus`].
     Look,
 }
 
-/// What can be wrong with a machine.
+/// A fault of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum MachineFault {
     /// SIGKILL; the disk keeps what was written.
     Killed,
-    /// The same, and the disk loses or tears what was not synced.
+    /// SIGKILL; the disk loses or tears unsynced writes.
     PowerCut,
     /// SIGTERM.
     Drained,
     /// SIGSTOP.
     Stopped,
-    /// Each sync takes so long.
+    /// Each sync takes this long.
     SlowDisk(Duration),
     FullDisk,
     FailingSyncs,
-    /// The wall clock is ahead by so many milliseconds, within a second.
+    /// The wall clock is ahead by this many milliseconds. Takes effect within a second.
     ClockAhead(i64),
 }
 
-/// How a node is.
+/// The status of a node's process.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct NodeStatus {
     pub(crate) runs: bool,
-    /// Each time that it has ended without being told to, oldest first.
+    /// Its unrequested exits, oldest first.
     pub(crate) ends: Vec<Exit>,
 }
 
-/// Is the machine of a node until the container ends. The node is not started before somebody asks for that.
+/// Runs a node's machine until the container stops. The node starts only on request.
 pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
     testbed::route_through(plan, Some(node.zone()))?;
     let buckets = testbed::path(BUCKETS);
@@ -132,7 +133,7 @@ pub(crate) fn serve(plan: Plan, node: Node) -> anyhow::Result<()> {
         ends: Vec::new(),
     });
     wire::serve(&testbed::socket(node), |request| match request {
-        // It may take long, and ask this machine for something meanwhile.
+        // The script may take long, and may send requests to this machine.
         Request::Shell(script) => Ok(json!(shell(&script)?)),
         Request::CheckAuditAside => Ok(json!(audit::replaced_log_findings()?)),
         request => machine.lock().handle(request),
@@ -191,7 +192,7 @@ impl Machine {
 
     fn hold(&mut self, fault: FaultId, fault_kind: MachineFault) -> anyhow::Result<()> {
         self.faults.insert(fault, fault_kind);
-        // One that stands still would never get to its end.
+        // A paused process cannot handle SIGTERM.
         let signal = match fault_kind {
             MachineFault::Drained if !self.has(MachineFault::Stopped) => Signal::TERM,
             MachineFault::Drained | MachineFault::Killed | MachineFault::PowerCut => Signal::KILL,
@@ -211,7 +212,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Makes disk, clock and a process that runs what the faults say.
+    /// Applies the held faults to the disk, the clock and the running process.
     fn follow_faults(&mut self) -> anyhow::Result<()> {
         let (mut disk_faults, mut ahead_ms) = (DiskFaults::default(), 0);
         for fault_kind in self.faults.values() {

@@ -19,10 +19,10 @@ use crate::wire::output;
 
 /// Where the image has the `twinkeepd` of another build, if it was given one.
 pub(crate) const OTHER_BUILD: &str = "/opt/other/twinkeepd";
-/// How long a node has to end when it is told to, as under systemd, and how often that is looked for.
+/// Time for a node to exit on request, as under systemd, and the poll interval.
 const EXIT_MAX: Duration = Duration::from_secs(60);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Pause between two tries to unseal.
+/// Pause between attempts to unseal.
 const UNSEAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Which `twinkeepd`.
@@ -32,12 +32,12 @@ pub(crate) enum Build {
     Other,
 }
 
-/// How a node ended that nobody had told to, or that failed when told.
+/// An unrequested exit, or a failure during a requested one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Exit {
-    /// Exit code or signal, in words.
+    /// The exit code or signal, as text.
     pub(crate) status: String,
-    /// Its last line.
+    /// The node's last log line.
     pub(crate) said: String,
 }
 
@@ -85,12 +85,12 @@ impl Process {
         Ok(kill_process(Pid::from_child(&self.child), signal)?)
     }
 
-    /// Tells how it ended, if it has.
+    /// Returns the exit status, if the process has exited.
     pub(super) fn exit_status(&mut self) -> anyhow::Result<Option<Exit>> {
         Ok(self.child.try_wait()?.map(|status| self.describe(status)))
     }
 
-    /// Ends it and waits for that. Tells of any other end than the one that was asked for, and of one that does not come.
+    /// Signals the process and waits for it. Reports an unexpected exit status, or a timeout.
     pub(super) fn end(mut self, signal: Signal) -> anyhow::Result<Option<Exit>> {
         self.signal(signal)?;
         let began = Instant::now();
@@ -99,7 +99,7 @@ impl Process {
         }
         self.child.kill()?;
         let status = self.child.wait()?;
-        // One that has just started has no handler yet.
+        // A process that has just started has no signal handler yet.
         let is_as_asked = status.success() || status.signal() == Some(signal.as_raw());
         Ok((!is_as_asked).then(|| self.describe(status)))
     }
@@ -107,7 +107,7 @@ impl Process {
     fn describe(&self, status: ExitStatus) -> Exit {
         let messages = fs::read(&self.log).unwrap_or_default();
         let messages = String::from_utf8_lossy(&messages);
-        // Other threads may have written something behind the reason.
+        // Other threads may have logged after the fatal error.
         let own = messages.lines().rev().take_while(|line| !line.starts_with("testbed: "));
         let reason = own.clone().find(|line| line.starts_with("twinkeepd: "));
         let said = reason.or(own.clone().next()).unwrap_or_default().to_owned();
@@ -115,9 +115,9 @@ impl Process {
     }
 }
 
-/// Gives a node shares until it is unsealed or gone.
+/// Submits shares until the node is unsealed or has exited.
 fn unseal(pid: u32) {
-    // One that has ended, and was not waited for yet, has no program any more.
+    // A zombie process has no command line.
     let is_gone = || fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
     let socket = format!("{DATA}/admin.sock");
     for share in std::iter::repeat_with(testbed::share_files).flatten() {

@@ -13,17 +13,17 @@ use crate::history::{Caller, Fault, History, Micros, SECOND};
 use crate::plan::{Node, Zone};
 use crate::scenarios::{ALL, Class};
 
-/// The longest stretch in which faults have room for their words.
+/// The longest time range in which the faults' labels fit.
 const CLOSE: Micros = 120 * SECOND;
-/// The time over which failures are counted together: a round of faults and the calm around it.
+/// The window in which failures are summed: a round of faults and the quiet time around it.
 const OUTAGE: Micros = 20 * SECOND;
 /// Heights of a lane and of a panel.
 const LANE: f64 = 13.0;
 const PANEL: f64 = 62.0;
-/// Most slices of a stretch, and the shortest one.
+/// The most slices in a time range, and the shortest slice.
 const SLICES_MAX: u64 = 595;
 const SLICE_MIN: Micros = SECOND / 2;
-/// How many violations are marked in a stretch.
+/// The most violations that are marked in a time range.
 const MARKS_MAX: usize = 200;
 /// Range of the latency panel, in milliseconds.
 const LATENCY_MS: Range<f64> = 1.0..3000.0;
@@ -108,7 +108,7 @@ fn head(canvas: &mut Page, history: &History, verdicts: &[Verdict], violations: 
     canvas.y = 76.0 + 19.0 * rows as f64;
 }
 
-/// A stretch of a run.
+/// A time range of a run.
 struct TimeRange<'a> {
     history: &'a History,
     time: Range<Micros>,
@@ -164,7 +164,7 @@ impl TimeRange<'_> {
         }
     }
 
-    /// Gives each fault the first row in which its bar and its words have room.
+    /// Puts each fault in the first row with room for its bar and label.
     fn labelled_faults(&self, canvas: &mut Page) {
         let mut taken_until: Vec<f64> = Vec::new();
         for fault in self.faults() {

@@ -20,7 +20,7 @@ use crate::testbed::FRESHNESS_LEASE_MS;
 /// How many violations of one rule are printed.
 const SHOWN_MAX: usize = 5;
 
-/// Judges a history and writes its reports beside it. Ends with 1 if a rule is broken.
+/// Checks a history, and writes its reports in the same directory. Exits with 1 if a rule is violated.
 pub(crate) fn check_history(path: &Path) -> anyhow::Result<ExitCode> {
     let (history, folder) = (History::read(path)?, path.parent().unwrap_or(Path::new(".")));
     let verdicts = checks::check_history(&history);
@@ -142,7 +142,7 @@ fn add_resume_times(report: &mut Report, history: &History) {
     }
 }
 
-/// Returns for how long two faults or more were going on.
+/// Returns the total time during which two or more faults overlapped.
 fn overlapped(history: &History) -> Micros {
     let mut turns: Vec<_> =
         history.faults.iter().flat_map(|fault| [(fault.began, 1), (fault.ended, -1)]).collect();
@@ -155,7 +155,7 @@ fn overlapped(history: &History) -> Micros {
     total
 }
 
-/// Returns the command that plays the same schedule.
+/// Returns the command that repeats the same schedule.
 fn replay(Begun { seed, time_s, only }: &Begun) -> String {
     let only = only.as_ref().map(|name| format!(" ONLY={name}")).unwrap_or_default();
     format!("make chaos SEED={seed} MINUTES={}{only}", time_s.div_ceil(60))

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::history::{Call, History, Micros, SECOND};
 
-/// Some calls of a stretch of time, in slices of equal length.
+/// The calls of a time range, in slices of equal length.
 pub(super) struct Series {
     slice: Micros,
     pub(super) slices: Vec<Slice>,
@@ -15,7 +15,7 @@ pub(super) struct Series {
 pub(super) struct Slice {
     pub(super) answered: u32,
     pub(super) failed: u32,
-    /// How long the slowest answer took.
+    /// The highest latency.
     pub(super) longest: Micros,
 }
 
@@ -40,7 +40,7 @@ impl Series {
         Self { slice, slices }
     }
 
-    /// Returns something that each slice counts, by the second.
+    /// Returns a count of each slice as a rate per second.
     pub(super) fn rates(&self, count: impl Fn(&Slice) -> u32) -> Vec<f64> {
         self.slices
             .iter()

@@ -1,7 +1,8 @@
-//! The container that joins the networks, and where links fail. Nodes of one zone reach each other without it.
+//! The container that routes between the networks, and injects link faults. Nodes of one zone reach each other without
+//! it.
 //!
-//! Each fault is a chain of iptables. What is dropped or refused never leaves the kernel; what is held back goes to [`shaper`], since
-//! not every kernel has netem. The router's own default route is a black hole: nothing that is sent to it leaves the testbed.
+//! Each fault is an iptables chain. The kernel drops or rejects packets itself; delayed packets go to [`shaper`],
+//! because not every kernel has netem. The router's default route is a black hole, so no packet leaves the testbed.
 
 mod shaper;
 
@@ -19,21 +20,21 @@ use crate::plan::{Place, Plan};
 use crate::testbed::{self, FaultId};
 use crate::wire::{self, shell};
 
-/// What the router is asked.
+/// A request to the router.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Begins a fault.
+    /// Injects a fault.
     Hold(FaultId, Link),
-    /// Ends one, or all; the answer is how many packets have met them.
+    /// Releases one fault, or all, and returns how many packets they affected.
     Release(Option<FaultId>),
 }
 
-/// What happens to packets between some places and others.
+/// A fault of the links between two sets of endpoints.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Link {
     pub(crate) from: Vec<Place>,
     pub(crate) to: Vec<Place>,
-    /// Whether those that go back are left alone.
+    /// Whether the reverse direction is unaffected.
     pub(crate) is_one_way: bool,
     pub(crate) effect: Effect,
 }
@@ -41,11 +42,11 @@ pub(crate) struct Link {
 /// What happens to a packet.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Effect {
-    /// It vanishes.
+    /// The packet is dropped.
     Drop,
-    /// Its connection is reset.
+    /// The connection is reset.
     Refuse,
-    /// It may come late, twice or not at all.
+    /// The packet may be delayed, duplicated or lost.
     Shape(Shape),
 }
 
@@ -55,7 +56,7 @@ impl Link {
         Self { from: vec![one], to: others, is_one_way: false, effect }
     }
 
-    /// Returns source and destination of the packets that it is about.
+    /// Returns the source and destination ranges of the affected packets.
     fn ways(&self, plan: Plan) -> Vec<(Ipv4Net, Ipv4Net)> {
         let mut ways = Vec::new();
         for from in self.from.iter().map(|place| plan.range(*place)) {
@@ -68,7 +69,7 @@ impl Link {
     }
 }
 
-/// Routes until the container ends.
+/// Routes until the container stops.
 pub(crate) fn serve(plan: Plan) -> anyhow::Result<()> {
     shell("ip route replace blackhole default")?;
     let router = Router { plan, shaper: Shaper::start()?, faults: Mutex::default() };
@@ -112,7 +113,7 @@ impl Router {
 
 /// Returns the rules of a fault, for `iptables-restore`.
 fn chain(fault: FaultId, ways: &[(Ipv4Net, Ipv4Net)], effect: Effect) -> String {
-    // A packet that comes back from the queue meets no further rule, so those that end it stand first.
+    // A packet that returns from the queue skips the remaining rules, so rules that drop or reject come first.
     let (target, place) = match effect {
         Effect::Drop => ("-j DROP", "-I"),
         Effect::Refuse => ("-p tcp -j REJECT --reject-with tcp-reset", "-I"),
@@ -125,7 +126,7 @@ fn chain(fault: FaultId, ways: &[(Ipv4Net, Ipv4Net)], effect: Effect) -> String 
     rules + &format!("{place} FORWARD -j F{fault}\n")
 }
 
-/// Changes rules, all at one moment.
+/// Applies rules atomically.
 fn restore(rules: &str) -> anyhow::Result<()> {
     shell(&format!("iptables-restore --noflush <<END\n*filter\n{rules}COMMIT\nEND")).map(drop)
 }

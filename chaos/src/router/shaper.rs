@@ -17,11 +17,11 @@ use socket2::{Domain, Socket, Type};
 
 use crate::testbed::FaultId;
 
-/// How exactly packets leave on time.
+/// The resolution of packet delays.
 const TICK: Duration = Duration::from_micros(500);
-/// How much later than its neighbours a packet comes that is out of order.
+/// The extra delay of a reordered packet.
 const OVERTAKEN_BY: Duration = Duration::from_millis(15);
-/// Longest wait for a narrow link; what would wait longer is dropped, as by a full buffer.
+/// Longest queueing delay on a rate-limited link. Later packets are dropped, as by a full buffer.
 const BACKLOG_MAX: Duration = Duration::from_millis(500);
 /// The protocol of sockets that send whole packets, with their headers (`raw(7)`).
 const IPPROTO_RAW: i32 = 255;
@@ -32,7 +32,7 @@ const HELD_MAX: u32 = 16_384;
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Shape {
     pub(crate) delay: Duration,
-    /// Up to so much is added to the delay; packets stay in order.
+    /// The maximum random extra delay; packets stay in order.
     pub(crate) jitter: Duration,
     pub(crate) loss_percent: u32,
     pub(crate) reorder_percent: u32,
@@ -52,13 +52,13 @@ struct Direction {
     to: Ipv4Net,
     shape: Shape,
     random: StdRng,
-    /// When the link has sent all that it was given.
+    /// When the link has sent all queued packets.
     free_at: Instant,
     /// When the last packet in order leaves.
     last_at: Instant,
 }
 
-/// What becomes of a packet that is not lost.
+/// When and how often a packet is delivered.
 #[derive(Clone, Copy, Debug)]
 struct Delivery {
     leaves_at: Instant,
@@ -66,7 +66,8 @@ struct Delivery {
 }
 
 impl Shaper {
-    /// Takes the queue, and serves it in a thread whose end is that of the process: faults must not silently stop.
+    /// Binds the queue, and serves it in a thread. If that thread fails, the process exits: faults must not stop
+    /// silently.
     pub(super) fn start() -> anyhow::Result<Self> {
         let mut queue = Queue::open().context("the kernel has no NFQUEUE")?;
         queue.bind(0).context("the kernel has no NFQUEUE")?;
@@ -128,7 +129,7 @@ impl Shaper {
         }
     }
 
-    /// Sends a packet through each shaped link that it is on, one after the other. `None` if it is lost.
+    /// Passes a packet through each shaped link that it matches. Returns `None` if the packet is lost.
     fn fate(&self, packet: &[u8], now: Instant) -> Option<Delivery> {
         let (from, to) = addresses(packet)?;
         let mut ways = self.0.lock();
@@ -169,7 +170,7 @@ fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
 
 fn send_copy(raw: &Socket, packet: &[u8]) {
     if let Some((_, to)) = addresses(packet) {
-        // A copy that is lost is no harm.
+        // Losing a duplicate is harmless.
         let _ = raw.send_to(packet, &SocketAddrV4::new(to, 0).into());
     }
 }
@@ -180,7 +181,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Sends a thousand packets of a kilobit, one each millisecond; returns those that arrive, each with when it was sent.
+    /// Sends a thousand packets of a kilobit, one per millisecond. Returns those that arrive, each with its send time.
     fn through(shape: Shape) -> Vec<(Instant, Delivery)> {
         let shaper = Shaper::default();
         shaper.add(1, &[(Ipv4Net::default(), Ipv4Net::default())], shape);

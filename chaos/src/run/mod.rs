@@ -27,13 +27,13 @@ use crate::scenarios::{self, Class};
 use crate::tenant::{Database, Tenant};
 use crate::testbed::{self, CALLERS};
 
-/// How long nothing goes wrong before the first round, and between two.
+/// The time without faults before the first round, and between rounds.
 const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(3);
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// Shorter runs are smoke tests, and leave out PostgreSQL because of its setup time.
 const DATABASE_RUN_S_MIN: u64 = 60;
 
-/// What the host asks for; see [`crate::host::Chaos`].
+/// The options from the host; see [`crate::host::Chaos`].
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunOptions {
     seed: u64,
@@ -41,14 +41,14 @@ pub(crate) struct RunOptions {
     only: Option<String>,
 }
 
-/// What all scenes of a run share.
+/// State that all scenarios of a run share.
 struct SharedRun {
     plan: Plan,
     experiment: Experiment,
     runtime: Handle,
     /// Sends the timed writes of a zone loss. `None` if the tenant workload does not run.
     tenant_client: Option<Client>,
-    /// The nodes that have been given a reason to end in this round, with words of which they have to say some.
+    /// The nodes that may exit in this round, each with phrases of which its last log line must contain one.
     may_exit: Mutex<Vec<(Node, &'static [&'static str])>>,
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
 }
 
 impl SharedRun {
-    /// Plays rounds until the time is over, or the cluster does not become whole. Tells whether it is.
+    /// Runs rounds until the time is over or the cluster fails to recover. Tells whether the cluster is healthy.
     fn run_rounds(
         &self,
         schedule: Schedule,
@@ -146,9 +146,9 @@ impl SharedRun {
         self.promise(format!("the chain of {node}'s audit log is unbroken"), verified.map(drop));
     }
 
-    /// Plays the parts of one round side by side, and returns what each was.
+    /// Runs the scenarios of one round concurrently, and returns their descriptions.
     fn run_scenario(&self, parts: &[schedule::Part]) -> Vec<String> {
-        // The first part learns that the others are over when all of them have dropped their ends of this.
+        // The first scenario learns that the others have finished when all have dropped their senders.
         let (playing, others) = std::sync::mpsc::channel::<()>();
         let opening = &OnceLock::new();
         thread::scope(|threads| {
@@ -169,7 +169,7 @@ impl SharedRun {
         })
     }
 
-    /// Writes down which nodes have ended by themselves since the last look.
+    /// Records the nodes that have exited by themselves since the last check.
     fn note_exits(&self, seen: &mut BTreeMap<Node, usize>) -> anyhow::Result<()> {
         let may_exit = std::mem::take(&mut *self.may_exit.lock());
         for node in Node::ALL {

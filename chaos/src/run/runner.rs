@@ -23,23 +23,23 @@ use crate::router::{Effect, Link};
 use crate::tenant::TENANT;
 use crate::testbed::{self, FaultId, FaultSpec, until};
 
-/// Longest time that a node may go on with a disk that it must not go on with, once it hears its peers.
+/// Longest time that a node may keep running on an unusable disk, once it reaches its peers.
 const EXIT_MAX: Duration = Duration::from_secs(15);
-/// Entries by which a node has to get further, so that its peers have written down that it did.
+/// Entries that a node must acknowledge so that its peers persist its progress.
 const ADVANCE_ENTRIES: u64 = 20;
-/// How long one `twinkeep heal` waits for the new node, and how long it is typed again.
+/// How long one `twinkeep heal` waits for the new node, and how long the command is retried.
 const HEAL_WAIT: Duration = Duration::from_secs(10);
 const HEAL_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a write after a zone loss. An earlier round's fast clock can keep a revocation pending for a minute.
 const RESUME_MAX: Duration = Duration::from_secs(90);
 
-/// One scenario that is being played.
+/// A running scenario.
 pub(crate) struct Runner<'a> {
     stage: &'a SharedRun,
     part: &'a Part,
-    /// Set when the first scene of the round has prepared what it needs.
+    /// Set when the round's first scenario has finished its setup.
     opening: &'a OnceLock<()>,
-    /// Ends when the other scenes of the round have; only the first one has it.
+    /// Closed when the round's other scenarios have finished. Only the first scenario has it.
     others: Option<Receiver<()>>,
     pub(crate) random: StdRng,
     ends_at: Instant,
@@ -70,7 +70,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Plays the scenario, writes it down, and returns what went wrong in it.
+    /// Runs and records the scenario, and returns a description of its fault.
     pub(super) fn run_scenario(mut self) -> String {
         if self.others.is_none() {
             self.opening.wait();
@@ -89,7 +89,7 @@ impl<'a> Runner<'a> {
         what
     }
 
-    /// Draws a node: one time in three the leader, whoever that is.
+    /// Picks a random node: one time in three, the current leader.
     pub(crate) fn node(&mut self) -> Node {
         let (drawn, wants_leader) = (self.one_of(&Node::ALL), self.random.random_ratio(1, 3));
         self.stage.experiment.leader().filter(|_| wants_leader).unwrap_or(drawn)
@@ -100,7 +100,7 @@ impl<'a> Runner<'a> {
         self.stage.experiment.leader()
     }
 
-    /// Draws a zone with data.
+    /// Picks a random data zone.
     pub(crate) fn zone(&mut self) -> Zone {
         self.one_of(&Zone::DATA)
     }
@@ -109,13 +109,13 @@ impl<'a> Runner<'a> {
         *all.choose(&mut self.random).expect("scenarios choose from lists that they spell out")
     }
 
-    /// Draws a time, given in milliseconds.
+    /// Samples a duration from a range of milliseconds.
     pub(crate) fn time(&mut self, ms: Range<u64>) -> Duration {
         Duration::from_millis(self.random.random_range(ms))
     }
 
-    /// Says in a few words what goes wrong from now on. The scene's time counts from here, and the round's other scenes wait for
-    /// the first one's.
+    /// Marks the start of the fault, with a short description. The scenario's time budget starts here, and the round's
+    /// other scenarios wait until the first has called this.
     pub(crate) fn begin(&mut self, what: String) {
         self.what = what;
         (self.began, self.ends_at) =
@@ -123,7 +123,7 @@ impl<'a> Runner<'a> {
         self.opening.get_or_init(|| ());
     }
 
-    /// Waits until every node has acknowledged entries that nobody has now.
+    /// Waits until every node has acknowledged entries beyond the current end of the log.
     pub(crate) fn until_all_advance(&self) -> anyhow::Result<()> {
         let mark =
             || self.block_on(self.stage.experiment.until_healthy()).map_err(anyhow::Error::msg);
@@ -133,7 +133,7 @@ impl<'a> Runner<'a> {
         })
     }
 
-    /// Holds faults for all the time that is left.
+    /// Holds faults for the rest of the time budget.
     pub(crate) fn inject_until_end(
         &mut self,
         specs: impl IntoIterator<Item = FaultSpec>,
@@ -143,7 +143,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Begins the scenario, cuts a zone off, and then holds further faults for all the time that is left.
+    /// Starts the scenario, partitions a zone, and then holds further faults for the rest of the time budget.
     ///
     /// If the round has no other fault, it also times one write of each kind. The zone stays lost until they are acknowledged.
     pub(crate) fn lose_zone(
@@ -171,7 +171,8 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Holds faults and lets go in turns, for all the time that is left. Each turn's time is drawn, in milliseconds.
+    /// Alternately holds and releases faults for the rest of the time budget. Each interval is sampled, in
+    /// milliseconds.
     pub(crate) fn flap(
         &mut self,
         specs: &[FaultSpec],
@@ -188,13 +189,13 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Begins faults; they last until [`Self::release`] or the end of the scene.
+    /// Injects faults; they last until [`Self::release`] or the end of the scenario.
     pub(crate) fn hold(
         &mut self,
         specs: impl IntoIterator<Item = FaultSpec>,
     ) -> anyhow::Result<()> {
         for spec in specs {
-            // Short enough for the name of a chain of iptables.
+            // Short enough for the name of an iptables chain.
             let fault = self.random.random::<u64>() >> 16;
             self.held.push((fault, spec.clone()));
             spec.hold(fault)?;
@@ -202,7 +203,8 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Ends the faults that are held, the newest first; also behind one that fails, or the cluster would be blamed for them.
+    /// Releases the held faults, newest first. Continues after an error, or leftover faults would look like a cluster
+    /// failure.
     pub(crate) fn release(&mut self) -> anyhow::Result<()> {
         let mut outcome = Ok(());
         while let Some((fault, spec)) = self.held.pop() {
@@ -211,7 +213,7 @@ impl<'a> Runner<'a> {
         outcome
     }
 
-    /// Waits, but not beyond the scene's time.
+    /// Waits, but not beyond the scenario's time budget.
     pub(crate) fn wait(&self, time: Duration) {
         sleep(time.min(self.ends_at.saturating_duration_since(Instant::now())));
     }
@@ -220,18 +222,18 @@ impl<'a> Runner<'a> {
         Instant::now() >= self.ends_at
     }
 
-    /// Waits until nothing else goes wrong.
+    /// Waits until the round's other scenarios have finished.
     pub(crate) fn until_alone(&self) {
-        // Nobody sends.
+        // Nothing is ever sent; this returns when the channel closes.
         self.others.iter().flatten().for_each(drop);
     }
 
-    /// Says that a node has been given a reason to end by itself, if its last line has some of these words.
+    /// Allows a node to exit by itself, if its last log line contains one of these phrases.
     pub(crate) fn may_exit(&self, node: Node, words: &'static [&'static str]) {
         self.stage.may_exit.lock().push((node, words));
     }
 
-    /// Writes down whether something that the scenario promises has held.
+    /// Records the result of an assertion.
     pub(crate) fn promise(&self, what: &str, kept: anyhow::Result<()>) {
         self.stage.promise(what, kept.with_context(|| self.what.clone()));
     }
@@ -241,7 +243,7 @@ impl<'a> Runner<'a> {
         self.stage.experiment.history.add(event);
     }
 
-    /// Waits until a node has ended by itself, and fails unless its last line has some words.
+    /// Waits until a node has exited by itself, and fails unless its last log line contains the phrase.
     pub(crate) fn until_exited(&self, node: Node, words: &str) -> anyhow::Result<()> {
         let said = until(EXIT_MAX, || {
             let mut condition = testbed::look(node)?;
@@ -252,12 +254,12 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Returns the time by the history's clock.
+    /// Returns the current time on the history's clock.
     pub(crate) fn now(&self) -> Micros {
         self.stage.experiment.now()
     }
 
-    /// Fails if a node has answered a probe that was sent since some time.
+    /// Fails if a node has served a probe that was sent after `since`.
     pub(crate) fn check_served_no_probe(&self, node: Node, since: Micros) -> anyhow::Result<()> {
         ensure!(
             !self.stage.experiment.load.shared.has_served(node, since),
@@ -266,7 +268,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Types `twinkeep heal` on a node's machine, again if it fails, as its errors say.
+    /// Runs `twinkeep heal` on a node's machine, and reruns it after a failure, as its errors advise.
     pub(crate) fn heal(&self, node: Node) {
         let healed = until(HEAL_MAX, || testbed::heal(node, HEAL_WAIT));
         self.check_replaced_audit_logs(node);
@@ -295,7 +297,7 @@ impl<'a> Runner<'a> {
         self.stage.experiment.load.shared.steady_key.clone()
     }
 
-    /// Begins calls of the scenario's own, which go on beside it.
+    /// Starts scenario-specific calls in the background.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         calls: impl Future<Output = T> + Send + 'static,
@@ -303,7 +305,7 @@ impl<'a> Runner<'a> {
         self.stage.runtime.spawn(calls)
     }
 
-    /// Makes calls of the scenario's own.
+    /// Runs scenario-specific calls.
     pub(crate) fn block_on<T>(&self, calls: impl Future<Output = T>) -> T {
         self.stage.runtime.block_on(calls)
     }

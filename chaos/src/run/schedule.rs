@@ -17,10 +17,10 @@ use crate::scenarios::{ALL, Class, Scenario};
 const DURATION_MS: Range<u64> = 8_000..14_000;
 /// When the later faults of a round begin. Early, so that faults overlap most of the time.
 const LATER_MS: Range<u64> = 0..1_500;
-/// By how much they end before or after it.
+/// How much earlier or later than the first fault they end.
 const OFF_MS: u64 = 1_000;
 
-/// Rounds without end; the first part of each is the one whose turn it is.
+/// An endless sequence of rounds. The first part of each is the next scenario of the shuffled order.
 pub(super) struct Schedule {
     random: StdRng,
     only: Option<&'static Scenario>,
@@ -30,10 +30,10 @@ pub(super) struct Schedule {
 /// A scenario in a round.
 pub(super) struct Part {
     pub(super) scenario: &'static Scenario,
-    /// From when the round's first scene has begun its fault.
+    /// The delay after the start of the round's first fault.
     pub(super) after: Duration,
     pub(super) lasts: Duration,
-    /// What it draws its victims from.
+    /// The seed that selects its targets.
     pub(super) seed: u64,
 }
 

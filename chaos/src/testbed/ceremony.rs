@@ -1,7 +1,7 @@
 //! Initializes the cluster and heals a node, with the commands of docs/operations/install.md and
 //! docs/operations/incidents.md.
 //!
-//! Everybody's secrets lie in the one volume, which suits a testbed and nothing else.
+//! All secrets are stored in the shared volume, which is acceptable only for a testbed.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,12 +14,12 @@ use crate::machine::{DATA, PASS, Request};
 use crate::plan::{Node, Plan};
 use crate::wire::shell;
 
-/// Shorter than the default of 5 s, so that a fault of a few seconds sees several leases run out.
+/// Shorter than the default of 5 s, so that several leases expire during a fault of a few seconds.
 pub(crate) const FRESHNESS_LEASE_MS: u32 = 2_000;
 /// Longest wait for one step.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
-/// Begins a cluster of five voters with an instance, and the caller `app`, who may do everything in it.
+/// Initializes a cluster of five voters with an instance, and the caller `app`, which has every permission in it.
 pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     for node in Node::ALL {
         until(STEP_MAX, || look(node))?;
@@ -48,14 +48,15 @@ pub(super) fn begin(plan: Plan) -> anyhow::Result<()> {
     until(STEP_MAX, || shell("twinkeep cluster promote 2 3 4 5")).map(drop)
 }
 
-/// Returns the id of the instance that the cluster began with. Without its file it is empty, which names a cluster's only one.
+/// Returns the id of the cluster's first instance. If its file is missing, the id is empty, which selects a cluster's
+/// only instance.
 pub(crate) fn main_instance() -> String {
     fs::read_to_string(path("main.instance")).unwrap_or_default().trim().to_owned()
 }
 
-/// Types `twinkeep heal` on a node's machine, and has the operators approve what it asks for. Returns its last word.
+/// Runs `twinkeep heal` on a node's machine, and has the operators approve its order. Returns its last line of output.
 pub(crate) fn heal(node: Node, wait: Duration) -> anyhow::Result<String> {
-    // The operators go home when the command has ended without an order.
+    // The approval job stops if the command exits without writing an order.
     let script = format!(
         "rm -f {node}.order {node}.ended
          operators() {{
@@ -73,7 +74,7 @@ pub(crate) fn heal(node: Node, wait: Duration) -> anyhow::Result<String> {
 fn join(node: Node) -> anyhow::Result<()> {
     let (zone, role) = (node.zone(), if node == Node::W { "witness" } else { "data" });
     shell_on(node, &format!("twinkeepd identity >{node}.csr"))?;
-    // A node that is asked may not have learnt of the caller's roles yet.
+    // The node that responds may not have applied the caller's roles yet.
     until(STEP_MAX, || {
         shell(&format!(
             "rm -f {node}.order
@@ -88,14 +89,14 @@ fn join(node: Node) -> anyhow::Result<()> {
     until(STEP_MAX, || shell_on(node, &format!("test -e {DATA}/identity.toml"))).map(drop)
 }
 
-/// Returns the shell that prints both operators' approvals of a node's order.
+/// Returns a shell script that prints both operators' approvals of a node's order.
 fn approvals_of(node: Node) -> String {
     format!(
         "for name in ann bob; do twinkeep operator approve --key $name.age --name $name {node}.order 2>/dev/null; done"
     )
 }
 
-/// Writes what tells `twinkeep` where the cluster is and who calls.
+/// Writes the CLI's contexts: the cluster's endpoints and the callers' credentials.
 fn write_contexts(plan: Plan) -> anyhow::Result<()> {
     for caller in ["admin", "app"] {
         let mut text = format!(

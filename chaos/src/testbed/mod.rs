@@ -1,4 +1,4 @@
-//! A testbed as its operators see it, from the clients' container: the volume that all containers share, the machines, the router.
+//! Controls a testbed from the clients' container: the shared volume, the machines and the router.
 
 mod ceremony;
 mod root;
@@ -24,19 +24,19 @@ use crate::wire::{self, shell};
 const VOLUME: &str = "/testbed";
 /// The folder in it with the callers' certificates.
 pub(crate) const CALLERS: &str = "callers";
-/// The file that says how the ceremony went: it is empty, or holds the error.
+/// The file with the result of the initialization: empty on success, otherwise the error.
 const OUTCOME: &str = "outcome";
-/// Longest wait for containers to start and the cluster to begin.
+/// Longest wait for the containers to start and the cluster to be initialized.
 const READY_MAX: Duration = Duration::from_secs(180);
-/// Time between two tries.
+/// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Time between two reads of [`poll`].
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Names a fault for as long as it is held. What it draws, it draws from this number.
+/// Identifies a held fault, and seeds its random choices.
 pub(crate) type FaultId = u64;
 
-/// Something that can be held wrong.
+/// A fault of a link or a machine.
 #[derive(Clone, Debug)]
 pub(crate) enum FaultSpec {
     Machine(Node, MachineFault),
@@ -44,7 +44,7 @@ pub(crate) enum FaultSpec {
 }
 
 impl FaultSpec {
-    /// Begins it, or changes what is held on a machine under this id.
+    /// Injects the fault, or replaces the machine's fault with this id.
     pub(crate) fn hold(&self, fault: FaultId) -> anyhow::Result<()> {
         match self {
             Self::Machine(node, fault_kind) => {
@@ -56,7 +56,7 @@ impl FaultSpec {
         }
     }
 
-    /// Ends it. Returns how many packets have met it.
+    /// Releases the fault, and returns how many packets it affected.
     pub(crate) fn release(&self, fault: FaultId) -> anyhow::Result<u64> {
         match self {
             Self::Machine(node, _) => {
@@ -67,13 +67,13 @@ impl FaultSpec {
     }
 }
 
-/// Ends every fault, and starts every node that does not run.
+/// Releases every fault, and starts every stopped node.
 pub(crate) fn release_all() -> anyhow::Result<()> {
     wire::ask::<u64>(&socket("router"), &router::Request::Release(None))?;
     Node::ALL.into_iter().try_for_each(|node| ask(node, &machine::Request::Release(None)))
 }
 
-/// Asks a node's machine.
+/// Sends a request to a node's machine.
 pub(crate) fn ask<A: DeserializeOwned>(
     node: Node,
     request: &machine::Request,
@@ -85,17 +85,18 @@ pub(crate) fn look(node: Node) -> anyhow::Result<NodeStatus> {
     ask(node, &machine::Request::Look)
 }
 
-/// Runs a line of shell on a node's machine, in the volume, and returns what it printed.
+/// Runs a shell script on a node's machine, in the volume, and returns its output.
 pub(crate) fn shell_on(node: Node, script: &str) -> anyhow::Result<String> {
     ask(node, &machine::Request::Shell(script.to_owned()))
 }
 
-/// Begins a client of a caller, without endpoints.
+/// Returns a builder for a caller's client, without endpoints.
 pub(crate) fn caller(name: &str) -> Builder {
     caller_in(&path(CALLERS), name)
 }
 
-/// Is the clients' container: begins the cluster, and stays for whoever wants to run something here.
+/// The entry point of the clients' container: initializes the cluster, and keeps the container running for later
+/// commands.
 pub(crate) fn serve_clients(plan: Plan) -> anyhow::Result<()> {
     route_through(plan, None)?;
     if !path(OUTCOME).exists() {
@@ -109,13 +110,13 @@ pub(crate) fn serve_clients(plan: Plan) -> anyhow::Result<()> {
     }
 }
 
-/// Adds to an error why nodes have ended, which is most often its cause.
+/// Adds the last log lines of exited nodes to an error, because they usually show its cause.
 fn with_exit_logs(error: &anyhow::Error) -> String {
     let last = |node| Some(format!("\n{node} has ended: {}", look(node).ok()?.ends.pop()?.said));
     format!("{error:#}{}", Node::ALL.into_iter().filter_map(last).collect::<String>())
 }
 
-/// Waits until the cluster has begun.
+/// Waits until the cluster is initialized.
 pub(crate) fn until_ready() -> anyhow::Result<()> {
     let outcome =
         until(READY_MAX, || fs::read_to_string(path(OUTCOME)).context("it takes too long"));
@@ -125,7 +126,7 @@ pub(crate) fn until_ready() -> anyhow::Result<()> {
     }
 }
 
-/// Tries until it works; once the time is over, the last failure is the error.
+/// Retries until success. Returns the last error at the deadline.
 pub(crate) fn until<T>(
     limit: Duration,
     mut try_it: impl FnMut() -> anyhow::Result<T>,
@@ -155,7 +156,7 @@ pub(crate) fn poll<T>(
     }
 }
 
-/// Sends all that leaves this container's network to the router, and none of it to the host.
+/// Routes all traffic out of this container's network through the router, and none through the host.
 pub(crate) fn route_through(plan: Plan, zone: Option<Zone>) -> anyhow::Result<()> {
     shell(&format!("ip route replace default via {}", plan.router(zone))).map(drop)
 }
@@ -173,7 +174,7 @@ pub(crate) fn socket(container: impl Display) -> PathBuf {
     path(&format!("{container}.sock"))
 }
 
-/// Returns the file with all that a node has said, in all its lives.
+/// Returns the path of a node's log, which covers all its restarts.
 pub(crate) fn log_of(node: Node) -> PathBuf {
     path(&format!("logs/{node}.log"))
 }

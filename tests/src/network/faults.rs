@@ -1,4 +1,4 @@
-//! What goes wrong on the way: packet filters in the router, which drop without a word.
+//! Network faults: packet filters in the router that drop silently.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -8,17 +8,17 @@ use anyhow::{Context, ensure};
 use super::namespace::{Namespace, output_of};
 use super::subnet;
 
-/// The router's table of faults. It is named before it is deleted, so that it need not be there.
+/// Deletes the router's table of faults. Declaring it first makes this work if it does not exist.
 const CLEAR: &str = "table inet faults\ndelete table inet faults\n";
 
-/// Packets that do not get through.
+/// Which packets are dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault<'a> {
-    /// All to and from a zone. Its nodes still hear each other.
+    /// All to and from a zone. Its nodes still reach each other.
     Silent(&'a str),
-    /// Those between a zone and all other nodes. Callers still reach it.
+    /// Those between a zone and all other nodes. Clients still reach it.
     Isolated(&'a str),
-    /// Those between two zones. Everybody else sees both.
+    /// Those between two zones. Both stay reachable from elsewhere.
     Cut(&'a str, &'a str),
 }
 
@@ -55,14 +55,14 @@ impl Fault<'_> {
     }
 }
 
-/// Injects a fault; the one before ends.
+/// Injects a fault, and replaces the previous one.
 pub(super) fn inject(router: &Namespace, fault: Fault<'_>) -> anyhow::Result<()> {
     nft(router, &fault.table()?)
 }
 
 /// Ends the fault and returns how many packets it dropped.
 pub(super) fn heal(router: &Namespace) -> anyhow::Result<u64> {
-    // Everything: the table need not be there.
+    // Lists the whole ruleset, because the table may not exist.
     let listed = output_of(router.command("nft").args(["list", "ruleset"]))?;
     nft(router, CLEAR)?;
     Ok(dropped(&listed))

@@ -1,27 +1,27 @@
-//! Namespaces of runs that were killed: they are named after the process that made them.
+//! Cleans up the namespaces of killed runs. Each name contains the pid of its creator.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::namespace::{FOLDER, Namespace};
 
-/// What all names of our namespaces begin with.
+/// The prefix of all our namespaces.
 const BEGINNING: &str = "tkfo-";
 
-/// Returns what the names of the namespaces of a new network of this process begin with.
+/// Returns the name prefix for the namespaces of a new network of this process.
 pub(super) fn beginning() -> String {
     static MADE: AtomicU32 = AtomicU32::new(0);
     format!("{BEGINNING}{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Removes what dead processes have left, with the nodes that still run in it.
+/// Removes the namespaces of dead processes, and kills the nodes that still run in them.
 pub(super) fn remove() -> anyhow::Result<()> {
-    // Nobody has made any yet where the folder is missing.
+    // The directory does not exist until the first namespace is created.
     let Ok(entries) = std::fs::read_dir(FOLDER) else { return Ok(()) };
     for entry in entries {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if owner(&name).is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists()) {
-            // A run beside this one may be removing it too, or it is another user's. It is in nobody's way.
+            // A concurrent run may be removing it too, or it belongs to another user. A leftover does no harm.
             if Namespace::left_behind(name.clone()).remove().is_ok() {
                 println!("removed the network namespace {name}, which a killed run has left");
             }
@@ -30,7 +30,7 @@ pub(super) fn remove() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the process that made a namespace, if it is one of ours.
+/// Returns the pid that created a namespace, if the namespace is one of ours.
 fn owner(name: &str) -> Option<u32> {
     name.strip_prefix(BEGINNING)?.split('-').next()?.parse().ok()
 }

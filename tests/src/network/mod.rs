@@ -1,15 +1,15 @@
-//! A network of network namespaces, with no way out of it.
+//! An isolated network of network namespaces.
 //!
 //! | namespace | vSwitch of     | range        |
 //! |-----------|----------------|--------------|
 //! | `a`       | zone a         | 10.66.1.0/24 |
 //! | `b`       | zone b         | 10.66.2.0/24 |
 //! | `w`       | the witness    | 10.66.3.0/24 |
-//! | `clients` | who calls      | 10.66.9.0/24 |
+//! | `clients` | the clients    | 10.66.9.0/24 |
 //! | `router`  | joined to all, .254 in each; faults are injected here | |
 //!
-//! The host's own network is not touched: pairs of virtual cables are made inside the namespaces, and the router
-//! knows no other network. Names carry the process's id, so that two runs stand side by side.
+//! The host's network is not touched: the veth pairs are created inside the namespaces, and the router has no other
+//! routes. Names contain the pid, so that concurrent runs do not collide.
 
 mod delay;
 mod faults;
@@ -25,14 +25,14 @@ pub use delay::Delay;
 pub use faults::Fault;
 pub use namespace::Namespace;
 
-/// The namespaces beside the router, and the third number of their addresses.
+/// The namespaces other than the router, each with the third octet of its addresses.
 const PLACES: [(&str, u8); 4] = [("a", 1), ("b", 2), ("w", 3), ("clients", 9)];
-/// Hosts in each of them: two data nodes, and room for others.
+/// The host numbers in each subnet: two data nodes, and spares.
 const HOSTS: std::ops::RangeInclusive<u8> = 1..=4;
-/// The router in each of them.
+/// The router's host number in each subnet.
 const ROUTER: u8 = 254;
 
-/// This machine or this user cannot make namespaces.
+/// This machine or this user cannot create namespaces.
 #[derive(Debug, thiserror::Error)]
 #[error("network namespaces cannot be made here: {0}; it takes root, iproute2 and nftables")]
 pub struct NoNamespaces(String);
@@ -47,7 +47,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes it, and removes what killed runs have left of theirs.
+    /// Creates the network, and removes the leftovers of killed runs.
     pub fn make() -> anyhow::Result<Self> {
         let beginning = leftovers::beginning();
         leftovers::remove()?;
@@ -63,7 +63,7 @@ impl Network {
                 .join(name, net)
                 .with_context(|| format!("cannot make the network of {name}"))?;
         }
-        // Says at once whether the kernel has packet filters.
+        // Fails early if the kernel has no packet filters.
         faults::inject(&network.router, Fault::Cut("a", "b"))
             .and_then(|()| network.heal())
             .map_err(|error| NoNamespaces(format!("{error:#}")))?;
@@ -87,7 +87,7 @@ impl Network {
         place.ip(&["route", "add", "default", "via", &gateway])
     }
 
-    /// Returns what the names of its namespaces begin with.
+    /// Returns the name prefix of its namespaces.
     pub fn beginning(&self) -> &str {
         &self.beginning
     }
@@ -124,7 +124,8 @@ impl Drop for Network {
     }
 }
 
-/// Runs a test among the clients of a network of its own. Where none can be made, it says so and runs the test on loopback.
+/// Runs a test in the clients' namespace of a new network. Without namespaces, prints a notice and runs the test on
+/// loopback.
 pub fn among_clients(
     test: impl AsyncFnOnce(Option<&Network>) -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {

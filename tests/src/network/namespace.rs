@@ -1,4 +1,4 @@
-//! One network namespace: a network stack of its own, with nothing in it but what is put there.
+//! One network namespace.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -14,14 +14,14 @@ use tokio::runtime::{Builder, Runtime};
 /// Where `ip netns` keeps them.
 pub(super) const FOLDER: &str = "/run/netns";
 
-/// A namespace that this program made; whoever holds it removes it.
+/// A namespace that this program created. Its owner removes it.
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
 }
 
 impl Namespace {
-    /// Makes one, with its loopback up: processes in it reach each other on their own addresses.
+    /// Creates a namespace, and brings up its loopback interface so that its processes can reach each other.
     pub(super) fn make(name: String) -> anyhow::Result<Self> {
         ip(&["netns", "add", &name])?;
         let namespace = Self { name };
@@ -29,7 +29,7 @@ impl Namespace {
         Ok(namespace)
     }
 
-    /// One that another run of this program has left behind.
+    /// Refers to a namespace that another run has left behind.
     pub(super) fn left_behind(name: String) -> Self {
         Self { name }
     }
@@ -42,12 +42,12 @@ impl Namespace {
         PathBuf::from(FOLDER).join(&self.name)
     }
 
-    /// Configures it by `ip`.
+    /// Runs `ip` in the namespace.
     pub(super) fn ip(&self, arguments: &[&str]) -> anyhow::Result<()> {
         ip(&[&["-n", &self.name], arguments].concat()).map(drop)
     }
 
-    /// Returns a command that runs a program in it. The process has the id that spawning returns.
+    /// Returns a command that runs a program in the namespace. The spawned pid is that of the program.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path().display())).arg("--").arg(program);
@@ -62,30 +62,30 @@ impl Namespace {
             .with_context(|| format!("cannot enter the network namespace {}", self.name))
     }
 
-    /// Makes a runtime whose threads stand in it.
+    /// Creates a runtime whose threads run in the namespace.
     pub fn runtime(&self) -> anyhow::Result<Runtime> {
         let here = Self { name: self.name.clone() };
         let enter = move || {
-            // A thread that stayed outside would call from where nothing is cut off, and prove nothing.
+            // A thread outside the namespace would bypass the packet filters, and prove nothing.
             here.enter().expect("the namespace is there for as long as the network");
         };
         let mut builder = Builder::new_multi_thread();
         Ok(builder.worker_threads(1).on_thread_start(enter).enable_all().build()?)
     }
 
-    /// Ends the processes that run in it, this one left out.
+    /// Kills the namespace's processes, except this one.
     fn end_processes(&self) -> anyhow::Result<()> {
         let own = rustix::process::getpid();
         let listed = ip(&["netns", "pids", &self.name])?;
         let ids = listed.lines().filter_map(|line| line.trim().parse().ok());
         for process in ids.filter_map(Pid::from_raw).filter(|process| *process != own) {
-            // It may have ended by itself meanwhile.
+            // It may have exited meanwhile.
             let _ = kill_process(process, Signal::KILL);
         }
         Ok(())
     }
 
-    /// Ends the processes in it and removes it.
+    /// Kills the namespace's processes and removes it.
     pub(super) fn remove(&self) -> anyhow::Result<()> {
         self.end_processes()?;
         ip(&["netns", "del", &self.name]).map(drop)
@@ -96,7 +96,7 @@ fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     output_of(Command::new("ip").args(arguments))
 }
 
-/// Runs a command to its end and returns what it printed.
+/// Runs a command and returns its standard output.
 pub(super) fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().to_os_string();
     let output = command.output().with_context(|| {

@@ -1,5 +1,5 @@
-//! What `cluster status`, `members` and `watch` show: the leader's view, one node's own, a dead zone; on narrow
-//! screens, in pipes and on a terminal.
+//! The output of `cluster status`, `members` and `watch`: the leader's view, a node's own view and a dead zone; on
+//! narrow screens, in pipes and on a terminal.
 
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use twinkeep_tests::{Cluster, Node, program};
 /// Longest wait until a dead zone is shown as dead.
 const SEEN_MAX: Duration = Duration::from_secs(30);
 
-/// Runs `twinkeep` on a cluster with a further environment.
+/// Runs `twinkeep` on a cluster with additional environment variables.
 fn run(
     cluster: &Cluster,
     environment: &[(&str, &str)],
@@ -30,7 +30,7 @@ fn out(output: &Output) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Returns the status as JSON, asked at one node if one is given.
+/// Returns the status as JSON, from one node if one is given.
 fn status(cluster: &Cluster, at: Option<&Node>) -> anyhow::Result<Value> {
     let address = at.map(|node| node.client_address.to_string());
     let mut arguments = vec!["cluster", "status", "--output", "json"];
@@ -47,7 +47,7 @@ fn nodes(status: &Value) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn status_comes_from_the_leader_unless_one_endpoint_is_given() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
-    // Whoever is called first, in turn: the answer is the leader's.
+    // Whichever node is called first, the response comes from the leader.
     for _ in 0..4 {
         let status = status(&cluster, None)?;
         ensure!(status["asked_node_id"] == status["leader_node_id"], "{status}");
@@ -122,11 +122,11 @@ async fn watch_redraws_in_place_and_restores_the_terminal() -> anyhow::Result<()
     ensure!(drawn.trim_end().ends_with("\u{1b}[?25h"), "the cursor stays hidden:\n{drawn}");
     ensure!(drawn.contains("\u{1b}[32m"), "a terminal has colours:\n{drawn}");
 
-    // What an operator has to read above it stays.
+    // Earlier terminal output is not cleared.
     let once = on_terminal(&cluster, &format!("{watch} --count 1"))?;
     ensure!(once.lines().count() == 1 && !once.contains('\u{1b}'), "{once:?}");
 
-    // A reader who has seen enough.
+    // The reader closes the pipe early.
     let mut child = Command::new(program("twinkeep")?)
         .args(["cluster", "watch", "-i", "0.1"])
         .env("TWINKEEP_HOME", cluster.path(""))
@@ -141,7 +141,7 @@ async fn watch_redraws_in_place_and_restores_the_terminal() -> anyhow::Result<()
     Ok(())
 }
 
-/// Runs a command line on a terminal, which `script` makes, and returns what it drew.
+/// Runs a command line on a pseudo-terminal from `script`, and returns its output.
 fn on_terminal(cluster: &Cluster, command: &str) -> anyhow::Result<String> {
     let output = Command::new("script")
         .args(["-qec", command, "/dev/null"])

@@ -1,5 +1,4 @@
-//! `twinkeep doctor` on a running cluster: what it finds is so, what it does not find is well, and its exit code says
-//! which.
+//! `twinkeep doctor` on a running cluster: it reports each fault and nothing else, and its exit code matches.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +10,10 @@ use twinkeep_tests::{Cluster, unix_ms};
 
 /// Findings about the machine that the test runs on.
 const OF_THE_MACHINE: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
-/// Longest wait for the doctor to find something.
+/// Longest wait for a finding.
 const FOUND_MAX: Duration = Duration::from_secs(60);
 
-/// Asks the doctor; returns what it says and its exit code.
+/// Runs `doctor`, and returns its report and exit code.
 fn doctor(cluster: &Cluster) -> anyhow::Result<(Value, i32)> {
     let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
     let said = serde_json::from_slice(&output.stdout);
@@ -65,12 +64,12 @@ async fn doctor_finds_each_fault_and_nothing_else() -> anyhow::Result<()> {
     until_warned(&cluster, &["zone-drained"]).await?;
     cluster.twinkeep(&["zone", "undrain", "a"])?;
     cluster.twinkeep(&["zone", "prefer", "a"])?;
-    // The lead is in zone b since the drain, and goes home after thirty seconds.
+    // The drain moved leadership to zone b, and it fails back only after thirty seconds.
     until_warned(&cluster, &["preferred-not-leading"]).await?;
     cluster.twinkeep(&["zone", "prefer", "none"])?;
     until_warned(&cluster, &[]).await?;
 
-    // The witness is dead: no voter that is left may die together with a zone.
+    // Without the witness, the cluster survives the loss of neither zone.
     cluster.kill([cluster.node("w")?])?;
     let said = until_warned(&cluster, &["dead-voter", "zone-needed", "zone-needed"]).await?;
     ensure!(survives(&said, "zone a")["changes"] == false, "{said:#}");

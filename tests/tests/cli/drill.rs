@@ -1,5 +1,5 @@
-//! `twinkeep drill zone-loss` on real clusters: what it prints, writes and draws, that the zone comes back in any case,
-//! and what it refuses.
+//! `twinkeep drill zone-loss` on real clusters: its output, report and chart, the zone's return in every case, and its
+//! refusals.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -12,11 +12,11 @@ use tokio::time::sleep;
 use twinkeep_client::v1::{self, ReplicationMode};
 use twinkeep_tests::{Cluster, program};
 
-/// What every key that a drill makes is called.
+/// The description of every key that a drill creates.
 const DESCRIPTION: &str = "made by twinkeep drill";
 /// Longest wait for a healthy cluster.
 const HEALTHY_MAX: Duration = Duration::from_secs(60);
-/// The promises, as the table names them, and whether a busy machine may miss them.
+/// The guarantees as the table names them, and whether a busy machine may miss them.
 const PROMISES: [(&str, bool); 6] = [
     ("crypto calls failed", false),
     ("p99.9 of the calls in the 2 s after the loss", true),
@@ -26,7 +26,7 @@ const PROMISES: [(&str, bool); 6] = [
     ("calls answered with a key after its disable was", false),
 ];
 
-/// Runs a drill and checks the table, the report, the picture and the cluster that it leaves.
+/// Runs a drill, and checks the table, the report, the chart and the cluster's state afterwards.
 async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> anyhow::Result<Value> {
     until_healthy(cluster).await?;
     let words = ["drill", "zone-loss", "--seconds", "2", "--rate", "400", "--out", "loss.svg"];
@@ -76,7 +76,7 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
     Ok(report)
 }
 
-/// Waits until a drill may begin: on a busy machine a node is silent for a moment now and then.
+/// Waits until a drill can start. On a busy machine, a node is sometimes briefly unresponsive.
 async fn until_healthy(cluster: &Cluster) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
@@ -89,7 +89,7 @@ async fn until_healthy(cluster: &Cluster) -> anyhow::Result<()> {
     }
 }
 
-/// All nodes run, the mode is Sync, and no key of a drill may be used.
+/// Checks that all nodes run, the mode is Sync, and no key of the drill is still usable.
 async fn is_as_before(cluster: &Cluster) -> anyhow::Result<()> {
     let down: Vec<_> = cluster.nodes().iter().filter(|node| cluster.pid(node).is_none()).collect();
     ensure!(down.is_empty(), "{down:?} do not run");

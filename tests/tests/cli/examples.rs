@@ -65,11 +65,11 @@ fn quick_start_is_short_and_the_readme_has_it() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a new user gets wrong first: the folder, and the port.
+/// A new user's first mistakes: the wrong directory, and the wrong port.
 #[tokio::test]
 async fn quickstart_reports_clear_errors() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    // Nobody listens on port 1.
+    // Nothing listens on port 1.
     let nobody = "127.0.0.1:1";
     let (nowhere, home) = (Path::new("/nowhere"), cluster.path("."));
     for (home, parts) in [
@@ -84,7 +84,7 @@ async fn quickstart_reports_clear_errors() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Data keys against the service itself: what a disable stops at once, and what it stops when it is too old.
+/// A disable stops new data keys at once, and cached ones when they expire.
 #[tokio::test(flavor = "multi_thread")]
 async fn disabled_key_gives_no_data_key_and_cached_ones_expire() -> anyhow::Result<()> {
     use twinkeep_client::{Context as Bound, DataKeyOptions};
@@ -101,7 +101,7 @@ async fn disabled_key_gives_no_data_key_and_cached_ones_expire() -> anyhow::Resu
     app.disable_key(disable).await?;
     let elsewhere = app.data_keys(&key, options);
     ensure!(elsewhere.open(&sealed, &Bound::NONE).await.is_err(), "unwrapped for a disabled key");
-    // In memory it goes on, and not for longer than it may.
+    // The cached data key keeps working, but only until it expires.
     let began = Instant::now();
     while keys.open(&sealed, &Bound::NONE).await.is_ok() {
         ensure!(began.elapsed() < AGE * 10, "a data key outlived its age");

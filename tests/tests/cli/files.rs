@@ -1,5 +1,5 @@
-//! Files through a real cluster and the command line: several and folders come back with mode and time, 1,000
-//! random damages are each refused before the damaged part is released, and memory stays flat.
+//! File encryption through a real cluster and the CLI: files and directories keep their mode and time, each of 1,000
+//! random corruptions is refused before the damaged part is released, and memory stays flat.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -14,19 +14,19 @@ use twinkeep_client::file::{ChunkSize, DecryptError, DecryptOptions, Decrypted, 
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, program};
 
-/// Damages through the client library.
+/// Corruptions that are tested through the client library.
 const DAMAGES: u64 = 1000;
-/// Of them again through the command line, one in so many.
+/// One in this many is also tested through the CLI.
 const THROUGH_CLI: u64 = 20;
-/// What encrypting or decrypting may take, in KiB.
+/// The memory limit for encrypting or decrypting, in KiB.
 const RSS_KIB_MAX: u64 = 64 << 10;
-/// Size of the file whose memory is measured; `TWINKEEP_TEST_FILE_GIB=10` for the figure of the promise.
+/// Size of the file for the memory test. `TWINKEEP_TEST_FILE_GIB=10` tests the documented size.
 const BIG_GIB: u64 = 1;
 
 const CHUNK: usize = 64 << 10;
 const SEALED: usize = CHUNK + 16;
 
-/// A generator of our own, so that a seed means the same everywhere: SplitMix64.
+/// SplitMix64, so that a seed gives the same bytes everywhere.
 struct Random(u64);
 
 impl Random {
@@ -59,7 +59,7 @@ async fn opened(client: &Client, file: &[u8]) -> (Vec<u8>, Result<Decrypted, Dec
     (out, result)
 }
 
-/// Changes a file somehow. Returns what was done, and where the first changed byte is.
+/// Corrupts a file at random. Returns a description, and the offset of the first changed byte.
 fn damage(
     file: &mut Vec<u8>,
     other: &[u8],
@@ -144,7 +144,7 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
         let (released, result) = opened(&client, &damaged).await;
         ensure!(result.is_err(), "{case}: it opened");
         ensure!(content.starts_with(&released), "{case}: something else was released");
-        // Whole chunks in front of the damage and nothing else.
+        // Only whole chunks before the damage are released.
         let most = from.saturating_sub(at) / SEALED * CHUNK;
         ensure!(released.len() <= most, "{case}: {} bytes released", released.len());
         ensure!(released.len() % CHUNK == 0, "{case}: {} bytes released", released.len());
@@ -159,7 +159,7 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
     Ok(())
 }
 
-/// The command line leaves nothing under the final name, nor beside it, and a pipe gets whole chunks alone.
+/// Checks that the CLI leaves no output file or temporary file, and writes only whole chunks to a pipe.
 fn refused_by_cli(
     cluster: &Cluster,
     damaged: &[u8],
@@ -242,7 +242,7 @@ async fn many_files_go_through_one_client_at_once() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes a file with mode and time; the bytes are of its name.
+/// Writes a file with a mode and a time. The content is derived from its name.
 fn write(path: &Path, len: usize, mode: u32, seconds: u64) -> anyhow::Result<()> {
     let bytes: Vec<u8> =
         path.as_os_str().as_encoded_bytes().iter().copied().cycle().take(len).collect();
@@ -291,7 +291,7 @@ async fn files_and_directories_round_trip_with_mode_and_mtime() -> anyhow::Resul
         );
     }
 
-    // Again: what is there is not replaced, and what is encrypted is not encrypted once more.
+    // A second run replaces no existing file, and encrypts no file twice.
     let again = cluster.try_twinkeep(&["encrypt", "--key", &key_id, "docs"])?;
     ensure!(!again.status.success(), "files were replaced");
     ensure!(!cluster.path("docs/a b.pdf.twinkeep.twinkeep").exists());
@@ -410,7 +410,7 @@ fn pid(child: &Child) -> anyhow::Result<Pid> {
     Pid::from_raw(i32::try_from(child.id())?).context("no process id")
 }
 
-/// Runs `twinkeep` to its end; returns the most memory that it had, in KiB.
+/// Runs `twinkeep`, and returns its peak memory in KiB.
 fn most_memory_kib(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<u64> {
     let mut child = twinkeep(cluster, arguments)?.spawn()?;
     drop(child.stdin.take());

@@ -1,19 +1,19 @@
 //! Runs the commands of docs/operations/incidents.md, docs/operations/maintenance.md and
 //! docs/runbook.md on clusters with the failure that a section describes, and compares the output.
 //!
-//! | in the book | means |
+//! | in the runbook | meaning |
 //! |---|---|
 //! | ` ```sh runs=loss ` | the scenario `loss` runs the block, blocks of one scenario in their order |
 //! | `on=b2` | on that node's machine: `systemctl`, `journalctl` and the paths are that node's |
-//! | `until` | typed again and again, until it prints what follows |
+//! | `until` | repeated until it prints the expected output |
 //! | `approved` | two operators approve `heal.order` once it is there, and their approvals are pasted in |
-//! | `fails=5` | its last command ends with that code |
+//! | `fails=5` | its last command exits with that code |
 //! | ` ```sh not-run="why" ` | nothing runs it |
-//! | ` ```text ` behind a block | what it prints; `…` is anything in a line, a line of `…` alone any lines |
+//! | ` ```text ` after a block | the expected output; `…` is anything in a line, a line of `…` alone any lines |
 //!
-//! Runs of spaces are alike, since the columns of a table are as wide as what is in them. The book's cluster is that
-//! of docs/operations/install.md; [`Place`] says what stands for its addresses, files and names here. `systemctl` starts and stops the
-//! process of the node, by the id that it wrote down itself.
+//! Runs of spaces compare equal, because column widths depend on the content. The runbook describes the cluster of
+//! docs/operations/install.md; [`Workstation`] maps its addresses, files and names to this cluster's. `systemctl`
+//! starts and stops a node's process through its pid file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +34,7 @@ const BOOKS: [(&str, &str); 3] = [
     ("docs/operations/maintenance.md", include_str!("../../../docs/operations/maintenance.md")),
     ("docs/runbook.md", include_str!("../../../docs/runbook.md")),
 ];
-/// Who runs which blocks, in the order of the scenarios below.
+/// The scenario names, in the order of the tests below.
 const SCENARIOS: [&str; 21] = [
     "setup",
     "look",
@@ -58,9 +58,9 @@ const SCENARIOS: [&str; 21] = [
     "save",
     "restore",
 ];
-/// Longest until a block marked `until` has printed what it should.
+/// Longest wait for a block marked `until` to print the expected output.
 const UNTIL_MAX: Duration = Duration::from_secs(60);
-/// Pause between two tries.
+/// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A block of commands.
@@ -70,7 +70,7 @@ struct Block {
     line: usize,
     info: String,
     commands: String,
-    /// What it prints, if the book says so.
+    /// The expected output, if the runbook shows it.
     printed: Option<String>,
 }
 
@@ -88,7 +88,7 @@ impl Block {
     }
 }
 
-/// Returns the blocks of commands of all pages with what follows them.
+/// Returns the command blocks of all pages, each with its expected output.
 fn blocks() -> Vec<Block> {
     BOOKS.into_iter().flat_map(|(page, book)| blocks_of(page, book)).collect()
 }
@@ -119,7 +119,7 @@ fn blocks_of(page: &'static str, book: &str) -> Vec<Block> {
     blocks
 }
 
-/// Whether a line is what the book shows: `…` stands for anything, runs of spaces are alike.
+/// Tells whether a line matches the runbook's: `…` matches any text, and runs of spaces compare equal.
 fn line_matches(shown: &str, line: &str) -> bool {
     let squeeze = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (shown, line) = (squeeze(shown), squeeze(line));
@@ -134,7 +134,7 @@ fn line_matches(shown: &str, line: &str) -> bool {
     rest.ends_with(last)
 }
 
-/// Whether lines are what the book shows; a line of `…` alone stands for any number of them.
+/// Tells whether lines match the runbook's; a line with only `…` matches any number of lines.
 fn lines_match(shown: &[&str], lines: &[&str]) -> bool {
     match (shown.split_first(), lines.split_first()) {
         (None, None) => true,
@@ -152,17 +152,17 @@ fn matches(shown: &str, printed: &str) -> bool {
     lines_match(&shown.lines().collect::<Vec<_>>(), &printed.lines().collect::<Vec<_>>())
 }
 
-/// Where the book's reader sits: a folder with the files that the book names, and programs that stand for systemd.
+/// The operator's environment: a directory with the files that the runbook names, and scripts that replace systemd.
 struct Place {
     desk: TempDir,
     cluster: Cluster,
 }
 
-/// Stands for systemd on the machine of `$NODE`.
+/// Replaces systemd on the machine of `$NODE`.
 const SYSTEMCTL: &str = r#"#!/bin/bash
 set -e
 folder="$CLUSTER/$NODE"
-# Where nobody waits for it, a process that ended stays as a zombie; while it has other threads they hold its ports.
+# An unreaped process stays a zombie, and holds its ports while it has other threads.
 is_there() {
   [ -d "/proc/$1" ] && { ! grep -q ') Z ' "/proc/$1/stat" || [ "$(ls "/proc/$1/task" | wc -l)" -gt 1 ]; } 2>/dev/null
 }
@@ -177,14 +177,14 @@ start() {
 }
 case "$1" in stop) stop ;; start) start ;; restart) stop; start ;; *) exit 1 ;; esac
 "#;
-/// Stands for the operators, and for who pastes their approvals into the command that follows.
+/// Approves as both operators, and pipes the approvals into the command that follows.
 const APPROVALS: &str = "rm -f heal.order
 {
   timeout 30 sh -c 'until [ -s heal.order ]; do sleep 0.05; done'
   twinkeep operator approve --key ann.age --name ann heal.order
   twinkeep operator approve --key bob.age --name bob heal.order
 } 2>/dev/null | ";
-/// Stands for the journal of the machine of `$NODE`: `journalctl -t twinkeepd -o cat -n LINES`.
+/// Replaces the journal of the machine of `$NODE`: `journalctl -t twinkeepd -o cat -n LINES`.
 const JOURNALCTL: &str = "#!/bin/bash\ntail -n \"${@: -1}\" \"$CLUSTER/$NODE/messages.log\"\n";
 
 impl Place {
@@ -223,7 +223,7 @@ impl Place {
         self.desk.path().join(name)
     }
 
-    /// Puts this cluster's names in the place of the book's.
+    /// Replaces the runbook's names with this cluster's.
     fn translate(&self, text: &str, on: Option<&Node>) -> String {
         let mut names = BTreeMap::new();
         for (node, address) in
@@ -255,7 +255,7 @@ impl Place {
         let ours = ours.parent().context("a program in no folder")?.display().to_string();
         let path = format!("{}:{ours}:/usr/bin:/bin:/usr/sbin:/sbin", self.file("bin").display());
         let mut shell = Command::new("bash");
-        // What is printed beside the results is read by the same eyes.
+        // An operator sees standard error together with standard output.
         let pasted = if block.is("approved") { APPROVALS } else { "" };
         let commands =
             self.translate(&format!("exec 2>&1\nset -e\n{pasted}{}", block.commands), on);
@@ -271,7 +271,7 @@ impl Place {
         self.runs_with(scenario, &[]).await
     }
 
-    /// The same with other names, as a reader does it who is told to do a section with another node.
+    /// As [`Self::runs`], with substituted names, for a section that is repeated with another node.
     async fn runs_with(&self, scenario: &str, names: &[(&str, &str)]) -> anyhow::Result<()> {
         let named = |text: &str| {
             names.iter().fold(text.to_owned(), |text, (book, here)| text.replace(book, here))
@@ -319,7 +319,7 @@ impl Place {
         self.cluster.until_mode(ReplicationMode::Sync).await.map(|_| ())
     }
 
-    /// Makes a key and returns where the answer says that it is.
+    /// Creates a key, and returns the durability that the response reports.
     async fn durability(&self) -> anyhow::Result<Durability> {
         let client = self.cluster.client("app")?.with_deadline(UNTIL_MAX);
         Ok(client.create_key(self.cluster.new_key()?).await?.durability())
@@ -335,7 +335,7 @@ impl Place {
         .await
     }
 
-    /// Uses the first key through whoever serves.
+    /// Uses the first key through any node.
     async fn keys_work(&self) -> anyhow::Result<()> {
         let key_id = self.cluster.first_key()?;
         let plaintext = b"3 a.m.".to_vec().into();
@@ -349,7 +349,7 @@ impl Place {
         self.cluster.kill(nodes.collect::<anyhow::Result<Vec<_>>>()?)
     }
 
-    /// Has a node ask for its shares, as every node does that has no passphrase in a file.
+    /// Removes a node's passphrase file from its configuration, so that it has to be unsealed by hand.
     fn takes_shares(&self, name: &str) -> anyhow::Result<()> {
         let path = self.cluster.path(name).join("twinkeepd.toml");
         let text = fs::read_to_string(&path)?;
@@ -403,7 +403,7 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
         .twinkeep(&["--as", "admin", "access", "grant", "billing", "--role", "KEY_USER"])?;
     let stolen = place.cluster.client("app")?.create_key(place.cluster.new_key()?).await?;
     let stolen = stolen.key.context("the answer holds no key")?.key_id;
-    // The book's commands may ask any node.
+    // The runbook's commands may call any node.
     place.cluster.until_caught_up().await?;
     place.runs_with("leak", &[("key-…", &stolen)]).await?;
 
@@ -424,7 +424,7 @@ async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::R
     place.until_every_zone().await.context("the witness is lost")?;
     place.runs("witness").await?;
 
-    // The lead is where the book has it.
+    // Move leadership to zone a, as in the runbook.
     place.healthy().await?;
     place.cluster.twinkeep(&["zone", "drain", "b"])?;
     place.cluster.twinkeep(&["zone", "undrain", "b"])?;
@@ -488,12 +488,12 @@ async fn planned_work_seals_certificates_and_disks_follow_the_runbook() -> anyho
     }
     fs::remove_file(place.cluster.data(a2).join("endpoint.pem"))?;
     place.runs("socket").await?;
-    // The book's `ops` has this role already; here another caller has stood for it until now.
+    // The runbook's `ops` already has this role. Until now, the test used another caller in its place.
     place.cluster.twinkeep(&["--as", "admin", "access", "grant", "ops", "--role", "OPERATOR"])?;
     place.cluster.until_caught_up().await?;
     place.runs("caller").await?;
 
-    // The machine of b1 is put back as it was a while ago; its newest disk is still there.
+    // The disk of b1 is rolled back, and its newest copy still exists.
     place.healthy().await?;
     let b1 = place.cluster.node("b1")?;
     let old = place.file("old");
@@ -552,7 +552,7 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow
     place.healthy().await?;
     place.until_every_zone().await.context("all are healed")?;
 
-    // Typed again, it finds nothing left to do; on an empty disk with a running node's configuration, it removes nobody.
+    // A second run has nothing to do. With an empty disk and a running node's configuration, it removes no node.
     let config = |node: &str| place.cluster.path(node).join("twinkeepd.toml").display().to_string();
     ensure!(place.cluster.twinkeep(&["heal", &config("b1")])?.contains("nothing to heal"));
     let (b2, empty) = (place.cluster.node("b2")?, place.file("empty"));
@@ -566,7 +566,7 @@ async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow
     Ok(())
 }
 
-/// Damages the files of one kind in a folder, within the first rows that each holds.
+/// Flips a bit near the start of each file with this extension in a directory.
 fn flip_a_bit_in_each(folder: &Path, kind: &str) -> anyhow::Result<()> {
     for file in fs::read_dir(folder)? {
         let path = file?.path();

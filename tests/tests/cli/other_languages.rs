@@ -1,4 +1,4 @@
-//! A client that is none of ours: Google's gRPC for Python, stubs generated from `proto/`, mTLS.
+//! A third-party client: Google's gRPC for Python, stubs generated from `proto/`, mTLS.
 
 use std::fs::{File, read_to_string};
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -39,7 +39,7 @@ async fn generated_python_client_lists_encrypts_and_gets_clear_errors() -> anyho
     Ok(())
 }
 
-/// What `resilient.py` says at its end.
+/// The summary that `resilient.py` prints.
 #[derive(Debug, Deserialize)]
 struct Summary {
     calls: u32,
@@ -53,7 +53,7 @@ struct Summary {
     repeated_alike: bool,
 }
 
-/// docs/guides/clients.md promises what its service config does when nodes are lost.
+/// docs/guides/clients.md describes how its service config handles the loss of nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_silent_node()
 -> anyhow::Result<()> {
@@ -82,7 +82,7 @@ async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_s
     sleep(Duration::from_secs(3)).await;
     cluster.start_all()?;
     sleep(Duration::from_secs(2)).await;
-    // Silent, with its connections open.
+    // Paused, with its connections open.
     let silent = cluster.pid(cluster.node("b2")?).context("b2 does not run")?;
     kill_process(silent, Signal::STOP)?;
     sleep(Duration::from_secs(3)).await;
@@ -123,7 +123,7 @@ fn workspace() -> anyhow::Result<PathBuf> {
     Ok(root.to_owned())
 }
 
-/// Finds the Python that `scripts/setup test` has furnished with gRPC.
+/// Finds the Python for which `scripts/setup test` has installed gRPC.
 fn python() -> anyhow::Result<std::path::PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(std::path::PathBuf::from);
     let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache"));

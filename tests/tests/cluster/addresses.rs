@@ -38,7 +38,7 @@ fn until_logged(cluster: &Cluster, name: &str, words: &str) -> anyhow::Result<()
     })
 }
 
-/// Waits until the leader hears a member with this text in its row of `cluster members`.
+/// Waits until the leader reaches a member with this text in its row of `cluster members`.
 fn until_member(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     eventually(|| {
         let table = cluster.succeeds(&format!("{ADMIN} cluster members"))?;

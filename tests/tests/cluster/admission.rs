@@ -1,9 +1,9 @@
-//! A node is admitted by as many operators as the cluster asks for, and by no fewer.
+//! Admitting a node takes the cluster's threshold of operator approvals.
 
 use anyhow::ensure;
 use twinkeep_tests::{Cluster, program};
 
-/// The whole way of a node that nobody has met yet, as docs/operations/install.md tells it.
+/// The whole admission of a new node, as in docs/operations/install.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
@@ -45,7 +45,7 @@ async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()
     Ok(())
 }
 
-/// Makes a node that stands beside b2 and writes its signing request, `b3.csr`.
+/// Configures a node in the zone of b2, and writes its signing request, `b3.csr`.
 fn signing_request(cluster: &Cluster) -> anyhow::Result<()> {
     let config = std::fs::read_to_string(cluster.path("b2").join("twinkeepd.toml"))?;
     let data = cluster.data(cluster.node("b2")?);
@@ -63,7 +63,7 @@ fn signing_request(cluster: &Cluster) -> anyhow::Result<()> {
 
 fn expect_refusal(output: &std::process::Output, code: i32, part: &str) -> anyhow::Result<()> {
     let stderr = String::from_utf8_lossy(&output.stderr);
-    // What is wrong, and perhaps what to type next.
+    // The problem, and an optional hint.
     let first = stderr.lines().next().unwrap_or_default();
     ensure!(
         output.status.code() == Some(code) && stderr.lines().count() <= 2 && first.contains(part),

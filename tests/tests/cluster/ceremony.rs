@@ -1,4 +1,5 @@
-//! What `twinkeep init` shows once is kept, or no cluster begins: without its shares nobody could unseal it again.
+//! `twinkeep init` saves its one-time output or initializes no cluster: without the shares, the cluster could never be
+//! unsealed again.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -14,7 +15,7 @@ use twinkeep_tests::{Cluster, program};
 /// Longest time until a fresh node opens its socket, and until `init` has written its first file.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A node that belongs to no cluster yet. Ends with this.
+/// A node that belongs to no cluster yet. It is killed when this is dropped.
 struct Fresh {
     process: Child,
     socket: PathBuf,
@@ -22,12 +23,12 @@ struct Fresh {
 }
 
 impl Fresh {
-    /// Starts one where a stopped node of a cluster was, with that node's configuration.
+    /// Replaces a node of a cluster with a fresh node that has the same configuration.
     fn instead_of(cluster: &Cluster, name: &str) -> anyhow::Result<Self> {
         Self::configured(cluster, name, |line| !line.starts_with("cluster-id"))
     }
 
-    /// The same, with some lines of that configuration.
+    /// As [`Self::instead_of`], with only some lines of that configuration.
     fn configured(
         cluster: &Cluster,
         name: &str,
@@ -67,7 +68,7 @@ impl Fresh {
         Ok(())
     }
 
-    /// Has a shell call `init`, after a command of its own.
+    /// Runs `init` in a shell, after the command `before`.
     fn init(&self, before: &str, operators: &[String; 2], out: &Path) -> anyhow::Result<Child> {
         let [ann, bob] = operators;
         Command::new("sh")
@@ -135,7 +136,7 @@ async fn init_saves_its_one_time_output_or_initializes_no_cluster() -> anyhow::R
         ensure!(!file.is_empty(), "{name} is empty");
     }
 
-    // Configured for the cluster that there is, and begun by mistake.
+    // A node that is configured to join the existing cluster is initialized by mistake.
     let joining = Fresh::configured(&cluster, "b1", |line| !line.starts_with("pass-file"))?;
     let other = joining.folder.path().join("ceremony");
     let refused = joining.init("", &operators, &other)?.wait_with_output()?;

@@ -1,4 +1,4 @@
-//! Nodes replace their certificates by themselves: a data node issues its own, the witness asks for one.
+//! Nodes renew their own certificates: a data node issues its own, and the witness requests one.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -23,7 +23,7 @@ async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> 
         let (folder, file) = (cluster.path(name), cluster.data(node).join("node.pem"));
         let (before, key) = (fs::read(&file)?, fs::read(cluster.data(node).join("node.key"))?);
         cluster.kill([node])?;
-        // Longer than a certificate lives, so that the present one is due.
+        // Longer than a certificate's lifetime, so that the current one is due.
         OpenOptions::new()
             .append(true)
             .open(folder.join("twinkeepd.toml"))?
@@ -35,11 +35,11 @@ async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> 
             sleep(Duration::from_millis(20)).await;
         }
         ensure!(fs::read(cluster.data(node).join("node.key"))? == key, "{name} has another key");
-        // The new certificate is good for peers that see it for the first time.
+        // Peers accept the new certificate on a new connection.
         cluster.kill([node])?;
         cluster.twinkeep(&["dev", "start-node", name])?;
     }
-    // Without a2 and b1 a majority is a1 and both nodes that have new certificates.
+    // Without a2 and b1, the only majority is a1 and the two nodes with new certificates.
     cluster.kill([cluster.node("a2")?, cluster.node("b1")?])?;
     let a1 = cluster.client_at("app", cluster.node("a1")?)?.with_deadline(RENEWED_MAX);
     let created = a1.create_key(cluster.new_key()?).await.context("no majority")?;
@@ -50,8 +50,8 @@ async fn due_certificates_are_renewed_with_the_same_key() -> anyhow::Result<()> 
     Ok(())
 }
 
-/// A node that was switched off for so long that its endpoint's certificate has ended, in a cluster that
-/// does not unseal itself: unsealing is a call to that endpoint.
+/// A node was down until its endpoint certificate expired, and has no auto-unseal. Remote unsealing needs that
+/// endpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn sealed_node_without_an_endpoint_certificate_is_unsealed_over_its_socket()
 -> anyhow::Result<()> {
@@ -66,8 +66,8 @@ async fn sealed_node_without_an_endpoint_certificate_is_unsealed_over_its_socket
     serves(&cluster, a2).await
 }
 
-/// A name more in the configuration must not close the port of a node that has a valid certificate for the others: it could
-/// only be unsealed on its own machine.
+/// Adding a name to the configuration must not close the port of a node whose certificate is valid for its other names.
+/// Otherwise it could be unsealed only on its own machine.
 #[tokio::test(flavor = "multi_thread")]
 async fn renamed_sealed_node_is_unsealed_remotely_and_then_uses_its_new_name() -> anyhow::Result<()>
 {
@@ -90,11 +90,11 @@ async fn renamed_sealed_node_is_unsealed_remotely_and_then_uses_its_new_name() -
     serves(&cluster, a2).await
 }
 
-/// A node that does not unseal itself. It ends with the test.
+/// A node without auto-unseal. It is killed when this is dropped.
 struct Sealed(Child);
 
 impl Sealed {
-    /// Starts a node that does not run, with another configuration.
+    /// Starts a stopped node with a modified configuration.
     fn start(
         cluster: &Cluster,
         node: &Node,
@@ -115,13 +115,13 @@ impl Sealed {
 
 impl Drop for Sealed {
     fn drop(&mut self) {
-        // It may have ended by itself, and the test has said so.
+        // It may have exited, which the test has then reported.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Waits until the node answers where it is to be unsealed.
+/// Waits until the node responds to unseal requests.
 async fn until_reached(cluster: &Cluster, at: &[&str]) -> anyhow::Result<()> {
     let wrong = cluster.path("cluster-id").display().to_string();
     let arguments = [&["unseal", "--from", &wrong], at].concat();

@@ -11,7 +11,8 @@ fn certificate(cluster: &Cluster, node: &Node, name: &str) -> anyhow::Result<Fac
     Ok(Credential::from_files_at_any_time(file("pem"), file("key"))?.facts())
 }
 
-/// One write under a bad time server moved the replicated clock, and every later write failed until real time had caught up.
+/// A write under a bad time server moves the replicated clock ahead. Later writes must not fail until real time catches
+/// up.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_resume_after_clocks_are_corrected_and_an_operator_sets_the_cluster_time_back()
 -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! What a node says of itself: that it stops, while it still answers, so that callers and load balancers are gone before it
-//! is; and whom it waits for when it has started.
+//! A node's health reports. A stopping node reports that while it still serves, so that clients and load balancers
+//! leave first. A starting node reports which nodes it waits for.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use twinkeep_tests::Cluster;
 /// Longest wait for the report to change; the node tries to hand over for longer than that.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 
-/// Longest wait for what a node has to say of its start; it gives the others ten seconds.
+/// Longest wait for a node's startup diagnosis, which follows a ten-second wait for its peers.
 const WAITS_MAX: Duration = Duration::from_secs(30);
 
 type Health = HealthClient<tonic::transport::Channel>;
@@ -39,7 +39,7 @@ async fn stopping_node_reports_it_and_serves_until_it_has_handed_over() -> anyho
     };
     client.encrypt(request.clone()).await?;
 
-    // Nobody is there to take over, so it takes all its time for handing over.
+    // No node can take over, so the handover lasts until its deadline.
     for other in cluster.nodes().iter().filter(|node| node.name != leader.name) {
         kill_process(cluster.pid(other).context("a node has ended")?, Signal::STOP)?;
     }
@@ -60,7 +60,7 @@ async fn slow_node_that_starts_alone_reports_too_few_voters_and_resumes_when_the
     let cluster = Cluster::start().await?;
     let a1 = cluster.node("a1")?;
     cluster.kill(cluster.nodes())?;
-    // It runs, and the command fails since nobody leads.
+    // The node starts, but the command fails because there is no leader.
     cluster.try_twinkeep(&["dev", "start-node", "a1"])?;
     let started = Instant::now();
     while !cluster.messages(a1).contains("too few of the known voters have responded") {

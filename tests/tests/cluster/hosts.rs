@@ -27,7 +27,7 @@ fn until_logged(cluster: &Cluster, node: &Node, words: &str) -> anyhow::Result<(
     })
 }
 
-/// About 950 connections left RocksDB without files, and the node exited.
+/// Without a limit, about 950 connections leave RocksDB without file descriptors, and the node exits.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_cannot_exhaust_the_file_descriptors_that_storage_needs() -> anyhow::Result<()>
 {
@@ -121,7 +121,7 @@ async fn deleted_audit_segment_is_noticed_replaced_and_reported_after_a_restart(
         Ok(())
     })?;
 
-    // Without its directory the log cannot go on, so the node refuses calls.
+    // Without its directory the log cannot continue, so the node refuses calls.
     cluster.succeeds("rm -r b1/data/audit")?;
     eventually(|| {
         let doctor = cluster.shell("twinkeep doctor --output json")?;

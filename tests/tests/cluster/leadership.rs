@@ -1,5 +1,5 @@
-//! Where the lead is, is what operators say: out of a zone that they drain, back in the one that they prefer. No
-//! change that was acknowledged is lost on the way, and none fails.
+//! Leadership leaves a drained zone, and returns to the preferred zone. No acknowledged write is lost, and no write
+//! fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +12,17 @@ use twinkeep_tests::{Cluster, Node};
 
 /// Tasks that create keys.
 const WRITERS: usize = 4;
-/// Longest wait for the lead to be where it belongs.
+/// Longest wait for leadership to move.
 const LEAD_MAX: Duration = Duration::from_secs(30);
 
-/// What the writers have seen.
+/// The writers' results.
 #[derive(Default)]
 struct Written {
     keys: Vec<String>,
     failures: Vec<String>,
     /// When each key was acknowledged.
     at: Vec<Instant>,
-    /// The state that has all keys.
+    /// The state index that covers all keys.
     state_index: u64,
 }
 
@@ -41,7 +41,7 @@ async fn write(client: Client, request: v1::CreateKeyRequest, stop: Arc<AtomicBo
     written
 }
 
-/// Writers that go on until they are stopped.
+/// Writers that run until they are stopped.
 struct Writers {
     stop: Arc<AtomicBool>,
     running: Vec<tokio::task::JoinHandle<Written>>,
@@ -74,7 +74,7 @@ impl Writers {
 }
 
 impl Written {
-    /// Returns the longest time without an acknowledgement that lies within `from` and `to` or reaches into it.
+    /// Returns the longest interval without an acknowledgement that overlaps `from` to `to`.
     fn gap(&self, from: Instant, to: Instant) -> Duration {
         let pairs = self.at.windows(2).filter(|pair| pair[1] >= from && pair[0] <= to);
         pairs.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
@@ -138,7 +138,7 @@ fn other(zone: &str) -> &'static str {
     if zone == "a" { "b" } else { "a" }
 }
 
-/// Runs a command that has to be refused by the state, and returns what it says.
+/// Runs a command that must fail a precondition, and returns its error.
 fn refused(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
     let output = cluster.try_twinkeep(arguments)?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -169,7 +169,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
     let said = cluster.twinkeep(&["zone", "drain", before])?;
     let answered = Instant::now();
     ensure!(said.contains(&format!("zone {leads} is drained: node ")), "{said}");
-    // Other nodes than the one that answered may hear of the new leader a moment later.
+    // Other nodes may learn of the new leader a moment after the node that responded.
     until_led_in(&admin, &cluster, follows).await?;
     ensure!(said.contains("3 of 5 voters are left: losing one more"), "{said}");
     sleep(Duration::from_millis(500)).await;
@@ -187,7 +187,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
         (answered - asked).as_millis()
     );
 
-    // What clients and people are told.
+    // The CLI and the topology report the drain.
     let drained = zone_of(&zones(&cluster)?, &leads);
     ensure!(drained["drained"] == true && drained["leader_node_id"].is_null(), "{drained}");
     let mut topology = admin.watch_topology(v1::WatchTopologyRequest::default()).await?;
@@ -200,7 +200,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
         }
         ensure!(began.elapsed() < LEAD_MAX, "the topology does not tell of the drain");
     }
-    // Its nodes serve all the same.
+    // The drained zone's nodes still serve.
     let node = cluster.data_nodes().find(|node| node.zone == leads).context("no node")?;
     let hello = v1::EncryptRequest {
         key_id: cluster.first_key()?,
@@ -209,14 +209,14 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
     };
     cluster.client_at("app", node)?.encrypt(hello).await?;
 
-    // Once more does no harm; the other zone is not drained too.
+    // Repeating the drain is harmless, and draining the other zone too is refused.
     cluster.twinkeep(&["zone", "drain", &leads])?;
     let text = refused(&cluster, &["zone", "drain", follows])?;
     ensure!(text.contains(&format!("zone {leads} is already drained")), "{text}");
     let text = refused(&cluster, &["zone", "undrain", follows])?;
     ensure!(text.contains(&format!("zone {follows} is not drained")), "{text}");
 
-    // Every node starts anew: the zone stays drained.
+    // The drain survives a restart of all nodes.
     cluster.twinkeep(&["dev", "down"])?;
     cluster.start_all()?;
     until_led_in(&admin, &cluster, follows).await?;
@@ -228,7 +228,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
     let text = refused(&cluster, &["zone", "drain", "w"])?;
     ensure!(text.contains("zone w has no voting data node"), "{text}");
 
-    // Nobody could take over where the other zone is dead.
+    // A drain is refused if the other zone is dead.
     until_in_sync(&admin).await?;
     cluster.twinkeep(&["dev", "kill-zone", &leads])?;
     until_mode(&admin, v1::ReplicationMode::Degraded).await?;
@@ -268,13 +268,13 @@ async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write
     cluster.twinkeep(&["dev", "start-zone", preferred])?;
     let back = Instant::now();
     until_led_in(&admin, &cluster, preferred).await?;
-    // It did not stay the first time, so it waits twice as long.
+    // The first failback did not last, so the second waits twice as long.
     let after = back.elapsed();
     println!("the lead came back {} ms after the preferred zone served again", after.as_millis());
     for node in cluster.data_nodes() {
         written.is_whole_at(&cluster, node).await?;
     }
-    // The wish outlives every process.
+    // The preference survives a restart of all nodes.
     cluster.twinkeep(&["dev", "down"])?;
     cluster.start_all()?;
     until_led_in(&admin, &cluster, preferred).await?;

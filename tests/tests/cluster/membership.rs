@@ -1,4 +1,4 @@
-//! Members come and go while callers notice nothing.
+//! Membership changes fail no call.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +9,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, refused_start};
 
-/// Longest time for a removed node to end.
+/// Longest wait for a removed node to exit.
 const LEAVING_MAX: Duration = Duration::from_secs(60);
 /// Pause between two calls: 250 a second.
 const PACE: Duration = Duration::from_millis(4);
 
-/// Encrypts at a steady pace and returns how many calls were made and why any failed.
+/// Encrypts at a fixed rate, and returns the number of calls and their errors.
 async fn load(client: Client, key_id: String, stop: Arc<AtomicBool>) -> (usize, Vec<String>) {
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
@@ -45,7 +45,7 @@ async fn load(client: Client, key_id: String, stop: Arc<AtomicBool>) -> (usize, 
 async fn member_is_replaced_under_load_and_the_new_one_gets_a_snapshot() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with(&["--snapshot-every", "50"]).await?;
     let app = cluster.client("app")?;
-    // So many changes that the first entries are only in a snapshot any more.
+    // Enough writes that the first entries are purged from the log.
     for _ in 0..300 {
         app.create_key(cluster.new_key()?).await?;
     }
@@ -95,7 +95,7 @@ async fn member_is_replaced_under_load_and_the_new_one_gets_a_snapshot() -> anyh
         .list_keys(v1::ListKeysRequest { page_size: 1000, ..v1::ListKeysRequest::default() })
         .await?;
     ensure!(listed.keys.len() >= 301, "the new node has {} keys", listed.keys.len());
-    // Whoever leads next sends old entries again, in which the removed node is a member.
+    // The next leader resends old entries in which the removed node is still a member.
     for name in ["a1", "b1"] {
         cluster.kill([cluster.node(name)?])?;
         let created = app.create_key(cluster.new_key()?).await;
@@ -120,7 +120,7 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
     admin.remove_node(remove(lost)).await.context("the lost node was not removed")?;
     cluster.client("app")?.create_key(cluster.new_key()?).await?;
 
-    // No log tells a node that was away, and it would use keys by what it last knew.
+    // A node that was down never receives its removal through the log, and would serve keys from its old state.
     let config = cluster.path("b2").join("twinkeepd.toml");
     for others in ["are there", "are away"] {
         let refused = refused_start(&config, LEAVING_MAX)?;
@@ -133,14 +133,14 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
     Ok(())
 }
 
-/// Nobody listens to a leader that was taken out: changes would stop for an election.
+/// A leader hands over before its removal. Otherwise writes would stall for an election.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let old = cluster.until_mode(v1::ReplicationMode::Sync).await?;
     let new = cluster.data_nodes().find(|node| node.name != old.name).context("no other node")?;
     let remove = |node_id| v1::RemoveNodeRequest { node_id, ..v1::RemoveNodeRequest::default() };
-    // This client knows only the other node, which sends it on to the leader.
+    // This client knows only the other node, which redirects it to the leader.
     let admin = cluster.client_at("admin", new)?;
     let leader = member_of(&admin, &cluster, &old.name).await?;
     admin.remove_node(remove(leader)).await.context("the leader was not removed")?;
@@ -148,7 +148,7 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     ensure!(said.contains("it is being removed"), "it did not hand over; it said:\n{said}");
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
 
-    // The witness votes beside it, and never leads for long.
+    // The only other voter is the witness, which never stays leader.
     let admin = cluster.client_at("admin", new)?;
     let last = member_of(&admin, &cluster, &new.name).await?;
     let refused = admin.remove_node(remove(last)).await.err().context("the last one went")?;
@@ -157,7 +157,7 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     Ok(())
 }
 
-/// `dev start-zone` took the end of the removed node for a failure, and did so every time from then on.
+/// `dev start-zone` must not treat the exit of a removed node as a failure.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_zone_starts_again_without_the_learner_that_was_removed() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
@@ -170,24 +170,24 @@ async fn slow_zone_starts_again_without_the_learner_that_was_removed() -> anyhow
     Ok(())
 }
 
-/// The node that answers knows only of the leader and itself, and the others were shown as `not known here`.
+/// A follower has contact only with the leader, so its own view would show the other nodes as `not known here`.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_after_a_change_show_the_leaders_view() -> anyhow::Result<()> {
     let mut cluster = Cluster::start().await?;
     let learner = cluster.add_node("b3", "b")?.to_string();
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
-    // Two, since a call to one alone is bound to it.
+    // Two endpoints, because a client with a single one is pinned to it.
     let followers = cluster.data_nodes().filter(|node| node.name != leader.name).take(2);
     let endpoints: Vec<_> =
         followers.map(|node| format!("--endpoint={}", node.client_address)).collect();
     let remove =
         ["--as", "admin", &endpoints[0], &endpoints[1], "cluster", "remove", &learner, "--yes"];
     let shown = cluster.twinkeep(&remove)?;
-    // On a busy machine the leader may miss a node for a moment; it knows of each all the same.
+    // On a busy machine the leader may briefly fail to reach a node, but it still knows every node.
     let is_known = |row: &&str| matches!(row.split_whitespace().last(), Some("yes" | "no"));
     let voters = shown.lines().filter(|row| row.contains(" voter "));
     ensure!(voters.clone().filter(is_known).count() == 5, "{shown}");
-    // A majority has answered the leader for the removal, a moment ago.
+    // A majority has just responded to the leader, for the removal.
     ensure!(voters.filter(|row| row.trim_end().ends_with("yes")).count() >= 3, "{shown}");
     Ok(())
 }

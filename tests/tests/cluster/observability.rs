@@ -1,5 +1,4 @@
-//! What operators look at: the metrics of a real cluster through a real Prometheus, with the rules and
-//! dashboards that we ship.
+//! The metrics of a real cluster, scraped by a real Prometheus, with the shipped rules and dashboards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use twinkeep_tests::prometheus::{Prometheus, Rule, get, tool};
 
 /// How long queries may take to have data: rates need two scrapes and rules an evaluation.
 const DATA_MAX: Duration = Duration::from_secs(90);
-/// Stands in for Grafana's variable.
+/// Replaces Grafana's variable.
 const RATE_INTERVAL: &str = "10s";
 
 fn folder() -> PathBuf {
@@ -61,7 +60,8 @@ fn every_alert_leads_to_a_section_of_the_runbook() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Copies what we ship beside the targets of a cluster; scrapes are sped up, or the test would take minutes.
+/// Copies the shipped configuration and adds a cluster's targets. Shortens the scrape interval, or the test would take
+/// minutes.
 fn configuration(cluster: &Cluster) -> anyhow::Result<tempfile::TempDir> {
     let copy = tempfile::tempdir()?;
     for name in ["rules.yml", "alerts.yml"] {
@@ -84,7 +84,7 @@ fn configuration(cluster: &Cluster) -> anyhow::Result<tempfile::TempDir> {
     Ok(copy)
 }
 
-/// Uses every data node, rightly and wrongly, until what is returned is dropped. One node is sealed.
+/// Sends valid and invalid calls to every data node until the result is dropped. One node is sealed.
 async fn load(cluster: &Cluster) -> anyhow::Result<JoinSet<()>> {
     let sealed = cluster.data_nodes().last().context("no data nodes")?;
     cluster.client_at("admin", sealed)?.seal(v1::SealRequest::default()).await?;
@@ -102,7 +102,7 @@ async fn load(cluster: &Cluster) -> anyhow::Result<JoinSet<()>> {
     Ok(load)
 }
 
-/// What comes of each call is for the metrics to say.
+/// The results are ignored: only the metrics matter.
 async fn use_rightly_and_wrongly(client: &Client, key_id: &str, new_key: &v1::CreateKeyRequest) {
     let encrypt = |key_id: &str| v1::EncryptRequest {
         key_id: key_id.to_owned(),
@@ -115,12 +115,12 @@ async fn use_rightly_and_wrongly(client: &Client, key_id: &str, new_key: &v1::Cr
     let batch = v1::EncryptBatchRequest { items, ..v1::EncryptBatchRequest::default() };
     let _ = client.encrypt_batch(batch).await;
     let _ = client.create_key(new_key.clone()).await;
-    // Only administrators may.
+    // Denied: this needs an administrator.
     let grant = v1::GrantRolesRequest { caller: "app".to_owned(), ..Default::default() };
     let _ = client.grant_roles(grant).await;
 }
 
-/// A query with where it stands.
+/// A query, and the panel or rule that it comes from.
 #[derive(Debug)]
 struct Asked {
     place: String,
@@ -147,8 +147,8 @@ fn panel_queries() -> anyhow::Result<Vec<Asked>> {
     Ok(all)
 }
 
-/// An alert's expression is empty as long as nothing is wrong, so it is asked without its comparison. A term
-/// of it could still hide another that has no data, so each selector is asked alone, too.
+/// An alert's expression is empty on a healthy cluster, so it is queried without its comparison. One term could still
+/// hide another without data, so each selector is also queried alone.
 fn rule_queries(rules: &[Rule]) -> anyhow::Result<Vec<Asked>> {
     let mut all = Vec::new();
     for rule in rules {
@@ -171,7 +171,7 @@ fn without_comparison(query: &str) -> Option<&str> {
     operators.iter().find_map(|operator| left.strip_suffix(operator))
 }
 
-/// Returns the selectors of an expression: names of metrics with what stands in braces behind them.
+/// Returns the selectors of an expression: metric names with their label matchers.
 fn selectors(query: &str) -> Vec<String> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     let mut found = Vec::new();
@@ -234,7 +234,7 @@ async fn every_query_of_every_panel_and_rule_returns_data() -> anyhow::Result<()
     Ok(())
 }
 
-/// Names of metrics in the text of an endpoint, each with whether it is described there.
+/// Returns the metric names in a scrape, each with whether it has a description.
 fn families(text: &str) -> BTreeMap<String, bool> {
     let mut families = BTreeMap::new();
     for line in text.lines() {
@@ -293,7 +293,7 @@ async fn metrics_match_the_docs_and_name_no_key_caller_or_instance() -> anyhow::
     Ok(())
 }
 
-/// Operators need to see a node most when it serves nobody.
+/// Operators need a node's metrics most when it serves no calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn sealed_node_and_witness_show_their_metrics() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;

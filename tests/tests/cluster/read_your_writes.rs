@@ -17,7 +17,7 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
     let mut last_index = 0;
     for i in 0..keys() {
         let at = i % nodes.len();
-        // Clients that know one node each: none can learn from another what the state is.
+        // Each client knows one node, and they do not share a state index.
         let creator = cluster.client_at("app", &nodes[at])?;
         let created =
             creator.create_key(cluster.new_key()?).await.with_context(|| format!("key {i}"))?;
@@ -52,7 +52,7 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
     let request =
         v1::EncryptRequest { key_id, plaintext: "later".into(), ..v1::EncryptRequest::default() };
     let answer = cluster.client_at("app", &node)?.encrypt(request).await?;
-    // Were it not so, calls for old keys would wait at other nodes for whatever happens to be the newest entry.
+    // Otherwise, calls for old keys would wait at other nodes for the newest entry.
     ensure!(answer.state_index < last_index, "an old key rests on {}", answer.state_index);
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! What does not belong is refused at start, with one line that says what is wrong, and nothing is lost.
+//! A node refuses to start with foreign or damaged files, prints a one-line error, and loses no data.
 //!
-//! Each case starts a second process on a copy of a stopped node's folder in which one thing is not as
-//! it should be. At the end the node itself starts again with all its keys.
+//! Each case starts a second process on a copy of a stopped node's data directory, with one defect. At the end, the
+//! original node restarts with all its keys.
 //!
 //! A snapshot that is damaged while the node runs is refused when a peer needs it.
 //!
-//! Nor does a switch for guarantees belong into what is shipped: the programs are searched for one.
+//! The shipped programs must contain no switch that disables a guarantee, so a test searches the binaries for one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,14 +22,14 @@ use tokio::time::sleep;
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, program, refused_start};
 
-/// Longest time in which a node has to say why it does not start.
+/// Longest wait for a node to exit with its error.
 const REFUSAL_MAX: Duration = Duration::from_secs(60);
-/// Time in which a node begins a snapshot that is due, or shortens its log behind one.
+/// Time within which a node starts a due snapshot, or purges its log after one.
 const SNAPSHOT_AFTER: Duration = Duration::from_secs(2);
 /// Key of the vote in the log database (docs/reference/formats.md).
 const VOTE: &[u8] = &[0x02];
 
-/// A stopped node, and places to start it wrongly.
+/// A stopped node, and directories for its defective copies.
 struct Stopped<'a> {
     cluster: &'a Cluster,
     config: String,
@@ -42,33 +42,33 @@ impl<'a> Stopped<'a> {
         let node = cluster.node(name)?;
         cluster.kill([node])?;
         let config = fs::read_to_string(cluster.path(name).join("twinkeepd.toml"))?;
-        // It is started as another node, whose metrics' address may be in use.
+        // The copy is started as another node, whose metrics address may be in use.
         let metrics = format!("\n[metrics]\naddress = \"{}\"\n", node.metrics_address);
         let config = config.replace(&metrics, "");
         Ok(Self { cluster, config, data: cluster.data(node), places: TempDir::new()? })
     }
 
-    /// Copies the node's folder, to be changed.
+    /// Copies the node's data directory, for modification.
     fn copy(&self, name: &str) -> anyhow::Result<PathBuf> {
         let to = self.places.path().join(name);
         copy_folder(&self.data, &to)?;
         Ok(to)
     }
 
-    /// Makes an empty folder.
+    /// Creates an empty directory.
     fn empty(&self, name: &str) -> anyhow::Result<PathBuf> {
         let to = self.places.path().join(name);
         fs::DirBuilder::new().mode(0o700).create(&to)?;
         Ok(to)
     }
 
-    /// Starts the node on a folder and expects that it ends with one line that has a part.
+    /// Starts the node on a data directory, and expects it to exit with a one-line error that contains the text.
     fn expect_refused(&self, data: &Path, part: &str) -> anyhow::Result<()> {
         let (own, other) = (self.data.display().to_string(), data.display().to_string());
         self.expect_refused_with(&self.config.replace(&own, &other), part)
     }
 
-    /// Starts the node with a configuration and expects that it ends with one line that has a part.
+    /// Starts the node with a configuration, and expects it to exit with a one-line error that contains the text.
     fn expect_refused_with(&self, config: &str, part: &str) -> anyhow::Result<()> {
         let path = self.places.path().join("twinkeepd.toml");
         fs::write(&path, config)?;
@@ -82,7 +82,7 @@ impl<'a> Stopped<'a> {
         Ok(())
     }
 
-    /// The same with a damaged log, which has to be left as it is.
+    /// As [`Self::expect_refused`] for a damaged log, which the node must leave unchanged.
     fn expect_log_refused(&self, data: &Path, part: &str) -> anyhow::Result<()> {
         let before = contents(&data.join("log"))?;
         self.expect_refused(data, part)?;
@@ -90,7 +90,7 @@ impl<'a> Stopped<'a> {
         Ok(())
     }
 
-    /// Starts the node itself, with everything that it had; the state of that index has the key.
+    /// Starts the original node, and checks that it has the key at this state index.
     async fn expect_whole(&self, name: &str, key_id: &str, index: u64) -> anyhow::Result<()> {
         self.cluster.start_all()?;
         let client = self.cluster.client_at("app", self.cluster.node(name)?)?;
@@ -139,16 +139,16 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
     let neighbour = cluster.data(cluster.node("b1")?);
     cluster.kill([cluster.node("b1")?])?;
 
-    // Before anything is opened.
+    // Refused before any database is opened.
     let elsewhere = a2.config.replace("127.0.1.0/24", "127.0.9.0/24");
     a2.expect_refused_with(&elsewhere, "is not in the CIDR 127.0.9.0/24")?;
 
-    // Another place than the cluster has recorded.
+    // The zone differs from the one that the cluster has recorded.
     let moved = a2.config.replace("zone = \"a\"", "zone = \"b\"").replace("vsw-a", "vsw-b");
     let moved = moved.replace("127.0.1.", "127.0.2.");
     a2.expect_refused_with(&moved, "node.zone is b, but the cluster has recorded node 2 with a")?;
 
-    // The pass once more, on an empty disk.
+    // The join pass is reused on an empty disk.
     let again = a2.empty("again")?;
     fs::copy(a2.data.join("node.key"), again.join("node.key"))?;
     a2.expect_refused(&again, "the cluster refuses this node: node id 2 was used before")?;
@@ -192,7 +192,7 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
         config.replace(&pass.display().to_string(), &stranger.pass().display().to_string());
     a2.expect_refused_with(&config, "the pass in join.pass-file is not for this node")?;
 
-    // An address that is taken, on an empty disk without a pass: before anybody begins a cluster there.
+    // An address in use, on an empty disk without a pass: refused before a cluster can be initialized there.
     let begins = a2.empty("begins")?;
     let config = a2.config.replace(&own, &begins.display().to_string());
     let config = config.replace(&pass.display().to_string(), "none");
@@ -222,7 +222,7 @@ async fn damaged_logs_are_refused_and_left_as_they_are() -> anyhow::Result<()> {
     }
     a2.expect_log_refused(&vote, "the vote under key 02 is damaged")?;
 
-    // Half way into the write-ahead log: many synced records stand behind it.
+    // Halfway into the write-ahead log, so that many synced records follow the damage.
     let torn = a2.copy("torn")?;
     let wal = only_wal(&torn.join("log").join("db"))?;
     let mut bytes = fs::read(&wal)?;
@@ -260,7 +260,7 @@ fn only_wal(db: &Path) -> anyhow::Result<PathBuf> {
     logs.into_iter().max().map(|(_, path)| path).context("there is no write-ahead log")
 }
 
-/// Returns what the files of a folder hold.
+/// Returns the contents of a directory's files.
 fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in fs::read_dir(folder)? {
@@ -274,8 +274,8 @@ fn contents(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     Ok(all)
 }
 
-/// A build for negative controls (`twinkeep_core::control`) holds the name of the variable that it reads, and
-/// `make chaos-negative` makes sure of that.
+/// A build for negative controls (`twinkeep_core::control`) contains the name of the variable that it reads, which
+/// `make chaos-negative` checks.
 #[test]
 fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
     for name in ["twinkeepd", "twinkeep"] {
@@ -287,7 +287,7 @@ fn programs_hold_no_switch_for_guarantees() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the folders of a node's snapshots, once it builds no further one.
+/// Returns the directories of a node's snapshots, once no more are being built.
 async fn settled_snapshots(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let (began, mut before) = (Instant::now(), Vec::new());
     loop {
@@ -315,7 +315,7 @@ fn corrupt(snapshots: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The leader offered the same torn snapshot again and again, and the node that needed it stayed behind until the next was due.
+/// A leader that kept offering a torn snapshot would leave its peer behind until the next snapshot is due.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() -> anyhow::Result<()>
 {

@@ -1,9 +1,8 @@
-//! No secret where it does not belong: the witness holds none, no file of any node does, and a data node
-//! that was sealed has none in its memory. Searched for raw, as hex and as base64, while the nodes log
-//! everything that they can.
+//! The witness, the nodes' files and the memory of a sealed data node contain no secret. The tests search for raw, hex
+//! and base64 forms, with logging at its most verbose.
 //!
-//! The control is a marker that is meant to be stored: it stands in the description of two keys, and the
-//! same search has to find it in every place where the cluster keeps descriptions.
+//! The positive control is a marker in the description of two keys. The same search must find it wherever the cluster
+//! stores descriptions.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -28,21 +27,21 @@ use twinkeep_sysmem::Arena;
 use twinkeep_tests::prometheus::get;
 use twinkeep_tests::{Cluster, Node};
 
-/// Bytes that are read at one time.
+/// The size of one read.
 const WINDOW: usize = 4 << 20;
-/// What neighbouring windows share; longer than any pattern.
+/// The overlap of adjacent windows; longer than any pattern.
 const OVERLAP: usize = 1024;
 
-/// A secret and everything that it could look like.
+/// A secret and its encodings.
 struct Canary {
     name: &'static str,
     patterns: Vec<Vec<u8>>,
 }
 
-/// Looks for all forms of some secrets in one pass.
+/// Searches for all encodings of several secrets in one pass.
 struct Search {
     patterns: AhoCorasick,
-    /// The secret that each pattern is a form of.
+    /// The name of each pattern's secret.
     names: Vec<&'static str>,
 }
 
@@ -65,7 +64,7 @@ impl Search {
 
 impl Canary {
     fn new(name: &'static str, secret: &[u8]) -> Self {
-        // Base64 of the middle depends on where it begins: three shifts, without the uncertain ends.
+        // Base64 of a substring depends on its alignment: use all three, without the characters at the ends that vary.
         let shifted = (0..3).map(|shift| {
             let text = STANDARD.encode([&vec![0; shift], secret].concat());
             text.as_bytes()[4..text.len() - 4].to_vec()
@@ -76,7 +75,7 @@ impl Canary {
     }
 }
 
-/// Where a node keeps what it writes, in its folder.
+/// The kinds of files in a node's directory.
 const SINKS: [(&str, &str); 5] = [
     ("logs and traces", "messages.log"),
     ("audit", "data/audit"),
@@ -85,7 +84,7 @@ const SINKS: [(&str, &str); 5] = [
     ("snapshots", "data/snapshots"),
 ];
 
-/// Names the place that a file of a node belongs to.
+/// Returns the kind of a node's file.
 fn sink(folder: &Path, path: &Path) -> &'static str {
     let inside = path.strip_prefix(folder).unwrap_or(path);
     let found = SINKS.iter().find(|(_, place)| inside.starts_with(place));
@@ -95,11 +94,11 @@ fn sink(folder: &Path, path: &Path) -> &'static str {
 /// A canary that was found, and where.
 type Leak = (&'static str, String);
 
-/// Looks through a file.
+/// Searches a file.
 fn leaks_in_file(path: &Path, search: &Search, place: &str) -> anyhow::Result<Vec<Leak>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(search.leaks(&bytes, place)),
-        // RocksDB removes files that it has merged; what was in them is in others.
+        // RocksDB deletes files after compaction; their content is then in other files.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(error).with_context(|| format!("{}", path.display())),
     }
@@ -118,7 +117,7 @@ fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-/// Looks through all files in a node's folder.
+/// Searches all files in a node's directory.
 fn leaks_on_disk(folder: &Path, search: &Search) -> anyhow::Result<Vec<Leak>> {
     let mut found = Vec::new();
     for path in files(folder)? {
@@ -127,7 +126,7 @@ fn leaks_on_disk(folder: &Path, search: &Search) -> anyhow::Result<Vec<Leak>> {
     Ok(found)
 }
 
-/// Looks through the memory of a process. Needs root, as the processes forbid it to their own user.
+/// Searches the memory of a process. Needs root, because the processes deny access to their own user.
 fn leaks_in_memory(pid: i32, search: &Search) -> anyhow::Result<Vec<Leak>> {
     let memory = File::open(format!("/proc/{pid}/mem"))?;
     let maps = BufReader::new(File::open(format!("/proc/{pid}/maps"))?);
@@ -143,10 +142,10 @@ fn leaks_in_memory(pid: i32, search: &Search) -> anyhow::Result<Vec<Leak>> {
         }
         while at < end {
             let len = usize::try_from(end - at)?.min(WINDOW);
-            // Memory that not even root may read this way is outside what a core or a swap file shows.
+            // Memory that root cannot read this way also appears in no core dump or swap file.
             let Ok(read) = memory.read_at(&mut window[..len], at) else { break };
             found.extend(search.leaks(&window[..read], &format!("memory {range}")));
-            // Neighbouring windows overlap, unless the read ended early: what follows is looked at next.
+            // Adjacent windows overlap. After a short read, continue with the memory that follows.
             at += if read == WINDOW { (WINDOW - OVERLAP) as u64 } else { read.max(1) as u64 };
         }
     }
@@ -193,8 +192,8 @@ fn stored_secrets(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<Canary>>
     Ok(secrets)
 }
 
-/// Returns what is secret of a key: a PKCS#8 document holds the private bytes behind an OCTET STRING's
-/// header and much that all such documents have in common.
+/// Returns the secret bytes of a key. A PKCS#8 document holds them after an OCTET STRING header, among bytes that all
+/// such documents share.
 fn private_bytes(key: &[u8]) -> &[u8] {
     let scalar = key.windows(2).position(|pair| pair == [0x04, 0x20]).map(|at| &key[at + 2..]);
     scalar.filter(|rest| key.len() > 32 && rest.len() >= 32).map_or(key, |rest| &rest[..32])
@@ -232,7 +231,7 @@ async fn slow_no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
         ]
         .concat();
         ensure!(leaks.is_empty(), "{}: {leaks:?}", node.name);
-        // The search finds what is there.
+        // Positive control.
         ensure!(leaks_in_memory(pid, &password)?.is_empty() == node.witness);
         attempts += leaks_on_disk(&folder, &attempt)?.len();
     }
@@ -273,7 +272,7 @@ async fn access_key_secret_is_in_no_file_and_leaves_a_sealed_node() -> anyhow::R
         ]
         .concat();
         ensure!(leaks.is_empty(), "{}: {leaks:?}", node.name);
-        // The search finds what is there.
+        // Positive control.
         ensure!(leaks_in_memory(process_id(&cluster, node)?, &search)?.is_empty() == node.witness);
     }
     let node = cluster.node("b1")?;
@@ -365,7 +364,7 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
     let text = std::str::from_utf8(marker)?;
     app.create_key(described(&cluster, text)?).await?;
     let plaintext = Bytes::from_static(b"canary-plaintext-7f3c9a1e5b2d8046");
-    // So many changes that every node has taken or fetched snapshots.
+    // Enough writes that every node has built or fetched snapshots.
     for _ in 0..60 {
         app.create_key(cluster.new_key()?).await?;
     }
@@ -377,15 +376,15 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
     app.create_key(signing).await?;
     app.create_key(described(&cluster, text)?).await?;
 
-    // a1 began the cluster, so that `init` has sent it the passphrase. It uses every key and sees what is
-    // secret of calls, and then its callers go.
+    // a1 initialized the cluster, so `init` has sent it the passphrase. It uses every key and handles secret payloads,
+    // and then its clients disconnect.
     let (a1, b2) = (cluster.node("a1")?, cluster.node("b2")?);
     let at_a1 = cluster.client_at("app", a1)?;
     use_every_key(&at_a1, &cluster.new_key()?).await?;
     let data_key = use_in_clear(&at_a1, &cluster.first_key()?, &plaintext).await?;
     drop((at_a1, app));
 
-    // What is secret is read from a node that has stopped; every node holds the same.
+    // Read the secrets from a stopped node; every node stores the same ones.
     cluster.until_caught_up().await?;
     cluster.kill([b2])?;
     let mut secrets = stored_secrets(&cluster, b2)?;
@@ -423,7 +422,7 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
     Ok(())
 }
 
-/// Has a node create one more key, and open all keys that there are.
+/// Has a node create one more key, and load all existing keys.
 async fn use_every_key(client: &Client, new_key: &v1::CreateKeyRequest) -> anyhow::Result<()> {
     client.create_key(new_key.clone()).await?;
     let list = v1::ListKeysRequest { page_size: 1000, ..v1::ListKeysRequest::default() };
@@ -461,8 +460,8 @@ async fn use_in_clear(client: &Client, key_id: &str, plaintext: &Bytes) -> anyho
     Ok(client.generate_data_key(request).await?.plaintext)
 }
 
-/// The control: the same search finds what is stored and held in memory, and what is planted in the
-/// places that store no descriptions.
+/// The positive control: the same search finds the marker on disk and in memory, and a planted canary in the files that
+/// store no descriptions.
 fn expect_stored(cluster: &Cluster, node: &Node, marker: &Canary) -> anyhow::Result<()> {
     let (folder, search) = (cluster.path(&node.name), Search::of(std::slice::from_ref(marker))?);
     let mut seen: BTreeSet<_> =
@@ -484,13 +483,13 @@ fn expect_stored(cluster: &Cluster, node: &Node, marker: &Canary) -> anyhow::Res
     Ok(())
 }
 
-/// Plants each form of a canary at the end of a file and has it found there.
+/// Appends each encoding of a canary to a file, and checks that the search finds it.
 fn plant(file: &Path, canary: &Canary, seen: &mut BTreeSet<String>) -> anyhow::Result<()> {
     let folder = file.ancestors().find(|folder| folder.join("messages.log").exists());
     let folder = folder.context("the file lies in no node's folder")?;
     for pattern in &canary.patterns {
         let form = Canary { name: canary.name, patterns: vec![pattern.clone()] };
-        // Appended, since the node goes on writing to its messages.
+        // Appended, because the node keeps writing to its log.
         File::options().create(true).append(true).open(file)?.write_all(pattern)?;
         let found = leaks_in_file(file, &Search::of(&[form])?, sink(folder, file))?;
         ensure!(!found.is_empty(), "what was planted in {} is not found", file.display());

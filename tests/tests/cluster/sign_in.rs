@@ -112,7 +112,7 @@ async fn token_works_with_the_command_line_curl_and_a_client_that_follows_its_fi
     let request = v1::EncryptRequest { key_id: cluster.first_key()?, ..Default::default() };
     ensure!(client.encrypt(request.clone()).await.is_err());
     cluster.succeeds("twinkeep --as admin access create-token app -o token")?;
-    // The stream that the first token opened has to go too.
+    // The stream that the first token opened must be closed too.
     tokio::task::block_in_place(|| {
         eventually(|| {
             Ok(tokio::runtime::Handle::current().block_on(client.encrypt(request.clone()))?)

@@ -1,4 +1,4 @@
-//! A saved snapshot: all that is left of a cluster but the recovery bundle, and enough to begin it again.
+//! A saved snapshot and the recovery bundle are enough to restore a cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, Node, program};
 
-/// Longest until a restored node serves.
+/// Longest wait for a restored node to serve.
 const SERVING_MAX: Duration = Duration::from_secs(60);
 
 /// The commands and files of this test.
@@ -56,7 +56,7 @@ impl<'a> Files<'a> {
     }
 }
 
-/// Begins with an empty data folder; what was there stays beside it.
+/// Replaces a node's data directory with an empty one, and keeps the old one beside it.
 fn lose_data(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     Ok(std::fs::rename(cluster.data(node), cluster.path(&node.name).join("lost"))?)
 }
@@ -68,7 +68,7 @@ fn start(files: &Files<'_>, node: &Node) -> anyhow::Result<Child> {
     Ok(command.stdout(messages.try_clone()?).stderr(messages).spawn()?)
 }
 
-/// Opens the ciphertext, as soon as the node serves.
+/// Decrypts the ciphertext, as soon as the node serves.
 async fn open(app: &Client, ciphertext: &bytes::Bytes) -> anyhow::Result<bytes::Bytes> {
     let began = Instant::now();
     loop {
@@ -86,7 +86,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-/// Refuses the file with one operator too few, with a changed byte, and cut short.
+/// Checks that the file is refused with one operator too few, with a changed byte, and when truncated.
 fn check_refusals(files: &Files<'_>) -> anyhow::Result<()> {
     let alone = files.refusal(files.run("verify", 1, &[]))?;
     ensure!(alone.contains("the given keys decrypt 1 shares, but 2 are needed"), "{alone}");
@@ -104,7 +104,7 @@ fn check_refusals(files: &Files<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restores with fresh shares, as if all seals were lost: they unseal, and nothing else does.
+/// Restores with new shares, as if all seals were lost. Only those shares unseal the node.
 async fn restore_with_fresh_shares(
     files: &Files<'_>,
     node: &Node,
@@ -172,14 +172,14 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
     let late = app.create_key(cluster.new_key()?).await?;
     let late = late.key.context("the answer has no key")?.key_id;
 
-    // An application that goes on through all of it, and has seen more than the snapshot holds.
+    // An application that runs throughout, and has seen a newer state than the snapshot's.
     let first = cluster.node("b1")?.clone();
     let application = cluster.client_at("app", &first)?;
     let request = v1::DescribeKeyRequest { key_id: late.clone(), ..Default::default() };
     application.require_state_index(app.state_index());
     application.describe_key(request).await?;
 
-    // Whoever finds the file learns whose it is, how old and how long.
+    // Without keys, the file reveals only its cluster, its age and its size.
     let bytes = std::fs::read(&files.saved)?;
     for readable in ["operator-1", "127.0.1.", "zone", "app"] {
         ensure!(!contains(&bytes, readable), "the file shows {readable:?}");

@@ -1,4 +1,4 @@
-//! Which thread of a node may interrupt which (docs/internals/architecture.md, "Threads").
+//! The scheduling priorities of a node's threads (docs/internals/architecture.md, "Threads").
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,14 +9,14 @@ use twinkeep_client::v1;
 use twinkeep_sysmem::time_slice;
 use twinkeep_tests::Cluster;
 
-/// How far workers stand back.
+/// The niceness of the worker threads.
 const NICENESS: i32 = 15;
 
-/// What the kernel says of a thread.
+/// A thread's scheduling parameters, from /proc.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Thread {
     niceness: i32,
-    /// None on a kernel before 6.12, which has no turns of threads.
+    /// The time slice. `None` before Linux 6.12, which has no per-thread slices.
     turn: Option<Duration>,
 }
 
@@ -72,7 +72,7 @@ fn threads(
             let line = said.lines().find(|line| line.split_whitespace().next() == Some(name))?;
             line.rsplit(' ').next()?.parse::<u64>().ok()
         };
-        // 120 stands for niceness 0.
+        // Priority 120 is niceness 0.
         let prio = figure("prio").context("the kernel does not say a thread's priority")?;
         let niceness = i32::try_from(prio)? - 120;
         let turn = figure("se.slice").map(Duration::from_nanos);

@@ -1,5 +1,5 @@
-//! Topologies other than 2+2+1, made by the product's own commands: what each survives is as `twinkeep doctor` says,
-//! and those that could not survive what they seem to are refused.
+//! Topologies other than 2+2+1, built with the product's own commands. Each survives what `twinkeep doctor` says it
+//! does, and unbalanced topologies are refused.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use twinkeep_client::v1::{self, Durability};
 use twinkeep_client::{Client, Error};
 use twinkeep_tests::Cluster;
 
-/// Longest wait for a cluster to be as it has to be.
+/// Longest wait for the expected state.
 const AS_WANTED_MAX: Duration = Duration::from_secs(60);
 
 fn survives(cluster: &Cluster, loss: &str) -> anyhow::Result<Value> {
@@ -66,7 +66,7 @@ async fn one_node_per_site_survives_any_site_loss_and_grows_only_in_balance() ->
     // Two more in zone a would give it three of five votes.
     let (a2, a3) =
         (cluster.add_node("a2", "a")?.to_string(), cluster.add_node("a3", "a")?.to_string());
-    // Whichever node is asked has to know both.
+    // The node that responds must know both.
     cluster.until_caught_up().await?;
     let output = cluster.try_twinkeep(&["--as", "admin", "cluster", "promote", &a2, &a3])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -101,7 +101,7 @@ async fn slow_three_in_each_zone_survive_any_zone_and_any_three_nodes() -> anyho
     for zone in ["a", "b"] {
         survives_zone(&cluster, zone, Durability::EveryZone).await?;
     }
-    // The other kinds of three: of both zones, and with the witness.
+    // The other combinations of three: across both zones, and with the witness.
     for lost @ [one, two, three] in [["a1", "a2", "b1"], ["a3", "b2", "w"], ["b1", "b3", "w"]] {
         cluster.until_caught_up().await?;
         cluster.kill([cluster.node(one)?, cluster.node(two)?, cluster.node(three)?])?;
@@ -115,7 +115,7 @@ async fn slow_three_in_each_zone_survive_any_zone_and_any_three_nodes() -> anyho
     Ok(())
 }
 
-/// Without a third place one zone has the majority, and that is said when the cluster begins.
+/// Without a third site one zone has the majority, which is reported at initialization.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_sites_survive_the_loss_of_the_non_preferred_zone() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "2+1"]).await?;
@@ -125,7 +125,7 @@ async fn two_sites_survive_the_loss_of_the_non_preferred_zone() -> anyhow::Resul
     ensure!(people.contains("manual failover for the preferred zone"), "{people}");
     ensure!(survives(&cluster, "zone a")?["changes"] == false);
     survives_zone(&cluster, "b", Durability::SingleCopyOutside).await?;
-    // Without the preferred zone keys are used, and changes stop with an error that says to try again.
+    // Without the preferred zone, crypto calls succeed and writes fail with a retryable error.
     cluster.twinkeep(&["dev", "kill-zone", "a"])?;
     let client = cluster.client_at("app", cluster.node("b1")?)?;
     encrypt(&client, &cluster).await?;

@@ -1,5 +1,5 @@
-//! One trace over client, node and leader, by single calls and on streams: a collector of our own takes what real
-//! nodes send.
+//! One trace spans client, node and leader, for unary calls and streams. A test collector receives the spans of real
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 use twinkeep_client::v1;
 use twinkeep_tests::Cluster;
 
-/// Nodes send what has gathered every five seconds.
+/// Nodes export their spans every five seconds.
 const SENT_MAX: Duration = Duration::from_secs(60);
 const CLIENT_SPAN: &str = "b7ad6b7169203331";
 
@@ -62,7 +62,7 @@ impl Collector {
         all.iter().filter(|sent| hex::encode(&sent.span.trace_id) == id).cloned().collect()
     }
 
-    /// Waits for a span of whatever trace, but those.
+    /// Waits for a span of any trace except the given ones.
     async fn wait_for_another(&self, not: &[&str], name: &str, by: &str) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
@@ -166,7 +166,7 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
     let audit = cluster.path(&follower.name).join("data/audit");
     ensure!(request.len() > 30 && audit.exists(), "`{request}` is no id of a request");
 
-    // On a stream. The node draws by itself, here all, whether the caller traces the call or not.
+    // On a stream. The node samples independently, here every call, whether or not the caller samples it.
     let not_sampled = client.with_traceparent(&parent(ON_STREAM, "00"));
     let key_id = cluster.first_key()?;
     not_sampled.encrypt(encrypt(&key_id)).await?;
@@ -184,7 +184,7 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
     let by = follower.client_address.to_string();
     collector.wait_for_another(&[TRACE, ON_STREAM], "Encrypt", &by).await?;
 
-    // Nothing is said but what was chosen to be said.
+    // Spans carry only the allowed attributes.
     let created = created.key.context("no key")?.key_id;
     let said = [collector.of_trace(TRACE), collector.of_trace(ON_STREAM)].concat();
     let keys = said.iter().flat_map(|sent| &sent.span.attributes).map(|one| one.key.as_str());

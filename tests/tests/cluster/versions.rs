@@ -1,5 +1,4 @@
-//! The end of an upgrade: the cluster behaves as newer software does when an operator says so, and not before every node
-//! would understand it.
+//! The last step of an upgrade: an operator raises the cluster version, which is refused until every node supports it.
 
 use std::time::{Duration, Instant};
 
@@ -8,11 +7,11 @@ use tokio::time::sleep;
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, until};
 
-/// A version without forced recovery and without company at the start.
+/// A version without forced recovery and without peer confirmation at startup.
 const OLDER: &str = "3";
-/// How long what a node said of itself counts, and a little more.
+/// A little longer than a node's version report stays valid.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(6);
-/// Longest until the nodes know each other's software.
+/// Longest wait for the nodes to learn each other's versions.
 const KNOWN_MAX: Duration = Duration::from_secs(60);
 
 async fn version(cluster: &Cluster) -> anyhow::Result<u32> {

@@ -1,4 +1,4 @@
-//! Access that is taken away while a zone is cut off from the other nodes, but not from callers.
+//! Access is revoked while a zone is partitioned from the other nodes, but not from clients.
 
 use std::time::Duration;
 

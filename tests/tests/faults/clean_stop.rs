@@ -7,7 +7,7 @@ use rustix::process::{Signal, kill_process};
 use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, create_fail_closed, eventually};
 
-/// Disabling a key waited out the stopped node's lease, so every rolling restart stalled it.
+/// Otherwise a disable would wait out the stopped node's lease, and every rolling restart would stall it.
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_after_a_clean_stop_does_not_wait_out_the_lease() -> anyhow::Result<()> {
     let cluster =

@@ -1,5 +1,5 @@
-//! All five processes are killed at once, at random moments, again and again. What the disks lose in a power
-//! cut is tested where a file system can be told to lose it: `crates/storage/tests/power_cut.rs`.
+//! All five processes are killed at once, repeatedly and at varying moments. `crates/storage/tests/power_cut.rs` tests
+//! the loss of unsynced writes, on a file system that can simulate it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ fn rounds() -> u64 {
 /// Tasks that change keys, and tasks that encrypt, until the kill.
 const WRITERS: usize = 8;
 const ENCRYPTORS: usize = 8;
-/// Acknowledgements that a round has at least, before the kill.
+/// The minimum number of acknowledgements in a round before the kill.
 const ACKNOWLEDGED_MIN: usize = 100;
-/// Pause between two ciphertexts of one task, so that all of them can be opened again.
+/// Pause between a task's Encrypt calls, so that the check has time to decrypt all ciphertexts.
 const ENCRYPT_PAUSE: Duration = Duration::from_millis(20);
-/// Longest wait for an answer: after a kill none comes.
+/// Deadline of a call. It is short, because no response comes after the kill.
 const CALL_MAX: Duration = Duration::from_secs(1);
-/// Ciphertexts that one call opens.
+/// Ciphertexts in one DecryptBatch call.
 const BATCH: usize = 64;
 
-/// What an answer said of a key.
+/// A key as a response showed it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Seen {
     revision: u64,
@@ -47,12 +47,12 @@ impl Seen {
 /// What the cluster has acknowledged.
 #[derive(Default)]
 struct Acknowledged {
-    /// Each key as last answered.
+    /// The last acknowledged state of each key.
     keys: BTreeMap<String, Seen>,
-    /// A change of a key that was sent and not answered: it may have happened.
+    /// Changes that got no response, and may have been applied.
     open: BTreeMap<String, u64>,
     ciphertexts: Vec<(Bytes, Bytes)>,
-    /// The state that has all of it.
+    /// The state index that covers all of it.
     state_index: u64,
 }
 
@@ -95,7 +95,7 @@ async fn acknowledged_keys_versions_and_ciphertexts_survive_kill_9() -> anyhow::
         let last_ciphertexts = seen.ciphertexts.len();
         all.merge(seen);
         cluster.start_all()?;
-        // What this round acknowledged is looked at now, everything once more at the end.
+        // Check this round's acknowledgements now, and all of them again at the end.
         let ciphertexts = &all.ciphertexts[all.ciphertexts.len() - last_ciphertexts..];
         check(&cluster, &all, last_keys.iter(), ciphertexts)
             .await
@@ -131,7 +131,7 @@ async fn until_kill(cluster: &Cluster, round: u64) -> anyhow::Result<(usize, Ack
         ensure!(started.elapsed() < Duration::from_secs(90), "too few acknowledgements in 90 s");
         sleep(Duration::from_millis(1)).await;
     }
-    // A moment from 0 to 199 ms, spread by a multiplier without a common factor.
+    // A delay from 0 to 199 ms; the coprime multiplier spreads the rounds.
     sleep(Duration::from_millis(round * 73 % 200)).await;
     cluster.kill(cluster.nodes())?;
     state.stop.store(true, Ordering::Relaxed);
@@ -207,7 +207,7 @@ async fn encrypt(client: Client, key_id: String, round: Arc<Round>) -> Acknowled
     seen
 }
 
-/// Looks for every key and opens every ciphertext, on every data node by itself.
+/// Checks every key and decrypts every ciphertext, on each data node separately.
 async fn check(
     cluster: &Cluster,
     all: &Acknowledged,
@@ -229,7 +229,7 @@ async fn check(
             let found = found.key.context("the answer has no key")?;
             let found = Seen::of(found);
             let acknowledged = &all.keys[key_id];
-            // A change that was not answered may have happened; the version stays what it was.
+            // A change without a response may have been applied, but it does not change the key version.
             let may_be_further = all.open.get(key_id) == Some(&found.revision)
                 && found.version == acknowledged.version;
             ensure!(

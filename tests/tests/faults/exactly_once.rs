@@ -1,5 +1,5 @@
-//! Changes and calls for keys through the client library while the leader's zone is killed: each change happens
-//! once, whatever became of its first attempt, and no call fails.
+//! Writes and crypto calls through the client library while the leader's zone is killed: each write is applied once,
+//! whatever the outcome of its first attempt, and no call fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, until};
 
-/// A token and the key that was made by it.
+/// An idempotency token and the key that it created.
 type Made = (Vec<u8>, String);
 
 /// State that the test shares with its calling tasks.
@@ -42,7 +42,7 @@ async fn make(client: &Client, request: &v1::CreateKeyRequest) -> anyhow::Result
     Ok(answer.key.context("the answer has no key")?.key_id)
 }
 
-/// Makes keys one after the other; returns them with the longest time that one took.
+/// Creates keys sequentially. Returns them, and the highest latency.
 async fn make_keys(
     client: Client,
     request: v1::CreateKeyRequest,
@@ -128,7 +128,7 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
         made.len()
     );
 
-    // The same call again, of those around the kill too, makes nothing new.
+    // Repeating a call creates no new key, including the calls around the kill.
     for (token, key_id) in &made {
         let request =
             v1::CreateKeyRequest { idempotency_token: token.clone().into(), ..request.clone() };

@@ -1,5 +1,6 @@
-//! A zone and the witness are lost for good: the other zone begins the next life of the cluster, and what was lost does not
-//! go on beside it when it comes back. Packet filters cut the two sides from each other, while callers ask both for changes.
+//! A zone and the witness are lost permanently. The other zone starts the cluster's next incarnation, and the lost
+//! nodes cannot run beside it when they return. Packet filters separate the two sides while clients send writes to
+//! both.
 
 use std::iter;
 use std::path::PathBuf;
@@ -19,34 +20,34 @@ use twinkeep_tests::{Cluster, Node, Process, eventually, program, rounds, seed, 
 
 /// Drills, one of each kind; `TWINKEEP_TEST_ROUNDS` asks for more.
 const ROUNDS: usize = 3;
-/// Longest for a guided recovery, from the plan to the first change.
+/// Longest time for a guided recovery, from the plan to the first write.
 const RECOVERY_MAX: Duration = Duration::from_secs(300);
-/// Longest until a cluster that has just begun creates a key, or counts on a zone, on a machine that does much else.
+/// Longest wait, on a busy machine, for a new cluster to create a key or to have a zone in sync.
 const READY_MAX: Duration = Duration::from_secs(30);
-/// How long the lost side is tempted to go on beside the survivors.
+/// How long writes are sent to the lost side after it returns.
 const TEMPTED: Duration = Duration::from_secs(4);
-/// Longest until a lost node that hears of the recovery has ended.
+/// Longest wait for a lost node to exit after it learns of the recovery.
 const FENCED_MAX: Duration = Duration::from_secs(20);
 
-/// What happens in a drill.
+/// The parameters of a drill.
 #[derive(Clone, Copy, Debug)]
 struct Kind {
-    /// The zone that goes on.
+    /// The surviving zone.
     zone: &'static str,
-    /// How long keys are created before anything happens.
+    /// How long keys are created before the first fault.
     before: Duration,
-    /// How long it is cut off first, while the others go on without it once they have given it up.
+    /// How long the surviving zone is partitioned first. The others continue once they have marked it unavailable.
     cut_off: Option<Duration>,
-    /// Whether that lasts until they have, so that keys are lost for certain.
+    /// Whether the partition lasts until the zone is marked unavailable, so that keys are certainly lost.
     is_given_up: bool,
-    /// Whether its nodes are stopped meanwhile, too: they read old answers when they go on.
+    /// Whether its nodes are also paused, so that they read stale responses when they resume.
     is_stopped: bool,
-    /// Whether it is cut off when the lost side comes back.
+    /// Whether it is partitioned when the lost side returns.
     is_cut_off_later: bool,
 }
 
 impl Kind {
-    /// All kinds come in turn; their moments are drawn.
+    /// The kinds alternate by round; their timing is random.
     fn of(round: usize, random: &mut StdRng) -> Self {
         let zone = if round.is_multiple_of(2) { "b" } else { "a" };
         let before = Duration::from_millis(random.random_range(200..800));
@@ -66,14 +67,14 @@ impl Kind {
 /// A key with the time at which its creation was acknowledged, milliseconds since 1970.
 type Acknowledged = (String, u64);
 
-/// A cluster, and the network that it stands in where this user may make one.
+/// A cluster, and its network if this user may create namespaces.
 struct Site<'a> {
     cluster: Cluster,
     network: Option<&'a Network>,
 }
 
 impl Site<'_> {
-    /// Cuts a zone off from all other nodes. Without a network that takes stopping it.
+    /// Partitions a zone from all other nodes. Without a network, pauses the zone instead.
     fn cut_off(&self, zone: &str) -> anyhow::Result<()> {
         match self.network {
             Some(network) => network.inject(Fault::Isolated(zone)),
@@ -81,13 +82,13 @@ impl Site<'_> {
         }
     }
 
-    /// Ends the cut and lets the zone's nodes go on; returns how many packets were dropped.
+    /// Ends the partition and resumes the zone's nodes. Returns how many packets were dropped.
     fn heal(&self, zone: &str) -> anyhow::Result<u64> {
         self.cluster.signal(zone, Signal::CONT)?;
         self.network.map_or(Ok(0), Network::heal)
     }
 
-    /// Starts a node that has to refuse that, and returns what it said.
+    /// Starts a node that must refuse to start, and returns its error.
     async fn refused_start(&self, node: &Node) -> anyhow::Result<String> {
         let said_before = self.cluster.messages(node).len();
         let mut process = self.cluster.spawn_in(self.network, node)?;
@@ -96,7 +97,7 @@ impl Site<'_> {
         Ok(self.cluster.messages(node).split_off(said_before))
     }
 
-    /// Returns a caller who stays with one node of a zone.
+    /// Returns a client that is pinned to one node of a zone.
     fn caller_in(&self, caller: &str, zone: &str) -> anyhow::Result<Client> {
         let node = self.cluster.zone(zone).next().context("no such zone")?;
         Ok(self.cluster.client_at(caller, node)?.with_deadline(Duration::from_secs(2)))
@@ -120,7 +121,7 @@ async fn create_keys(
     }
 }
 
-/// Waits until a node knows that its zone has all that was acknowledged up to now; returns that time, milliseconds since 1970.
+/// Waits until a node knows that its zone has every write acknowledged so far. Returns that time, in Unix milliseconds.
 async fn until_complete(admin: &Client) -> u64 {
     loop {
         let now_ms = unix_ms();
@@ -145,18 +146,18 @@ fn twinkeepd(arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// What operators typed of an order.
+/// A recovery order with the operators' approvals.
 struct Approved {
     order: PathBuf,
     approvals: Vec<String>,
-    /// Up to when nothing is lost; 0 where the order does not say.
+    /// The time up to which no write is lost; 0 if the order states none.
     complete_until_ms: u64,
-    /// The former ids of those that go on, the first one brings the state.
+    /// The former ids of the surviving nodes. The first provides the state.
     go_on: Vec<u64>,
 }
 
 impl Approved {
-    /// Plans, again and again while the lost nodes were heard a moment ago, and has both operators approve.
+    /// Creates the plan, retrying while the lost nodes were seen recently, and has both operators approve it.
     async fn of(cluster: &Cluster, zone: &str) -> anyhow::Result<Self> {
         let order = cluster.path("order.toml");
         let path = order.display().to_string();
@@ -202,14 +203,14 @@ impl Approved {
     }
 }
 
-/// Returns the node with an id of the first life: they were given in the order of the layout.
+/// Returns the node with an id of the first incarnation. Those ids follow the order of the layout.
 fn former(cluster: &Cluster, id: u64) -> anyhow::Result<&Node> {
     let at = usize::try_from(id)?.checked_sub(1).context("ids count from 1")?;
     cluster.nodes().get(at).with_context(|| format!("no node {id}"))
 }
 
-/// Lets the nodes that go on begin the next life; returns how long it took to the first change, and the
-/// state that has it.
+/// Starts the next incarnation on the surviving nodes. Returns the order, the time to the first write, and that write's
+/// state index.
 async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Duration, u64)> {
     let cluster = &site.cluster;
     let began = Instant::now();
@@ -223,11 +224,11 @@ async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Durat
     for id in &approved.go_on[1..] {
         let other = former(cluster, *id)?;
         receipts.push(approved.apply(cluster, other, &[])?);
-        // Until its pass comes, it starts in no life at all.
+        // Until it has its pass, the node starts in neither incarnation.
         let configured = config(cluster, other);
         let said = site.refused_start(other).await?;
         ensure!(said.contains("recovery-pass.toml"), "{said}");
-        // Were the first one broken now, this one would have the only copy.
+        // If the first node failed now, this node would have the only copy.
         let order = approved.order.display().to_string();
         twinkeepd(&["recover-undo", "--config", &configured, &order, "--yes"])?;
         let identity = std::fs::read_to_string(cluster.data(other).join("identity.toml"))?;
@@ -252,7 +253,7 @@ async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Durat
     }
 }
 
-/// Looks for keys that were acknowledged and are gone; returns those that the statement says may be.
+/// Finds acknowledged keys that are missing. Returns those whose loss the order's statement allows.
 async fn lost_keys(
     cluster: &Cluster,
     zone: &str,
@@ -281,7 +282,7 @@ async fn lost_keys(
     Ok(lost)
 }
 
-/// Waits until the data nodes among some answer callers: one that is not up yet acknowledges nothing either.
+/// Waits until the data nodes among `nodes` respond. A node that is still starting would trivially acknowledge nothing.
 async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<()> {
     let began = Instant::now();
     for node in nodes.iter().filter(|node| !node.witness) {
@@ -294,7 +295,7 @@ async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Asks both sides for changes, and fails if a lost node acknowledges one; returns how many the survivor did meanwhile.
+/// Sends writes to both sides, and fails if a lost node acknowledges one. Returns how many the survivor acknowledged.
 async fn tempt(cluster: &Cluster, lost: &[&Node], survivor: &Client) -> anyhow::Result<usize> {
     let mut clients = Vec::new();
     for node in lost.iter().filter(|node| !node.witness) {
@@ -317,7 +318,7 @@ async fn tempt(cluster: &Cluster, lost: &[&Node], survivor: &Client) -> anyhow::
     Ok(beside)
 }
 
-/// Waits until all processes have ended; ends those that have not.
+/// Waits until all processes have exited, and kills those that have not.
 async fn ended(processes: Vec<Process>) -> anyhow::Result<bool> {
     let deadline = Instant::now() + FENCED_MAX;
     for mut process in processes {
@@ -332,7 +333,7 @@ struct Drilled {
     took: Duration,
     acknowledged: usize,
     lost: usize,
-    /// Changes that the survivors acknowledged while the lost side was back, behind packet filters.
+    /// Writes that the survivors acknowledged while the lost side was running behind packet filters.
     beside: usize,
 }
 
@@ -353,10 +354,10 @@ async fn drill(network: Option<&Network>, kind: Kind) -> anyhow::Result<Drilled>
     drilled
 }
 
-/// Returns a key that a zone which is cut off cannot have.
+/// Returns a key that the partitioned zone cannot have.
 async fn created_without(site: &Site<'_>, zone: &str) -> anyhow::Result<Acknowledged> {
     let app = site.caller_in("app", if zone == "a" { "b" } else { "a" })?.with_deadline(READY_MAX);
-    // The first key waits until the zone is given up, and may lie in the socket of a node that is only stopped.
+    // The first key waits until the zone is marked unavailable, and may be in the socket buffer of a paused node.
     app.create_key(site.cluster.new_key()?).await?;
     let key = app.create_key(site.cluster.new_key()?).await?.key.context("no key")?;
     Ok((key.key_id, unix_ms()))
@@ -390,7 +391,7 @@ async fn lose(
         tell.send(created_without(site, kind.zone).await?)?;
     }
     site.cluster.kill(lost.iter().copied())?;
-    // A cut stays: the kernel goes on sending what killed processes have written, which a machine that is lost does not.
+    // The partition stays: the kernel keeps sending what killed processes have written, which a lost machine would not.
     site.cluster.signal(kind.zone, Signal::CONT)?;
     sleep(Duration::from_millis(200)).await;
     creating.shutdown().await;
@@ -398,7 +399,7 @@ async fn lose(
     Ok((keys.collect(), complete_ms))
 }
 
-/// Starts the lost nodes and sees them fence themselves; returns [`Drilled::beside`].
+/// Starts the lost nodes and checks that they fence themselves; returns [`Drilled::beside`].
 async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Result<usize> {
     let cluster = &site.cluster;
     site.heal(kind.zone)?;
@@ -438,7 +439,7 @@ async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
     let (keys, complete_ms) = lose(site, &lost, kind).await?;
     let (approved, took, state_index) = recover(site, kind).await?;
     let stated_ms = approved.complete_until_ms;
-    // An order that promises nothing would be true of any loss.
+    // An order without a statement would allow any loss.
     ensure!(
         stated_ms >= complete_ms,
         "the order says {stated_ms}, and all is kept up to {complete_ms}"
@@ -448,7 +449,7 @@ async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
     ensure!(gone > 0 || !kind.is_given_up, "a zone has keys that were created without it");
     let beside = bring_back(site, &lost, kind).await?;
     if gone > 0 {
-        // What only the lost side has is in the log of one of its nodes.
+        // The writes that only the lost side has are in the log of one of its nodes.
         let listed = twinkeepd(&[
             "recover-export",
             "--config",
@@ -520,7 +521,7 @@ async fn recovery_is_refused_while_a_quorum_or_the_witness_is_alive() -> anyhow:
 #[tokio::test(flavor = "multi_thread")]
 async fn node_without_peer_confirmation_waits_for_a_manual_override() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
-    // One that does not know of the others' votes yet would wait for the first node alone.
+    // A node that does not know yet that the others are voters would wait only for the first node.
     cluster.until_caught_up().await?;
     cluster.kill(cluster.nodes())?;
     let left: Vec<&Node> = cluster.nodes().iter().filter(|node| node.zone != "a").collect();

@@ -1,6 +1,6 @@
-//! A disabled key is used nowhere, also where nobody heard of it: from the answer `effective_everywhere` on, no node
-//! gives a result for a call that is sent then. A zone is cut off by packet filters, and its nodes run on or are stopped in
-//! the middle of calls and go on later.
+//! After a disable returns `effective_everywhere`, no node serves a later call with the key, even a node that has not
+//! received the change. Packet filters partition a zone, whose nodes either keep running or are paused during calls and
+//! resumed later.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,19 +29,19 @@ fn cut_rounds() -> usize {
 }
 /// Keys that are disabled in a healthy cluster.
 const HEALTHY: usize = 100;
-/// Calls that a node is asked for at once.
+/// Concurrent calls at each node.
 const CALLS: usize = 4;
-/// Stops among which some have to meet a call that is under way.
+/// With this many pauses, at least one must interrupt a call in flight.
 const STOPS_MIN: usize = 5;
-/// Pause between the calls of one caller at a node that is not stopped: they go on for a whole lease.
+/// Pause between a caller's calls at a running node. The calls continue for a whole lease.
 const PACE: Duration = Duration::from_millis(20);
-/// Longest time until a node that goes on is fresh again.
+/// Longest wait for a resumed node to be fresh again.
 const FRESH_MAX: Duration = Duration::from_secs(20);
 /// Rounds in which nodes catch up while calls wait for their workers.
 const BUSY_ROUNDS: usize = 3;
-/// Calls that are under way on one connection then: as many as a node takes.
+/// Calls in flight on one connection in those rounds: the node's limit.
 const BUSY_CALLS: usize = 128;
-/// Time in which these calls reach their node.
+/// Time for these calls to reach their node.
 const BUSY_AFTER: Duration = Duration::from_millis(200);
 
 async fn fail_closed_key(cluster: &Cluster, admin: &Client, signs: bool) -> anyhow::Result<String> {
@@ -67,7 +67,7 @@ async fn encrypt(client: &Client, key_id: &str) -> Result<(), twinkeep_client::E
     client.encrypt(request).await.map(|_| ())
 }
 
-/// Tells whether a node has refused a call for what this is about; a call that found no node says nothing.
+/// Tells whether a node refused a call for a reason under test. A call that reached no node proves nothing.
 fn was_refused(text: &str) -> bool {
     text.contains("is DISABLED") || text.contains("has not heard from a leader")
 }
@@ -90,7 +90,7 @@ async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<(
         took.push(began.elapsed());
         ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
         for node in &nodes {
-            // Whatever the node has seen: the answer promises it without `min_state_index`.
+            // The response guarantees this at any node, without `min_state_index`.
             let used = encrypt(&node.any_state(), &key_id).await;
             let refused =
                 used.as_ref().is_err_and(|error| error.to_string().contains("is DISABLED"));
@@ -107,23 +107,23 @@ async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<(
     Ok(())
 }
 
-/// What happens in a round, drawn at random.
+/// The random parameters of a round.
 #[derive(Debug)]
 struct Round {
-    /// The zone that is cut off, and where the key is disabled meanwhile.
+    /// The partitioned zone, and the zone in which the key is disabled meanwhile.
     cut_off: &'static str,
     living: &'static str,
-    /// Which of its two nodes are stopped besides.
+    /// Which of its two nodes are also paused.
     stopped: [bool; 2],
-    /// Whether the cut ends before they go on, so that old messages and news race with calls. Otherwise nothing but
-    /// their own clocks can tell them.
+    /// Whether the partition ends before they resume, so that old and new messages race with calls. Otherwise only
+    /// their own clocks show that the lease has expired.
     heals_first: bool,
-    /// Whether the key signs, which takes some hundred times as long as to encrypt: calls are stopped between reading
-    /// the key's state and their result.
+    /// Whether the key signs, which is some hundred times slower than encrypting, so that calls are paused between
+    /// reading the key's state and returning.
     signs: bool,
-    /// How long calls go on before the stop.
+    /// How long calls run before the pause.
     before: Duration,
-    /// How long the stop lasts beyond the answer.
+    /// How long the pause lasts after the disable returns.
     beyond: Duration,
 }
 
@@ -142,13 +142,13 @@ impl Round {
     }
 }
 
-/// A caller who waits for one node as long as it takes: the client library would leave one that is silent.
+/// A caller that waits for one node indefinitely. The client library would leave an unresponsive node.
 #[derive(Clone)]
 struct RetryingCaller {
     node: CryptoServiceClient<Channel>,
     key_id: String,
     signs: bool,
-    /// The state that has the key, and not yet that it is disabled.
+    /// A state index at which the key exists and is still enabled.
     min_state_index: u64,
 }
 
@@ -188,8 +188,8 @@ impl RetryingCaller {
         self.node.encrypt(patiently(request)).await.map(drop)
     }
 
-    /// Uses the key as soon as that can be recorded: the audit log of a node that goes on after a long stop seems to be stuck for
-    /// a moment, and then all calls are refused for that alone.
+    /// Uses the key as soon as the call can be audited. After a long pause, a node's audit log briefly appears stalled,
+    /// and the node refuses all calls for that reason.
     async fn use_key_on_record(&mut self) -> Result<(), Status> {
         let began = Instant::now();
         loop {
@@ -205,8 +205,8 @@ impl RetryingCaller {
         }
     }
 
-    /// Waits until the node uses the key. Where leases last a second, one lapses when the machine stands still for as long;
-    /// the node refuses the key then, as it should.
+    /// Waits until the node uses the key. A one-second lease expires if the machine stalls for that long, and the node
+    /// then rightly refuses the key.
     async fn until_used(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -223,7 +223,7 @@ impl RetryingCaller {
         }
     }
 
-    /// Asks for a key that is disabled everywhere until the node says so, whatever else it says before.
+    /// Retries with a key that is disabled everywhere until the node reports that, and ignores other errors.
     async fn insist(mut self) -> anyhow::Result<()> {
         loop {
             let refusal = self.use_key().await.err();
@@ -254,38 +254,39 @@ impl RetryingCaller {
     }
 }
 
-/// The last calls of a caller, each from its sending to its answer.
+/// A caller's last calls, each from its send time to its response.
 struct LastCalls {
-    /// The last one with a result.
+    /// The last call that succeeded.
     used: Option<Range<Instant>>,
-    /// The one after it, unless it failed for another reason than this is about.
+    /// The call after it, unless that failed for an unrelated reason.
     refused: Option<Range<Instant>>,
 }
 
-/// Makes a request whose own deadline ends no call.
+/// Creates a request with a deadline that no round reaches.
 fn patiently<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.set_timeout(Duration::from_secs(50));
     request
 }
 
-/// What the rounds came to.
+/// The totals of all rounds.
 #[derive(Debug, Default)]
 struct Tally {
     /// Rounds in which the filters dropped packets.
     cut: usize,
-    /// Rounds with stopped nodes.
+    /// Rounds with paused nodes.
     stopped: usize,
-    /// Calls that were sent after the answer, in both zones, and refused.
+    /// Calls that were sent after the disable returned, in both zones, and refused.
     refused: usize,
-    /// Calls that were under way when their node was stopped, and refused when it went on.
+    /// Calls that were in flight when their node was paused, and refused when it resumed.
     paused: usize,
-    /// Calls sent before the answer that had a result after it: it was on its way out already.
+    /// Calls that were sent before the disable returned and succeeded after it, because their response was already in
+    /// transit.
     answered: usize,
 }
 
 impl Tally {
-    /// Judges a caller's last calls by when nodes were stopped and when the disable was answered.
+    /// Checks a caller's last calls against the times of the pause and of the disable's response.
     fn add(&mut self, last: LastCalls, stopped: Instant, answered: Instant) -> anyhow::Result<()> {
         if let Some(used) = last.used {
             ensure!(used.start < answered, "a key was used for a call sent after the answer");
@@ -297,7 +298,7 @@ impl Tally {
     }
 }
 
-/// A cluster, and the network that it stands in where this user may make one.
+/// A cluster, and its network if this user may create namespaces.
 struct Site<'a> {
     cluster: Cluster,
     network: Option<&'a Network>,
@@ -342,8 +343,8 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// Disables a key while zone b is away, and lets that come back while its workers have hundreds of signatures to make with
-    /// the key. Returns how many callers were told in time that it is disabled.
+    /// Disables a key while zone b is partitioned, and lets the zone rejoin while hundreds of Sign calls for the key
+    /// are queued. Returns how many callers learned in time that the key is disabled.
     async fn catch_up_while_busy(&self) -> anyhow::Result<usize> {
         let through = self.cluster.zone("a").next().context("no such zone")?;
         let admin = self.cluster.client_at("app", through)?.with_deadline(Duration::from_secs(50));
@@ -366,7 +367,7 @@ impl Site<'_> {
         sleep(BUSY_AFTER).await;
         self.heal()?;
         self.cluster.signal("b", Signal::CONT)?;
-        // Workers stand back behind everything else. On a busy machine not all of them end, and those that do are judged.
+        // Workers have the lowest priority. On a busy machine not all calls finish, so only those that do are checked.
         let (began, mut told) = (Instant::now(), 0);
         while let Ok(Some(ended)) =
             timeout(FRESH_MAX.saturating_sub(began.elapsed()), under_way.join_next()).await
@@ -377,7 +378,7 @@ impl Site<'_> {
         Ok(told)
     }
 
-    /// Returns a caller for each node of a zone, who has used the key there.
+    /// Returns a caller for each node of a zone. Each has used the key there.
     async fn callers(
         &self,
         zone: &str,
@@ -393,7 +394,7 @@ impl Site<'_> {
         Ok(callers)
     }
 
-    /// Sends a signal to the nodes that a round stops.
+    /// Sends a signal to the nodes that a round pauses.
     fn signal(&self, round: &Round, signal: Signal) -> anyhow::Result<()> {
         let nodes = self.cluster.zone(round.cut_off).zip(round.stopped);
         for (node, _) in nodes.filter(|(_, is_stopped)| *is_stopped) {
@@ -417,7 +418,8 @@ impl Site<'_> {
     }
 }
 
-/// Tries a disabled key at some nodes and fails unless each call is refused for that; returns how many there were.
+/// Tries a disabled key at some nodes, and fails unless each call is refused for that reason. Returns the number of
+/// calls.
 async fn refusals(callers: &[RetryingCaller]) -> anyhow::Result<usize> {
     let calls = callers.iter().cycle().take(CALLS * callers.len()).cloned();
     let calls = calls.map(|mut caller| async move { caller.use_key_on_record().await });
@@ -442,7 +444,7 @@ async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Res
     Ok(())
 }
 
-/// Starts a cluster with freshness leases of some length.
+/// Starts a cluster with freshness leases of the given length.
 async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Result<Site<'a>> {
     let mut arguments = vec!["--freshness-lease-ms", lease_ms];
     let filter = std::env::var("TWINKEEP_TEST_LOG").unwrap_or_default();
@@ -455,7 +457,7 @@ async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Resu
     Ok(Site { cluster: Cluster::start_with(&arguments).await?, network })
 }
 
-/// Makes rounds in a cluster with freshness leases of some length.
+/// Runs rounds in a cluster with freshness leases of the given length.
 async fn make_rounds(
     network: Option<&Network>,
     lease_ms: &str,
@@ -470,7 +472,7 @@ async fn make_rounds(
     for number in 1..=rounds {
         let mut round = Round::draw(&mut random);
         if network.is_none() {
-            // Nothing else keeps the news from a node then.
+            // Without a network, only a pause keeps the disable from a node.
             round.stopped = [true; 2];
         }
         let went = site.disable_while_cut_off(&round, &mut tally).await;
@@ -500,8 +502,8 @@ fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyho
     among_clients(async |network| make_rounds(network, "5000", rounds(1)).await)
 }
 
-/// Such a call finds the key enabled when it begins, and the lease good when it ends: nothing but the second look at the key's
-/// revision keeps its result back. `make chaos-negative` runs this with nodes that lack it.
+/// Such a call sees an enabled key when it starts, and a valid lease when it finishes. Only the recheck of the key's
+/// revision withholds its result. `make chaos-negative` runs this test with nodes that lack the recheck.
 #[test]
 fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> anyhow::Result<()> {
     among_clients(async |network| {
@@ -529,7 +531,7 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     let key_id = fail_closed_key(&cluster, &admin, false).await?;
     cluster.signal("b", Signal::STOP)?;
     let stopped_ms = unix_ms();
-    // Time for an election and for giving the zone up, and less than a lease of five seconds.
+    // Enough for an election and for marking the zone unavailable, and less than the five-second lease.
     let answer = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
     ensure!(!answer.effective_everywhere, "nobody could know that");
     let [pending] = answer.pending_in.as_slice() else {
@@ -537,7 +539,7 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     };
     let wait_ms = pending.until_unix_ms.saturating_sub(stopped_ms);
     ensure!(pending.zone == "b" && wait_ms < 7_500, "{pending:?}, {wait_ms} ms after the stop");
-    // Who has the time is told when it is over, and the zone's nodes know it as well.
+    // With a longer deadline, the call waits until the lease has expired, and the zone's nodes then refuse the key.
     let answer = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
     ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
     ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first answer was too careful");

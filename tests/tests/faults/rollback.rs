@@ -1,7 +1,7 @@
-//! An old copy of a voter's disk is put back: the node says so in one line and ends, and nothing is lost.
+//! A voter's disk is rolled back to an old copy: the node exits with a one-line error, and nothing is lost.
 //!
-//! `make chaos-negative` runs these tests with nodes that lack the boot handshake or the confirmation of their disks, and they
-//! have to find keys lost there, or disabled ones used.
+//! `make chaos-negative` runs these tests with nodes that lack the boot handshake or disk confirmation. The tests must
+//! then find lost keys, or uses of disabled keys.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use twinkeep_client::Error;
 use twinkeep_client::v1::{self, ReplicationMode};
 use twinkeep_tests::{Cluster, Node, rounds};
 
-/// The kinds of rounds, in turn: one of each, unless `TWINKEEP_TEST_ROUNDS` asks for more. The worst come first, so that nodes
-/// which take an old disk show what that costs.
+/// The kinds of rounds: one of each, unless `TWINKEEP_TEST_ROUNDS` asks for more. The worst come first, so that a node
+/// that accepts an old disk shows the data loss.
 const KINDS: [(Disk, Others); 6] = [
     (Disk::Followers, Others::DeadOrBehind),
     (Disk::Leaders, Others::DeadOrBehind),
@@ -26,28 +26,28 @@ const KINDS: [(Disk, Others); 6] = [
 ];
 /// Keys that are created at a time.
 const KEYS: usize = 10;
-/// Longest until the node has ended.
+/// Longest wait for the node to exit.
 const REFUSAL_MAX: Duration = Duration::from_secs(60);
-/// Time in which heartbeats tell everybody who acknowledged what.
+/// Time for heartbeats to tell every node what the others have acknowledged.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
-/// Time in which a node gets a freshness lease and writes that down, with room to spare: a grace counts from there.
+/// Ample time for a node to get a freshness lease and persist it. The grace period counts from that lease.
 const STAMPED_AFTER: Duration = Duration::from_secs(3);
 
-/// Whose disk goes back.
+/// Whose disk is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disk {
     Followers,
     Leaders,
 }
 
-/// How the other nodes stand then.
+/// The state of the other nodes at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Others {
     AllUp,
     /// The other zone is dead.
     ZoneDead,
-    /// One node of each zone was down while the last keys were created, and the two others that have those are dead. With the
-    /// old disk there is a majority, of both zones, that has none of them.
+    /// One node of each zone was down while the last keys were created, and the two other nodes that have those keys
+    /// are dead. With the old disk, a majority that spans both zones has none of the keys.
     DeadOrBehind,
 }
 
@@ -59,7 +59,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
         let target = to.join(entry.file_name());
         match entry.file_type()?.is_dir() {
             true => copy(&entry.path(), &target)?,
-            // Sockets of the node that ran; what is a file is copied whole.
+            // Copy regular files, and skip the node's sockets.
             false if entry.file_type()?.is_file() => {
                 std::fs::copy(entry.path(), target)?;
             }
@@ -80,7 +80,8 @@ async fn create_keys(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Fails unless all keys are there. It asks a state that has acknowledged a later key: what that one lacks is lost, not late.
+/// Fails unless all keys exist. It reads a state that includes a later key, so a missing key is lost and not merely
+/// late.
 async fn check_kept(cluster: &Cluster, keys: &[String]) -> anyhow::Result<()> {
     let app = cluster.client("app")?;
     app.create_key(cluster.new_key()?).await.context("no further key is acknowledged")?;
@@ -97,7 +98,7 @@ async fn check_kept(cluster: &Cluster, keys: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a node that is down an old copy of its disk, and returns where the newest one is.
+/// Replaces a stopped node's disk with an old copy, and returns the path of the newest one.
 fn put_back(cluster: &Cluster, node: &Node, old: &Path) -> anyhow::Result<PathBuf> {
     let data = cluster.data(node);
     let newest = data.with_extension("newest");
@@ -105,7 +106,7 @@ fn put_back(cluster: &Cluster, node: &Node, old: &Path) -> anyhow::Result<PathBu
     copy(old, &data).map(|()| newest)
 }
 
-/// Starts a node on an old copy of its disk, and fails unless it ends and says why. The newest one is put back then.
+/// Starts a node on an old copy of its disk, and fails unless it exits with the reason. Then restores the newest disk.
 async fn check_refused(
     cluster: &Cluster,
     node: &Node,
@@ -127,7 +128,7 @@ async fn check_refused(
     Ok(std::fs::rename(&newest, &data)?)
 }
 
-/// Copies the disk of a running node between two of its moments, as a snapshot of its machine would be.
+/// Copies a running node's disk at one instant, as a VM snapshot would.
 fn copy_of_disk(cluster: &Cluster, node: &Node) -> anyhow::Result<TempDir> {
     let old = tempfile::tempdir()?;
     let pid = cluster.pid(node).with_context(|| format!("{} does not run", node.name))?;
@@ -137,11 +138,11 @@ fn copy_of_disk(cluster: &Cluster, node: &Node) -> anyhow::Result<TempDir> {
     copied.map(|()| old)
 }
 
-/// The node whose disk will go back.
+/// The node whose disk will be rolled back.
 struct Victim<'a> {
     node: &'a Node,
     old_disk: TempDir,
-    /// Who led before and after the copy.
+    /// The leader before and after the copy.
     leader: &'a Node,
 }
 
@@ -149,7 +150,7 @@ async fn victim(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result
     loop {
         let leader = cluster.until_mode(ReplicationMode::Sync).await?;
         let follower = cluster.data_nodes().find(|node| match others {
-            // Its neighbour will be down, and the lead is to stay where it is.
+            // Its zone's other node will be down, and leadership must not move.
             Others::DeadOrBehind => node.zone != leader.zone,
             Others::AllUp | Others::ZoneDead => node.name != leader.name,
         });
@@ -158,7 +159,7 @@ async fn victim(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result
             Disk::Leaders => leader,
         };
         let old_disk = copy_of_disk(cluster, node)?;
-        // On a slow disk the copy takes longer than a leader may be silent: then it is another's turn.
+        // On a slow disk the copy can outlast the election timeout, and then another node leads.
         if cluster.until_mode(ReplicationMode::Sync).await?.name == leader.name {
             return Ok(Victim { node, old_disk, leader });
         }
@@ -178,7 +179,7 @@ impl Others {
             Self::AllUp => (Vec::new(), Vec::new()),
             Self::ZoneDead => (Vec::new(), far.collect()),
             Self::DeadOrBehind => {
-                // The leader must not be among those who go down, or the round would be of another kind.
+                // The leader must not be among the nodes that go down, or the round would be of another kind.
                 let keeper = far.max_by_key(|node| node.name == victim.leader.name);
                 others.partition(|node| !node.witness && keeper.is_none_or(|k| k.name != node.name))
             }
@@ -186,7 +187,7 @@ impl Others {
     }
 }
 
-/// Makes a round; returns how many keys were acknowledged after the copy.
+/// Runs a round, and returns how many keys were acknowledged after the copy.
 async fn put_old_disk_back(cluster: &Cluster, disk: Disk, others: Others) -> anyhow::Result<usize> {
     let victim = victim(cluster, disk, others).await?;
     let (behind, dead) = others.behind_and_dead(cluster, &victim);
@@ -194,7 +195,7 @@ async fn put_old_disk_back(cluster: &Cluster, disk: Disk, others: Others) -> any
     cluster.until_caught_up().await?;
     sleep(KNOWN_AFTER).await;
     if !behind.is_empty() {
-        // What heartbeats have told them is written down with their next entries.
+        // Nodes persist what heartbeats have told them together with their next entries.
         keys.extend(create_keys(cluster).await?);
         cluster.until_caught_up().await?;
         cluster.kill(behind.iter().copied())?;
@@ -226,7 +227,7 @@ async fn old_copy_of_a_voters_disk_is_refused_with_its_reason_and_loses_nothing(
     Ok(())
 }
 
-/// Starts a cluster whose nodes all have the first key on their disks, and a grace for it.
+/// Starts a cluster whose nodes all have the first key on disk, within its grace period.
 async fn cluster_with_grace() -> anyhow::Result<Cluster> {
     let cluster = Cluster::start().await?;
     cluster.until_caught_up().await?;
@@ -241,7 +242,8 @@ async fn encrypt_at(cluster: &Cluster, node: &Node) -> anyhow::Result<v1::Encryp
     Ok(cluster.client_at("app", node)?.encrypt(request).await?)
 }
 
-/// Asks a node for the first key until it refuses for its disk and has said what to do; fails if it uses the key.
+/// Calls a node until it refuses the first key because of its disk, and has logged the remedy. Fails if the node uses
+/// the key.
 async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let began = Instant::now();
     loop {
@@ -257,8 +259,8 @@ async fn until_unconfirmed(cluster: &Cluster, node: &Node) -> anyhow::Result<()>
     }
 }
 
-/// Only peers can tell that a disk is old. A node that heard none counted the key's grace from the old disk's last lease, and used
-/// a key whose disable it had itself reported as applied.
+/// Only peers can detect an old disk. An isolated node must not count the grace period from the old disk's last lease,
+/// or it would use a key whose disable it had already confirmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn isolated_old_disk_uses_no_key_that_was_disabled_since() -> anyhow::Result<()> {
     let cluster = cluster_with_grace().await?;

@@ -1,4 +1,4 @@
-//! Both cores are kept busy for a minute, by calls and by programs that never rest: nobody loses the lead by it.
+//! Both cores are saturated for a minute, by calls and by spinning threads, and leadership does not change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,9 +14,9 @@ use twinkeep_tests::Cluster;
 const BUSY: Duration = Duration::from_secs(60);
 /// Threads that do nothing but compute, for each core.
 const SPINNERS_PER_CORE: usize = 2;
-/// Calls under way at each data node at a time.
+/// Calls in flight at each data node.
 const CALLERS: usize = 32;
-/// Answers that show that the load reached the nodes. No measure of speed: a dozen or so for each caller.
+/// Enough responses to show that the load reached the nodes: about a dozen per caller. This is not a speed target.
 const ANSWERED_MIN: u64 = 1_500;
 
 /// Computes until told to stop.
@@ -30,7 +30,7 @@ fn spin(stop: &AtomicBool) -> u64 {
     x
 }
 
-/// Encrypts until told to stop. A node that is too busy may refuse a call and says so.
+/// Encrypts until told to stop. An overloaded node may refuse a call with that reason.
 async fn encrypt(client: Client, key_id: String, stop: Arc<AtomicBool>, answered: Arc<AtomicU64>) {
     while !stop.load(Ordering::Relaxed) {
         let request = v1::EncryptRequest {

@@ -1,4 +1,4 @@
-//! A million calls over streams, about one in a hundred given up, nodes killed meanwhile: each ends once.
+//! A million calls over streams, about one in a hundred cancelled, while nodes are killed: each call completes once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,17 +10,16 @@ use rand::{RngExt, SeedableRng};
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_tests::Cluster;
 
-/// Calls altogether.
+/// The total number of calls.
 const CALLS: u64 = 1_000_000;
-/// Calls under way at a time: as many as a node takes from one stream.
+/// Calls in flight: a node's limit for one stream.
 const CALLERS: u64 = 256;
-/// One in so many is given up at a random moment of its first two milliseconds, unless it was answered by then:
-/// half of them are.
+/// One call in this many is cancelled at a random moment in its first two milliseconds. Half of those complete first.
 const IMPATIENT_ONE_IN: u32 = 50;
-/// Time for a call: longer than it takes to find another node, with a machine that is busy.
+/// Deadline of a call: longer than a failover takes on a busy machine.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-/// How calls ended.
+/// The counts of call outcomes.
 #[derive(Default)]
 struct Ends {
     begun: AtomicU64,
@@ -42,7 +41,7 @@ impl Ends {
 async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() -> anyhow::Result<()>
 {
     let cluster = Cluster::start().await?;
-    // One node is known first and the rest is learnt, so that nearly all calls share one stream.
+    // The client starts with one node and discovers the rest, so that nearly all calls share one stream.
     let client = cluster.client("app")?.with_deadline(CALL_LIMIT);
     let key_id = cluster.first_key()?;
     let ends = Arc::new(Ends::default());
@@ -80,7 +79,7 @@ async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() ->
     );
     ensure!(begun == CALLS && answered + given_up + failed == CALLS, "a call ended twice or never");
     ensure!(killed == 3, "{killed} nodes were killed");
-    // Nodes that die lose no call: another answers it.
+    // Killing a node fails no call: another node serves it.
     ensure!(failed == 0, "{failed} calls failed");
     let expected = CALLS / u64::from(IMPATIENT_ONE_IN);
     ensure!((expected / 20..=expected * 2).contains(&given_up), "{given_up} calls were given up");

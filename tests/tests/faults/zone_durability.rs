@@ -1,5 +1,5 @@
-//! What an answer says of zones is true on their disks, and a zone that falls silent is given up and counted on
-//! again. Silent means stopped in the middle of whatever it does: its connections stay open and say nothing.
+//! The durability that a response reports matches the zones' disks. An unresponsive zone is marked unavailable, and is
+//! required again when it returns. Here unresponsive means paused with SIGSTOP, with its connections open.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use twinkeep_tests::{Cluster, Node, unix_ms, until};
 const CREATORS: usize = 16;
 /// Keys that are acknowledged before the kill.
 const KEYS_MIN: usize = 200;
-/// How long nothing is changed before a zone falls silent.
+/// The idle time before a zone is paused.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Longest wait for a write with the expected durability.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ struct Identity {
     node: u64,
 }
 
-/// Returns which keys stand in the log of a node that does not run.
+/// Returns which of the keys are in a stopped node's log.
 fn keys_on_disk(
     cluster: &Cluster,
     node: &Node,
@@ -61,7 +61,7 @@ fn keys_on_disk(
     }
 }
 
-/// Creates keys until told to stop; returns those that every zone was said to hold.
+/// Creates keys until told to stop, and returns those that were reported as durable in every zone.
 async fn create(
     client: Client,
     request: v1::CreateKeyRequest,
@@ -98,7 +98,7 @@ async fn key_reported_durable_in_every_zone_is_on_a_disk_of_each() -> anyhow::Re
         Ok(())
     })
     .await?;
-    // All at once, in the middle of the work: what is not on a disk is nowhere now.
+    // Kill all nodes under load, so that only what is on disk remains.
     cluster.kill(cluster.nodes())?;
     stop.store(true, Ordering::Relaxed);
     let mut acknowledged = Vec::new();
@@ -125,7 +125,7 @@ async fn leaders_zone_first(cluster: &Cluster) -> anyhow::Result<[String; 2]> {
     Ok([zone, other.to_owned()])
 }
 
-/// A zone is stopped, keys are created without it, and it goes on.
+/// Pauses a zone, creates keys without it, and resumes it.
 async fn survive_silence_of(
     cluster: &Cluster,
     silent: &str,
@@ -133,12 +133,12 @@ async fn survive_silence_of(
 ) -> anyhow::Result<Duration> {
     let living = cluster.zone(living).next().context("no such zone")?;
     let app = cluster.client_at("app", living)?.with_deadline(WAIT_MAX);
-    // What is changed after a pause must not bear the time of the last change before it.
+    // A write after an idle period must not get the timestamp of the last write before it.
     sleep(PAUSE).await;
     let stopped_ms = unix_ms();
     cluster.signal(silent, Signal::STOP)?;
     let began = Instant::now();
-    // An answer that was on its way before the silence may still say that every zone holds the key.
+    // A response that was in transit before the pause may still report that every zone has the key.
     let (created, waited) = loop {
         let created = app.create_key(cluster.new_key()?).await?;
         if created.durability() == Durability::SingleZone {
@@ -162,7 +162,7 @@ async fn survive_silence_of(
 
     cluster.signal(silent, Signal::CONT)?;
     cluster.until_mode(ReplicationMode::Sync).await?;
-    // A node that goes on may still have said what was so before its stop. The answer to a change is what counts.
+    // A resumed node may report its status from before the pause, so rely on the response to a write.
     let went_on = Instant::now();
     let again = loop {
         let again = app.create_key(cluster.new_key()?).await?;

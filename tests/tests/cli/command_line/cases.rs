@@ -1,8 +1,7 @@
-//! One line for each command, in an order in which each can be done twice: as JSON, then as YAML.
+//! One row for each command, ordered so that each can run twice: with JSON output, then with YAML.
 //!
-//! In arguments `{name}` stands for what [`Fixture`](super::fixture::Fixture) has of that name; `{n}` is
-//! `json` or `yaml`.
-//! The ids of nodes are given in the order of admission: `dev add-node` comes behind `cluster admit`.
+//! In arguments, `{name}` is replaced with that value of the [`Fixture`](super::fixture::Fixture); `{n}` is `json` or
+//! `yaml`. Node ids are assigned in order of admission, so `dev add-node` comes after `cluster admit`.
 
 /// What a command prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,19 +10,19 @@ pub(crate) enum Prints {
     One,
     /// A document in each line.
     Stream,
-    /// A file's bytes, a script, or nothing within the time of a test: help and error are looked at.
+    /// A file's bytes, a script, or nothing within a test's time. Only the help and the error are checked.
     Otherwise,
 }
 
-/// A command with what it takes and what it refuses.
+/// A command with valid and invalid arguments.
 pub(crate) struct Case {
     pub(crate) path: &'static str,
     pub(crate) prints: Prints,
     pub(crate) right: &'static str,
     pub(crate) wrong: &'static str,
-    /// The code that it ends with in error.
+    /// The exit code for the invalid arguments.
     pub(crate) code: i32,
-    /// What its error has to say: what to type, or what there is.
+    /// Text that the error must contain: a command to run, or the valid choices.
     pub(crate) hint: &'static str,
 }
 
@@ -46,7 +45,7 @@ impl Case {
 }
 
 const AWAY: &str = "--endpoint 127.0.0.1:1 --timeout 1";
-/// Somebody whose certificate the nodes do not take.
+/// A caller whose certificate the nodes reject.
 const STRANGER: &str = "--certificate {node-certificate} --private-key {node-key}";
 const LOOK: &str = "twinkeep context show";
 const KEYS: &str = "twinkeep key list";
@@ -218,10 +217,10 @@ pub(crate) const CASES: &[Case] = &[
     one("cluster topology", "").refuses(AWAY, 5, LOOK),
     one("zone list", "").refuses(AWAY, 5, LOOK),
     one("zone prefer", "none").refuses("x", 4, "twinkeep zone list"),
-    // These wait for a cluster that is whole: tests/leadership.rs.
+    // These need a healthy cluster: tests/leadership.rs.
     other("zone drain").refuses("x", 4, "twinkeep zone list"),
     other("zone undrain").refuses("x", 4, "twinkeep zone list"),
-    // What it finds depends on the moment, and it ends with 1 when it warns: tests/doctor.rs.
+    // Its findings vary, and it exits with 1 on a warning: tests/doctor.rs.
     other("doctor").refuses(AWAY, 1, "omit `--endpoint`"),
     other("cluster bootstrap").refuses("{message}", 1, "is not valid: line 1"),
     other("heal").refuses("{folder}/none", 1, "No such file"),
@@ -283,7 +282,7 @@ pub(crate) const CASES: &[Case] = &[
         1,
         "No such file",
     ),
-    // Nothing is lost here. What they do is done by the test `recovery` and by the book for the night.
+    // These need a lost quorum: the `recovery` tests and the runbook tests.
     other("recover plan").refuses("--zone a", 1, "twinkeep doctor"),
     other("recover apply").refuses("{message} --approval x", 1, "is neither an approval"),
     other("recover undo").refuses("--config {folder}/none {message}", 1, "No such file"),
@@ -310,7 +309,7 @@ pub(crate) const CASES: &[Case] = &[
     one("dev start-node", "b2").refuses("x", 1, "the nodes are a1"),
     // It measures for half a minute: `make demo`.
     other("dev demo").refuses("extra", 2, "--help"),
-    // It measures for a quarter of a minute, and a promise may be missed: tests/drill.rs.
+    // It measures for 15 seconds, and may miss a target: tests/drill.rs.
     other("drill zone-loss").refuses("--home {folder}/none", 1, "twinkeep dev up"),
     other("testbed"),
     one("dev down", "").refuses("--home {folder}/none", 1, "twinkeep dev up"),

@@ -15,7 +15,7 @@ use super::{run, text};
 /// Longest wait for a fresh node's socket.
 const SOCKET_MAX: Duration = Duration::from_secs(60);
 
-/// The cluster and what it holds, by the names that the table uses.
+/// The cluster and its resources, under the names that the table uses.
 pub(crate) struct Fixture {
     cluster: Cluster,
     folder: tempfile::TempDir,
@@ -27,7 +27,7 @@ pub(crate) struct Fixture {
 impl Drop for Fixture {
     fn drop(&mut self) {
         for node in &mut self.fresh {
-            // It may have ended; the processes of the cluster end with it.
+            // It may have exited. The cluster kills its own processes.
             let _ = node.kill();
             let _ = node.wait();
         }
@@ -35,7 +35,7 @@ impl Drop for Fixture {
 }
 
 impl Fixture {
-    /// Starts a cluster and makes everything.
+    /// Starts a cluster and creates the resources.
     pub(crate) async fn start() -> anyhow::Result<Self> {
         let cluster = Cluster::start().await?;
         let folder = tempfile::tempdir()?;
@@ -48,8 +48,7 @@ impl Fixture {
         Ok(own)
     }
 
-    /// Waits until every node has what was changed: the next command is another process, which may ask
-    /// any of them.
+    /// Waits until every node has applied all changes: the next command is a new process, which may call any node.
     pub(crate) async fn until_caught_up(&self) -> anyhow::Result<()> {
         self.cluster.until_caught_up().await
     }
@@ -67,7 +66,7 @@ impl Fixture {
         self.put(name, path.display().to_string());
     }
 
-    /// Runs `twinkeep` with words, and returns what it printed.
+    /// Runs `twinkeep` with space-separated arguments, and returns its output.
     fn said(&self, words: &str) -> anyhow::Result<String> {
         let output = self.twinkeep(&self.arguments(words, ""))?;
         ensure!(output.status.success(), "`{words}`: {}", text(&output.stderr));
@@ -105,7 +104,7 @@ impl Fixture {
             ("passphrase", self.cluster.path("passphrase")),
             ("bundle", self.cluster.path("callers").join("recovery-bundle")),
             ("audit", self.cluster.data(self.cluster.node("b1")?).join("audit")),
-            // A certificate that no endpoint is below, and one of a node, which is no caller.
+            // A root that signed no endpoint certificate, and a node's certificate, which identifies no caller.
             ("no-root", self.cluster.path("callers").join("app.pem")),
             ("node-certificate", self.cluster.data(self.cluster.node("b1")?).join("node.pem")),
             ("node-key", self.cluster.data(self.cluster.node("b1")?).join("node.key")),
@@ -120,7 +119,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// An order with its approvals, of a node that is never started.
+    /// Creates an approved admission order for a node that is never started.
     fn admission(&mut self) -> anyhow::Result<()> {
         let config = self.config("never", 9)?;
         let arguments =
@@ -143,8 +142,7 @@ impl Fixture {
                 &self.said(&format!("operator approve --key {key} --name {name} {{order}}"))?;
         }
         std::fs::write(approvals, approved)?;
-        // Ids count: five nodes begin, `cluster admit` gives one to the node of the order, and `dev add-node` one
-        // to each node that it adds.
+        // Node ids are sequential: five initial nodes, then one from `cluster admit`, and one from each `dev add-node`.
         self.put("cidr-json", "10.1.0.0/24");
         self.put("cidr-yaml", "10.2.0.0/24");
         self.put("learner-json", "7");
@@ -197,7 +195,7 @@ impl Fixture {
         Ok(path)
     }
 
-    /// Splits words and puts things in for their names.
+    /// Splits the arguments, and substitutes the placeholders.
     pub(crate) fn arguments(&self, path: &str, words: &str) -> Vec<String> {
         let fill = |word: &str| {
             let mut word = word.to_owned();
@@ -209,7 +207,7 @@ impl Fixture {
         path.split(' ').chain(words.split(' ')).filter(|word| !word.is_empty()).map(fill).collect()
     }
 
-    /// Runs a command as it is meant to be.
+    /// Runs a command with its valid arguments.
     pub(crate) fn run(&self, case: &Case, format: &str) -> anyhow::Result<Output> {
         let words = case.right.replace("{n}", format);
         let mut arguments = self.arguments(case.path, &words);
@@ -226,9 +224,9 @@ impl Fixture {
         run(&program(name)?, &self.cluster.path(""), self.folder.path(), arguments)
     }
 
-    /// Two members were removed with `cluster remove`, and the cluster was stopped and started since.
+    /// Two members are removed with `cluster remove`, and the cluster is then restarted.
     ///
-    /// `dev up` waited for the removed member and failed with its last words.
+    /// `dev up` must not wait for a removed member, or fail with that member's exit message.
     pub(crate) fn removed_member_does_not_stop_the_cluster(&self) -> anyhow::Result<()> {
         let status = self.said("dev status")?;
         ensure!(!status.contains("b-"), "a removed node is still started:\n{status}");

@@ -15,7 +15,7 @@ use fixture::Fixture;
 use serde_json::Value;
 use twinkeep_tests::program;
 
-/// Lines that an error may have: what is wrong, and what to do about it.
+/// The most lines of an error: the problem, and the hint.
 const ERROR_LINES_MAX: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +36,7 @@ async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<
     }
     for format in ["json", "yaml"] {
         for case in CASES.iter().filter(|case| case.prints != Prints::Otherwise) {
-            // Before one of `dev` nodes may be down.
+            // Nodes may be down before a `dev` command.
             if !case.path.starts_with("dev ") {
                 fixture.until_caught_up().await?;
             }
@@ -63,7 +63,7 @@ async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<
     fixture.removed_member_does_not_stop_the_cluster()
 }
 
-/// Returns all commands that have no commands below them, having looked at the help of each.
+/// Checks the help of each command, and returns the commands without subcommands.
 fn walk(path: &[String]) -> anyhow::Result<Vec<String>> {
     let output = Command::new(program("twinkeep")?).args(path).arg("--help").output()?;
     let help = String::from_utf8(output.stdout)?;
@@ -87,13 +87,13 @@ fn walk(path: &[String]) -> anyhow::Result<Vec<String>> {
 fn subcommands(help: &str) -> Vec<String> {
     let list = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = list.take_while(|line| !line.is_empty());
-    // A summary that goes on in another line is indented further.
+    // The continuation line of a summary is indented further.
     let names = names.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next());
     names.filter(|name| *name != "help").map(str::to_owned).collect()
 }
 
-/// A command in error ends with its code, says so in one line, and what to do.
+/// With invalid arguments, a command exits with the expected code, and prints a one-line error and a hint.
 fn refused(fixture: &Fixture, case: &Case) -> anyhow::Result<()> {
     const OUTCOME_UNKNOWN: i32 = 6;
     let run = || fixture.twinkeep(&fixture.arguments(case.path, case.wrong));
@@ -127,7 +127,7 @@ fn documents(case: &Case, text: &str) -> anyhow::Result<Vec<Value>> {
     values.with_context(|| format!("`{}` printed no JSON: {text}", case.path))
 }
 
-/// YAML, read by another program's library, has the shape of the JSON.
+/// Checks that the YAML, parsed by an independent library, has the same shape as the JSON.
 fn compare(json: &BTreeMap<&str, Vec<Value>>, yaml: &[(&str, PathBuf)]) -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(python()?)
@@ -165,7 +165,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs a program in a folder with nothing of ours in its environment but the cluster.
+/// Runs a program in a directory, with no Twinkeep variable in its environment except the cluster's.
 fn run(program: &Path, home: &Path, folder: &Path, arguments: &[String]) -> anyhow::Result<Output> {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(folder).stdin(Stdio::null());

@@ -27,7 +27,7 @@ async fn rehearsal_changes_no_object() -> anyhow::Result<()> {
     ensure!(!report.contains("key versions: 0 opened"), "{report}");
     cluster.succeeds("sha256sum --check --quiet hashes; rmdir scratch; mkdir scratch")?;
 
-    // New objects are production's: its backup and its audit trail go on, and there is no other.
+    // All new objects come from production, whose backup and audit trail continue.
     let verified = backup.until_complete()?;
     ensure!(verified.snapshot.contains("incarnation-1"), "{verified:?}");
     let audit = format!("twinkeep audit verify {AUDIT} --public-key audit.pem --output json");

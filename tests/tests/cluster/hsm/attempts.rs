@@ -1,14 +1,14 @@
-//! What has an effect in the HSM is in the audit log first: the record is there while the token's function has not begun.
+//! An operation that changes the HSM is audited first: the record exists before the token's function starts.
 
 use aho_corasick::AhoCorasick;
 
 use super::lifecycle::begin_import;
 use super::*;
 
-/// A record names its object within so many bytes of its operation. The next record's object is farther away.
+/// A record names its object within this many bytes of its operation. The next record's object is farther away.
 const OBJECT_WITHIN_BYTES: usize = 128;
 
-/// Returns how many records of an operation the audit logs of all nodes hold, on one object; on any for an empty id.
+/// Counts the audit records of an operation on all nodes, for one object, or for any if the id is empty.
 fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> {
     let (search, mut count) = (AhoCorasick::new([operation])?, 0);
     for node in site.cluster.data_nodes() {
@@ -27,7 +27,8 @@ fn records(site: &Site, operation: &str, object: &str) -> anyhow::Result<usize> 
     Ok(count)
 }
 
-/// Holds a function up for longer than the test waits, makes a call that leads to it, and looks once when it is entered.
+/// Blocks a token function for longer than the test waits, makes a call that reaches it, and counts the records once it
+/// is entered.
 ///
 /// That shows the order. The sync is shown by the API's `hsm_is_not_called_until_the_attempt_is_synced`.
 async fn is_recorded_before(
@@ -72,7 +73,8 @@ async fn unwrapping_a_key_is_recorded_first() -> anyhow::Result<()> {
     is_recorded_before(&site, "C_UnwrapKey", || records(&site, "HsmUnwrapKey", ""), import).await
 }
 
-/// An import that fails destroys its wrapping key. It also gives up the key that was never made, whose record must not count.
+/// A failed import destroys its wrapping key. It also discards the key that was never created, whose record must not
+/// count.
 #[tokio::test(flavor = "multi_thread")]
 async fn destroying_a_key_is_recorded_first() -> anyhow::Result<()> {
     let site = Site::start().await?;
@@ -87,7 +89,7 @@ async fn destroying_a_key_is_recorded_first() -> anyhow::Result<()> {
     .await
 }
 
-/// The mark was sent as part of the password, which cost a login attempt.
+/// A byte order mark that is sent as part of the password costs a login attempt.
 #[tokio::test(flavor = "multi_thread")]
 async fn password_file_with_a_byte_order_mark_connects() -> anyhow::Result<()> {
     let site = Site::start().await?;

@@ -22,7 +22,7 @@ async fn faults_of_one_zones_hsm_fail_no_call() -> anyhow::Result<()> {
         })
         .await?;
     }
-    // A new connection begins with short pauses again.
+    // Reconnecting resets the backoff.
     site.typed(RECONNECT)?;
     let (tokens, away) = (site.cluster.path("hsm/a/tokens"), site.cluster.path("hsm/a/away"));
     site.unnoticed("token removed", async {
@@ -59,7 +59,7 @@ async fn faults_of_one_zones_hsm_fail_no_call() -> anyhow::Result<()> {
 async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let (agents, hostile) = (site.agents("a").await?, site.cluster.client_in("app", "a")?);
-    // With a good header, so that it gets as far as the token.
+    // The header is valid, so that the call reaches the token.
     let ciphertext = [&site.encrypt().await?.ciphertext[..], b"garbage"].concat().into();
     let garbage = v1::DecryptRequest { ciphertext, ..Default::default() };
     let mut of_next_version = garbage.ciphertext.to_vec();
@@ -142,7 +142,7 @@ async fn lost_hsms_are_reported_and_stop_only_calls_that_need_them() -> anyhow::
     };
 
     remove_token("a").await?;
-    // Zone a goes on answering for software keys, and that fails no call for the HSM.
+    // Zone a keeps serving software keys, and no call for a hardware key fails.
     for _ in 0..1000 {
         app.encrypt(software.clone()).await?;
         site.encrypt().await?;
@@ -208,8 +208,8 @@ async fn key_that_one_zones_hsm_lacks_is_used_in_the_other() -> anyhow::Result<(
     Ok(())
 }
 
-/// Chaos once ended with a node that did not find a key for good. SoftHSM hides what two processes make in the same moment from
-/// one of them, and a client that hedges brings that about.
+/// If two processes create keys at the same moment, SoftHSM hides a key from one of them permanently. A hedged
+/// CreateKey can cause that.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_concurrently_created_keys_become_usable_on_every_node() -> anyhow::Result<()> {
     let site = Site::start().await?;
@@ -254,7 +254,7 @@ async fn reconnect_goes_to_the_zone_that_has_its_hsm() -> anyhow::Result<()> {
     site.typed("cluster hsm-seal add").map(drop)
 }
 
-/// Makes a software instance with a key, and returns a request for that.
+/// Creates a software instance with a key, and returns an Encrypt request for that key.
 async fn software_encryption(site: &Site) -> anyhow::Result<v1::EncryptRequest> {
     let request = v1::CreateInstanceRequest {
         name: "main".into(),
@@ -292,13 +292,13 @@ async fn slow_login_outlives_a_stopped_node_for_a_limited_time() -> anyhow::Resu
     kill_process(parent, Signal::TERM)?;
     until(async || site.cluster.pid(node).is_none().then_some(()).context("the node stays"))
         .await?;
-    // Longer than an agent takes to miss its node, and well within its grace.
+    // Longer than an agent takes to notice that its node has stopped, and well within its grace period.
     sleep(Duration::from_secs(2)).await;
     ensure!(parent_of(&agent).is_some(), "the agent was killed within its login");
     until(async || parent_of(&agent).is_none().then_some(()).context("the agent stays")).await
 }
 
-/// Takes the folder of a process (`proc_pid_stat(5)`); returns `None` once that has ended.
+/// Takes a process's directory in /proc (`proc_pid_stat(5)`); returns `None` if the process has exited.
 fn parent_of(process: &Path) -> Option<i32> {
     let stat = fs::read_to_string(process.join("stat")).ok()?;
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');

@@ -1,4 +1,4 @@
-//! The life of a connection, of its keys and of the seal.
+//! The lifecycle of an HSM connection, of its keys and of the HSM seal.
 
 use bytes::Bytes;
 use rustix::process::test_kill_process;
@@ -8,7 +8,7 @@ use super::*;
 /// One block of AES, so that every algorithm takes it.
 const TEXT: Bytes = Bytes::from_static(b"sixteen bytes ..");
 
-/// A key, and what it has made of [`TEXT`].
+/// A key, and its output for [`TEXT`].
 pub(super) struct Sample {
     key_id: String,
     usage: v1::KeyUsage,
@@ -16,7 +16,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Makes a key of each kind that the token offers.
+    /// Creates a key of each kind that the token supports.
     async fn all(site: &Site) -> anyhow::Result<Vec<Self>> {
         let mut samples = Vec::new();
         for offer in
@@ -57,7 +57,7 @@ impl Sample {
         Ok(Self { key_id: key.to_owned(), usage, made })
     }
 
-    /// Tells whether the HSM works with the same key still.
+    /// Tells whether the HSM still uses the same key material.
     pub(super) async fn holds(self, app: &Client) -> anyhow::Result<bool> {
         let Self { key_id, usage, made } = Self::of(app, &self.key_id, self.usage).await?;
         Ok(match usage {
@@ -179,7 +179,7 @@ async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed()
     let first = &site.app.describe_key(describe).await?.versions[0].version_id;
     let listed = site.typed("instance hsm orphans hardware")?;
     ensure!(listed.contains(orphan) && !listed.contains(first), "{listed}");
-    // A new leader sweeps.
+    // A new leader deletes orphaned objects.
     let leader = site.cluster.until_mode(v1::ReplicationMode::Sync).await?;
     site.typed(&format!("zone drain {}", leader.zone))?;
     let has_told = |node| site.cluster.messages(node).contains("belong to no key");
@@ -249,7 +249,7 @@ async fn import_reports_the_death_of_its_agent() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Begins an import, and returns garbage to end it with.
+/// Starts an import, and returns a request that completes it with invalid material.
 pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyRequest> {
     let begun = site.app.with_deadline(WAIT_MAX).begin_import(Default::default()).await?;
     Ok(v1::ImportKeyRequest {

@@ -1,4 +1,5 @@
-//! Hardware instances on a real cluster and SoftHSM: what callers see when HSMs fail, and the life of a connection.
+//! Hardware instances on a real cluster and SoftHSM: what callers see when HSMs fail, and the lifecycle of a
+//! connection.
 
 mod attempts;
 mod cloudhsm;
@@ -20,12 +21,12 @@ use twinkeep_client::{Client, v1};
 use twinkeep_hsm_shim::{SOFTHSM, Shim};
 use twinkeep_tests::{Cluster, until};
 
-/// Longer than an endpoint's longest pause.
+/// Longer than an endpoint's longest backoff.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 const RECONNECT: &str = "instance hsm reconnect hardware --as admin --password-file hsm/password";
 const OK: &str = "answered";
 
-/// How often callers saw what.
+/// The number of calls with each outcome.
 type Seen = BTreeMap<String, u64>;
 
 struct Site {
@@ -56,7 +57,7 @@ impl Site {
 
     async fn create(&self, spec: i32, usage: i32) -> anyhow::Result<String> {
         let request = v1::CreateKeyRequest { spec, usage, ..self.cluster.new_key()? };
-        // A client that hedges would have each RSA key made several times.
+        // A hedging client would generate each RSA key several times.
         let only = self
             .app
             .at(&self.cluster.node("a1")?.client_address.to_string())
@@ -81,7 +82,7 @@ impl Site {
         Ok(String::from_utf8(ended.stdout)?)
     }
 
-    /// Puts the shim before a zone's token, from the next agents on.
+    /// Inserts the shim in front of a zone's token, for agents that start from now on.
     fn shim(&self, zone: &str) -> anyhow::Result<Shim> {
         Ok(Shim::insert(&self.cluster.path(&format!("hsm/hsm-{zone}.toml")))?)
     }
