@@ -33,7 +33,7 @@ pub struct Zone {
     origin: Name,
     soa: Record,
     resolver: Resolver,
-    turn: AtomicUsize,
+    query_count: AtomicUsize,
 }
 
 impl std::fmt::Debug for Zone {
@@ -65,7 +65,7 @@ impl Zone {
             soa: Record::from_rdata(origin.clone(), TTL, RData::SOA(soa)),
             origin,
             resolver,
-            turn: AtomicUsize::new(0),
+            query_count: AtomicUsize::new(0),
         })
     }
 
@@ -84,9 +84,9 @@ impl Zone {
         response.metadata.recursion_desired = request.metadata.recursion_desired;
         // An unsigned zone copies these flags too: RFC 4035, section 3, and RFC 3225, section 3.
         response.metadata.checking_disabled = request.metadata.checking_disabled;
-        response.edns = request.edns.as_ref().map(|asked| {
+        response.edns = request.edns.as_ref().map(|requested| {
             let mut edns = Edns::new();
-            edns.set_max_payload(UDP_BYTES_MAX).set_dnssec_ok(asked.flags().dnssec_ok);
+            edns.set_max_payload(UDP_BYTES_MAX).set_dnssec_ok(requested.flags().dnssec_ok);
             edns
         });
         let code = match &request.queries[..] {
@@ -108,10 +108,10 @@ impl Zone {
             response.authorities.push(self.soa.clone());
         }
         metrics::counter!(crate::RESPONSES_TOTAL, "code" => code.to_str()).increment(1);
-        let whole = response.to_vec().ok()?;
+        let encoded = response.to_vec().ok()?;
         let fits = transport == Transport::Tcp
-            || whole.len() <= request.max_payload().min(UDP_BYTES_MAX).into();
-        if fits { Some(whole) } else { response.truncate().to_vec().ok() }
+            || encoded.len() <= request.max_payload().min(UDP_BYTES_MAX).into();
+        if fits { Some(encoded) } else { response.truncate().to_vec().ok() }
     }
 
     fn answer(&self, query: &Query, client_ip: IpAddr, response: &mut Message) -> ResponseCode {
@@ -131,10 +131,11 @@ impl Zone {
             }
             0 => {}
             1 => {
-                let turn =
-                    self.turn.fetch_add(usize::from(kind == RecordType::A), Ordering::Relaxed);
+                let query_count = self
+                    .query_count
+                    .fetch_add(usize::from(kind == RecordType::A), Ordering::Relaxed);
                 let found = endpoint::instance_of(&name.to_ascii())
-                    .and_then(|instance| (self.resolver)(instance, client_ip, turn));
+                    .and_then(|instance| (self.resolver)(instance, client_ip, query_count));
                 let Some(addresses) = found else { return ResponseCode::NXDomain };
                 if addresses.is_empty() {
                     // Not cached as a missing name, and the resolver can try another node.
