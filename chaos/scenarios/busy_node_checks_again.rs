@@ -62,7 +62,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
 fn verify(results: &[CallResult]) -> anyhow::Result<()> {
     let signed = results.iter().filter(|results| **results == CallResult::Signature).count();
     ensure!(signed == 0, "{signed} signatures were made with a key that was disabled everywhere");
-    ensure!(results.contains(&CallResult::Disabled), "no call was answered at all");
+    ensure!(results.contains(&CallResult::Disabled), "no call got a response");
     Ok(())
 }
 
@@ -81,7 +81,7 @@ async fn prepare(runner: &Runner<'_>, zone: Zone) -> anyhow::Result<(Client, Vec
         when_stale: Some(v1::WhenStale { choice }),
         ..Default::default()
     };
-    let key_id = admin.create_key(request).await?.key.context("the answer has no key")?.key_id;
+    let key_id = admin.create_key(request).await?.key.context("the response has no key")?.key_id;
     let min_state_index = admin.state_index();
     let request = v1::SignRequest { min_state_index, ..request_with(key_id.clone()) };
     let mut clients = Vec::new();

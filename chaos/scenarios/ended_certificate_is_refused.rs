@@ -35,8 +35,10 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
         runner.block_on(join_all(clients.iter().map(|client| client.encrypt(request.clone()))))
     };
     let answered = |runner: &Runner<'_>| ask_all(runner).iter().flatten().count();
-    until(LIFETIME, || (answered(runner) > 0).then_some(()).context("it was never good"))?;
-    runner.begin("a certificate ends".to_owned());
+    until(LIFETIME, || {
+        (answered(runner) > 0).then_some(()).context("the certificate was never accepted")
+    })?;
+    runner.begin("a certificate expires".to_owned());
     let mut late = 0;
     while !runner.is_over() {
         let has_ended = Instant::now() > ends_at;
@@ -46,15 +48,15 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     // A timeout is not a refusal: the other faults may have made every node unreachable.
     runner.until_alone();
     let refused = until(REFUSAL_MAX, || {
-        ensure!(ask_all(runner).iter().any(is_refusal), "no node has refused it");
+        ensure!(ask_all(runner).iter().any(is_refusal), "no node refused the expired certificate");
         Ok(())
     });
-    runner.promise("a certificate is refused once it has ended", refused.and(verify(late)));
+    runner.promise("a certificate is refused once it has expired", refused.and(verify(late)));
     Ok(())
 }
 
 fn verify(late: usize) -> anyhow::Result<()> {
-    ensure!(late == 0, "{late} calls were answered after its end");
+    ensure!(late == 0, "{late} calls were served after its expiry");
     Ok(())
 }
 

@@ -14,7 +14,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.inject_until_end([FaultSpec::Machine(node, MachineFault::FailingSyncs)])?;
     runner.until_alone();
     runner.promise(
-        "a node whose sync fails ends, and says so",
+        "a node whose sync fails exits with that error",
         runner.until_exited(node, "Input/output error"),
     );
     runner.hold([FaultSpec::Machine(node, MachineFault::PowerCut)])

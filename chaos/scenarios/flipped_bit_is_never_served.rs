@@ -42,12 +42,12 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
         "damaged files: run `twinkeep heal`"
     };
     runner.promise(
-        "a node with flipped bits ends, and says what to do",
+        "a node with flipped bits exits and logs the remedy",
         runner.until_exited(node, words),
     );
     if part != Part::Manifest {
         runner.promise(
-            "a node with flipped bits serves nobody",
+            "a node with flipped bits serves no call",
             runner.check_served_no_probe(node, damaged),
         );
     }

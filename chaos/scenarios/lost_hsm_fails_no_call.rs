@@ -58,7 +58,7 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     }
     shell(&format!("ln -s store hsm/tokens-{zone}"))?;
     runner.release()?;
-    ensure!(is_lost, "the zone's nodes went on without their HSM");
+    ensure!(is_lost, "the zone's nodes kept running without their HSM");
     runner.promise("no call with a hardware key fails", served);
     let kept = until(BACK_MAX, || runner.block_on(app.check_everywhere(runner)));
     runner.promise("every hardware key works on every node again", kept);
@@ -77,7 +77,7 @@ impl Application {
             .client
             .create_key(v1::CreateKeyRequest { instance_id, spec, ..Default::default() })
             .await?;
-        let key_id = made.key.context("the answer has no key")?.key_id;
+        let key_id = made.key.context("the response has no key")?.key_id;
         let request =
             v1::EncryptRequest { key_id, plaintext: PLAINTEXT.into(), ..Default::default() };
         let ciphertext = self.client.encrypt(request).await?.ciphertext;
@@ -103,7 +103,7 @@ impl Application {
 async fn decrypts(client: &Client, request: &v1::DecryptRequest) -> anyhow::Result<()> {
     ensure!(
         client.decrypt(request.clone()).await?.plaintext == PLAINTEXT,
-        "another plaintext came back"
+        "Decrypt returned the wrong plaintext"
     );
     Ok(())
 }

@@ -103,7 +103,7 @@ async fn round_trip(client: &Client, key: &str) -> anyhow::Result<()> {
     ensure!(
         client.decrypt(v1::DecryptRequest { ciphertext, ..Default::default() }).await?.plaintext
             == PLAINTEXT,
-        "another plaintext came back"
+        "Decrypt returned the wrong plaintext"
     );
     Ok(())
 }

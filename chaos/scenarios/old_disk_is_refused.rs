@@ -40,12 +40,12 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     }
     runner.release()?;
     runner.promise(
-        "a node with an old disk ends, and says what to do",
+        "a node with an old disk exits and logs the remedy",
         runner.until_exited(node, "put the newest disk back, or type `twinkeep heal`"),
     );
     if node != Node::W {
         let refused = runner.check_served_no_probe(node, put_back);
-        runner.promise("a node with an old disk serves nobody", refused);
+        runner.promise("a node with an old disk serves no call", refused);
     }
     runner.heal(node);
     Ok(())

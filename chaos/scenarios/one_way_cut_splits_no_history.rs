@@ -15,9 +15,9 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     let one = runner.one_of(&to);
     to.retain(|place| is_to_both || *place == one);
     runner.begin(if is_to_both {
-        format!("nobody hears {from}")
+        format!("no packets from {from}")
     } else {
-        format!("{one} does not hear {from}")
+        format!("no packets from {from} to {one}")
     });
     let link = Link::between(Place::Zone(from), to, Effect::Drop);
     runner.inject_until_end([FaultSpec::Link(Link { is_one_way: true, ..link })])

@@ -105,7 +105,7 @@ impl Experiment {
     /// Records each node's final keys, and whether every ciphertext decrypts. Call it after [`Self::stop`].
     pub async fn close(&self) {
         let read = load::close(&self.app, &self.load.shared).await;
-        self.note_promise("every node answers in the end".to_owned(), &read);
+        self.note_promise("every node responds at the end".to_owned(), &read);
     }
 
     /// See [`Watch::until_healthy`].

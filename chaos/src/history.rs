@@ -360,7 +360,9 @@ impl History {
         let mut history = Self::default();
         for (line, number) in BufReader::new(file).lines().zip(1..) {
             let event = serde_json::from_str(&line?);
-            history.add(event.with_context(|| format!("{}:{number} is no event", path.display()))?);
+            history.add(
+                event.with_context(|| format!("{}:{number} is not an event", path.display()))?,
+            );
         }
         history.calls.sort_by_key(|call| call.returned);
         history.faults.sort_by_key(|fault| fault.began);

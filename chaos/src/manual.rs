@@ -166,7 +166,7 @@ impl LinkEnds {
         let Self { from, to, one_way } = self;
         ensure!(
             from.zone() != to.zone(),
-            "{from} and {to} are in one network, and their packets do not pass the router: name places in two of them"
+            "{from} and {to} are in the same network, so their packets do not pass the router: name targets in two networks"
         );
         FaultSpec::Link(Link { is_one_way: one_way, ..Link::between(from, vec![to], effect) })
             .hold(own_id())?;
@@ -186,7 +186,7 @@ impl Targets {
             match name.parse() {
                 Ok(Place::Zone(zone)) => nodes.extend(zone.nodes()),
                 Ok(Place::Node(node)) => nodes.push(node),
-                _ => bail!("`{name}` is no zone and no node: there are a, b, w, a1, a2, b1 and b2"),
+                _ => bail!("`{name}` is not a zone or node; use a, b, w, a1, a2, b1 or b2"),
             }
         }
         ensure!(!nodes.is_empty(), "which zone? a, b or w");
@@ -206,7 +206,7 @@ fn heal_all() -> anyhow::Result<()> {
     testbed::release_all()?;
     std::thread::sleep(START_MAX);
     println!(
-        "every fault has ended; `twinkeep testbed cli cluster status` shows the cluster whole within some seconds"
+        "every fault is released; `twinkeep testbed cli cluster status` should show a healthy cluster within seconds"
     );
     for node in Node::ALL {
         if !testbed::look(node)?.runs {
@@ -230,7 +230,7 @@ fn flip(node: Node, part: Part) -> anyhow::Result<()> {
         )
     })?;
     println!(
-        "flipped: {}\nsee what it says with `twinkeep testbed logs {node}`",
+        "flipped: {}\nread its log with `twinkeep testbed logs {node}`",
         flipped.join("\nflipped: ")
     );
     Ok(())

@@ -255,7 +255,7 @@ impl FromStr for Place {
         let zones = Zone::ALL.map(Self::Zone).into_iter();
         let mut all = zones.chain(Node::ALL.map(Self::Node)).chain([Self::Clients]);
         let found = all.find(|place| place.to_string() == text);
-        found.ok_or("the places are a, b, w, a1, a2, b1, b2 and clients")
+        found.ok_or("the targets are a, b, w, a1, a2, b1, b2 and clients")
     }
 }
 

@@ -112,7 +112,7 @@ fn check_healthy(polls: Vec<PollResult>, mark: &mut Option<u64>) -> Result<u64, 
     };
     match leader.members.iter().filter(is_there).count() {
         voters if voters != Node::ALL.len() => {
-            Err(format!("{voters} voters are heard and have everything"))
+            Err(format!("{voters} voters are reachable and caught up"))
         }
         _ if !is_in_sync(leader) => Err("the zones are not in sync".to_owned()),
         _ => Ok(mark),

@@ -45,7 +45,7 @@ pub struct Cluster {
     programs: Option<PathBuf>,
     /// Reserves the cluster's ports while its nodes are down; see `crates/cli/src/layout/mod.rs`.
     held: Vec<TcpListener>,
-    _turn: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// One node of a cluster.
@@ -86,9 +86,9 @@ const MODE_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the number of rounds of a repeated test: `TWINKEEP_TEST_ROUNDS`, or the test's default.
 #[must_use]
-pub fn rounds(by_itself: usize) -> usize {
+pub fn rounds(default_rounds: usize) -> usize {
     let asked = std::env::var("TWINKEEP_TEST_ROUNDS").ok().and_then(|rounds| rounds.parse().ok());
-    asked.unwrap_or(by_itself)
+    asked.unwrap_or(default_rounds)
 }
 
 /// Returns the seed of a randomized test: `TWINKEEP_TEST_SEED`, or a random one. The test should print it.
@@ -102,7 +102,7 @@ pub fn seed() -> u64 {
 #[must_use]
 #[expect(
     clippy::disallowed_methods,
-    reason = "what nodes say is compared with the machine's own clock"
+    reason = "node timestamps are compared with this machine's clock"
 )]
 pub fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -117,11 +117,11 @@ pub async fn create_fail_closed(
     let choice = v1::when_stale::Choice::FailClosed(v1::FailClosed {});
     let when_stale = Some(v1::WhenStale { choice: Some(choice) });
     let created = client.create_key(v1::CreateKeyRequest { when_stale, ..request }).await?;
-    Ok(created.key.context("the answer has no key")?.key_id)
+    Ok(created.key.context("the response has no key")?.key_id)
 }
 
 /// Under `cargo test`, the tests of one binary run one cluster at a time. Nextest uses the groups in `.config/nextest.toml`.
-static TURN: std::sync::LazyLock<Arc<Semaphore>> =
+static ONE_CLUSTER: std::sync::LazyLock<Arc<Semaphore>> =
     std::sync::LazyLock::new(|| Arc::new(Semaphore::new(1)));
 
 impl Cluster {
@@ -149,8 +149,8 @@ impl Cluster {
 
     /// Starts a fresh cluster with the programs in a directory, or with those of this build.
     pub async fn start_from(programs: Option<&Path>, arguments: &[&str]) -> anyhow::Result<Self> {
-        let turn = Arc::clone(&TURN).acquire_owned().await?;
-        Self::launch(programs.map(Path::to_owned), arguments, Some(turn))
+        let permit = Arc::clone(&ONE_CLUSTER).acquire_owned().await?;
+        Self::launch(programs.map(Path::to_owned), arguments, Some(permit))
     }
 
     /// Starts a second cluster while this one runs. [`Cluster::start`] would wait for this one to stop.
@@ -171,10 +171,11 @@ impl Cluster {
     fn launch(
         programs: Option<PathBuf>,
         arguments: &[&str],
-        turn: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> anyhow::Result<Self> {
         let home = tempfile::Builder::new().prefix("twinkeep-test-").tempdir()?;
-        let mut cluster = Self { home, nodes: Vec::new(), programs, held: Vec::new(), _turn: turn };
+        let mut cluster =
+            Self { home, nodes: Vec::new(), programs, held: Vec::new(), _permit: permit };
         cluster.twinkeep(&[&["dev", "up"], arguments].concat())?;
         cluster.read_layout()?;
         cluster.hold_ports();
@@ -356,7 +357,7 @@ impl Cluster {
             let client = self.client_at("admin", node)?;
             client.require_state_index(status.last_log_index);
             let shown = client.get_status(v1::GetStatusRequest::default()).await;
-            shown.with_context(|| format!("{} does not show what it has", node.name))?;
+            shown.with_context(|| format!("{} has not applied the leader's log", node.name))?;
         }
         Ok(())
     }
@@ -481,6 +482,6 @@ pub fn refused_start(config: &Path, within: Duration) -> anyhow::Result<String> 
         std::thread::sleep(Duration::from_millis(20));
     }
     let output = child.wait_with_output()?;
-    ensure!(!output.status.success(), "the node ended without an error");
+    ensure!(!output.status.success(), "the node exited without an error");
     Ok(text(&output.stderr))
 }

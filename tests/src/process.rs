@@ -8,7 +8,7 @@ use crate::network::Network;
 use crate::{Cluster, Node, program};
 
 /// The poll interval while waiting for a process to exit.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The process of a node or a script; it is killed when this is dropped.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Process {
             if status.is_some() || Instant::now() >= deadline {
                 return Ok(status);
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

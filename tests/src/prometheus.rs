@@ -11,7 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Longest wait for an HTTP response.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for Prometheus to start.
 const START_MAX: Duration = Duration::from_secs(60);
 
@@ -32,13 +32,13 @@ pub fn tool(name: &str) -> Option<PathBuf> {
 
 /// Fetches a page over plain HTTP.
 pub fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, ANSWER_MAX)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
+    let mut stream = TcpStream::connect_timeout(&address, RESPONSE_MAX)?;
+    stream.set_read_timeout(Some(RESPONSE_MAX))?;
     // With HTTP/1.0 the response is not chunked, and ends with the connection.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("the answer has no head")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("the response has no headers")?;
     let status = head.lines().next().unwrap_or_default();
     ensure!(status.contains(" 200 "), "{path}: {status}: {body}");
     Ok(body.to_owned())
@@ -82,8 +82,8 @@ impl Prometheus {
         let started = Instant::now();
         while get(address, "/-/ready").is_err() {
             if this.process.try_wait()?.is_some() || started.elapsed() > START_MAX {
-                let said = std::fs::read_to_string(this.data.path().join("messages.log"))?;
-                bail!("prometheus does not start:\n{said}");
+                let printed = std::fs::read_to_string(this.data.path().join("messages.log"))?;
+                bail!("prometheus does not start:\n{printed}");
             }
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -114,9 +114,9 @@ impl Prometheus {
 
     fn api(&self, path: &str) -> anyhow::Result<Value> {
         let body = get(self.address, &format!("/api/v1/{path}"))?;
-        let answer: Value = serde_json::from_str(&body)?;
-        ensure!(answer["status"] == "success", "{path}: {body}");
-        Ok(answer["data"].clone())
+        let response: Value = serde_json::from_str(&body)?;
+        ensure!(response["status"] == "success", "{path}: {body}");
+        Ok(response["data"].clone())
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) fn check(history: &History) -> Verdict {
         if history.faults.iter().any(|fault| during.contains(&fault.began) && fault.packets == 0) {
             verdict.add_violation(
                 round.began,
-                "the zone was not lost: no packet has met the fault".to_owned(),
+                "the zone was not lost: the fault affected no packet".to_owned(),
             );
         }
         let calls = history.calls.iter().filter(|call| {
@@ -26,7 +26,7 @@ pub(super) fn check(history: &History) -> Verdict {
             let is_answered =
                 matches!(call.outcome, Outcome::Ciphertext { .. } | Outcome::Plaintext { .. });
             verdict.case(is_answered, call.sent, || {
-                format!("{:?} was told {:?}", call.caller, call.outcome)
+                format!("{:?} got {:?}", call.caller, call.outcome)
             });
         }
     }

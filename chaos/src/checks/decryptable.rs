@@ -5,19 +5,16 @@ use super::Verdict;
 use crate::history::{CallKind, History, Outcome};
 
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new(
-        "decryptable",
-        "every ciphertext that was given out opens in the end",
-        "ciphertexts",
-    );
+    let mut verdict =
+        Verdict::new("decryptable", "every returned ciphertext decrypts at the end", "ciphertexts");
     for call in &history.calls {
         match &call.outcome {
             Outcome::Ciphertext { .. } => verdict.cases += 1,
             Outcome::Plaintext { is_right: false } => {
-                verdict.add_violation(call.returned, "a caller got another plaintext".to_owned())
+                verdict.add_violation(call.returned, "a caller got the wrong plaintext".to_owned())
             }
             Outcome::Wrong(why) if call.ask == CallKind::Decrypt => {
-                verdict.add_violation(call.returned, format!("a ciphertext did not open: {why}"))
+                verdict.add_violation(call.returned, format!("a ciphertext did not decrypt: {why}"))
             }
             _ => {}
         }
@@ -29,7 +26,7 @@ pub(super) fn check(history: &History) -> Verdict {
     } else if right != verdict.cases {
         verdict.add_violation(
             history.length(),
-            format!("{right} of {} were seen to open: {wrong:?}", verdict.cases),
+            format!("{right} of {} decrypted: {wrong:?}", verdict.cases),
         );
     }
     verdict

@@ -25,7 +25,7 @@ pub(super) fn check(history: &History) -> Verdict {
     }
     for node in Node::DATA {
         let Some(listed) = history.listed.iter().find(|listed| listed.node == node) else {
-            verdict.add_violation(history.length(), format!("{node} has not said what it has"));
+            verdict.add_violation(history.length(), format!("{node} did not list its keys"));
             continue;
         };
         let has: BTreeMap<_, _> = listed.keys.iter().map(|key| (&key.id, key.revision)).collect();
@@ -38,7 +38,7 @@ pub(super) fn check(history: &History) -> Verdict {
         if listed.keys != history.listed[0].keys {
             verdict.add_violation(
                 listed.at,
-                format!("{node} and {} have other keys", history.listed[0].node),
+                format!("{node} and {} have different keys", history.listed[0].node),
             );
         }
     }

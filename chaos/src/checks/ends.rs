@@ -6,13 +6,13 @@ use crate::history::History;
 
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
-        Verdict::new("ends", "no node ends without a reason, and each says it", "ends");
+        Verdict::new("ends", "no node exits unexpectedly or without logging the cause", "ends");
     for end in &history.ends {
         let is_orderly = end.status == "exit status: 1"
             && end.said.starts_with("twinkeepd: ")
             && !end.said.contains("panic");
         verdict.case(end.has_reason && is_orderly, end.at, || {
-            format!("{} has ended, {}: {}", end.node, end.status, end.said)
+            format!("{} exited, {}: {}", end.node, end.status, end.said)
         });
     }
     verdict

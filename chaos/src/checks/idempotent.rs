@@ -8,8 +8,7 @@ use super::changes::changes;
 use crate::history::{Call, History};
 
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict =
-        Verdict::new("idempotent", "a change that is sent again happens once", "changes");
+    let mut verdict = Verdict::new("idempotent", "a retried change is applied once", "changes");
     let mut made: BTreeMap<&str, usize> = BTreeMap::new();
     for key in history.listed.first().into_iter().flat_map(|listed| &listed.keys) {
         *made.entry(&key.token).or_default() += 1;
@@ -21,11 +20,11 @@ pub(super) fn check(history: &History) -> Verdict {
             change.0.iter().filter(|call| !call.outcome.is_failure()).map(|call| told(call));
         let first = responses.next();
         verdict.case(responses.all(|later| Some(later) == first), change.sent(), || {
-            format!("token {token} was answered in two ways")
+            format!("token {token} got two different responses")
         });
         let keys = made.get(token).copied().unwrap_or(0);
         if keys > usize::from(change.may_have_happened()) {
-            verdict.add_violation(change.sent(), format!("token {token} has made {keys} keys"));
+            verdict.add_violation(change.sent(), format!("token {token} created {keys} keys"));
         }
     }
     verdict.needs_cases(history)

@@ -16,7 +16,7 @@ use crate::history::{CallKind, History, is_enabled_at};
 
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
-        Verdict::new("linearizable", "the changes of each key have one order", "keys");
+        Verdict::new("linearizable", "the changes of each key are linearizable", "keys");
     let mut by_key: BTreeMap<&str, Vec<KeyCall>> = BTreeMap::new();
     for change in changes(history) {
         if let Some((key, call)) = as_call(&change) {

@@ -92,7 +92,7 @@ impl Verdict {
     /// Adds a violation if a completed run had no case, because then the workload did not work.
     fn needs_cases(mut self, history: &History) -> Self {
         if self.cases == 0 && !history.is_aborted() {
-            self.add_violation(history.length(), "there was no case to look at".to_owned());
+            self.add_violation(history.length(), "there was no case to check".to_owned());
         }
         self
     }

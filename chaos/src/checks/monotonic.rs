@@ -12,7 +12,7 @@ pub(super) fn check(history: &History) -> Verdict {
     let mut newest = BTreeMap::new();
     for call in &history.calls {
         if let (Caller::Admin(_), Outcome::Wrong(why)) = (call.caller, &call.outcome) {
-            verdict.add_violation(call.returned, format!("{:?} was told: {why}", call.ask));
+            verdict.add_violation(call.returned, format!("{:?} got: {why}", call.ask));
         }
         let Some(key) = call.outcome.key() else { continue };
         let known = newest.entry((call.caller, &key.id)).or_insert(1);

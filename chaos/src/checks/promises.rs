@@ -7,7 +7,7 @@ use crate::history::History;
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new(
         "promises",
-        "damage is refused and healed; certificates end; audit chains hold",
+        "damage is refused and healed; certificates expire; audit chains verify",
         "promises",
     );
     for promise in &history.promises {

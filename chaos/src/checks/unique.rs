@@ -7,12 +7,12 @@ use super::Verdict;
 use crate::history::{History, Outcome};
 
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("unique", "no salt and no IV comes twice", "ciphertexts");
+    let mut verdict = Verdict::new("unique", "no salt or IV is repeated", "ciphertexts");
     let mut drawn = HashSet::new();
     for call in &history.calls {
         if let Outcome::Ciphertext { salt, iv } = &call.outcome {
             verdict.case(drawn.insert(salt) && drawn.insert(iv), call.returned, || {
-                format!("salt {salt} or IV {iv} came before")
+                format!("salt {salt} or IV {iv} was used before")
             });
         }
     }

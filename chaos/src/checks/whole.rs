@@ -5,7 +5,7 @@ use crate::history::History;
 
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
-        Verdict::new("whole", "the cluster is whole within 30 s of the faults' end", "rounds");
+        Verdict::new("whole", "the cluster is healthy within 30 s of the faults' end", "rounds");
     for round in &history.rounds {
         verdict.case(round.whole.is_ok(), round.mended, || {
             round.whole.clone().err().unwrap_or_default()

@@ -32,7 +32,7 @@ struct Listener {
 impl Capture {
     pub(super) fn start(plan: Plan) -> anyhow::Result<Self> {
         if !geteuid().is_root() {
-            println!("skipped: the capture on the host's outer interface, which takes root");
+            println!("skipped: capturing on the host's external interface needs root");
             return Ok(Self { outer: Vec::new(), inner: None });
         }
         let outer = interfaces(&["show", "default"])?.into_iter();
@@ -69,7 +69,7 @@ impl Listener {
         let (mut listener, mut said) = (Self { interface, tcpdump, messages }, String::new());
         while !said.contains("listening on") {
             if listener.messages.read_line(&mut said)? == 0 {
-                bail!("tcpdump does not listen: {}", said.trim());
+                bail!("tcpdump did not start capturing: {}", said.trim());
             }
         }
         Ok(listener)
@@ -86,7 +86,7 @@ impl Listener {
             .and_then(|line| line.split(' ').next());
         count
             .and_then(|count| count.parse().ok())
-            .with_context(|| format!("tcpdump has not counted: {said}"))
+            .with_context(|| format!("tcpdump printed no count: {said}"))
     }
 }
 

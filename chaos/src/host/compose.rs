@@ -40,7 +40,7 @@ impl Compose {
         )?;
         // Containers that are left from before a host restart have lost their disks.
         self.down()?;
-        eprintln!("testbed: seven containers start, and a cluster begins in them");
+        eprintln!("testbed: starting seven containers and initializing a cluster");
         for step in 0..Plan::SLOTS {
             self.plan = Plan::new(first_slot.wrapping_add(step));
             match self.compose(&["up", "--detach"]) {

@@ -46,7 +46,7 @@ pub(crate) fn up() -> anyhow::Result<()> {
     println!(
         "\nThe testbed is up. Try:\n\n  export PATH={}:$PATH\n  twinkeep testbed kill zone a\n  twinkeep testbed cli cluster status\n  \
          twinkeep testbed heal\n\n`twinkeep testbed help` lists every fault; `make testbed-down` removes it all.",
-        own.parent().context("a program lies in a folder")?.display()
+        own.parent().context("a program has a parent directory")?.display()
     );
     Ok(())
 }
@@ -76,17 +76,18 @@ impl Chaos {
         while folder.exists() {
             folder.set_file_name(names.next().unwrap_or_default());
         }
-        fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         let name = format!("twinkeep-chaos-{:08x}", drawn >> 32);
         eprintln!(
-            "testbed: should this be killed, `TWINKEEP_TESTBED={name} make testbed-down` removes what it leaves"
+            "testbed: if this process is killed, clean up with `TWINKEEP_TESTBED={name} make testbed-down`"
         );
         let mut compose = Compose::named(name);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let lived = runtime.block_on(self.run_in_new_testbed(&mut compose, seed, &folder));
         let removed = compose.down();
         lived.and(removed).with_context(|| {
-            format!("seed {seed}; what there is of it is in {}", folder.display())
+            format!("seed {seed}; the partial output is in {}", folder.display())
         })?;
         let verdict = report::check_history(&folder.join(history::FILE))?;
         fs::copy(folder.join("chaos.json"), self.out.join("chaos.json"))?;
@@ -120,7 +121,7 @@ impl Chaos {
         Recorder::append(&folder.join(history::FILE))?.add(&Event::Captured(captured?));
         ensure!(
             has_ended,
-            "the run has not come to its end; `twinkeep testbed judge` shows how far it came"
+            "the run did not finish; `twinkeep testbed judge` checks the partial history"
         );
         Ok(())
     }

@@ -48,5 +48,5 @@ pub(crate) fn with_all_nodes(builder: Builder, plan: Plan) -> Builder {
 pub(crate) fn pinned(builder: Builder, plan: Plan, node: Node) -> anyhow::Result<Client> {
     let address = plan.client_address(node).to_string();
     let client = builder.endpoint(&address).follow_topology(false).health_probes(false).build()?;
-    Ok(client.at(&address).context("an address is one")?.any_state())
+    Ok(client.at(&address).context("the address is valid")?.any_state())
 }

@@ -27,8 +27,9 @@ const KEY_HEADER_BYTES: usize = 24;
 /// one node.
 pub(crate) async fn close(app: &App, shared: &Shared) -> anyhow::Result<()> {
     let client = app.everywhere().build()?.with_deadline(CALL_MAX);
-    let at =
-        |node| client.at(&app.plan.client_address(node).to_string()).context("an address is one");
+    let at = |node| {
+        client.at(&app.plan.client_address(node).to_string()).context("the address is valid")
+    };
     // A no-op write: its state index covers every earlier write, and all nodes are read at that index.
     enable(&client, &shared.steady_key).await?;
     let mut keys = Vec::new();
@@ -120,7 +121,7 @@ async fn decrypt_batch(
             Some(Item::Error(error)) => {
                 opened.wrong.push(format!("ciphertext {serial}: {}", error.message))
             }
-            _ => opened.wrong.push(format!("ciphertext {serial} gives another plaintext")),
+            _ => opened.wrong.push(format!("ciphertext {serial} decrypts to the wrong plaintext")),
         }
     }
     Ok(())

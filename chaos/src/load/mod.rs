@@ -81,7 +81,7 @@ impl Load {
             spec: v1::KeySpec::Aes256.into(),
             ..Default::default()
         };
-        let key = first.create_key(request).await?.key.context("the answer has no key")?;
+        let key = first.create_key(request).await?.key.context("the response has no key")?;
         let shared = Arc::new(Shared {
             history,
             steady_key: key.key_id,

@@ -184,7 +184,7 @@ impl Machine {
                 }));
             }
             Request::Shell(_) | Request::CheckAuditAside => {
-                unreachable!("it is answered without the machine")
+                unreachable!("this request is handled without the machine")
             }
         }
         Ok(Value::Null)

@@ -53,8 +53,8 @@ pub(super) fn draw(history: &History, verdicts: &[Verdict]) -> String {
     if length > CLOSE {
         let (title, middle) = match (violations.iter().min(), worst_moment(history)) {
             (Some(first), _) => ("Around the first violation", *first),
-            (None, Some(worst)) => ("From close by, where applications failed most", worst),
-            (None, None) => ("The first two minutes from close by", 0),
+            (None, Some(worst)) => ("Close-up of the most application failures", worst),
+            (None, None) => ("Close-up of the first two minutes", 0),
         };
         let start = middle.saturating_sub(CLOSE / 2).min(length - CLOSE);
         TimeRange { history, time: start..start + CLOSE, violations: &violations }
@@ -124,7 +124,7 @@ impl TimeRange<'_> {
         let top = canvas.y + 30.0;
         canvas.caption(
             &self.x_axis(),
-            "What went wrong",
+            "Faults",
             &[(LOST_ZONE, "a zone is lost"), (OTHER_FAULT, "another fault")],
         );
         if self.time.end - self.time.start > CLOSE {
@@ -191,7 +191,7 @@ impl TimeRange<'_> {
     fn probes(&self, canvas: &mut Page) {
         canvas.caption(
             &self.x_axis(),
-            "Which node answers, when asked alone for a key that must not be stale",
+            "Nodes that serve a fail-closed key when called directly",
             &[(GOOD, "all calls"), (AMBER, "some"), (BAD, "none")],
         );
         for node in Node::DATA {
@@ -222,8 +222,8 @@ impl TimeRange<'_> {
             &[
                 (ZONES[0].1, "zone a"),
                 (ZONES[1].1, "zone b"),
-                (AMBER, "one zone is not counted on"),
-                (PAPER, "nobody in reach"),
+                (AMBER, "one zone is unavailable"),
+                (PAPER, "no leader reachable"),
             ],
         );
         lane(canvas, "leader");
@@ -252,7 +252,7 @@ impl TimeRange<'_> {
         let legend = [(ZONES[0].1, "application in zone a"), (ZONES[1].1, "in zone b")];
         canvas.caption(
             &self.x_axis(),
-            "Encrypt and Decrypt through the client library: answered a second",
+            "Encrypt and Decrypt through the client library: responses per second",
             &legend,
         );
         self.rates(
@@ -266,7 +266,7 @@ impl TimeRange<'_> {
             canvas,
             &zones.each_ref().map(|(series, colour)| (series.rates(|slice| slice.failed), *colour)),
         );
-        canvas.caption(&self.x_axis(), "The slowest answer of each moment, ms", &legend);
+        canvas.caption(&self.x_axis(), "Highest latency in each interval, ms", &legend);
         let curves = zones.iter().map(|(series, colour)| {
             let ms: Vec<_> =
                 series.slices.iter().map(|slice| slice.longest as f64 / 1000.0).collect();
@@ -278,7 +278,7 @@ impl TimeRange<'_> {
     fn changes(&self, canvas: &mut Page) {
         canvas.caption(
             &self.x_axis(),
-            "Keys created, disabled and enabled, a second: this stops without a majority",
+            "Keys created, disabled and enabled per second: this stops without a majority",
             &[(GOOD, "answered"), (BAD, "failed")],
         );
         let series =

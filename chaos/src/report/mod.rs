@@ -48,7 +48,7 @@ pub(crate) fn check_history(path: &Path) -> anyhow::Result<ExitCode> {
     if verdicts.iter().all(|verdict| verdict.violations.is_empty()) {
         return Ok(ExitCode::SUCCESS);
     }
-    println!("the same faults again: {}", replay(&history.begun));
+    println!("repeat these faults with: {}", replay(&history.begun));
     Ok(ExitCode::FAILURE)
 }
 

@@ -43,16 +43,11 @@ pub(super) fn write(
     table(&mut page, "Figures", ["what", "value"], figures);
     let ends =
         history.ends.iter().map(|end| [clock(end.at), end.node.to_string(), end.said.clone()]);
-    table(
-        &mut page,
-        "Nodes that ended by themselves",
-        ["noticed at", "node", "what it said"],
-        ends,
-    );
+    table(&mut page, "Unrequested node exits", ["noticed at", "node", "last log line"], ends);
     let promises = history.promises.iter().map(|one| {
         [clock(one.at), one.what.clone(), one.broken.clone().unwrap_or_else(|| "kept".to_owned())]
     });
-    table(&mut page, "What scenarios looked at", ["at", "promise", "outcome"], promises);
+    table(&mut page, "Scenario assertions", ["at", "promise", "outcome"], promises);
     let faults = history.faults.iter().map(|fault| {
         let lasted = format!("{:.1} s", (fault.ended - fault.began) as f64 / SECOND as f64);
         [
@@ -63,7 +58,7 @@ pub(super) fn write(
             fault.packets.to_string(),
         ]
     });
-    table(&mut page, "Faults", ["at", "for", "what", "scenario", "packets that met it"], faults);
+    table(&mut page, "Faults", ["at", "for", "what", "scenario", "packets affected"], faults);
     page
 }
 

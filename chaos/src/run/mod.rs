@@ -98,7 +98,7 @@ pub(crate) fn run(plan: Plan, asked: &RunOptions) -> anyhow::Result<()> {
         stage.promise("each write through an agent is applied once and read back", checked);
     }
     if is_whole {
-        println!("chaos: reading every key and opening every ciphertext");
+        println!("chaos: reading every key and decrypting every ciphertext");
         runtime.block_on(stage.experiment.close());
         Node::DATA.into_iter().for_each(|node| stage.verify_audit(node));
     }
@@ -128,7 +128,7 @@ impl SharedRun {
             let whole = self.runtime.block_on(self.experiment.end_round(began, is_zone_loss_alone));
             self.note_exits(&mut ends_seen)?;
             let after = match &whole {
-                Ok(took) => format!("whole after {:.1} s", *took as f64 / SECOND as f64),
+                Ok(took) => format!("healthy after {:.1} s", *took as f64 / SECOND as f64),
                 Err(why) => format!("NOT WHOLE: {why}"),
             };
             println!("{:>5} s of {time_s}  {}; {after}", began / SECOND, told.join(" + "));
@@ -164,7 +164,7 @@ impl SharedRun {
             drop(playing);
             let first = Runner::new(self, &parts[0], opening, Some(others)).run_scenario();
             let others =
-                companions.into_iter().map(|thread| thread.join().expect("scenes do not panic"));
+                companions.into_iter().map(|thread| thread.join().expect("scenarios do not panic"));
             [first].into_iter().chain(others).collect()
         })
     }
@@ -180,7 +180,7 @@ impl SharedRun {
                 let has_reason =
                     reasons.flat_map(|(_, words)| *words).any(|words| said.contains(words));
                 if !has_reason {
-                    println!("BROKEN: {node} has ended, {status}: {said}");
+                    println!("BROKEN: {node} exited, {status}: {said}");
                 }
                 self.experiment.note_exit(Ended {
                     at: self.experiment.now(),

@@ -106,7 +106,7 @@ impl<'a> Runner<'a> {
     }
 
     pub(crate) fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
-        *all.choose(&mut self.random).expect("scenarios choose from lists that they spell out")
+        *all.choose(&mut self.random).expect("scenarios choose from non-empty lists")
     }
 
     /// Samples a duration from a range of milliseconds.
@@ -247,10 +247,10 @@ impl<'a> Runner<'a> {
     pub(crate) fn until_exited(&self, node: Node, words: &str) -> anyhow::Result<()> {
         let said = until(EXIT_MAX, || {
             let mut condition = testbed::look(node)?;
-            ensure!(!condition.runs, "{node} goes on");
+            ensure!(!condition.runs, "{node} is still running");
             Ok(condition.ends.pop().context("it was never started")?.said)
         })?;
-        ensure!(said.contains(words), "{node} has ended without saying `{words}`: {said}");
+        ensure!(said.contains(words), "{node} exited without logging `{words}`: {said}");
         Ok(())
     }
 

@@ -112,17 +112,16 @@ pub(crate) fn serve_clients(plan: Plan) -> anyhow::Result<()> {
 
 /// Adds the last log lines of exited nodes to an error, because they usually show its cause.
 fn with_exit_logs(error: &anyhow::Error) -> String {
-    let last = |node| Some(format!("\n{node} has ended: {}", look(node).ok()?.ends.pop()?.said));
+    let last = |node| Some(format!("\n{node} exited: {}", look(node).ok()?.ends.pop()?.said));
     format!("{error:#}{}", Node::ALL.into_iter().filter_map(last).collect::<String>())
 }
 
 /// Waits until the cluster is initialized.
 pub(crate) fn until_ready() -> anyhow::Result<()> {
-    let outcome =
-        until(READY_MAX, || fs::read_to_string(path(OUTCOME)).context("it takes too long"));
+    let outcome = until(READY_MAX, || fs::read_to_string(path(OUTCOME)).context("timed out"));
     match outcome.unwrap_or_else(|error| error.to_string()) {
         why if why.is_empty() => Ok(()),
-        why => bail!("the cluster has not begun: {why}"),
+        why => bail!("the cluster was not initialized: {why}"),
     }
 }
 

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::namespace::{FOLDER, Namespace};
 
 /// The prefix of all our namespaces.
-const BEGINNING: &str = "tkfo-";
+const PREFIX: &str = "tkfo-";
 
 /// Returns the name prefix for the namespaces of a new network of this process.
 pub(super) fn beginning() -> String {
     static MADE: AtomicU32 = AtomicU32::new(0);
-    format!("{BEGINNING}{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed))
+    format!("{PREFIX}{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed))
 }
 
 /// Removes the namespaces of dead processes, and kills the nodes that still run in them.
@@ -32,7 +32,7 @@ pub(super) fn remove() -> anyhow::Result<()> {
 
 /// Returns the pid that created a namespace, if the namespace is one of ours.
 fn owner(name: &str) -> Option<u32> {
-    name.strip_prefix(BEGINNING)?.split('-').next()?.parse().ok()
+    name.strip_prefix(PREFIX)?.split('-').next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ const ROUTER: u8 = 254;
 
 /// This machine or this user cannot create namespaces.
 #[derive(Debug, thiserror::Error)]
-#[error("network namespaces cannot be made here: {0}; it takes root, iproute2 and nftables")]
+#[error("cannot create network namespaces: {0}; they need root, iproute2 and nftables")]
 pub struct NoNamespaces(String);
 
 /// The network; it is removed, with all processes in it, when this is dropped.
@@ -61,7 +61,7 @@ impl Network {
         for (name, net) in PLACES {
             network
                 .join(name, net)
-                .with_context(|| format!("cannot make the network of {name}"))?;
+                .with_context(|| format!("cannot create the network of {name}"))?;
         }
         // Fails early if the kernel has no packet filters.
         faults::inject(&network.router, Fault::Cut("a", "b"))
@@ -95,7 +95,9 @@ impl Network {
     /// Returns the namespace of a zone, or of the clients.
     pub fn place(&self, name: &str) -> anyhow::Result<&Namespace> {
         let place = PLACES.iter().position(|(place, _)| *place == name);
-        place.and_then(|place| self.places.get(place)).with_context(|| format!("no place {name}"))
+        place
+            .and_then(|place| self.places.get(place))
+            .with_context(|| format!("no namespace {name}"))
     }
 
     /// Drops packets from now on.
@@ -118,7 +120,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         for namespace in self.places.iter().chain([&self.router]) {
             if let Err(error) = namespace.remove() {
-                eprintln!("the network namespace {} stays behind: {error:#}", namespace.name());
+                eprintln!("cannot remove the network namespace {}: {error:#}", namespace.name());
             }
         }
     }
@@ -131,7 +133,7 @@ pub fn among_clients(
 ) -> anyhow::Result<()> {
     let network = match Network::make() {
         Err(error) if error.is::<NoNamespaces>() => {
-            println!("skipped: the cuts; nodes are only stopped, since {error}");
+            println!("skipped: partitions; nodes are only paused, because {error}");
             None
         }
         made => Some(made?),

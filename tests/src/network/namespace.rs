@@ -67,7 +67,7 @@ impl Namespace {
         let here = Self { name: self.name.clone() };
         let enter = move || {
             // A thread outside the namespace would bypass the packet filters, and prove nothing.
-            here.enter().expect("the namespace is there for as long as the network");
+            here.enter().expect("the namespace exists as long as the network");
         };
         let mut builder = Builder::new_multi_thread();
         Ok(builder.worker_threads(1).on_thread_start(enter).enable_all().build()?)

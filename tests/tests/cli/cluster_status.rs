@@ -61,17 +61,17 @@ async fn status_comes_from_the_leader_unless_one_endpoint_is_given() -> anyhow::
         let status = status(&cluster, Some(node))?;
         let asked =
             nodes(&status).into_iter().find(|one| one["node_id"] == status["asked_node_id"]);
-        let asked = asked.context("the node that answered is no member")?;
+        let asked = asked.context("the responding node is not a member")?;
         ensure!(
             asked["client_address"] == node.client_address.to_string(),
-            "another node answered"
+            "another node responded"
         );
         let witness = nodes(&status).into_iter().find(|node| node["role"] == "WITNESS");
         let heard = witness.context("there is no witness")?["reachable"].clone();
         if status["asked_node_id"] == status["leader_node_id"] {
-            ensure!(heard == true, "the leader hears the witness: {heard}");
+            ensure!(heard == true, "the leader does not reach the witness: {heard}");
         } else {
-            ensure!(heard.is_null(), "a follower cannot know of the witness: {heard}");
+            ensure!(heard.is_null(), "a follower cannot know the witness's state: {heard}");
             unknown += 1;
         }
     }
@@ -136,8 +136,8 @@ async fn watch_redraws_in_place_and_restores_the_terminal() -> anyhow::Result<()
         .spawn()?;
     drop(child.stdout.take());
     let ended = child.wait_with_output()?;
-    let said = String::from_utf8_lossy(&ended.stderr);
-    ensure!(ended.status.success() && said.is_empty(), "{:?}: {said}", ended.status);
+    let printed = String::from_utf8_lossy(&ended.stderr);
+    ensure!(ended.status.success() && printed.is_empty(), "{:?}: {printed}", ended.status);
     Ok(())
 }
 

@@ -9,43 +9,43 @@ use twinkeep_client::v1;
 use twinkeep_tests::{Cluster, unix_ms};
 
 /// Findings about the machine that the test runs on.
-const OF_THE_MACHINE: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
+const MACHINE_FINDINGS: [&str; 4] = ["slow-disk", "disk-fills", "slow-link", "pauses-unknown"];
 /// Longest wait for a finding.
 const FOUND_MAX: Duration = Duration::from_secs(60);
 
 /// Runs `doctor`, and returns its report and exit code.
 fn doctor(cluster: &Cluster) -> anyhow::Result<(Value, i32)> {
     let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
-    let said = serde_json::from_slice(&output.stdout);
-    let said =
-        said.map_err(|e| anyhow::anyhow!("{e}: {}", String::from_utf8_lossy(&output.stderr)))?;
-    Ok((said, output.status.code().unwrap_or(-1)))
+    let text = serde_json::from_slice(&output.stdout);
+    let text =
+        text.map_err(|e| anyhow::anyhow!("{e}: {}", String::from_utf8_lossy(&output.stderr)))?;
+    Ok((text, output.status.code().unwrap_or(-1)))
 }
 
 /// Returns the codes of all warnings that are not about this machine.
-fn warnings(said: &Value) -> Vec<String> {
-    let findings = said["findings"].as_array().into_iter().flatten();
+fn warnings(text: &Value) -> Vec<String> {
+    let findings = text["findings"].as_array().into_iter().flatten();
     let codes = findings.filter(|f| f["level"] == "WARNING").filter_map(|f| f["code"].as_str());
-    codes.filter(|code| !OF_THE_MACHINE.contains(code)).map(str::to_owned).collect()
+    codes.filter(|code| !MACHINE_FINDINGS.contains(code)).map(str::to_owned).collect()
 }
 
 async fn until_warned(cluster: &Cluster, wanted: &[&str]) -> anyhow::Result<Value> {
     let began = Instant::now();
     loop {
-        let (said, code) = doctor(cluster)?;
-        let found = warnings(&said);
+        let (text, code) = doctor(cluster)?;
+        let found = warnings(&text);
         if found == wanted {
-            let is_healthy = said["healthy"] == true;
+            let is_healthy = text["healthy"] == true;
             ensure!(code == i32::from(!is_healthy), "healthy {is_healthy}, exit code {code}");
-            return Ok(said);
+            return Ok(text);
         }
-        ensure!(began.elapsed() < FOUND_MAX, "found {found:?}, not {wanted:?}: {said:#}");
+        ensure!(began.elapsed() < FOUND_MAX, "found {found:?}, not {wanted:?}: {text:#}");
         sleep(Duration::from_millis(200)).await;
     }
 }
 
-fn survives<'a>(said: &'a Value, loss: &str) -> &'a Value {
-    let mut all = said["survives"].as_array().into_iter().flatten();
+fn survives<'a>(text: &'a Value, loss: &str) -> &'a Value {
+    let mut all = text["survives"].as_array().into_iter().flatten();
     all.find(|survival| survival["loss"] == loss).unwrap_or(&Value::Null)
 }
 
@@ -71,16 +71,16 @@ async fn doctor_finds_each_fault_and_nothing_else() -> anyhow::Result<()> {
 
     // Without the witness, the cluster survives the loss of neither zone.
     cluster.kill([cluster.node("w")?])?;
-    let said = until_warned(&cluster, &["dead-voter", "zone-needed", "zone-needed"]).await?;
-    ensure!(survives(&said, "zone a")["changes"] == false, "{said:#}");
+    let text = until_warned(&cluster, &["dead-voter", "zone-needed", "zone-needed"]).await?;
+    ensure!(survives(&text, "zone a")["changes"] == false, "{text:#}");
     cluster.start_all()?;
     until_warned(&cluster, &[]).await?;
 
     // A zone is dead.
     cluster.twinkeep(&["dev", "kill-zone", "b"])?;
-    let said =
+    let text =
         until_warned(&cluster, &["dead-voter", "dead-voter", "no-slack", "degraded"]).await?;
-    let rest = survives(&said, "zone a and the witness");
+    let rest = survives(&text, "zone a and the witness");
     ensure!(rest["durable"] == false, "{rest}");
     let people = cluster.try_twinkeep(&["--as", "admin", "doctor"])?;
     let people = String::from_utf8_lossy(&people.stdout).into_owned();
@@ -130,7 +130,7 @@ async fn witness_is_diagnosed_through_its_peers() -> anyhow::Result<()> {
         {
             break machine;
         }
-        ensure!(began.elapsed() < FOUND_MAX, "nobody has heard of the witness's disk: {peers:?}");
+        ensure!(began.elapsed() < FOUND_MAX, "no peer reports the witness's disk: {peers:?}");
         sleep(Duration::from_millis(200)).await;
     };
     ensure!(machine.disk_size_bytes > machine.disk_free_bytes, "{machine:?}");
@@ -148,13 +148,13 @@ async fn zone_marked_unavailable_is_not_reported_as_complete() -> anyhow::Result
     cluster.kill(cluster.nodes())?;
     let _running = cluster.spawn_all(&cluster.zone("a").collect::<Vec<_>>())?;
     let began = Instant::now();
-    let said = loop {
+    let text = loop {
         match doctor(&cluster) {
-            Ok((said, _)) if said["survives"].is_array() => break said,
-            other => ensure!(began.elapsed() < FOUND_MAX, "zone a does not answer: {other:?}"),
+            Ok((text, _)) if text["survives"].is_array() => break text,
+            other => ensure!(began.elapsed() < FOUND_MAX, "zone a does not respond: {other:?}"),
         }
         sleep(Duration::from_millis(200)).await;
     };
-    ensure!(survives(&said, "zone b and the witness")["durable"] == false, "{said:#}");
+    ensure!(survives(&text, "zone b and the witness")["durable"] == false, "{text:#}");
     Ok(())
 }

@@ -31,9 +31,9 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
     until_healthy(cluster).await?;
     let words = ["drill", "zone-loss", "--seconds", "2", "--rate", "400", "--out", "loss.svg"];
     let output = cluster.try_twinkeep(&[&words[..], arguments].concat())?;
-    let (table, said) = (text(&output.stdout), text(&output.stderr));
+    let (table, printed) = (text(&output.stdout), text(&output.stderr));
     let report: Value = serde_json::from_slice(&std::fs::read(cluster.path("reports/drill.json"))?)
-        .with_context(|| format!("no report: {said}"))?;
+        .with_context(|| format!("no report: {printed}"))?;
     let figures = report["figures"].as_array().context("no figures")?;
     let figure = |name: &str| {
         let named = |figure: &&Value| figure["name"].as_str().is_some_and(|n| n.starts_with(name));
@@ -45,8 +45,8 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
         let figure = figure(name)?;
         let holds = figure["holds"].as_bool().context("no verdict")?;
         ensure!(line.ends_with(if holds { "holds" } else { "MISSED" }), "{line}");
-        ensure!(figure["value"].is_number(), "{name} was not measured:\n{said}\n{table}");
-        ensure!(holds || may_miss, "{name} is missed:\n{said}\n{table}");
+        ensure!(figure["value"].is_number(), "{name} was not measured:\n{printed}\n{table}");
+        ensure!(holds || may_miss, "{name} is missed:\n{printed}\n{table}");
     }
     figure(&format!("control writes again after {writes_again} was lost"))?;
     let value = |name: &str| Ok::<_, anyhow::Error>(figure(name)?["value"].as_f64().unwrap_or(0.0));
@@ -60,7 +60,7 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
     ensure!(value("keys disabled one by one")? > keys_min, "hardly any disables:\n{table}");
     ensure!(value("the zone is counted on again")? > 0.0, "no time to Sync:\n{table}");
     let all_hold = figures.iter().all(|figure| figure["holds"] == true);
-    ensure!(output.status.code() == Some(i32::from(!all_hold)), "{}: {said}", output.status);
+    ensure!(output.status.code() == Some(i32::from(!all_hold)), "{}: {printed}", output.status);
 
     let picture = std::fs::read_to_string(cluster.path("loss.svg"))?;
     for mark in
@@ -72,7 +72,7 @@ async fn drill(cluster: &Cluster, arguments: &[&str], writes_again: &str) -> any
         picture.starts_with("<svg ") && picture.ends_with("</svg>\n") && !picture.contains("NaN")
     );
     is_as_before(cluster).await?;
-    println!("{said}\n{table}");
+    println!("{printed}\n{table}");
     Ok(report)
 }
 
@@ -105,7 +105,7 @@ async fn is_as_before(cluster: &Cluster) -> anyhow::Result<()> {
     let keys = cluster.client("app")?.list_keys(request).await?.keys;
     let enabled = v1::KeyState::Enabled;
     let left = keys.iter().filter(|key| key.description == DESCRIPTION && key.state() == enabled);
-    ensure!(left.count() == 0, "keys of the drill may be used still");
+    ensure!(left.count() == 0, "keys of the drill are still usable");
     Ok(())
 }
 
@@ -136,10 +136,10 @@ async fn slow_zone_comes_back_when_the_drill_is_interrupted() -> anyhow::Result<
             .current_dir(cluster.path(""))
             .stderr(Stdio::piped())
             .spawn()?;
-        let mut said = BufReader::new(drill.stderr.take().context("no stderr")?).lines();
+        let mut printed = BufReader::new(drill.stderr.take().context("no stderr")?).lines();
         let is_lost = |line: &str| line.contains("is lost for") || line.contains("is silent for");
         let mut lines = Vec::new();
-        for line in said.by_ref() {
+        for line in printed.by_ref() {
             lines.push(line?);
             if lines.last().is_some_and(|line| is_lost(line)) {
                 break;
@@ -147,14 +147,17 @@ async fn slow_zone_comes_back_when_the_drill_is_interrupted() -> anyhow::Result<
         }
         let id = i32::try_from(drill.id()).ok().and_then(Pid::from_raw).context("no process")?;
         kill_process(id, signal)?;
-        lines.extend(said.collect::<Result<Vec<_>, _>>()?);
+        lines.extend(printed.collect::<Result<Vec<_>, _>>()?);
         let status = drill.wait()?;
         let lines = lines.join("\n");
         ensure!(status.code() == Some(128 + number), "{status}:\n{lines}");
         for part in ["is back in sync (mode Sync)", "interrupted"] {
             ensure!(lines.contains(part), "`{part}` is not in\n{lines}");
         }
-        ensure!(!cluster.path("reports/drill.json").exists(), "a report of half a drill");
+        ensure!(
+            !cluster.path("reports/drill.json").exists(),
+            "an interrupted drill wrote a report"
+        );
         is_as_before(&cluster).await?;
     }
     Ok(())
@@ -166,12 +169,12 @@ async fn drill_runs_only_on_a_healthy_development_cluster() -> anyhow::Result<()
     until_healthy(&cluster).await?;
     let refused = |arguments: &[&str], parts: &[&str]| {
         let output = cluster.try_twinkeep(&[&["drill", "zone-loss"], arguments].concat())?;
-        let said = text(&output.stderr);
-        ensure!(output.status.code() == Some(1), "{}: {said}", output.status);
+        let printed = text(&output.stderr);
+        ensure!(output.status.code() == Some(1), "{}: {printed}", output.status);
         for part in parts {
-            ensure!(said.contains(part), "`{part}` is not in: {said}");
+            ensure!(printed.contains(part), "`{part}` is not in: {printed}");
         }
-        ensure!(!cluster.path("reports/drill.json").exists(), "it drilled all the same");
+        ensure!(!cluster.path("reports/drill.json").exists(), "the drill ran anyway");
         Ok(())
     };
     let here =

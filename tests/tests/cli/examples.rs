@@ -77,9 +77,9 @@ async fn quickstart_reports_clear_errors() -> anyhow::Result<()> {
         (home.as_path(), ["cannot connect to 127.0.0.1:1", "Connection refused"]),
     ] {
         let output = start("quickstart", home, [nobody.to_owned()])?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(!output.status.success() && parts.iter().all(|part| said.contains(part)), "{said}");
-        println!("{said}");
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(!output.status.success() && parts.iter().all(|part| text.contains(part)), "{text}");
+        println!("{text}");
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ async fn disabled_key_gives_no_data_key_and_cached_ones_expire() -> anyhow::Resu
         ensure!(began.elapsed() < AGE * 10, "a data key outlived its age");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    println!("a cached data key ended {:?} after the disable", began.elapsed());
+    println!("a cached data key expired {:?} after the disable", began.elapsed());
 
     let enable = v1::EnableKeyRequest { key_id: key, ..Default::default() };
     app.enable_key(enable).await?;

@@ -15,7 +15,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, program};
 
 /// Corruptions that are tested through the client library.
-const DAMAGES: u64 = 1000;
+const CORRUPTIONS: u64 = 1000;
 /// One in this many is also tested through the CLI.
 const THROUGH_CLI: u64 = 20;
 /// The memory limit for encrypting or decrypting, in KiB.
@@ -133,16 +133,16 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
     let file = sealed(&client, &key_id, &content).await?;
     let other = sealed(&client, &key_id, &content).await?;
     let at = file.len() - content.len() - 6 * 16;
-    ensure!(opened(&client, &file).await.0 == content, "the file itself does not open");
+    ensure!(opened(&client, &file).await.0 == content, "the intact file does not decrypt");
 
     let mut released_bytes = 0;
-    for number in 0..DAMAGES {
+    for number in 0..CORRUPTIONS {
         let mut damaged = file.clone();
         let (what, from) = damage(&mut damaged, &other, at, &mut random);
         let case = format!("damage {number}: {what} at byte {from} of {}", file.len());
         ensure!(damaged != file, "{case}: nothing was changed");
         let (released, result) = opened(&client, &damaged).await;
-        ensure!(result.is_err(), "{case}: it opened");
+        ensure!(result.is_err(), "{case}: the file decrypted");
         ensure!(content.starts_with(&released), "{case}: something else was released");
         // Only whole chunks before the damage are released.
         let most = from.saturating_sub(at) / SEALED * CHUNK;
@@ -154,7 +154,7 @@ async fn slow_each_of_1000_corruptions_is_refused_before_the_damaged_part_is_rel
         }
     }
     println!(
-        "{DAMAGES} damages refused; {released_bytes} bytes of whole chunks before them released"
+        "{CORRUPTIONS} corruptions refused; {released_bytes} bytes of whole chunks before them released"
     );
     Ok(())
 }
@@ -170,13 +170,16 @@ fn refused_by_cli(
     let path = folder.path().join("report.twinkeep");
     fs::write(&path, damaged)?;
     let output = cluster.try_twinkeep(&["decrypt", &path.to_string_lossy()])?;
-    ensure!(!output.status.success(), "the command line opened it");
-    ensure!(!output.stderr.is_empty(), "the command line said nothing");
+    ensure!(!output.status.success(), "the CLI decrypted the file");
+    ensure!(!output.stderr.is_empty(), "the CLI printed no error");
     let left: Vec<_> = fs::read_dir(folder.path())?.collect::<Result<_, _>>()?;
     ensure!(left.len() == 1, "something was left: {left:?}");
     let piped = cluster.try_twinkeep(&["decrypt", "-o", "-", &path.to_string_lossy()])?;
-    ensure!(!piped.status.success(), "the command line opened it into a pipe");
-    ensure!(piped.stdout.len() <= most && content.starts_with(&piped.stdout), "too much came out");
+    ensure!(!piped.status.success(), "the CLI decrypted the file into a pipe");
+    ensure!(
+        piped.stdout.len() <= most && content.starts_with(&piped.stdout),
+        "too many bytes were released"
+    );
     Ok(())
 }
 
@@ -237,7 +240,7 @@ async fn many_files_go_through_one_client_at_once() -> anyhow::Result<()> {
         })
         .collect();
     for task in tasks {
-        ensure!(task.await??, "another content came back");
+        ensure!(task.await??, "the decrypted content differs");
     }
     Ok(())
 }
@@ -255,10 +258,10 @@ fn write(path: &Path, len: usize, mode: u32, seconds: u64) -> anyhow::Result<()>
 
 fn same(one: &Path, other: &Path) -> anyhow::Result<()> {
     let (a, b) = (fs::metadata(one)?, fs::metadata(other)?);
-    ensure!(fs::read(one)? == fs::read(other)?, "{}: another content", other.display());
+    ensure!(fs::read(one)? == fs::read(other)?, "{}: the content differs", other.display());
     ensure!(a.mode() == b.mode(), "{}: mode {:o}", other.display(), b.mode());
     let time = |m: &fs::Metadata| (m.mtime(), m.mtime_nsec());
-    ensure!(time(&a) == time(&b), "{}: another time", other.display());
+    ensure!(time(&a) == time(&b), "{}: the modification time differs", other.display());
     Ok(())
 }
 
@@ -279,7 +282,7 @@ async fn files_and_directories_round_trip_with_mode_and_mtime() -> anyhow::Resul
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(said.contains("docs/link is a symbolic link: skipped"), "{said}");
-    ensure!(said.lines().count() == 1, "a pipe is told nothing else: {said}");
+    ensure!(said.lines().count() == 1, "unexpected output on a piped standard error: {said}");
     ensure!(!cluster.path("docs/link.twinkeep").exists(), "the link was followed");
     for name in names {
         let encrypted = fs::read(cluster.path(&format!("{name}.twinkeep")))?;
@@ -325,7 +328,7 @@ async fn one_bad_file_among_many_is_reported_and_the_others_are_done() -> anyhow
     ensure!(said.contains("b.twinkeep") && said.contains("is damaged or truncated"), "{said}");
     ensure!(said.contains("1 of 3 files were not decrypted"), "{said}");
     ensure!(fs::read(cluster.path("back/a"))? == b"a" && fs::read(cluster.path("back/c"))? == b"c");
-    ensure!(!cluster.path("back/b").exists(), "a damaged file has a name");
+    ensure!(!cluster.path("back/b").exists(), "a damaged file left an output file");
     Ok(())
 }
 
@@ -377,7 +380,7 @@ async fn interrupted_command_leaves_no_file() -> anyhow::Result<()> {
             twinkeep(&cluster, &["encrypt", "--key", &key_id, "-o", "out/file"])?.spawn()?;
         let mut input = child.stdin.take().context("no input")?;
         input.write_all(&vec![7; 3 << 20])?;
-        wait_until("nothing was begun", || {
+        wait_until("no output file was started", || {
             fs::read_dir(cluster.path("out")).is_ok_and(|names| names.count() == 1)
         })?;
         kill_process(pid(&child)?, signal)?;
@@ -424,7 +427,7 @@ fn most_memory_kib(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<u64>
         std::thread::sleep(Duration::from_millis(2));
     }
     ensure!(child.wait()?.success(), "twinkeep {}", arguments.join(" "));
-    ensure!(most > 0, "the memory was not seen");
+    ensure!(most > 0, "the memory use was not sampled");
     Ok(most)
 }
 
@@ -462,7 +465,7 @@ async fn slow_memory_stays_flat_whatever_the_size() -> anyhow::Result<()> {
         let mut mark = [0; 4];
         file.seek(SeekFrom::Start(at))?;
         file.read_exact(&mut mark)?;
-        ensure!(mark == *b"mark", "another content at {at}");
+        ensure!(mark == *b"mark", "the content differs at {at}");
     }
     Ok(())
 }

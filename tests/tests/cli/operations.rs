@@ -29,7 +29,7 @@ use tokio::time::sleep;
 use twinkeep_client::v1::{self, Durability, ReplicationMode};
 use twinkeep_tests::{Cluster, Node, program};
 
-const BOOKS: [(&str, &str); 3] = [
+const PAGES: [(&str, &str); 3] = [
     ("docs/operations/incidents.md", include_str!("../../../docs/operations/incidents.md")),
     ("docs/operations/maintenance.md", include_str!("../../../docs/operations/maintenance.md")),
     ("docs/runbook.md", include_str!("../../../docs/runbook.md")),
@@ -90,7 +90,7 @@ impl Block {
 
 /// Returns the command blocks of all pages, each with its expected output.
 fn blocks() -> Vec<Block> {
-    BOOKS.into_iter().flat_map(|(page, book)| blocks_of(page, book)).collect()
+    PAGES.into_iter().flat_map(|(page, book)| blocks_of(page, book)).collect()
 }
 
 fn blocks_of(page: &'static str, book: &str) -> Vec<Block> {
@@ -153,8 +153,8 @@ fn matches(shown: &str, printed: &str) -> bool {
 }
 
 /// The operator's environment: a directory with the files that the runbook names, and scripts that replace systemd.
-struct Place {
-    desk: TempDir,
+struct Workstation {
+    home: TempDir,
     cluster: Cluster,
 }
 
@@ -187,24 +187,24 @@ const APPROVALS: &str = "rm -f heal.order
 /// Replaces the journal of the machine of `$NODE`: `journalctl -t twinkeepd -o cat -n LINES`.
 const JOURNALCTL: &str = "#!/bin/bash\ntail -n \"${@: -1}\" \"$CLUSTER/$NODE/messages.log\"\n";
 
-impl Place {
+impl Workstation {
     async fn new() -> anyhow::Result<Self> {
         let cluster = Cluster::start().await?;
-        let place = Self { desk: tempfile::tempdir()?, cluster };
-        let programs = place.file("bin");
+        let workstation = Self { home: tempfile::tempdir()?, cluster };
+        let programs = workstation.file("bin");
         fs::create_dir(&programs)?;
         for (name, text) in [("systemctl", SYSTEMCTL), ("journalctl", JOURNALCTL)] {
             fs::write(programs.join(name), text)?;
             fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755))?;
         }
         for (caller, folder, name) in [("app", "ops", "ops"), ("admin", "admin", "admin")] {
-            fs::create_dir(place.file(folder))?;
+            fs::create_dir(workstation.file(folder))?;
             for ending in ["pem", "key"] {
-                let from = place.cluster.path("callers").join(format!("{caller}.{ending}"));
-                fs::copy(from, place.file(folder).join(format!("{name}.{ending}")))?;
+                let from = workstation.cluster.path("callers").join(format!("{caller}.{ending}"));
+                fs::copy(from, workstation.file(folder).join(format!("{name}.{ending}")))?;
             }
-            let root = place.cluster.path("callers/endpoint-root.pem");
-            fs::copy(root, place.file(folder).join("endpoint-root.pem"))?;
+            let root = workstation.cluster.path("callers/endpoint-root.pem");
+            fs::copy(root, workstation.file(folder).join("endpoint-root.pem"))?;
         }
         for (ours, theirs) in [
             ("operator-1.age", "ann.age"),
@@ -212,15 +212,15 @@ impl Place {
             ("passphrase", "share-1.txt"),
             ("callers/recovery-bundle", "recovery-bundle"),
         ] {
-            fs::copy(place.cluster.path(ours), place.file(theirs))?;
+            fs::copy(workstation.cluster.path(ours), workstation.file(theirs))?;
         }
-        place.runs("setup").await?;
-        place.cluster.until_mode(ReplicationMode::Sync).await?;
-        Ok(place)
+        workstation.runs("setup").await?;
+        workstation.cluster.until_mode(ReplicationMode::Sync).await?;
+        Ok(workstation)
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.desk.path().join(name)
+        self.home.path().join(name)
     }
 
     /// Replaces the runbook's names with this cluster's.
@@ -252,16 +252,17 @@ impl Place {
     fn run(&self, block: &Block) -> anyhow::Result<Output> {
         let on = block.attribute("on").map(|name| self.cluster.node(name)).transpose()?;
         let ours = program("twinkeep")?;
-        let ours = ours.parent().context("a program in no folder")?.display().to_string();
+        let ours =
+            ours.parent().context("the program has no parent directory")?.display().to_string();
         let path = format!("{}:{ours}:/usr/bin:/bin:/usr/sbin:/sbin", self.file("bin").display());
         let mut shell = Command::new("bash");
         // An operator sees standard error together with standard output.
         let pasted = if block.is("approved") { APPROVALS } else { "" };
         let commands =
             self.translate(&format!("exec 2>&1\nset -e\n{pasted}{}", block.commands), on);
-        shell.args(["-c", &commands]).current_dir(self.desk.path()).env_clear();
+        shell.args(["-c", &commands]).current_dir(self.home.path()).env_clear();
         shell.envs([("PATH", path.as_str()), ("TERM", "dumb"), ("COLUMNS", "200")]);
-        shell.env("HOME", self.desk.path()).env("CLUSTER", self.cluster.path("."));
+        shell.env("HOME", self.home.path()).env("CLUSTER", self.cluster.path("."));
         shell.env("NODE", on.map_or("", |node| node.name.as_str()));
         Ok(shell.output()?)
     }
@@ -287,7 +288,7 @@ impl Place {
             };
             self.check(&block).await.context(about)?;
         }
-        println!("{scenario}: as the book says");
+        println!("{scenario}: matches the runbook");
         Ok(())
     }
 
@@ -306,7 +307,7 @@ impl Place {
             if !block.is("until") || began.elapsed() > UNTIL_MAX {
                 let shown = shown.unwrap_or_default();
                 bail!(
-                    "{}\nprinted, with {}:\n{printed}\nthe book says:\n{shown}",
+                    "{}\nprinted, with {}:\n{printed}\nthe runbook shows:\n{shown}",
                     block.commands,
                     output.status
                 );
@@ -361,13 +362,16 @@ impl Place {
 #[test]
 fn every_runbook_command_is_run_or_has_a_reason_not_to_be() -> anyhow::Result<()> {
     let blocks = blocks();
-    ensure!(!blocks.is_empty(), "the book has no commands");
+    ensure!(!blocks.is_empty(), "the runbook has no commands");
     for block in &blocks {
         let line = block.line;
         match (block.attribute("runs"), block.attribute("not-run")) {
             (Some(name), None) => {
                 ensure!(SCENARIOS.contains(&name), "line {line}: there is no scenario {name}");
-                ensure!(!block.is("until") || block.printed.is_some(), "line {line}: until what?");
+                ensure!(
+                    !block.is("until") || block.printed.is_some(),
+                    "line {line}: `until` needs an expected output"
+                );
             }
             (None, Some(why)) => ensure!(!why.is_empty(), "line {line}: why is it not run?"),
             _ => bail!("line {line}: say runs=<scenario> or not-run=\"<why>\": {}", block.info),
@@ -377,7 +381,7 @@ fn every_runbook_command_is_run_or_has_a_reason_not_to_be() -> anyhow::Result<()
         let mut all = blocks.iter().filter_map(|block| block.attribute("runs"));
         ensure!(
             all.any(|name| name == scenario),
-            "the book has nothing for the scenario {scenario}"
+            "the runbook has no block for the scenario {scenario}"
         );
     }
     Ok(())
@@ -395,173 +399,178 @@ fn output_comparison_ignores_variable_parts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn losses_of_nodes_zones_and_the_witness_follow_the_runbook() -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    place.runs("look").await?;
-    place.runs("alerts").await?;
-    place
+    let workstation = Workstation::new().await?;
+    workstation.runs("look").await?;
+    workstation.runs("alerts").await?;
+    workstation
         .cluster
         .twinkeep(&["--as", "admin", "access", "grant", "billing", "--role", "KEY_USER"])?;
-    let stolen = place.cluster.client("app")?.create_key(place.cluster.new_key()?).await?;
-    let stolen = stolen.key.context("the answer holds no key")?.key_id;
+    let stolen =
+        workstation.cluster.client("app")?.create_key(workstation.cluster.new_key()?).await?;
+    let stolen = stolen.key.context("the response has no key")?.key_id;
     // The runbook's commands may call any node.
-    place.cluster.until_caught_up().await?;
-    place.runs_with("leak", &[("key-…", &stolen)]).await?;
+    workstation.cluster.until_caught_up().await?;
+    workstation.runs_with("leak", &[("key-…", &stolen)]).await?;
 
-    place.lose(&["b2"])?;
-    place.keys_work().await?;
-    place.until_every_zone().await.context("a node is lost")?;
-    place.runs("node").await?;
+    workstation.lose(&["b2"])?;
+    workstation.keys_work().await?;
+    workstation.until_every_zone().await.context("a node is lost")?;
+    workstation.runs("node").await?;
 
-    place.healthy().await?;
-    place.lose(&["b1", "b2"])?;
-    place.keys_work().await?;
-    ensure!(place.durability().await? == Durability::SingleZone, "a zone is lost");
-    place.runs("zone").await?;
+    workstation.healthy().await?;
+    workstation.lose(&["b1", "b2"])?;
+    workstation.keys_work().await?;
+    ensure!(workstation.durability().await? == Durability::SingleZone, "a zone is lost");
+    workstation.runs("zone").await?;
 
-    place.healthy().await?;
-    place.lose(&["w"])?;
-    place.keys_work().await?;
-    place.until_every_zone().await.context("the witness is lost")?;
-    place.runs("witness").await?;
+    workstation.healthy().await?;
+    workstation.lose(&["w"])?;
+    workstation.keys_work().await?;
+    workstation.until_every_zone().await.context("the witness is lost")?;
+    workstation.runs("witness").await?;
 
     // Move leadership to zone a, as in the runbook.
-    place.healthy().await?;
-    place.cluster.twinkeep(&["zone", "drain", "b"])?;
-    place.cluster.twinkeep(&["zone", "undrain", "b"])?;
-    place.lose(&["b1", "b2", "w"])?;
-    place.keys_work().await?;
-    let hurried = place.cluster.client("app")?.with_deadline(Duration::from_secs(1));
-    let created = hurried.create_key(place.cluster.new_key()?).await;
-    ensure!(created.is_err(), "a change is answered without a majority");
-    place.runs("minority").await?;
-    place.healthy().await?;
-    place.until_every_zone().await.context("all is back")?;
+    workstation.healthy().await?;
+    workstation.cluster.twinkeep(&["zone", "drain", "b"])?;
+    workstation.cluster.twinkeep(&["zone", "undrain", "b"])?;
+    workstation.lose(&["b1", "b2", "w"])?;
+    workstation.keys_work().await?;
+    let hurried = workstation.cluster.client("app")?.with_deadline(Duration::from_secs(1));
+    let created = hurried.create_key(workstation.cluster.new_key()?).await;
+    ensure!(created.is_err(), "a write succeeded without a majority");
+    workstation.runs("minority").await?;
+    workstation.healthy().await?;
+    workstation.until_every_zone().await.context("all nodes are back")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovery_from_permanent_loss_of_a_zone_and_the_witness_follows_the_runbook()
 -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    place.cluster.twinkeep(&["zone", "drain", "b"])?;
-    place.cluster.twinkeep(&["zone", "undrain", "b"])?;
-    place.durability().await?;
-    place.lose(&["b1", "b2", "w"])?;
-    place.keys_work().await?;
-    place.runs("recovery").await?;
-    place.keys_work().await?;
-    place.durability().await?;
+    let workstation = Workstation::new().await?;
+    workstation.cluster.twinkeep(&["zone", "drain", "b"])?;
+    workstation.cluster.twinkeep(&["zone", "undrain", "b"])?;
+    workstation.durability().await?;
+    workstation.lose(&["b1", "b2", "w"])?;
+    workstation.keys_work().await?;
+    workstation.runs("recovery").await?;
+    workstation.keys_work().await?;
+    workstation.durability().await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn power_cuts_and_the_loss_of_every_disk_follow_the_runbook() -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    place.lose(&["a1", "a2", "b1", "b2", "w"])?;
-    place.cluster.start_all()?;
-    place.runs("power-cut").await?;
-    place.keys_work().await?;
+    let workstation = Workstation::new().await?;
+    workstation.lose(&["a1", "a2", "b1", "b2", "w"])?;
+    workstation.cluster.start_all()?;
+    workstation.runs("power-cut").await?;
+    workstation.keys_work().await?;
 
-    place.runs("save").await?;
-    place.lose(&["a1", "a2", "b1", "b2", "w"])?;
-    place.runs("restore").await?;
-    place.keys_work().await?;
-    place.durability().await?;
+    workstation.runs("save").await?;
+    workstation.lose(&["a1", "a2", "b1", "b2", "w"])?;
+    workstation.runs("restore").await?;
+    workstation.keys_work().await?;
+    workstation.durability().await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn planned_work_seals_certificates_and_disks_follow_the_runbook() -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    place.takes_shares("a2")?;
-    place.runs("rolling").await?;
-    place.healthy().await?;
-    place.runs("drain").await?;
+    let workstation = Workstation::new().await?;
+    workstation.takes_shares("a2")?;
+    workstation.runs("rolling").await?;
+    workstation.healthy().await?;
+    workstation.runs("drain").await?;
 
-    place.healthy().await?;
-    place.runs("seal").await?;
-    let a2 = place.cluster.node("a2")?;
-    let pid = place.cluster.pid(a2).context("a2 does not run")?;
+    workstation.healthy().await?;
+    workstation.runs("seal").await?;
+    let a2 = workstation.cluster.node("a2")?;
+    let pid = workstation.cluster.pid(a2).context("a2 does not run")?;
     kill_process(pid, Signal::TERM)?;
-    while place.cluster.pid(a2).is_some() {
+    while workstation.cluster.pid(a2).is_some() {
         sleep(PAUSE).await;
     }
-    fs::remove_file(place.cluster.data(a2).join("endpoint.pem"))?;
-    place.runs("socket").await?;
+    fs::remove_file(workstation.cluster.data(a2).join("endpoint.pem"))?;
+    workstation.runs("socket").await?;
     // The runbook's `ops` already has this role. Until now, the test used another caller in its place.
-    place.cluster.twinkeep(&["--as", "admin", "access", "grant", "ops", "--role", "OPERATOR"])?;
-    place.cluster.until_caught_up().await?;
-    place.runs("caller").await?;
+    workstation
+        .cluster
+        .twinkeep(&["--as", "admin", "access", "grant", "ops", "--role", "OPERATOR"])?;
+    workstation.cluster.until_caught_up().await?;
+    workstation.runs("caller").await?;
 
     // The disk of b1 is rolled back, and its newest copy still exists.
-    place.healthy().await?;
-    let b1 = place.cluster.node("b1")?;
-    let old = place.file("old");
-    let pid = place.cluster.pid(b1).context("b1 does not run")?;
+    workstation.healthy().await?;
+    let b1 = workstation.cluster.node("b1")?;
+    let old = workstation.file("old");
+    let pid = workstation.cluster.pid(b1).context("b1 does not run")?;
     kill_process(pid, Signal::STOP)?;
-    let copied = copy(&place.cluster.data(b1), &old);
+    let copied = copy(&workstation.cluster.data(b1), &old);
     kill_process(pid, Signal::CONT)?;
     copied?;
-    place.healthy().await?;
+    workstation.healthy().await?;
     for _ in 0..10 {
-        place.durability().await?;
+        workstation.durability().await?;
     }
     sleep(Duration::from_millis(500)).await;
-    place.lose(&["b1"])?;
-    let data = place.cluster.data(b1);
+    workstation.lose(&["b1"])?;
+    let data = workstation.cluster.data(b1);
     fs::rename(&data, data.with_extension("newest"))?;
     fs::rename(&old, &data)?;
-    place.runs("old-disk").await?;
+    workstation.runs("old-disk").await?;
 
     // The disks of b2 and of the witness are dead.
-    place.healthy().await?;
-    place.lose(&["b2", "w"])?;
-    place.runs("replace").await?;
-    place.runs("replace-witness").await?;
-    place.keys_work().await?;
-    place.until_every_zone().await.context("all are replaced")?;
+    workstation.healthy().await?;
+    workstation.lose(&["b2", "w"])?;
+    workstation.runs("replace").await?;
+    workstation.runs("replace-witness").await?;
+    workstation.keys_work().await?;
+    workstation.until_every_zone().await.context("all are replaced")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_nodes_refuse_to_serve_and_are_healed_by_the_runbook() -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    let (b1, witness) = (place.cluster.node("b1")?, place.cluster.node("w")?);
-    let first_key = place.cluster.first_key()?;
+    let workstation = Workstation::new().await?;
+    let (b1, witness) = (workstation.cluster.node("b1")?, workstation.cluster.node("w")?);
+    let first_key = workstation.cluster.first_key()?;
     // A start writes the state into table files.
-    place.cluster.until_caught_up().await?;
-    place.lose(&["b1"])?;
-    place.cluster.start_all()?;
-    place.lose(&["b1"])?;
-    flip_a_bit_in_each(&place.cluster.data(b1).join("state/db-00000001"), "sst")?;
-    place.runs("damaged").await?;
+    workstation.cluster.until_caught_up().await?;
+    workstation.lose(&["b1"])?;
+    workstation.cluster.start_all()?;
+    workstation.lose(&["b1"])?;
+    flip_a_bit_in_each(&workstation.cluster.data(b1).join("state/db-00000001"), "sst")?;
+    workstation.runs("damaged").await?;
     let request =
         v1::EncryptRequest { key_id: first_key, plaintext: "x".into(), ..Default::default() };
-    place
+    workstation
         .cluster
         .client_at("app", b1)?
         .encrypt(request)
         .await
         .context("the new node lacks the key")?;
 
-    place.lose(&["w"])?;
-    flip_a_bit_in_each(&place.cluster.data(witness).join("log/db"), "log")?;
-    place
+    workstation.lose(&["w"])?;
+    flip_a_bit_in_each(&workstation.cluster.data(witness).join("log/db"), "log")?;
+    workstation
         .runs_with("damaged", &[("=b1", "=w"), ("node 3", "node 5"), ("node 6", "node 7")])
         .await?;
-    place.healthy().await?;
-    place.until_every_zone().await.context("all are healed")?;
+    workstation.healthy().await?;
+    workstation.until_every_zone().await.context("all are healed")?;
 
     // A second run has nothing to do. With an empty disk and a running node's configuration, it removes no node.
-    let config = |node: &str| place.cluster.path(node).join("twinkeepd.toml").display().to_string();
-    ensure!(place.cluster.twinkeep(&["heal", &config("b1")])?.contains("nothing to heal"));
-    let (b2, empty) = (place.cluster.node("b2")?, place.file("empty"));
+    let config =
+        |node: &str| workstation.cluster.path(node).join("twinkeepd.toml").display().to_string();
+    ensure!(workstation.cluster.twinkeep(&["heal", &config("b1")])?.contains("nothing to heal"));
+    let (b2, empty) = (workstation.cluster.node("b2")?, workstation.file("empty"));
     fs::DirBuilder::new().mode(0o700).create(&empty)?;
-    let own = place.cluster.data(b2).display().to_string();
+    let own = workstation.cluster.data(b2).display().to_string();
     let copied = fs::read_to_string(config("b2"))?.replace(&own, &empty.display().to_string());
-    fs::write(place.file("copied.toml"), copied)?;
-    let refused =
-        place.cluster.twinkeep(&["heal", &place.file("copied.toml").display().to_string()]);
+    fs::write(workstation.file("copied.toml"), copied)?;
+    let refused = workstation
+        .cluster
+        .twinkeep(&["heal", &workstation.file("copied.toml").display().to_string()]);
     ensure!(refused.is_err_and(|error| error.to_string().contains("responding from elsewhere")));
     Ok(())
 }
@@ -581,12 +590,12 @@ fn flip_a_bit_in_each(folder: &Path, kind: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permanently_lost_zone_is_rebuilt_by_the_runbook() -> anyhow::Result<()> {
-    let place = Place::new().await?;
-    place.lose(&["b1", "b2"])?;
-    ensure!(place.durability().await? == Durability::SingleZone, "a zone is lost");
-    place.runs("replace").await?;
-    place.healthy().await?;
-    place.until_every_zone().await.context("one node stands in zone b")?;
+    let workstation = Workstation::new().await?;
+    workstation.lose(&["b1", "b2"])?;
+    ensure!(workstation.durability().await? == Durability::SingleZone, "a zone is lost");
+    workstation.runs("replace").await?;
+    workstation.healthy().await?;
+    workstation.until_every_zone().await.context("zone b has one node")?;
     let next = [
         ("remove 4", "remove 3"),
         ("node 4", "node 3"),
@@ -596,9 +605,9 @@ async fn permanently_lost_zone_is_rebuilt_by_the_runbook() -> anyhow::Result<()>
         ("promote 6", "promote 7"),
         ("6     data", "7     data"),
     ];
-    place.runs_with("replace", &next).await?;
-    place.runs("look").await?;
-    place.keys_work().await
+    workstation.runs_with("replace", &next).await?;
+    workstation.runs("look").await?;
+    workstation.keys_work().await
 }
 
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {

@@ -75,7 +75,11 @@ async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_s
     let mut out = BufReader::new(program.stdout.take().context("no output")?);
     let mut line = String::new();
     out.read_line(&mut line)?;
-    ensure!(line.trim() == "calling", "it did not begin: {line}{}", read_to_string(&errors)?);
+    ensure!(
+        line.trim() == "calling",
+        "the client did not start: {line}{}",
+        read_to_string(&errors)?
+    );
 
     sleep(Duration::from_secs(1)).await;
     cluster.kill(cluster.data_nodes().filter(|node| node.name.starts_with('a')))?;
@@ -93,13 +97,14 @@ async fn slow_python_with_the_service_config_loses_no_call_with_a_zone_or_to_a_s
     let mut told = String::new();
     out.read_to_string(&mut told)?;
     ensure!(program.wait()?.success(), "{told}{}", read_to_string(&errors)?);
-    let told: Summary = serde_json::from_str(&told).with_context(|| format!("it said `{told}`"))?;
+    let told: Summary =
+        serde_json::from_str(&told).with_context(|| format!("the client printed `{told}`"))?;
     println!(
         "{} calls, {} failed, p50 {} ms, p99 {} ms, longest {} ms; {} keys",
         told.calls, told.failed, told.p50_ms, told.p99_ms, told.longest_ms, told.keys
     );
     ensure!(told.failed == 0, "{} calls failed: {:?}", told.failed, told.errors);
-    ensure!(told.calls > 100 && told.keys > 3, "too little was called: {told:?}");
+    ensure!(told.calls > 100 && told.keys > 3, "too few calls: {told:?}");
     ensure!(told.keys == told.distinct_keys && told.repeated_alike, "{told:?}");
     Ok(())
 }
@@ -113,7 +118,7 @@ fn documentation_shows_the_channel_that_is_tested() -> anyhow::Result<()> {
     let channel = channel.context("resilient.py has no channel")?;
     ensure!(
         docs.contains(&format!("```python\n{channel}```")),
-        "docs/guides/clients.md is to have:\n{channel}"
+        "docs/guides/clients.md must contain:\n{channel}"
     );
     Ok(())
 }

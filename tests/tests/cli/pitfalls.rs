@@ -80,11 +80,11 @@ async fn crypto_commands_report_what_happened() -> anyhow::Result<()> {
         "twinkeep key list --output json",
     ] {
         let ran = cluster.shell(&format!("set -f; {hostile}\n{command}"))?;
-        let said = ran.out + &ran.err;
-        ensure!(said.contains("202e"), "`{command}` does not show the name: {said:?}");
+        let printed = ran.out + &ran.err;
+        ensure!(printed.contains("202e"), "`{command}` does not show the name: {printed:?}");
         ensure!(
-            !said.contains(['\u{1b}', '\u{202e}']) && !said.contains("\nb"),
-            "`{command}`: {said:?}"
+            !printed.contains(['\u{1b}', '\u{202e}']) && !printed.contains("\nb"),
+            "`{command}`: {printed:?}"
         );
     }
     Ok(())

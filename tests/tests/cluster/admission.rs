@@ -41,7 +41,7 @@ async fn node_is_admitted_by_two_operators_and_not_by_one() -> anyhow::Result<()
     let admitted = admit(&[one, two])?;
     ensure!(admitted.status.success(), "{}", String::from_utf8_lossy(&admitted.stderr));
     let pass = std::fs::read_to_string(cluster.path("b3.pass"))?;
-    ensure!(pass.contains("node-root"), "this is no pass:\n{pass}");
+    ensure!(pass.contains("node-root"), "this is not a pass:\n{pass}");
     Ok(())
 }
 

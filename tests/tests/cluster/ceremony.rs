@@ -60,9 +60,9 @@ impl Fresh {
     fn until(&self, what: &str, came: impl Fn() -> bool) -> anyhow::Result<()> {
         let began = Instant::now();
         while !came() {
-            let said =
+            let printed =
                 || fs::read_to_string(self.folder.path().join("messages")).unwrap_or_default();
-            ensure!(began.elapsed() < WAIT_MAX, "not in time: {what}\n{}", said());
+            ensure!(began.elapsed() < WAIT_MAX, "timed out: {what}\n{}", printed());
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
@@ -112,8 +112,8 @@ async fn init_saves_its_one_time_output_or_initializes_no_cluster() -> anyhow::R
 
     // No file can grow beyond 4 KiB there: as on a full disk, a write fails.
     let full = fresh.init("trap '' XFSZ; ulimit -f 8;", &operators, &out)?.wait_with_output()?;
-    let said = String::from_utf8(full.stderr)?;
-    ensure!(!full.status.success() && said.contains("has no room"), "a full disk: {said}");
+    let printed = String::from_utf8(full.stderr)?;
+    ensure!(!full.status.success() && printed.contains("has no room"), "a full disk: {printed}");
     ensure!(fs::read_dir(&out)?.next().is_none(), "a refused `init` left files");
 
     let init = fresh.init("", &operators, &out)?;
@@ -121,10 +121,10 @@ async fn init_saves_its_one_time_output_or_initializes_no_cluster() -> anyhow::R
     let pid = Pid::from_raw(init.id().try_into()?).context("no process")?;
     kill_process(pid, Signal::INT)?;
     let ended = init.wait_with_output()?;
-    let said = String::from_utf8(ended.stderr)?;
+    let printed = String::from_utf8(ended.stderr)?;
     ensure!(
-        ended.status.success() && said.contains("initialization is in progress"),
-        "interrupted: {said}"
+        ended.status.success() && printed.contains("initialization is in progress"),
+        "interrupted: {printed}"
     );
     let shares = (1..=5).map(|number| format!("share-{number}.txt"));
     for name in ["admin.pem", "endpoint-root.pem", "recovery-bundle"]
@@ -140,7 +140,10 @@ async fn init_saves_its_one_time_output_or_initializes_no_cluster() -> anyhow::R
     let joining = Fresh::configured(&cluster, "b1", |line| !line.starts_with("pass-file"))?;
     let other = joining.folder.path().join("ceremony");
     let refused = joining.init("", &operators, &other)?.wait_with_output()?;
-    let said = String::from_utf8(refused.stderr)?;
-    ensure!(!refused.status.success() && said.contains("node.cluster-id"), "another one: {said}");
+    let printed = String::from_utf8(refused.stderr)?;
+    ensure!(
+        !refused.status.success() && printed.contains("node.cluster-id"),
+        "a second cluster: {printed}"
+    );
     Ok(())
 }

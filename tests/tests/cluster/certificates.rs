@@ -129,21 +129,21 @@ async fn until_reached(cluster: &Cluster, at: &[&str]) -> anyhow::Result<()> {
     loop {
         let refused = cluster.try_twinkeep(&arguments)?;
         ensure!(!refused.status.success(), "a wrong passphrase unseals");
-        let said = [refused.stdout, refused.stderr].concat();
-        let said = String::from_utf8_lossy(&said);
+        let printed = [refused.stdout, refused.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed);
         let unreached = ["cannot reach the node", "cannot connect", "no connection to"];
-        if !unreached.iter().any(|words| said.contains(words)) {
+        if !unreached.iter().any(|words| printed.contains(words)) {
             return Ok(());
         }
-        ensure!(started.elapsed() < RENEWED_MAX, "the node does not listen: {said}");
+        ensure!(started.elapsed() < RENEWED_MAX, "the node does not listen: {printed}");
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 fn unseal(cluster: &Cluster, at: &[&str]) -> anyhow::Result<()> {
     let passphrase = cluster.path("passphrase").display().to_string();
-    let said = cluster.twinkeep(&[&["unseal", "--from", &passphrase], at].concat())?;
-    ensure!(said.contains("unsealed"), "{said}");
+    let printed = cluster.twinkeep(&[&["unseal", "--from", &passphrase], at].concat())?;
+    ensure!(printed.contains("unsealed"), "{printed}");
     Ok(())
 }
 

@@ -21,8 +21,8 @@ const WAITS_MAX: Duration = Duration::from_secs(30);
 type Health = HealthClient<tonic::transport::Channel>;
 
 async fn report(health: &mut Health) -> anyhow::Result<ServingStatus> {
-    let answer = health.check(HealthCheckRequest::default()).await?;
-    Ok(answer.into_inner().status())
+    let response = health.check(HealthCheckRequest::default()).await?;
+    Ok(response.into_inner().status())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,15 +41,15 @@ async fn stopping_node_reports_it_and_serves_until_it_has_handed_over() -> anyho
 
     // No node can take over, so the handover lasts until its deadline.
     for other in cluster.nodes().iter().filter(|node| node.name != leader.name) {
-        kill_process(cluster.pid(other).context("a node has ended")?, Signal::STOP)?;
+        kill_process(cluster.pid(other).context("a node has exited")?, Signal::STOP)?;
     }
-    kill_process(cluster.pid(leader).context("the leader has ended")?, Signal::TERM)?;
+    kill_process(cluster.pid(leader).context("the leader has exited")?, Signal::TERM)?;
     let told = Instant::now();
     while report(&mut health).await? != ServingStatus::NotServing {
-        ensure!(told.elapsed() < REPORT_MAX, "the node still says that it serves");
+        ensure!(told.elapsed() < REPORT_MAX, "the node still reports that it serves");
         sleep(Duration::from_millis(10)).await;
     }
-    println!("it said so {} ms after it was told", told.elapsed().as_millis());
+    println!("the report changed {} ms after SIGTERM", told.elapsed().as_millis());
     client.encrypt(request).await?;
     Ok(())
 }
@@ -64,7 +64,7 @@ async fn slow_node_that_starts_alone_reports_too_few_voters_and_resumes_when_the
     cluster.try_twinkeep(&["dev", "start-node", "a1"])?;
     let started = Instant::now();
     while !cluster.messages(a1).contains("too few of the known voters have responded") {
-        ensure!(started.elapsed() < WAITS_MAX, "a1 does not say what it waits for");
+        ensure!(started.elapsed() < WAITS_MAX, "a1 does not report what it waits for");
         sleep(Duration::from_millis(100)).await;
     }
     cluster.start_all()?;

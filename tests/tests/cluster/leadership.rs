@@ -13,7 +13,7 @@ use twinkeep_tests::{Cluster, Node};
 /// Tasks that create keys.
 const WRITERS: usize = 4;
 /// Longest wait for leadership to move.
-const LEAD_MAX: Duration = Duration::from_secs(30);
+const LEADERSHIP_MAX: Duration = Duration::from_secs(30);
 
 /// The writers' results.
 #[derive(Default)]
@@ -30,8 +30,8 @@ async fn write(client: Client, request: v1::CreateKeyRequest, stop: Arc<AtomicBo
     let mut written = Written::default();
     while !stop.load(Ordering::Relaxed) {
         match client.create_key(request.clone()).await {
-            Ok(answer) => {
-                written.keys.extend(answer.key.map(|key| key.key_id));
+            Ok(response) => {
+                written.keys.extend(response.key.map(|key| key.key_id));
                 written.at.push(Instant::now());
             }
             Err(error) => written.failures.push(error.to_string()),
@@ -81,7 +81,7 @@ impl Written {
     }
 
     /// Checks that a node shows every key that was acknowledged.
-    async fn is_whole_at(&self, cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    async fn check_complete_at(&self, cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
         let client = cluster.client_at("app", node)?;
         client.require_state_index(self.state_index);
         let mut shown = std::collections::HashSet::new();
@@ -112,7 +112,9 @@ async fn until_led_in(admin: &Client, cluster: &Cluster, zone: &str) -> anyhow::
     loop {
         match leader(admin, cluster).await {
             Ok(Some(leader)) if leader.zone == zone => return Ok(leader),
-            found => ensure!(began.elapsed() < LEAD_MAX, "zone {zone} does not lead: {found:?}"),
+            found => {
+                ensure!(began.elapsed() < LEADERSHIP_MAX, "zone {zone} does not lead: {found:?}")
+            }
         }
         sleep(Duration::from_millis(20)).await;
     }
@@ -129,7 +131,7 @@ async fn until_mode(admin: &Client, mode: v1::ReplicationMode) -> anyhow::Result
         if status.replication.is_some_and(|r| r.mode() == mode) {
             return Ok(());
         }
-        ensure!(began.elapsed() < LEAD_MAX, "the mode does not become {mode:?}");
+        ensure!(began.elapsed() < LEADERSHIP_MAX, "the mode does not become {mode:?}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -142,7 +144,7 @@ fn other(zone: &str) -> &'static str {
 fn refused(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
     let output = cluster.try_twinkeep(arguments)?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.code() == Some(4), "{arguments:?} ended with {}: {text}", output.status);
+    ensure!(output.status.code() == Some(4), "{arguments:?} exited with {}: {text}", output.status);
     Ok(text)
 }
 
@@ -166,22 +168,21 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
     let writers = Writers::start(&cluster)?;
     sleep(Duration::from_millis(500)).await;
     let (asked, before) = (Instant::now(), leads.as_str());
-    let said = cluster.twinkeep(&["zone", "drain", before])?;
+    let printed = cluster.twinkeep(&["zone", "drain", before])?;
     let answered = Instant::now();
-    ensure!(said.contains(&format!("zone {leads} is drained: node ")), "{said}");
+    ensure!(printed.contains(&format!("zone {leads} is drained: node ")), "{printed}");
     // Other nodes may learn of the new leader a moment after the node that responded.
     until_led_in(&admin, &cluster, follows).await?;
-    ensure!(said.contains("3 of 5 voters are left: losing one more"), "{said}");
+    ensure!(printed.contains("3 of 5 voters are left: losing one more"), "{printed}");
     sleep(Duration::from_millis(500)).await;
     let written = writers.stop().await?;
     let gap = written.gap(asked, answered + Duration::from_millis(200));
     ensure!(written.failures.is_empty(), "failed: {:?}", written.failures.first());
     for node in cluster.data_nodes() {
-        written.is_whole_at(&cluster, node).await?;
+        written.check_complete_at(&cluster, node).await?;
     }
     println!(
-        "{} keys were created, none failed and none is lost; the lead moved with a gap of {} ms, and the drain was \
-         answered after {} ms",
+        "{} keys were created, none failed and none is lost; leadership moved with a gap of {} ms, and the drain returned after {} ms",
         written.keys.len(),
         gap.as_millis(),
         (answered - asked).as_millis()
@@ -198,7 +199,7 @@ async fn drain_moves_leadership_during_writes_and_loses_none() -> anyhow::Result
         if view.endpoints.iter().all(tells) {
             break;
         }
-        ensure!(began.elapsed() < LEAD_MAX, "the topology does not tell of the drain");
+        ensure!(began.elapsed() < LEADERSHIP_MAX, "the topology does not report the drain");
     }
     // The drained zone's nodes still serve.
     let node = cluster.data_nodes().find(|node| node.zone == leads).context("no node")?;
@@ -252,12 +253,12 @@ async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write
     cluster.twinkeep(&["zone", "prefer", preferred])?;
     until_led_in(&admin, &cluster, preferred).await?;
     let after = asked.elapsed();
-    ensure!(after >= Duration::from_secs(2), "the lead went after {after:?}");
+    ensure!(after >= Duration::from_secs(2), "leadership moved after {after:?}");
     sleep(Duration::from_millis(300)).await;
     let written = writers.stop().await?;
     ensure!(written.failures.is_empty(), "failed: {:?}", written.failures.first());
     println!(
-        "the lead went to the preferred zone after {} ms, with a gap of {} ms",
+        "leadership moved to the preferred zone after {} ms, with a gap of {} ms",
         after.as_millis(),
         written.gap(asked, Instant::now()).as_millis()
     );
@@ -270,9 +271,9 @@ async fn slow_leadership_fails_back_to_the_preferred_zone_without_a_failed_write
     until_led_in(&admin, &cluster, preferred).await?;
     // The first failback did not last, so the second waits twice as long.
     let after = back.elapsed();
-    println!("the lead came back {} ms after the preferred zone served again", after.as_millis());
+    println!("leadership returned {} ms after the preferred zone served again", after.as_millis());
     for node in cluster.data_nodes() {
-        written.is_whole_at(&cluster, node).await?;
+        written.check_complete_at(&cluster, node).await?;
     }
     // The preference survives a restart of all nodes.
     cluster.twinkeep(&["dev", "down"])?;

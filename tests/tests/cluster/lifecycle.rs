@@ -134,7 +134,7 @@ async fn deleted_material_leaves_every_file_of_every_node_including_those_that_w
         ensure!(found.is_empty(), "deleted material is in {found:?}");
         ensure!(
             !files_with(&cluster.data(node), &kept).is_empty(),
-            "the search is blind on {}",
+            "the positive control is not found on {}",
             node.name
         );
     }

@@ -65,7 +65,7 @@ async fn member_is_replaced_under_load_and_the_new_one_gets_a_snapshot() -> anyh
     let b2 = cluster.node("b2")?;
     let removed = Instant::now();
     while cluster.pid(b2).is_some() {
-        ensure!(removed.elapsed() < LEAVING_MAX, "the removed node goes on");
+        ensure!(removed.elapsed() < LEAVING_MAX, "the removed node is still running");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let config = cluster.path("b2").join("twinkeepd.toml");
@@ -99,7 +99,7 @@ async fn member_is_replaced_under_load_and_the_new_one_gets_a_snapshot() -> anyh
     for name in ["a1", "b1"] {
         cluster.kill([cluster.node(name)?])?;
         let created = app.create_key(cluster.new_key()?).await;
-        created.with_context(|| format!("no key is created any more, without {name}"))?;
+        created.with_context(|| format!("CreateKey fails without {name}"))?;
         cluster.twinkeep(&["dev", "start-node", name])?;
     }
     println!("a member was replaced during {calls} calls, {rate:.0} a second: none failed");
@@ -115,7 +115,7 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
     cluster.kill([cluster.node("b2")?, cluster.node("w")?])?;
     let remove = |node_id| v1::RemoveNodeRequest { node_id, ..v1::RemoveNodeRequest::default() };
     let refused = admin.remove_node(remove(needed)).await;
-    let refused = refused.err().context("a voter was removed without whom nothing goes on")?;
+    let refused = refused.err().context("a voter that the quorum needs was removed")?;
     ensure!(refused.to_string().contains("reachable for a quorum"), "{refused}");
     admin.remove_node(remove(lost)).await.context("the lost node was not removed")?;
     cluster.client("app")?.create_key(cluster.new_key()?).await?;
@@ -126,7 +126,7 @@ async fn voter_that_is_needed_is_not_removed_and_a_lost_one_is() -> anyhow::Resu
         let refused = refused_start(&config, LEAVING_MAX)?;
         ensure!(
             refused.contains("this node was removed from the cluster"),
-            "it said, while the others {others}:\n{refused}"
+            "while the others {others}, the node printed:\n{refused}"
         );
         cluster.kill(cluster.nodes().iter().filter(|node| cluster.pid(node).is_some()))?;
     }
@@ -144,14 +144,18 @@ async fn leader_is_removed_once_another_leads_and_stays_where_none_can() -> anyh
     let admin = cluster.client_at("admin", new)?;
     let leader = member_of(&admin, &cluster, &old.name).await?;
     admin.remove_node(remove(leader)).await.context("the leader was not removed")?;
-    let said = cluster.messages(old);
-    ensure!(said.contains("it is being removed"), "it did not hand over; it said:\n{said}");
+    let printed = cluster.messages(old);
+    ensure!(
+        printed.contains("it is being removed"),
+        "the leader did not hand over; its log:\n{printed}"
+    );
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
 
     // The only other voter is the witness, which never stays leader.
     let admin = cluster.client_at("admin", new)?;
     let last = member_of(&admin, &cluster, &new.name).await?;
-    let refused = admin.remove_node(remove(last)).await.err().context("the last one went")?;
+    let refused =
+        admin.remove_node(remove(last)).await.err().context("the last data node was removed")?;
     ensure!(refused.to_string().contains("no other node can take over now"), "{refused}");
     cluster.client_at("app", new)?.create_key(cluster.new_key()?).await?;
     Ok(())
@@ -199,11 +203,11 @@ async fn node_exits_when_its_data_directory_is_removed() -> anyhow::Result<()> {
     std::fs::rename(cluster.data(node), cluster.path("elsewhere"))?;
     let since = Instant::now();
     while cluster.pid(node).is_some() {
-        ensure!(since.elapsed() < LEAVING_MAX, "it goes on without its folder");
+        ensure!(since.elapsed() < LEAVING_MAX, "the node keeps running without its data directory");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let said = cluster.messages(node);
-    ensure!(said.contains("is gone"), "{said}");
+    let printed = cluster.messages(node);
+    ensure!(printed.contains("is gone"), "{printed}");
     Ok(())
 }
 

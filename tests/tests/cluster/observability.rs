@@ -24,8 +24,8 @@ fn folder() -> PathBuf {
 
 fn run(program: &Path, arguments: &[&str], folder: &Path) -> anyhow::Result<()> {
     let output = Command::new(program).args(arguments).current_dir(folder).output()?;
-    let said = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&said));
+    let printed = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&printed));
     Ok(())
 }
 
@@ -94,7 +94,7 @@ async fn load(cluster: &Cluster) -> anyhow::Result<JoinSet<()>> {
         let (key_id, new_key) = (cluster.first_key()?, cluster.new_key()?);
         load.spawn(async move {
             loop {
-                use_rightly_and_wrongly(&client, &key_id, &new_key).await;
+                make_valid_and_invalid_calls(&client, &key_id, &new_key).await;
                 sleep(Duration::from_millis(20)).await;
             }
         });
@@ -103,7 +103,11 @@ async fn load(cluster: &Cluster) -> anyhow::Result<JoinSet<()>> {
 }
 
 /// The results are ignored: only the metrics matter.
-async fn use_rightly_and_wrongly(client: &Client, key_id: &str, new_key: &v1::CreateKeyRequest) {
+async fn make_valid_and_invalid_calls(
+    client: &Client,
+    key_id: &str,
+    new_key: &v1::CreateKeyRequest,
+) {
     let encrypt = |key_id: &str| v1::EncryptRequest {
         key_id: key_id.to_owned(),
         plaintext: "seen by nobody".into(),
@@ -122,12 +126,12 @@ async fn use_rightly_and_wrongly(client: &Client, key_id: &str, new_key: &v1::Cr
 
 /// A query, and the panel or rule that it comes from.
 #[derive(Debug)]
-struct Asked {
+struct Query {
     place: String,
     query: String,
 }
 
-fn panel_queries() -> anyhow::Result<Vec<Asked>> {
+fn panel_queries() -> anyhow::Result<Vec<Query>> {
     let mut all = Vec::new();
     for name in ["zones", "crypto", "raft", "storage"] {
         let path = folder().join("dashboards").join(format!("{name}.json"));
@@ -136,11 +140,11 @@ fn panel_queries() -> anyhow::Result<Vec<Asked>> {
         for panel in panels {
             let title = panel["title"].as_str().context("a panel without a title")?;
             let targets = panel["targets"].as_array().context("a panel without queries")?;
-            ensure!(!targets.is_empty(), "{name}: {title} asks nothing");
+            ensure!(!targets.is_empty(), "{name}: {title} has no queries");
             for target in targets {
                 let expr = target["expr"].as_str().context("a target without a query")?;
                 let query = expr.replace("$__rate_interval", RATE_INTERVAL);
-                all.push(Asked { place: format!("dashboard {name}, {title}"), query });
+                all.push(Query { place: format!("dashboard {name}, {title}"), query });
             }
         }
     }
@@ -149,16 +153,16 @@ fn panel_queries() -> anyhow::Result<Vec<Asked>> {
 
 /// An alert's expression is empty on a healthy cluster, so it is queried without its comparison. One term could still
 /// hide another without data, so each selector is also queried alone.
-fn rule_queries(rules: &[Rule]) -> anyhow::Result<Vec<Asked>> {
+fn rule_queries(rules: &[Rule]) -> anyhow::Result<Vec<Query>> {
     let mut all = Vec::new();
     for rule in rules {
         let place = format!("rule {}", rule.name);
         let whole =
             if rule.is_alert { without_comparison(&rule.query) } else { Some(&*rule.query) };
         let whole = whole.with_context(|| format!("{place} ends with no comparison"))?;
-        all.push(Asked { place: place.clone(), query: whole.to_owned() });
+        all.push(Query { place: place.clone(), query: whole.to_owned() });
         for selector in selectors(&rule.query) {
-            all.push(Asked { place: place.clone(), query: selector });
+            all.push(Query { place: place.clone(), query: selector });
         }
     }
     Ok(all)
@@ -209,13 +213,13 @@ async fn every_query_of_every_panel_and_rule_returns_data() -> anyhow::Result<()
     let _load = load(&cluster).await?;
     let rules = prometheus.rules()?;
     ensure!(rules.iter().any(|rule| rule.is_alert), "no alerts were loaded");
-    let mut asked = panel_queries()?;
-    asked.extend(rule_queries(&rules)?);
-    let queries = asked.len();
+    let mut pending = panel_queries()?;
+    pending.extend(rule_queries(&rules)?);
+    let queries = pending.len();
     let started = Instant::now();
-    while !asked.is_empty() {
+    while !pending.is_empty() {
         let mut empty = Vec::new();
-        for one in asked {
+        for one in pending {
             let series = prometheus.query(&one.query).with_context(|| one.place.clone())?;
             if series.is_empty() {
                 empty.push(one);
@@ -225,7 +229,7 @@ async fn every_query_of_every_panel_and_rule_returns_data() -> anyhow::Result<()
             empty.is_empty() || started.elapsed() < DATA_MAX,
             "without data after {DATA_MAX:?}: {empty:#?}"
         );
-        asked = empty;
+        pending = empty;
         sleep(Duration::from_millis(500)).await;
     }
     let failed: Vec<_> = prometheus.rules()?.into_iter().filter(|r| r.error.is_some()).collect();

@@ -50,10 +50,12 @@ async fn name_resolves_to_serving_nodes_and_a_client_needs_nothing_else() -> any
     let name = prepare(&cluster).await?;
     until_zones("1122", || dig(&cluster, "a1", &format!("+short {name}")))?;
     until_zones("2211", || dig(&cluster, "a1", &format!("+short +tcp -b 127.0.2.77 {name}")))?;
-    let answer = dig(&cluster, "b1", &format!("{name} AAAA"))?;
+    let response = dig(&cluster, "b1", &format!("{name} AAAA"))?;
     ensure!(
-        answer.contains("NOERROR") && answer.contains("flags: qr aa") && answer.contains("SOA"),
-        "{answer}"
+        response.contains("NOERROR")
+            && response.contains("flags: qr aa")
+            && response.contains("SOA"),
+        "{response}"
     );
     ensure!(dig(&cluster, "a1", "example.com")?.contains("REFUSED"));
     ensure!(dig(&cluster, "a1", &format!("-b 127.9.0.1 {name}"))?.contains("NXDOMAIN"));

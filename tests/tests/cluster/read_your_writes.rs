@@ -21,7 +21,7 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
         let creator = cluster.client_at("app", &nodes[at])?;
         let created =
             creator.create_key(cluster.new_key()?).await.with_context(|| format!("key {i}"))?;
-        let key_id = created.key.context("the answer has no key")?.key_id;
+        let key_id = created.key.context("the response has no key")?.key_id;
         last_index = created.state_index;
         let mut sealed: Option<v1::EncryptResponse> = None;
         for other in nodes.iter().filter(|node| node.name != nodes[at].name) {
@@ -32,17 +32,19 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
                 min_state_index: created.state_index,
                 ..v1::EncryptRequest::default()
             };
-            let answer = user.encrypt(request).await;
-            let answer = answer
+            let response = user.encrypt(request).await;
+            let response = response
                 .with_context(|| format!("key {i} of {} at {}", nodes[at].name, other.name))?;
-            if let Some(sealed) = sealed.replace(answer) {
+            if let Some(sealed) = sealed.replace(response) {
                 let request = v1::DecryptRequest {
                     ciphertext: sealed.ciphertext,
                     min_state_index: sealed.state_index,
                     ..v1::DecryptRequest::default()
                 };
                 let opened = user.decrypt(request).await;
-                opened.with_context(|| format!("key {i}: what a node sealed is not opened"))?;
+                opened.with_context(|| {
+                    format!("key {i}: a ciphertext from another node does not decrypt")
+                })?;
             }
         }
         first.get_or_insert((nodes[at].clone(), key_id));
@@ -51,8 +53,12 @@ async fn key_created_through_one_node_is_used_at_once_through_each_other() -> an
     let (node, key_id) = first.context("no key was created")?;
     let request =
         v1::EncryptRequest { key_id, plaintext: "later".into(), ..v1::EncryptRequest::default() };
-    let answer = cluster.client_at("app", &node)?.encrypt(request).await?;
+    let response = cluster.client_at("app", &node)?.encrypt(request).await?;
     // Otherwise, calls for old keys would wait at other nodes for the newest entry.
-    ensure!(answer.state_index < last_index, "an old key rests on {}", answer.state_index);
+    ensure!(
+        response.state_index < last_index,
+        "an old key has state index {}",
+        response.state_index
+    );
     Ok(())
 }

@@ -72,11 +72,12 @@ impl<'a> Stopped<'a> {
     fn expect_refused_with(&self, config: &str, part: &str) -> anyhow::Result<()> {
         let path = self.places.path().join("twinkeepd.toml");
         fs::write(&path, config)?;
-        let said = refused_start(&path, REFUSAL_MAX).with_context(|| format!("`{part}`"))?;
-        let lines: Vec<_> = said.lines().filter(|line| line.starts_with("twinkeepd: ")).collect();
+        let printed = refused_start(&path, REFUSAL_MAX).with_context(|| format!("`{part}`"))?;
+        let lines: Vec<_> =
+            printed.lines().filter(|line| line.starts_with("twinkeepd: ")).collect();
         ensure!(
             lines.len() == 1 && lines[0].contains(part),
-            "expected one line with `{part}`, got:\n{said}"
+            "expected one line with `{part}`, got:\n{printed}"
         );
         println!("refused: {}", lines[0]);
         Ok(())
@@ -91,7 +92,7 @@ impl<'a> Stopped<'a> {
     }
 
     /// Starts the original node, and checks that it has the key at this state index.
-    async fn expect_whole(&self, name: &str, key_id: &str, index: u64) -> anyhow::Result<()> {
+    async fn expect_intact(&self, name: &str, key_id: &str, index: u64) -> anyhow::Result<()> {
         self.cluster.start_all()?;
         let client = self.cluster.client_at("app", self.cluster.node(name)?)?;
         client.require_state_index(index);
@@ -200,7 +201,7 @@ async fn foreign_certificates_folders_and_ids_are_refused() -> anyhow::Result<()
     let config = config.replace(&mine?.to_string(), &taken?.to_string());
     a2.expect_refused_with(&config, "node.client-address 127.0.1.1")?;
 
-    a2.expect_whole("a2", &key_id, created.state_index).await
+    a2.expect_intact("a2", &key_id, created.state_index).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +236,7 @@ async fn damaged_logs_are_refused_and_left_as_they_are() -> anyhow::Result<()> {
     fs::remove_dir_all(gone.join("log"))?;
     a2.expect_refused(&gone, "the log ends at nothing, and the applied index reaches")?;
 
-    a2.expect_whole("a2", &key_id, app.state_index()).await
+    a2.expect_intact("a2", &key_id, app.state_index()).await
 }
 
 fn with_end(line: &str) -> String {
@@ -336,9 +337,9 @@ async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() 
         ensure!(began.elapsed() < REFUSAL_MAX, "b2 stays behind: {error}");
         sleep(Duration::from_millis(100)).await;
     }
-    let said = cluster.messages(leader);
+    let printed = cluster.messages(leader);
     let is_last_word = |line: &str| line.contains("is torn") && line.contains("`twinkeep heal`");
-    ensure!(said.lines().any(is_last_word), "{} said: {said}", leader.name);
+    ensure!(printed.lines().any(is_last_word), "{} said: {printed}", leader.name);
     let stopped = Stopped::of(&cluster, &leader.name)?;
     stopped.expect_refused(&stopped.data, "damaged files: run `twinkeep heal`")
 }
@@ -364,7 +365,7 @@ async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> an
     }
 
     corrupt(&snapshots)?;
-    stopped.expect_whole(&node.name, &cluster.first_key()?, app.state_index()).await?;
+    stopped.expect_intact(&node.name, &cluster.first_key()?, app.state_index()).await?;
     ensure!(!marker.exists(), "the next start would verify everything again");
     Ok(())
 }

@@ -186,7 +186,7 @@ fn stored_secrets(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<Canary>>
     }
     ensure!(secrets.len() > 60, "only {} key versions are stored", secrets.len());
     for name in CaName::ALL {
-        let key = keyring.open_ca_key(&state, name, 0)?.context("an authority has no key")?;
+        let key = keyring.open_ca_key(&state, name, 0)?.context("a CA has no key")?;
         secrets.push(Canary::new("authority key", private_bytes(key.danger_expose())));
     }
     Ok(secrets)
@@ -235,7 +235,7 @@ async fn slow_no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
         ensure!(leaks_in_memory(pid, &password)?.is_empty() == node.witness);
         attempts += leaks_on_disk(&folder, &attempt)?.len();
     }
-    ensure!(attempts > 0, "no audit log tells of the attempt");
+    ensure!(attempts > 0, "no audit log records the attempt");
     Ok(())
 }
 
@@ -486,7 +486,7 @@ fn expect_stored(cluster: &Cluster, node: &Node, marker: &Canary) -> anyhow::Res
 /// Appends each encoding of a canary to a file, and checks that the search finds it.
 fn plant(file: &Path, canary: &Canary, seen: &mut BTreeSet<String>) -> anyhow::Result<()> {
     let folder = file.ancestors().find(|folder| folder.join("messages.log").exists());
-    let folder = folder.context("the file lies in no node's folder")?;
+    let folder = folder.context("the file is in no node's directory")?;
     for pattern in &canary.patterns {
         let form = Canary { name: canary.name, patterns: vec![pattern.clone()] };
         // Appended, because the node keeps writing to its log.

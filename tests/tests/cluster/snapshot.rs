@@ -69,14 +69,17 @@ fn start(files: &Files<'_>, node: &Node) -> anyhow::Result<Child> {
 }
 
 /// Decrypts the ciphertext, as soon as the node serves.
-async fn open(app: &Client, ciphertext: &bytes::Bytes) -> anyhow::Result<bytes::Bytes> {
+async fn decrypt_when_serving(
+    app: &Client,
+    ciphertext: &bytes::Bytes,
+) -> anyhow::Result<bytes::Bytes> {
     let began = Instant::now();
     loop {
         let request =
             v1::DecryptRequest { ciphertext: ciphertext.clone(), ..v1::DecryptRequest::default() };
         match app.with_deadline(Duration::from_secs(1)).decrypt(request).await {
             Ok(opened) => return Ok(opened.plaintext),
-            Err(error) => ensure!(began.elapsed() < SERVING_MAX, "it does not open: {error}"),
+            Err(error) => ensure!(began.elapsed() < SERVING_MAX, "Decrypt fails: {error}"),
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -126,7 +129,7 @@ async fn restore_with_fresh_shares(
     let unsealed = unseal(files.cluster, &socket, &shares).await;
     let app = files.cluster.client_at("app", node)?;
     let opened = match unsealed {
-        Ok(()) => open(&app, ciphertext).await,
+        Ok(()) => decrypt_when_serving(&app, ciphertext).await,
         Err(error) => Err(error),
     };
     process.kill()?;
@@ -156,7 +159,7 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
     let mut cluster = Cluster::start().await?;
     let app = cluster.client("app")?;
     let created = app.create_key(cluster.new_key()?).await?;
-    let key_id = created.key.context("the answer has no key")?.key_id;
+    let key_id = created.key.context("the response has no key")?.key_id;
     let encrypt = v1::EncryptRequest {
         key_id: key_id.clone(),
         plaintext: "kept".into(),
@@ -170,7 +173,7 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
     let again = files.refusal(cluster.twinkeep(&["cluster", "snapshot", "save", &files.saved]))?;
     ensure!(again.contains("already exists"), "{again}");
     let late = app.create_key(cluster.new_key()?).await?;
-    let late = late.key.context("the answer has no key")?.key_id;
+    let late = late.key.context("the response has no key")?.key_id;
 
     // An application that runs throughout, and has seen a newer state than the snapshot's.
     let first = cluster.node("b1")?.clone();
@@ -200,14 +203,17 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
     let mut process = start(&files, &first)?;
     let app = cluster.client_at("app", &first)?;
     let went = async {
-        ensure!(open(&app, &sealed).await? == "kept");
-        ensure!(open(&application, &sealed).await? == "kept", "for who knew the cluster before");
+        ensure!(decrypt_when_serving(&app, &sealed).await? == "kept");
+        ensure!(
+            decrypt_when_serving(&application, &sealed).await? == "kept",
+            "for a client from before the restore"
+        );
         let secret = v1::GetSecretValueRequest { name: "db".to_owned(), ..Default::default() };
         ensure!(app.get_secret_value(secret).await?.value == "kept");
         let request = v1::DescribeKeyRequest { key_id: late, ..v1::DescribeKeyRequest::default() };
-        ensure!(app.describe_key(request).await.is_err(), "what came later is not in the snapshot");
-        let created = app.create_key(cluster.new_key()?).await.context("no change is taken")?;
-        created.key.context("the answer has no key")
+        ensure!(app.describe_key(request).await.is_err(), "a later key is in the snapshot");
+        let created = app.create_key(cluster.new_key()?).await.context("no write succeeds")?;
+        created.key.context("the response has no key")
     };
     let went = went.await.with_context(|| cluster.messages(&first));
     let grown = match went {
@@ -215,7 +221,9 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
         Err(error) => Err(error),
     };
     let opened = match grown {
-        Ok(()) => open(&cluster.client_at("app", cluster.node("a3")?)?, &sealed).await,
+        Ok(()) => {
+            decrypt_when_serving(&cluster.client_at("app", cluster.node("a3")?)?, &sealed).await
+        }
         Err(error) => Err(error),
     };
     process.kill()?;

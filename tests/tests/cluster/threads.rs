@@ -17,7 +17,7 @@ const NICENESS: i32 = 15;
 struct Thread {
     niceness: i32,
     /// The time slice. `None` before Linux 6.12, which has no per-thread slices.
-    turn: Option<Duration>,
+    slice: Option<Duration>,
 }
 
 #[tokio::test]
@@ -28,7 +28,7 @@ async fn heartbeat_and_log_threads_preempt_callers_and_workers_yield() -> anyhow
     let spec = v1::KeySpec::Rsa2048.into();
     let usage = v1::KeyUsage::SignVerify.into();
     let request = v1::CreateKeyRequest { spec, usage, ..cluster.new_key()? };
-    let key = client.create_key(request).await?.key.context("the answer has no key")?;
+    let key = client.create_key(request).await?.key.context("the response has no key")?;
     // Workers start with the first operation.
     let request = v1::SignRequest {
         key_id: key.key_id,
@@ -40,18 +40,18 @@ async fn heartbeat_and_log_threads_preempt_callers_and_workers_yield() -> anyhow
 
     let threads = threads(&cluster, node)?;
     let callers = threads["callers-0"];
-    for (name, turn) in [
+    for (name, slice) in [
         ("callers-0", time_slice::CALLS),
         ("twinkeepd", time_slice::SHORTEST),
         ("audit-sync", time_slice::SHORTEST),
         ("log-writer", time_slice::SHORTEST),
     ] {
-        let turn = callers.turn.map(|_| turn);
-        let expected = Thread { turn, ..callers };
+        let slice = callers.slice.map(|_| slice);
+        let expected = Thread { slice, ..callers };
         assert_eq!(threads.get(name), Some(&expected), "{name} of {threads:?}");
     }
-    let turn = callers.turn.map(|_| time_slice::OPERATIONS);
-    let expected = Thread { niceness: (callers.niceness + NICENESS).min(19), turn };
+    let slice = callers.slice.map(|_| time_slice::OPERATIONS);
+    let expected = Thread { niceness: (callers.niceness + NICENESS).min(19), slice };
     assert_eq!(threads.get("crypto-0"), Some(&expected), "crypto-0 of {threads:?}");
     Ok(())
 }
@@ -61,22 +61,22 @@ fn threads(
     cluster: &Cluster,
     node: &twinkeep_tests::Node,
 ) -> anyhow::Result<BTreeMap<String, Thread>> {
-    let pid = cluster.pid(node).context("the node has ended")?.as_raw_nonzero();
+    let pid = cluster.pid(node).context("the node has exited")?.as_raw_nonzero();
     let mut threads = BTreeMap::new();
     for folder in fs::read_dir(format!("/proc/{pid}/task"))? {
         let folder = folder?.path();
         // The runtime's threads come and go.
-        let Ok(said) = fs::read_to_string(folder.join("sched")) else { continue };
+        let Ok(printed) = fs::read_to_string(folder.join("sched")) else { continue };
         let Ok(name) = fs::read_to_string(folder.join("comm")) else { continue };
         let figure = |name: &str| {
-            let line = said.lines().find(|line| line.split_whitespace().next() == Some(name))?;
+            let line = printed.lines().find(|line| line.split_whitespace().next() == Some(name))?;
             line.rsplit(' ').next()?.parse::<u64>().ok()
         };
         // Priority 120 is niceness 0.
-        let prio = figure("prio").context("the kernel does not say a thread's priority")?;
+        let prio = figure("prio").context("the kernel reports no thread priority")?;
         let niceness = i32::try_from(prio)? - 120;
-        let turn = figure("se.slice").map(Duration::from_nanos);
-        threads.insert(name.trim_end().to_owned(), Thread { niceness, turn });
+        let slice = figure("se.slice").map(Duration::from_nanos);
+        threads.insert(name.trim_end().to_owned(), Thread { niceness, slice });
     }
     Ok(threads)
 }

@@ -11,12 +11,12 @@ use twinkeep_client::{Client, Error};
 use twinkeep_tests::Cluster;
 
 /// Longest wait for the expected state.
-const AS_WANTED_MAX: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn survives(cluster: &Cluster, loss: &str) -> anyhow::Result<Value> {
     let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
-    let said: Value = serde_json::from_slice(&output.stdout)?;
-    let mut all = said["survives"].as_array().into_iter().flatten();
+    let printed: Value = serde_json::from_slice(&output.stdout)?;
+    let mut all = printed["survives"].as_array().into_iter().flatten();
     Ok(all.find(|survival| survival["loss"] == loss).cloned().unwrap_or_default())
 }
 
@@ -30,14 +30,14 @@ async fn create_everywhere(cluster: &Cluster, wanted: Durability) -> anyhow::Res
             return Ok(());
         }
         let reached = created.durability();
-        ensure!(began.elapsed() < AS_WANTED_MAX, "{reached:?} in place of {wanted:?}");
+        ensure!(began.elapsed() < WAIT_MAX, "{reached:?} instead of {wanted:?}");
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 async fn survives_zone(cluster: &Cluster, lost: &str, wanted: Durability) -> anyhow::Result<()> {
     cluster.twinkeep(&["dev", "kill-zone", lost])?;
-    let client = cluster.client("app")?.with_deadline(AS_WANTED_MAX);
+    let client = cluster.client("app")?.with_deadline(WAIT_MAX);
     let created = client.create_key(cluster.new_key()?).await;
     created.with_context(|| format!("no key is created without zone {lost}"))?;
     encrypt(&client, cluster).await?;
@@ -80,7 +80,7 @@ async fn one_node_per_site_survives_any_site_loss_and_grows_only_in_balance() ->
             break;
         }
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(began.elapsed() < AS_WANTED_MAX, "{text}");
+        ensure!(began.elapsed() < WAIT_MAX, "{text}");
         sleep(Duration::from_millis(200)).await;
     }
     // 2+2+1, and one learner that serves.

@@ -164,21 +164,21 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
 
     let request = text(&call.span.attributes, "request").context("the span has no request id")?;
     let audit = cluster.path(&follower.name).join("data/audit");
-    ensure!(request.len() > 30 && audit.exists(), "`{request}` is no id of a request");
+    ensure!(request.len() > 30 && audit.exists(), "`{request}` is not a request id");
 
     // On a stream. The node samples independently, here every call, whether or not the caller samples it.
     let not_sampled = client.with_traceparent(&parent(ON_STREAM, "00"));
     let key_id = cluster.first_key()?;
     not_sampled.encrypt(encrypt(&key_id)).await?;
     let junk = v1::DecryptRequest { ciphertext: "junk".into(), ..Default::default() };
-    not_sampled.decrypt(junk).await.expect_err("junk is no ciphertext");
+    not_sampled.decrypt(junk).await.expect_err("junk is not a ciphertext");
     for (name, outcome) in [("Encrypt", "OK"), ("Decrypt", "INVALID_ARGUMENT")] {
         let call = collector.wait(ON_STREAM, at(follower.client_address, name)).await?;
         ensure!(call.parent() == CLIENT_SPAN, "the call's parent is {}", call.parent());
-        let said = text(&call.span.attributes, "outcome");
-        ensure!(said.as_deref() == Some(outcome), "{name} ended with {said:?}");
+        let printed = text(&call.span.attributes, "outcome");
+        ensure!(printed.as_deref() == Some(outcome), "{name} ended with {printed:?}");
         let request = text(&call.span.attributes, "request").context("no request id")?;
-        ensure!(request.len() > 30, "`{request}` is no id of a request");
+        ensure!(request.len() > 30, "`{request}` is not a request id");
     }
     client.encrypt(encrypt(&key_id)).await?;
     let by = follower.client_address.to_string();
@@ -186,13 +186,13 @@ async fn one_trace_spans_client_node_and_leader() -> anyhow::Result<()> {
 
     // Spans carry only the allowed attributes.
     let created = created.key.context("no key")?.key_id;
-    let said = [collector.of_trace(TRACE), collector.of_trace(ON_STREAM)].concat();
-    let keys = said.iter().flat_map(|sent| &sent.span.attributes).map(|one| one.key.as_str());
+    let printed = [collector.of_trace(TRACE), collector.of_trace(ON_STREAM)].concat();
+    let keys = printed.iter().flat_map(|sent| &sent.span.attributes).map(|one| one.key.as_str());
     let keys: BTreeSet<_> = keys.collect();
     ensure!(keys.iter().all(|key| ["outcome", "request", "rpc.system"].contains(key)), "{keys:?}");
-    ensure!(said.iter().all(|sent| sent.span.events.is_empty()), "messages went into spans");
-    let said = format!("{said:?}");
-    ensure!(!said.contains(&created) && !said.contains(&key_id), "a span names the key");
+    ensure!(printed.iter().all(|sent| sent.span.events.is_empty()), "messages went into spans");
+    let printed = format!("{printed:?}");
+    ensure!(!printed.contains(&created) && !printed.contains(&key_id), "a span names the key");
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use twinkeep_tests::{Cluster, until};
 /// A version without forced recovery and without peer confirmation at startup.
 const OLDER: &str = "3";
 /// A little longer than a node's version report stays valid.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(6);
+const REPORT_EXPIRY: Duration = Duration::from_secs(6);
 /// Longest wait for the nodes to learn each other's versions.
 const KNOWN_MAX: Duration = Duration::from_secs(60);
 
@@ -20,8 +20,8 @@ async fn version(cluster: &Cluster) -> anyhow::Result<u32> {
 
 fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let output = cluster.try_twinkeep(&["--as", "admin", "doctor", "--output", "json"])?;
-    let said: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    let findings = said["findings"].as_array().context("no findings")?;
+    let printed: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let findings = printed["findings"].as_array().context("no findings")?;
     Ok(findings.iter().filter_map(|found| found["code"].as_str().map(str::to_owned)).collect())
 }
 
@@ -37,18 +37,18 @@ async fn version_is_raised_once_every_node_understands_it_and_survives_a_restart
 
     cluster.kill([cluster.node("b2")?])?;
     let raise = ["cluster", "raise-version", "--yes"];
-    sleep(FORGOTTEN_AFTER).await;
+    sleep(REPORT_EXPIRY).await;
     let tried = cluster.try_twinkeep(&raise)?;
-    let said = String::from_utf8_lossy(&tried.stderr).into_owned();
-    ensure!(!tried.status.success(), "nobody knows what a node that is down would understand");
-    ensure!(said.contains("node 4 is unreachable"), "{said}");
+    let printed = String::from_utf8_lossy(&tried.stderr).into_owned();
+    ensure!(!tried.status.success(), "the version was raised while a node was down");
+    ensure!(printed.contains("node 4 is unreachable"), "{printed}");
     ensure!(version(&cluster).await?.to_string() == OLDER, "a refusal raised the version");
 
     cluster.start_all()?;
     let began = Instant::now();
     let raised = loop {
         match cluster.twinkeep(&raise) {
-            Ok(said) => break said,
+            Ok(printed) => break printed,
             Err(error) => ensure!(began.elapsed() < KNOWN_MAX, "{error:#}"),
         }
         sleep(Duration::from_millis(200)).await;

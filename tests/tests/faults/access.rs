@@ -7,7 +7,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::network::{Fault, among_clients};
 use twinkeep_tests::{Cluster, create_fail_closed, eventually, until};
 
-const TAKE_AWAY: [&str; 3] = [
+const REVOCATIONS: [&str; 3] = [
     "revoke-certificate callers/by-certificate.pem",
     "revoke-token $(twinkeep access list-tokens by-token --output json | jq -r .credentials[0].id)",
     "put-policy --caller by-deny --file deny.json",
@@ -88,17 +88,14 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         until_served(&clients, &key_id).await?;
 
         let through = cluster.node("a1")?.client_address;
-        let take_away = |command: &str, filter: &str| {
+        let revoke = |command: &str, filter: &str| {
             cluster.succeeds(&format!("twinkeep() {{ command twinkeep --as admin --endpoint {through} --timeout 30 \"$@\"; }}; twinkeep access {command} --output json | jq -e '{filter}'"))
         };
         network.inject(Fault::Isolated("b"))?;
-        for command in TAKE_AWAY {
+        for command in REVOCATIONS {
             // Keys with a grace period may still be used there, and the response has to say so.
             eventually(|| {
-                take_away(
-                    command,
-                    r#".effective_everywhere == false and .pending_in[0].zone == "b""#,
-                )
+                revoke(command, r#".effective_everywhere == false and .pending_in[0].zone == "b""#)
             })?;
         }
         ensure!(
@@ -107,14 +104,14 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         );
 
         network.heal()?;
-        for command in TAKE_AWAY {
-            eventually(|| take_away(command, ".effective_everywhere"))?;
+        for command in REVOCATIONS {
+            eventually(|| revoke(command, ".effective_everywhere"))?;
         }
         ensure!(
             served(&clients, &key_id).await == 0,
-            "old access was honored after it was gone everywhere"
+            "revoked access was honored after the revocation was effective everywhere"
         );
         let app = [cluster.client_at("app", cluster.node("b1")?)?];
-        until_served(&app, &key_id).await.context("zone b serves nobody")
+        until_served(&app, &key_id).await.context("zone b serves no calls")
     })
 }

@@ -183,8 +183,8 @@ async fn encrypt_once(client: &Client, key_id: &str) -> Option<(Bytes, Bytes)> {
         plaintext: plaintext.clone(),
         ..v1::EncryptRequest::default()
     };
-    let answer = client.encrypt(request).await.ok()?;
-    Some((answer.ciphertext, plaintext))
+    let response = client.encrypt(request).await.ok()?;
+    Some((response.ciphertext, plaintext))
 }
 
 async fn encrypt(client: Client, key_id: String, round: Arc<Round>) -> Acknowledged {
@@ -198,9 +198,9 @@ async fn encrypt(client: Client, key_id: String, round: Arc<Round>) -> Acknowled
             plaintext: plaintext.clone(),
             ..v1::EncryptRequest::default()
         };
-        if let Ok(answer) = client.encrypt(request).await {
+        if let Ok(response) = client.encrypt(request).await {
             round.ack();
-            seen.ciphertexts.push((answer.ciphertext, plaintext));
+            seen.ciphertexts.push((response.ciphertext, plaintext));
         }
         sleep(ENCRYPT_PAUSE).await;
     }
@@ -226,7 +226,7 @@ async fn check(
                 .describe_key(request)
                 .await
                 .with_context(|| format!("{key_id} is lost on {}", node.name))?;
-            let found = found.key.context("the answer has no key")?;
+            let found = found.key.context("the response has no key")?;
             let found = Seen::of(found);
             let acknowledged = &all.keys[key_id];
             // A change without a response may have been applied, but it does not change the key version.
@@ -252,14 +252,17 @@ async fn open_all(client: &Client, batch: &[(Bytes, Bytes)]) -> anyhow::Result<(
     });
     let request =
         v1::DecryptBatchRequest { items: items.collect(), ..v1::DecryptBatchRequest::default() };
-    let answer = client.decrypt_batch(request).await?;
-    ensure!(answer.results.len() == batch.len(), "results are missing");
-    for (result, (_, plaintext)) in answer.results.into_iter().zip(batch) {
+    let response = client.decrypt_batch(request).await?;
+    ensure!(response.results.len() == batch.len(), "results are missing");
+    for (result, (_, plaintext)) in response.results.into_iter().zip(batch) {
         match result.result {
             Some(v1::decrypt_result::Result::Ok(opened)) => {
-                ensure!(opened.plaintext == plaintext, "a ciphertext opened to something else");
+                ensure!(
+                    opened.plaintext == plaintext,
+                    "a ciphertext decrypted to the wrong plaintext"
+                );
             }
-            other => anyhow::bail!("a ciphertext does not open: {other:?}"),
+            other => anyhow::bail!("a ciphertext does not decrypt: {other:?}"),
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::{Cluster, until};
 
 /// An idempotency token and the key that it created.
-type Made = (Vec<u8>, String);
+type Created = (Vec<u8>, String);
 
 /// State that the test shares with its calling tasks.
 #[derive(Default)]
@@ -37,19 +37,19 @@ impl Load {
     }
 }
 
-async fn make(client: &Client, request: &v1::CreateKeyRequest) -> anyhow::Result<String> {
-    let answer = client.create_key(request.clone()).await?;
-    Ok(answer.key.context("the answer has no key")?.key_id)
+async fn create_one(client: &Client, request: &v1::CreateKeyRequest) -> anyhow::Result<String> {
+    let response = client.create_key(request.clone()).await?;
+    Ok(response.key.context("the response has no key")?.key_id)
 }
 
 /// Creates keys sequentially. Returns them, and the highest latency.
-async fn make_keys(
+async fn create_keys(
     client: Client,
     request: v1::CreateKeyRequest,
     writer: u8,
     load: Arc<Load>,
-) -> anyhow::Result<(Vec<Made>, Duration)> {
-    let (mut made, mut longest) = (Vec::new(), Duration::ZERO);
+) -> anyhow::Result<(Vec<Created>, Duration)> {
+    let (mut created, mut longest) = (Vec::new(), Duration::ZERO);
     for number in 0u64.. {
         if load.stop.load(Ordering::Relaxed) {
             break;
@@ -59,19 +59,19 @@ async fn make_keys(
         let request =
             v1::CreateKeyRequest { idempotency_token: token.clone().into(), ..request.clone() };
         let began = Instant::now();
-        made.push((token, make(&client, &request).await?));
+        created.push((token, create_one(&client, &request).await?));
         longest = longest.max(began.elapsed());
         load.keys.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(10)).await;
     }
-    Ok((made, longest))
+    Ok((created, longest))
 }
 
 async fn use_key(client: Client, key_id: String, load: Arc<Load>) -> anyhow::Result<()> {
     while !load.stop.load(Ordering::Relaxed) {
         let (key_id, plaintext) = (key_id.clone(), "a secret".into());
         let request = v1::EncryptRequest { key_id, plaintext, ..Default::default() };
-        client.encrypt(request).await.context("a call for a key failed")?;
+        client.encrypt(request).await.context("a crypto call failed")?;
         load.calls.fetch_add(1, Ordering::Relaxed);
         sleep(Duration::from_millis(2)).await;
     }
@@ -100,9 +100,9 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
     let zone = cluster.until_mode(v1::ReplicationMode::Sync).await?.zone.clone();
 
     let load = Arc::new(Load::default());
-    let (mut makers, mut users) = (JoinSet::new(), JoinSet::new());
+    let (mut creators, mut users) = (JoinSet::new(), JoinSet::new());
     for writer in 1..=4 {
-        makers.spawn(make_keys(app.clone(), request.clone(), writer, Arc::clone(&load)));
+        creators.spawn(create_keys(app.clone(), request.clone(), writer, Arc::clone(&load)));
         users.spawn(use_key(app.clone(), cluster.first_key()?, Arc::clone(&load)));
     }
     load.advance().await?;
@@ -110,11 +110,11 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
     // The error of a task that failed is reported first.
     let resumed = load.advance().await;
     load.stop.store(true, Ordering::Relaxed);
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     let mut longest = Duration::ZERO;
-    while let Some(ended) = makers.join_next().await {
+    while let Some(ended) = creators.join_next().await {
         let (keys, took) = ended??;
-        made.extend(keys);
+        created.extend(keys);
         longest = longest.max(took);
     }
     while let Some(ended) = users.join_next().await {
@@ -124,20 +124,20 @@ async fn changes_happen_once_while_the_leaders_zone_is_killed() -> anyhow::Resul
     let calls = load.calls.load(Ordering::Relaxed);
     let hedges: u64 = app.activity().nodes.iter().map(|node| node.hedges).sum();
     println!(
-        "{} keys made, the longest took {longest:?}; {calls} calls, {hedges} hedges, none failed",
-        made.len()
+        "{} keys created, the longest took {longest:?}; {calls} calls, {hedges} hedges, none failed",
+        created.len()
     );
 
     // Repeating a call creates no new key, including the calls around the kill.
-    for (token, key_id) in &made {
+    for (token, key_id) in &created {
         let request =
             v1::CreateKeyRequest { idempotency_token: token.clone().into(), ..request.clone() };
-        ensure!(make(&app, &request).await? == *key_id, "a token made two keys");
+        ensure!(create_one(&app, &request).await? == *key_id, "a token created two keys");
     }
-    let mut expected: BTreeSet<_> = made.iter().map(|(_, key_id)| key_id.clone()).collect();
-    ensure!(expected.len() == made.len(), "two tokens made one key");
+    let mut expected: BTreeSet<_> = created.iter().map(|(_, key_id)| key_id.clone()).collect();
+    ensure!(expected.len() == created.len(), "two tokens created one key");
     expected.extend(before);
-    ensure!(all_keys(&app).await? == expected, "there are keys that nobody made");
+    ensure!(all_keys(&app).await? == expected, "there are keys that no call created");
 
     Ok(())
 }

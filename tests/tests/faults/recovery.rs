@@ -25,7 +25,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(300);
 /// Longest wait, on a busy machine, for a new cluster to create a key or to have a zone in sync.
 const READY_MAX: Duration = Duration::from_secs(30);
 /// How long writes are sent to the lost side after it returns.
-const TEMPTED: Duration = Duration::from_secs(4);
+const BOTH_SIDES_TIME: Duration = Duration::from_secs(4);
 /// Longest wait for a lost node to exit after it learns of the recovery.
 const FENCED_MAX: Duration = Duration::from_secs(20);
 
@@ -39,9 +39,9 @@ struct Kind {
     /// How long the surviving zone is partitioned first. The others continue once they have marked it unavailable.
     cut_off: Option<Duration>,
     /// Whether the partition lasts until the zone is marked unavailable, so that keys are certainly lost.
-    is_given_up: bool,
+    is_marked_unavailable: bool,
     /// Whether its nodes are also paused, so that they read stale responses when they resume.
-    is_stopped: bool,
+    is_paused: bool,
     /// Whether it is partitioned when the lost side returns.
     is_cut_off_later: bool,
 }
@@ -57,8 +57,8 @@ impl Kind {
             zone,
             before,
             cut_off,
-            is_given_up: round % 6 == 1,
-            is_stopped: random.random(),
+            is_marked_unavailable: round % 6 == 1,
+            is_paused: random.random(),
             is_cut_off_later: round % 4 != 3,
         }
     }
@@ -127,7 +127,7 @@ async fn until_complete(admin: &Client) -> u64 {
         let now_ms = unix_ms();
         let status = admin.get_status(v1::GetStatusRequest::default()).await;
         let replication = status.ok().and_then(|status| status.replication);
-        if replication.is_some_and(|said| said.zone_complete_until_unix_ms > now_ms) {
+        if replication.is_some_and(|printed| printed.zone_complete_until_unix_ms > now_ms) {
             return now_ms;
         }
         sleep(Duration::from_millis(20)).await;
@@ -153,7 +153,7 @@ struct Approved {
     /// The time up to which no write is lost; 0 if the order states none.
     complete_until_ms: u64,
     /// The former ids of the surviving nodes. The first provides the state.
-    go_on: Vec<u64>,
+    survivor_ids: Vec<u64>,
 }
 
 impl Approved {
@@ -179,12 +179,13 @@ impl Approved {
         };
         let approvals = ["operator-1", "operator-2"].map(approve);
         let complete_until_ms = planned["statement"]["complete_until_ms"].as_u64();
-        let go_on = planned["go_on"].as_array().context("nobody goes on")?;
+        let survivor_ids =
+            planned["go_on"].as_array().context("the plan has no surviving nodes")?;
         Ok(Self {
             order,
             approvals: approvals.into_iter().collect::<anyhow::Result<_>>()?,
             complete_until_ms: complete_until_ms.context("no statement")?,
-            go_on: go_on.iter().filter_map(serde_json::Value::as_u64).collect(),
+            survivor_ids: survivor_ids.iter().filter_map(serde_json::Value::as_u64).collect(),
         })
     }
 
@@ -215,19 +216,19 @@ async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Durat
     let cluster = &site.cluster;
     let began = Instant::now();
     let approved = Approved::of(cluster, kind.zone).await?;
-    let first = former(cluster, approved.go_on[0])?;
+    let first = former(cluster, approved.survivor_ids[0])?;
     cluster.kill(cluster.zone(kind.zone))?;
     let early = approved.apply(cluster, first, &[]);
-    let early = format!("{:#}", early.err().context("it needs no receipt")?);
+    let early = format!("{:#}", early.err().context("the order was applied without a receipt")?);
     ensure!(early.contains("receipt of node"), "{early}");
     let mut receipts = Vec::new();
-    for id in &approved.go_on[1..] {
+    for id in &approved.survivor_ids[1..] {
         let other = former(cluster, *id)?;
         receipts.push(approved.apply(cluster, other, &[])?);
         // Until it has its pass, the node starts in neither incarnation.
         let configured = config(cluster, other);
-        let said = site.refused_start(other).await?;
-        ensure!(said.contains("recovery-pass.toml"), "{said}");
+        let printed = site.refused_start(other).await?;
+        ensure!(printed.contains("recovery-pass.toml"), "{printed}");
         // If the first node failed now, this node would have the only copy.
         let order = approved.order.display().to_string();
         twinkeepd(&["recover-undo", "--config", &configured, &order, "--yes"])?;
@@ -237,7 +238,7 @@ async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Durat
         ensure!(receipts.last() == Some(&again), "another receipt");
     }
     approved.apply(cluster, first, &receipts)?;
-    for (id, new) in approved.go_on[1..].iter().zip(102_u64..) {
+    for (id, new) in approved.survivor_ids[1..].iter().zip(102_u64..) {
         let pass = cluster.path(&format!("pass-{new}.toml"));
         std::fs::copy(pass, cluster.data(former(cluster, *id)?).join("recovery-pass.toml"))?;
     }
@@ -248,7 +249,7 @@ async fn recover(site: &Site<'_>, kind: Kind) -> anyhow::Result<(Approved, Durat
         if created.is_ok() {
             return Ok((approved, began.elapsed(), app.state_index()));
         }
-        ensure!(began.elapsed() < RECOVERY_MAX, "no change is taken: {created:?}");
+        ensure!(began.elapsed() < RECOVERY_MAX, "no write succeeds: {created:?}");
         sleep(Duration::from_millis(50)).await;
     }
 }
@@ -288,7 +289,7 @@ async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<(
     for node in nodes.iter().filter(|node| !node.witness) {
         let admin = cluster.client_at("admin", node)?;
         while let Err(error) = admin.get_status(v1::GetStatusRequest::default()).await {
-            ensure!(began.elapsed() < READY_MAX, "{} does not answer: {error}", node.name);
+            ensure!(began.elapsed() < READY_MAX, "{} does not respond: {error}", node.name);
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -296,13 +297,17 @@ async fn until_answering(cluster: &Cluster, nodes: &[&Node]) -> anyhow::Result<(
 }
 
 /// Sends writes to both sides, and fails if a lost node acknowledges one. Returns how many the survivor acknowledged.
-async fn tempt(cluster: &Cluster, lost: &[&Node], survivor: &Client) -> anyhow::Result<usize> {
+async fn write_to_both_sides(
+    cluster: &Cluster,
+    lost: &[&Node],
+    survivor: &Client,
+) -> anyhow::Result<usize> {
     let mut clients = Vec::new();
     for node in lost.iter().filter(|node| !node.witness) {
         clients.push(cluster.client_at("app", node)?.with_deadline(Duration::from_millis(500)));
     }
     let (began, mut beside) = (Instant::now(), 0);
-    while began.elapsed() < TEMPTED {
+    while began.elapsed() < BOTH_SIDES_TIME {
         for client in &clients {
             let request = cluster.new_key()?;
             let (old, new) =
@@ -379,15 +384,15 @@ async fn lose(
     sleep(kind.before).await;
     let admin = site.caller_in("admin", kind.zone)?;
     let complete = timeout(READY_MAX, until_complete(&admin)).await;
-    let complete_ms = complete.context("the zone is not counted on")?;
+    let complete_ms = complete.context("the zone is not in sync")?;
     if let Some(cut_off) = kind.cut_off {
-        if kind.is_stopped {
+        if kind.is_paused {
             site.cluster.signal(kind.zone, Signal::STOP)?;
         }
         site.cut_off(kind.zone)?;
         sleep(cut_off).await;
     }
-    if kind.is_given_up {
+    if kind.is_marked_unavailable {
         tell.send(created_without(site, kind.zone).await?)?;
     }
     site.cluster.kill(lost.iter().copied())?;
@@ -411,20 +416,20 @@ async fn bring_back(site: &Site<'_>, lost: &[&Node], kind: Kind) -> anyhow::Resu
     if kind.is_cut_off_later {
         until_answering(cluster, lost).await?;
     }
-    let beside = tempt(cluster, lost, &site.caller_in("app", kind.zone)?).await?;
+    let beside = write_to_both_sides(cluster, lost, &site.caller_in("app", kind.zone)?).await?;
     let dropped = site.heal(kind.zone)?;
     let is_filtered = kind.is_cut_off_later && site.network.is_some();
     if is_filtered {
         ensure!(dropped > 0, "the filters have dropped no packet");
-        ensure!(beside > 0, "the survivors took no change while they were cut off");
+        ensure!(beside > 0, "the survivors accepted no write while they were partitioned");
     }
     let all_ended = ended(returned).await?;
     for node in lost {
-        let said = cluster.messages(node);
-        ensure!(all_ended, "{} goes on after the recovery: {said}", node.name);
+        let printed = cluster.messages(node);
+        ensure!(all_ended, "{} is still running after the recovery: {printed}", node.name);
         ensure!(
-            said.contains("this node was excluded by a recovery"),
-            "{} said: {said}",
+            printed.contains("this node was excluded by a recovery"),
+            "{} said: {printed}",
             node.name
         );
     }
@@ -445,8 +450,14 @@ async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
         "the order says {stated_ms}, and all is kept up to {complete_ms}"
     );
     let gone = lost_keys(cluster, kind.zone, &keys, stated_ms, state_index).await?;
-    ensure!(gone == 0 || kind.cut_off.is_some(), "{gone} keys are lost, and nobody was cut off");
-    ensure!(gone > 0 || !kind.is_given_up, "a zone has keys that were created without it");
+    ensure!(
+        gone == 0 || kind.cut_off.is_some(),
+        "{gone} keys are lost, although no zone was partitioned"
+    );
+    ensure!(
+        gone > 0 || !kind.is_marked_unavailable,
+        "a zone has keys that were created without it"
+    );
     let beside = bring_back(site, &lost, kind).await?;
     if gone > 0 {
         // The writes that only the lost side has are in the log of one of its nodes.
@@ -461,7 +472,7 @@ async fn drill_on(site: &Site<'_>, kind: Kind) -> anyhow::Result<Drilled> {
     }
     cluster.twinkeep(&["cluster", "promote", "102"])?;
     let app = cluster.client_in("app", kind.zone)?;
-    app.create_key(cluster.new_key()?).await.context("no change with both voters")?;
+    app.create_key(cluster.new_key()?).await.context("no write succeeds with both voters")?;
     Ok(Drilled { took, acknowledged: keys.len(), lost: gone, beside })
 }
 
@@ -505,15 +516,17 @@ async fn recovery_is_refused_while_a_quorum_or_the_witness_is_alive() -> anyhow:
     let cluster = Cluster::start().await?;
     let plan = |zone: &str| -> anyhow::Result<String> {
         let tried = cluster.try_twinkeep(&["recover", "plan", "--zone", zone])?;
-        ensure!(!tried.status.success(), "a plan was made");
+        ensure!(!tried.status.success(), "a plan was created");
         Ok(String::from_utf8(tried.stderr)?)
     };
-    let said = plan("b")?;
-    ensure!(said.contains("is reachable, and would have to be powered off"), "{said}");
+    let printed = plan("b")?;
+    ensure!(printed.contains("is reachable, and would have to be powered off"), "{printed}");
     cluster.kill(cluster.zone("a"))?;
     // At first the refusal names a node of zone a. A plan that succeeds fails the test at once.
     eventually(|| match plan("b") {
-        Ok(said) if !said.contains("of zone w was seen") => bail!("the witness is alive: {said}"),
+        Ok(printed) if !printed.contains("of zone w was seen") => {
+            bail!("the witness is alive: {printed}")
+        }
         other => Ok(other.map(drop)),
     })?
 }
@@ -529,13 +542,16 @@ async fn node_without_peer_confirmation_waits_for_a_manual_override() -> anyhow:
     let app = cluster.client_in("app", "b")?.with_deadline(Duration::from_millis(500));
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
-        ensure!(app.create_key(cluster.new_key()?).await.is_err(), "nobody vouches for anybody");
+        ensure!(
+            app.create_key(cluster.new_key()?).await.is_err(),
+            "a write succeeded without peer confirmation"
+        );
         sleep(Duration::from_millis(50)).await;
     }
     for node in &left {
         eventually(|| {
-            let said = cluster.messages(node);
-            ensure!(said.contains("twinkeep recover override"), "{} said: {said}", node.name);
+            let printed = cluster.messages(node);
+            ensure!(printed.contains("twinkeep recover override"), "{} said: {printed}", node.name);
             Ok(())
         })?;
         let socket = cluster.data(node).join("admin.sock").display().to_string();

@@ -86,9 +86,9 @@ async fn healthy_cluster_disables_a_key_everywhere_at_once() -> anyhow::Result<(
             encrypt(node, &key_id).await.context("a new key cannot be used")?;
         }
         let began = Instant::now();
-        let answer = disable(&admin, &key_id).await?;
+        let response = disable(&admin, &key_id).await?;
         took.push(began.elapsed());
-        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        ensure!(response.effective_everywhere, "{:?}", response.pending_in);
         for node in &nodes {
             // The response guarantees this at any node, without `min_state_index`.
             let used = encrypt(&node.any_state(), &key_id).await;
@@ -181,16 +181,16 @@ impl RetryingCaller {
                 min_state_index,
                 ..Default::default()
             };
-            return self.node.sign(patiently(request)).await.map(drop);
+            return self.node.sign(with_long_deadline(request)).await.map(drop);
         }
         let request =
             v1::EncryptRequest { key_id, plaintext: text, min_state_index, ..Default::default() };
-        self.node.encrypt(patiently(request)).await.map(drop)
+        self.node.encrypt(with_long_deadline(request)).await.map(drop)
     }
 
     /// Uses the key as soon as the call can be audited. After a long pause, a node's audit log briefly appears stalled,
     /// and the node refuses all calls for that reason.
-    async fn use_key_on_record(&mut self) -> Result<(), Status> {
+    async fn use_key_once_audited(&mut self) -> Result<(), Status> {
         let began = Instant::now();
         loop {
             match self.use_key().await {
@@ -210,7 +210,7 @@ impl RetryingCaller {
     async fn until_used(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
-            match self.use_key_on_record().await {
+            match self.use_key_once_audited().await {
                 Ok(()) => return Ok(()),
                 Err(status)
                     if status.message().contains("has not heard from a leader")
@@ -224,7 +224,7 @@ impl RetryingCaller {
     }
 
     /// Retries with a key that is disabled everywhere until the node reports that, and ignores other errors.
-    async fn insist(mut self) -> anyhow::Result<()> {
+    async fn retry_until_disabled(mut self) -> anyhow::Result<()> {
         loop {
             let refusal = self.use_key().await.err();
             let status =
@@ -263,7 +263,7 @@ struct LastCalls {
 }
 
 /// Creates a request with a deadline that no round reaches.
-fn patiently<T>(request: T) -> Request<T> {
+fn with_long_deadline<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
     request.set_timeout(Duration::from_secs(50));
     request
@@ -324,10 +324,10 @@ impl Site<'_> {
         let stopped = Instant::now();
         self.signal(round, Signal::STOP)?;
         self.network.map(|network| network.inject(Fault::Isolated(round.cut_off))).transpose()?;
-        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        let response = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
         let answered = Instant::now();
-        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
-        tally.refused += refusals(&at_running).await.context("at once after the answer")?;
+        ensure!(response.effective_everywhere, "{:?}", response.pending_in);
+        tally.refused += refusals(&at_running).await.context("just after the disable returned")?;
         sleep(round.beyond).await;
         let mut dropped = if round.heals_first { self.heal()? } else { 0 };
         self.signal(round, Signal::CONT)?;
@@ -360,10 +360,11 @@ impl Site<'_> {
         } else {
             self.cluster.signal("b", Signal::STOP)?;
         }
-        let answer = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
-        ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
+        let response = disable(&admin, &key_id).await.with_context(|| self.last_messages())?;
+        ensure!(response.effective_everywhere, "{:?}", response.pending_in);
         let calls = callers.iter().cycle().take(BUSY_CALLS * callers.len());
-        let mut under_way: JoinSet<_> = calls.cloned().map(RetryingCaller::insist).collect();
+        let mut under_way: JoinSet<_> =
+            calls.cloned().map(RetryingCaller::retry_until_disabled).collect();
         sleep(BUSY_AFTER).await;
         self.heal()?;
         self.cluster.signal("b", Signal::CONT)?;
@@ -398,7 +399,7 @@ impl Site<'_> {
     fn signal(&self, round: &Round, signal: Signal) -> anyhow::Result<()> {
         let nodes = self.cluster.zone(round.cut_off).zip(round.stopped);
         for (node, _) in nodes.filter(|(_, is_stopped)| *is_stopped) {
-            kill_process(self.cluster.pid(node).context("a node has ended")?, signal)?;
+            kill_process(self.cluster.pid(node).context("a node has exited")?, signal)?;
         }
         Ok(())
     }
@@ -409,12 +410,12 @@ impl Site<'_> {
     }
 
     fn last_messages(&self) -> String {
-        let said = |node: &Node| {
+        let printed = |node: &Node| {
             let messages = self.cluster.messages(node);
             let last: Vec<_> = messages.lines().rev().take(400).collect();
             format!("--- {} said last (newest first):\n{}\n", node.name, last.join("\n"))
         };
-        self.cluster.nodes().iter().map(said).collect()
+        self.cluster.nodes().iter().map(printed).collect()
     }
 }
 
@@ -422,7 +423,7 @@ impl Site<'_> {
 /// calls.
 async fn refusals(callers: &[RetryingCaller]) -> anyhow::Result<usize> {
     let calls = callers.iter().cycle().take(CALLS * callers.len()).cloned();
-    let calls = calls.map(|mut caller| async move { caller.use_key_on_record().await });
+    let calls = calls.map(|mut caller| async move { caller.use_key_once_audited().await });
     let mut refused = 0;
     for result in join_all(calls).await {
         let status = result.err().context("a key was used that is disabled everywhere")?;
@@ -437,7 +438,7 @@ async fn until_fresh(cluster: &Cluster, zone: &str, key_id: &str) -> anyhow::Res
     for node in cluster.zone(zone) {
         let (client, began) = (cluster.client_at("app", node)?, Instant::now());
         while encrypt(&client, key_id).await.is_err() {
-            ensure!(began.elapsed() < FRESH_MAX, "{} serves no more", node.name);
+            ensure!(began.elapsed() < FRESH_MAX, "{} no longer serves", node.name);
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -458,7 +459,7 @@ async fn start<'a>(network: Option<&'a Network>, lease_ms: &str) -> anyhow::Resu
 }
 
 /// Runs rounds in a cluster with freshness leases of the given length.
-async fn make_rounds(
+async fn run_rounds(
     network: Option<&Network>,
     lease_ms: &str,
     rounds: usize,
@@ -480,26 +481,21 @@ async fn make_rounds(
         until_fresh(&site.cluster, round.cut_off, &kept).await?;
     }
     let Tally { cut, stopped, refused, paused, answered } = tally;
-    ensure!(
-        paused > 0 || stopped < STOPS_MIN,
-        "none of {stopped} stops was in the middle of a call"
-    );
+    ensure!(paused > 0 || stopped < STOPS_MIN, "none of {stopped} pauses interrupted a call");
     println!(
-        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} with stopped nodes: all \
-         {refused} calls after the answer were refused; of earlier ones {paused} were paused and then refused, and \
-         {answered} had their result on its way out already"
+        "{rounds} rounds with leases of {lease_ms} ms, {cut} behind packet filters, {stopped} with paused nodes: all {refused} calls after the disable were refused; of earlier ones {paused} were paused and then refused, and {answered} had a response in transit"
     );
     Ok(())
 }
 
 #[test]
 fn node_that_was_cut_off_uses_no_key_that_was_disabled_meanwhile() -> anyhow::Result<()> {
-    among_clients(async |network| make_rounds(network, "1000", cut_rounds()).await)
+    among_clients(async |network| run_rounds(network, "1000", cut_rounds()).await)
 }
 
 #[test]
 fn node_that_was_cut_off_and_has_leases_as_usual_uses_no_disabled_key() -> anyhow::Result<()> {
-    among_clients(async |network| make_rounds(network, "5000", rounds(1)).await)
+    among_clients(async |network| run_rounds(network, "5000", rounds(1)).await)
 }
 
 /// Such a call sees an enabled key when it starts, and a valid lease when it finishes. Only the recheck of the key's
@@ -516,7 +512,7 @@ fn node_that_catches_up_during_a_call_uses_no_key_that_was_disabled_before() -> 
         }
         ensure!(told > 0, "no caller was told that the key is disabled");
         println!(
-            "{told} callers insisted on a disabled key while their node caught up, and got no result"
+            "{told} callers retried a disabled key while their node caught up, and got no result"
         );
         Ok(())
     })
@@ -532,17 +528,20 @@ async fn disable_that_cannot_wait_reports_the_pending_zone_and_its_deadline() ->
     cluster.signal("b", Signal::STOP)?;
     let stopped_ms = unix_ms();
     // Enough for an election and for marking the zone unavailable, and less than the five-second lease.
-    let answer = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
-    ensure!(!answer.effective_everywhere, "nobody could know that");
-    let [pending] = answer.pending_in.as_slice() else {
-        anyhow::bail!("zone b alone is silent, not {:?}", answer.pending_in)
+    let response = disable(&admin.with_deadline(Duration::from_secs(3)), &key_id).await?;
+    ensure!(
+        !response.effective_everywhere,
+        "the disable cannot be effective in the paused zone yet"
+    );
+    let [pending] = response.pending_in.as_slice() else {
+        anyhow::bail!("only zone b is paused, not {:?}", response.pending_in)
     };
     let wait_ms = pending.until_unix_ms.saturating_sub(stopped_ms);
     ensure!(pending.zone == "b" && wait_ms < 7_500, "{pending:?}, {wait_ms} ms after the stop");
     // With a longer deadline, the call waits until the lease has expired, and the zone's nodes then refuse the key.
-    let answer = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
-    ensure!(answer.effective_everywhere, "{:?}", answer.pending_in);
-    ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first answer was too careful");
+    let response = disable(&admin.with_deadline(Duration::from_secs(15)), &key_id).await?;
+    ensure!(response.effective_everywhere, "{:?}", response.pending_in);
+    ensure!(unix_ms() + 100 >= pending.until_unix_ms, "the first response overstated the wait");
     cluster.signal("b", Signal::CONT)?;
     for node in cluster.zone("b") {
         let client = cluster.client_at("app", node)?.any_state();

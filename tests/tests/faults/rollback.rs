@@ -75,7 +75,7 @@ async fn create_keys(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut keys = Vec::new();
     while keys.len() < KEYS {
         let key = app.create_key(cluster.new_key()?).await?.key;
-        keys.push(key.context("the answer has no key")?.key_id);
+        keys.push(key.context("the response has no key")?.key_id);
     }
     Ok(keys)
 }
@@ -121,8 +121,12 @@ async fn check_refused(
         check_kept(cluster, keys).await.context(taken.clone())?;
         bail!(taken);
     };
-    let said = cluster.messages(node).split_off(said_before);
-    ensure!(!status.success() && said.contains("is an older copy"), "{} said: {said}", node.name);
+    let printed = cluster.messages(node).split_off(said_before);
+    ensure!(
+        !status.success() && printed.contains("is an older copy"),
+        "{} said: {printed}",
+        node.name
+    );
     let data = cluster.data(node);
     std::fs::remove_dir_all(&data)?;
     Ok(std::fs::rename(&newest, &data)?)
@@ -284,6 +288,6 @@ async fn node_that_starts_alone_uses_keys_for_their_grace_after_a_manual_overrid
     until_unconfirmed(&cluster, b1).await?;
     let socket = cluster.data(b1).join("admin.sock").display().to_string();
     cluster.twinkeep(&["recover", "override", "--socket", &socket, "--yes"])?;
-    ensure!(encrypt_at(&cluster, b1).await?.state_age_ms > 0, "it passes for fresh");
+    ensure!(encrypt_at(&cluster, b1).await?.state_age_ms > 0, "the node reports itself as fresh");
     Ok(())
 }

@@ -17,7 +17,7 @@ const SPINNERS_PER_CORE: usize = 2;
 /// Calls in flight at each data node.
 const CALLERS: usize = 32;
 /// Enough responses to show that the load reached the nodes: about a dozen per caller. This is not a speed target.
-const ANSWERED_MIN: u64 = 1_500;
+const RESPONSES_MIN: u64 = 1_500;
 
 /// Computes until told to stop.
 fn spin(stop: &AtomicBool) -> u64 {
@@ -31,15 +31,15 @@ fn spin(stop: &AtomicBool) -> u64 {
 }
 
 /// Encrypts until told to stop. An overloaded node may refuse a call with that reason.
-async fn encrypt(client: Client, key_id: String, stop: Arc<AtomicBool>, answered: Arc<AtomicU64>) {
+async fn encrypt(client: Client, key_id: String, stop: Arc<AtomicBool>, served: Arc<AtomicU64>) {
     while !stop.load(Ordering::Relaxed) {
         let request = v1::EncryptRequest {
             key_id: key_id.clone(),
             plaintext: vec![7; 1024].into(),
             ..v1::EncryptRequest::default()
         };
-        let answer: Result<_, Error> = client.encrypt(request).await;
-        answered.fetch_add(u64::from(answer.is_ok()), Ordering::Relaxed);
+        let response: Result<_, Error> = client.encrypt(request).await;
+        served.fetch_add(u64::from(response.is_ok()), Ordering::Relaxed);
     }
 }
 
@@ -49,7 +49,7 @@ async fn slow_leadership_is_stable_while_both_cores_are_busy_for_a_minute() -> a
     cluster.until_mode(ReplicationMode::Sync).await?;
     let before = cluster.status().await?;
     let key_id = cluster.first_key()?;
-    let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let cores = std::thread::available_parallelism()?.get();
     let spinners: Vec<_> = (0..cores * SPINNERS_PER_CORE)
         .map(|_| {
@@ -61,8 +61,8 @@ async fn slow_leadership_is_stable_while_both_cores_are_busy_for_a_minute() -> a
     for node in cluster.data_nodes() {
         let client = cluster.client_at("app", node)?;
         for _ in 0..CALLERS {
-            let (stop, answered) = (Arc::clone(&stop), Arc::clone(&answered));
-            callers.push(tokio::spawn(encrypt(client.clone(), key_id.clone(), stop, answered)));
+            let (stop, served) = (Arc::clone(&stop), Arc::clone(&served));
+            callers.push(tokio::spawn(encrypt(client.clone(), key_id.clone(), stop, served)));
         }
     }
     sleep(BUSY).await;
@@ -73,7 +73,7 @@ async fn slow_leadership_is_stable_while_both_cores_are_busy_for_a_minute() -> a
     for spinner in spinners {
         spinner.join().map_err(|_| anyhow::anyhow!("a spinner panicked"))?;
     }
-    let after = cluster.status().await.context("the cluster does not answer afterwards")?;
+    let after = cluster.status().await.context("the cluster does not respond afterwards")?;
     let leader = (after.leader_node_id, after.term);
     ensure!(
         leader == (before.leader_node_id, before.term),
@@ -85,8 +85,8 @@ async fn slow_leadership_is_stable_while_both_cores_are_busy_for_a_minute() -> a
     );
     let mode = after.replication.context("there is no mode")?.mode();
     ensure!(mode == ReplicationMode::Sync, "{mode:?}");
-    let answered = answered.load(Ordering::Relaxed);
-    ensure!(answered >= ANSWERED_MIN, "the nodes answered only {answered} calls");
-    println!("{} s of both cores busy: {answered} calls, 0 elections", BUSY.as_secs());
+    let served = served.load(Ordering::Relaxed);
+    ensure!(served >= RESPONSES_MIN, "the nodes served only {served} calls");
+    println!("{} s of both cores busy: {served} calls, 0 elections", BUSY.as_secs());
     Ok(())
 }

@@ -15,22 +15,22 @@ const CALLS: u64 = 1_000_000;
 /// Calls in flight: a node's limit for one stream.
 const CALLERS: u64 = 256;
 /// One call in this many is cancelled at a random moment in its first two milliseconds. Half of those complete first.
-const IMPATIENT_ONE_IN: u32 = 50;
+const CANCELLED_ONE_IN: u32 = 50;
 /// Deadline of a call: longer than a failover takes on a busy machine.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 /// The counts of call outcomes.
 #[derive(Default)]
-struct Ends {
+struct Outcomes {
     begun: AtomicU64,
-    answered: AtomicU64,
-    given_up: AtomicU64,
+    served: AtomicU64,
+    cancelled: AtomicU64,
     failed: AtomicU64,
 }
 
-impl Ends {
+impl Outcomes {
     fn sum(&self) -> u64 {
-        [&self.answered, &self.given_up, &self.failed]
+        [&self.served, &self.cancelled, &self.failed]
             .map(|count| count.load(Ordering::Relaxed))
             .iter()
             .sum()
@@ -44,18 +44,18 @@ async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() ->
     // The client starts with one node and discovers the rest, so that nearly all calls share one stream.
     let client = cluster.client("app")?.with_deadline(CALL_LIMIT);
     let key_id = cluster.first_key()?;
-    let ends = Arc::new(Ends::default());
+    let outcomes = Arc::new(Outcomes::default());
     let began = Instant::now();
     let callers: Vec<_> = (0..CALLERS)
-        .map(|seed| tokio::spawn(call(client.clone(), key_id.clone(), seed, Arc::clone(&ends))))
+        .map(|seed| tokio::spawn(call(client.clone(), key_id.clone(), seed, Arc::clone(&outcomes))))
         .collect();
 
     let mut memory = Vec::new();
     let mut killed = 0;
     let mut killings = [20, 45, 70].into_iter().peekable();
-    while ends.sum() < CALLS && !callers.iter().all(tokio::task::JoinHandle::is_finished) {
+    while outcomes.sum() < CALLS && !callers.iter().all(tokio::task::JoinHandle::is_finished) {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let done = ends.sum() * 100 / CALLS;
+        let done = outcomes.sum() * 100 / CALLS;
         if killings.next_if(|at| done >= *at).is_some() {
             let node = cluster.data_nodes().nth(killed).context("a node to kill")?;
             cluster.kill([node])?;
@@ -69,20 +69,25 @@ async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() ->
         caller.await??;
     }
 
-    let [begun, answered, given_up, failed] =
-        [&ends.begun, &ends.answered, &ends.given_up, &ends.failed]
+    let [begun, served, cancelled, failed] =
+        [&outcomes.begun, &outcomes.served, &outcomes.cancelled, &outcomes.failed]
             .map(|count| count.load(Ordering::Relaxed));
     let rate = CALLS as f64 / began.elapsed().as_secs_f64();
     println!(
-        "{begun} calls, {killed} nodes killed: {answered} answered, {given_up} given up, {failed} failed with a \
-         typed error; {rate:.0}/s"
+        "{begun} calls, {killed} nodes killed: {served} served, {cancelled} cancelled, {failed} failed with a typed error; {rate:.0}/s"
     );
-    ensure!(begun == CALLS && answered + given_up + failed == CALLS, "a call ended twice or never");
+    ensure!(
+        begun == CALLS && served + cancelled + failed == CALLS,
+        "a call completed twice or never"
+    );
     ensure!(killed == 3, "{killed} nodes were killed");
     // Killing a node fails no call: another node serves it.
     ensure!(failed == 0, "{failed} calls failed");
-    let expected = CALLS / u64::from(IMPATIENT_ONE_IN);
-    ensure!((expected / 20..=expected * 2).contains(&given_up), "{given_up} calls were given up");
+    let expected = CALLS / u64::from(CANCELLED_ONE_IN);
+    ensure!(
+        (expected / 20..=expected * 2).contains(&cancelled),
+        "{cancelled} calls were cancelled"
+    );
 
     let mean = |range: std::ops::Range<u64>| {
         let some: Vec<_> =
@@ -99,17 +104,22 @@ async fn slow_each_of_a_million_calls_completes_once_while_nodes_are_killed() ->
     Ok(())
 }
 
-async fn call(client: Client, key_id: String, seed: u64, ends: Arc<Ends>) -> Result<(), Error> {
+async fn call(
+    client: Client,
+    key_id: String,
+    seed: u64,
+    outcomes: Arc<Outcomes>,
+) -> Result<(), Error> {
     let mut random = StdRng::seed_from_u64(seed);
     let request = v1::EncryptRequest { key_id, plaintext: "storm".into(), ..Default::default() };
-    while ends.begun.fetch_add(1, Ordering::Relaxed) < CALLS {
+    while outcomes.begun.fetch_add(1, Ordering::Relaxed) < CALLS {
         let calling = client.encrypt(request.clone());
-        let end = if random.random_range(0..IMPATIENT_ONE_IN) == 0 {
+        let end = if random.random_range(0..CANCELLED_ONE_IN) == 0 {
             let patience = Duration::from_micros(random.random_range(0..2000));
             match tokio::time::timeout(patience, calling).await {
                 Ok(result) => result,
                 Err(_) => {
-                    ends.given_up.fetch_add(1, Ordering::Relaxed);
+                    outcomes.cancelled.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
             }
@@ -117,14 +127,14 @@ async fn call(client: Client, key_id: String, seed: u64, ends: Arc<Ends>) -> Res
             calling.await
         };
         match end {
-            Ok(_) => ends.answered.fetch_add(1, Ordering::Relaxed),
+            Ok(_) => outcomes.served.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
                 eprintln!("failed: {error}");
-                ends.failed.fetch_add(1, Ordering::Relaxed)
+                outcomes.failed.fetch_add(1, Ordering::Relaxed)
             }
         };
     }
-    ends.begun.fetch_sub(1, Ordering::Relaxed);
+    outcomes.begun.fetch_sub(1, Ordering::Relaxed);
     Ok(())
 }
 

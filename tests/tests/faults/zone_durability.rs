@@ -70,9 +70,9 @@ async fn create(
 ) -> Vec<KeyId> {
     let mut keys = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let Ok(answer) = client.create_key(request.clone()).await else { continue };
-        if answer.durability() == Durability::EveryZone {
-            keys.extend(answer.key.and_then(|key| key.key_id.parse::<KeyId>().ok()));
+        let Ok(response) = client.create_key(request.clone()).await else { continue };
+        if response.durability() == Durability::EveryZone {
+            keys.extend(response.key.and_then(|key| key.key_id.parse::<KeyId>().ok()));
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -146,7 +146,7 @@ async fn survive_silence_of(
         }
         ensure!(began.elapsed() < WAIT_MAX, "{:?}", created.durability());
     };
-    let key = created.key.context("the answer has no key")?;
+    let key = created.key.context("the response has no key")?;
     let late_ms = stopped_ms.saturating_sub(key.created_unix_ms);
     ensure!(u128::from(late_ms) < PAUSE.as_millis(), "the key is dated {late_ms} ms too early");
     let key_id = key.key_id;
@@ -191,12 +191,9 @@ async fn silent_zone_is_marked_unavailable_and_required_again_after_catching_up(
     cluster.until_mode(ReplicationMode::Sync).await?;
     let [leads, follows] = leaders_zone_first(&cluster).await?;
     let waited = survive_silence_of(&cluster, &follows, &leads).await?;
-    println!("keys are created again {} ms after the other zone fell silent", waited.as_millis());
+    println!("keys are created again {} ms after the other zone was paused", waited.as_millis());
     let [leads, follows] = leaders_zone_first(&cluster).await?;
     let waited = survive_silence_of(&cluster, &leads, &follows).await?;
-    println!(
-        "keys are created again {} ms after the leader's zone fell silent",
-        waited.as_millis()
-    );
+    println!("keys are created again {} ms after the leader's zone was paused", waited.as_millis());
     Ok(())
 }

@@ -67,7 +67,7 @@ impl Fixture {
     }
 
     /// Runs `twinkeep` with space-separated arguments, and returns its output.
-    fn said(&self, words: &str) -> anyhow::Result<String> {
+    fn printed(&self, words: &str) -> anyhow::Result<String> {
         let output = self.twinkeep(&self.arguments(words, ""))?;
         ensure!(output.status.success(), "`{words}`: {}", text(&output.stderr));
         Ok(text(&output.stdout))
@@ -81,7 +81,7 @@ impl Fixture {
         for (name, spec) in
             [("spare-key", "AES_256"), ("ec-key", "EC_P256"), ("hmac-key", "HMAC_256")]
         {
-            let made = self.said(&format!("key create --spec {spec} --output json"))?;
+            let made = self.printed(&format!("key create --spec {spec} --output json"))?;
             let made: Value = serde_json::from_str(&made)?;
             let id = made["key"]["key_id"].as_str().context("no key id")?.to_owned();
             self.put(name, id);
@@ -113,9 +113,9 @@ impl Fixture {
             self.put_path(name, path);
         }
         self.put("address", address);
-        self.said("crypto encrypt --key {key} {message} -o {ciphertext}")?;
-        self.said("crypto sign --key {ec-key} {message} -o {message}.sig")?;
-        self.said("crypto mac --key {hmac-key} {message} -o {message}.mac")?;
+        self.printed("crypto encrypt --key {key} {message} -o {ciphertext}")?;
+        self.printed("crypto sign --key {ec-key} {message} -o {message}.sig")?;
+        self.printed("crypto mac --key {hmac-key} {message} -o {message}.mac")?;
         Ok(())
     }
 
@@ -133,13 +133,13 @@ impl Fixture {
         for (name, path) in &paths {
             self.put_path(name, path);
         }
-        self.said("cluster order --csr {csr} --zone a -o {order}")?;
+        self.printed("cluster order --csr {csr} --zone a -o {order}")?;
         let mut approved = String::new();
         for (name, key) in
             [("operator-1", "{operator-key}"), ("operator-2", "{other-operator-key}")]
         {
             approved +=
-                &self.said(&format!("operator approve --key {key} --name {name} {{order}}"))?;
+                &self.printed(&format!("operator approve --key {key} --name {name} {{order}}"))?;
         }
         std::fs::write(approvals, approved)?;
         // Node ids are sequential: five initial nodes, then one from `cluster admit`, and one from each `dev add-node`.
@@ -150,7 +150,7 @@ impl Fixture {
         for (name, key) in
             [("operator", "{operator-key}"), ("other-operator", "{other-operator-key}")]
         {
-            let public = self.said(&format!("operator key --public {key}"))?.trim().to_owned();
+            let public = self.printed(&format!("operator key --public {key}"))?.trim().to_owned();
             self.put(name, public);
         }
         Ok(())
@@ -228,7 +228,7 @@ impl Fixture {
     ///
     /// `dev up` must not wait for a removed member, or fail with that member's exit message.
     pub(crate) fn removed_member_does_not_stop_the_cluster(&self) -> anyhow::Result<()> {
-        let status = self.said("dev status")?;
+        let status = self.printed("dev status")?;
         ensure!(!status.contains("b-"), "a removed node is still started:\n{status}");
         let again = self.twinkeep(&self.arguments("dev add-node b-json --zone b", ""))?;
         ensure!(text(&again.stderr).contains("was removed"), "{}", text(&again.stderr));

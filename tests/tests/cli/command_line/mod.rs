@@ -42,8 +42,8 @@ async fn every_command_has_help_documents_and_a_clear_error() -> anyhow::Result<
             }
             let output = fixture.run(case, format)?;
             let text = String::from_utf8(output.stdout)?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "`{}` as {format}: {said}{text}", case.path);
+            let printed = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "`{}` as {format}: {printed}{text}", case.path);
             ensure!(!text.trim().is_empty(), "`{}` printed nothing as {format}", case.path);
             if format == "json" {
                 json.insert(case.path, documents(case, &text)?);
@@ -113,8 +113,8 @@ fn refused(fixture: &Fixture, case: &Case) -> anyhow::Result<()> {
         ensure!(err.contains("--help"), "{err}");
         return Ok(());
     }
-    ensure!(first.starts_with("twinkeep"), "it opens with {first}");
-    ensure!(err.lines().count() <= ERROR_LINES_MAX, "it says too much:\n{err}");
+    ensure!(first.starts_with("twinkeep"), "the first line is {first}");
+    ensure!(err.lines().count() <= ERROR_LINES_MAX, "the error is too long:\n{err}");
     ensure!(!err.contains("panicked"), "{err}");
     Ok(())
 }

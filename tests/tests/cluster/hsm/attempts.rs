@@ -95,5 +95,5 @@ async fn password_file_with_a_byte_order_mark_connects() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let password = std::fs::read_to_string(site.cluster.path("hsm/password"))?;
     std::fs::write(site.cluster.path("hsm/edited"), format!("\u{feff}{password}\r\n"))?;
-    site.typed(&super::RECONNECT.replace("hsm/password", "hsm/edited")).map(drop)
+    site.cli(&super::RECONNECT.replace("hsm/password", "hsm/edited")).map(drop)
 }

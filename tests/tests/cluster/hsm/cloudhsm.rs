@@ -17,11 +17,11 @@ async fn connect_key_creation_and_aes_import_follow_the_documented_rules() -> an
     use v1::KeyUsage::{EncryptDecrypt, GenerateVerifyMac, SignVerify};
 
     let site = Site::start().await?;
-    site.typed("instance hsm disconnect hardware --yes --as admin")?;
+    site.cli("instance hsm disconnect hardware --yes --as admin")?;
     let imitate = |file| Shim::imitate(&site.cluster.path(file), Vendor::CloudHsm);
     let shims = [imitate("hsm/hsm-a.toml")?, imitate("hsm/hsm-b.toml")?];
-    site.typed("instance create aws --type HARDWARE --as admin")?;
-    site.typed(
+    site.cli("instance create aws --type HARDWARE --as admin")?;
+    site.cli(
         "instance hsm connect aws --via a=hsm-a --via b=hsm-b --as admin \
          --security-domain hsm/security-domain.pem --password-file hsm/password",
     )?;

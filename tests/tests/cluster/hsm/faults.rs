@@ -17,15 +17,15 @@ async fn faults_of_one_zones_hsm_fail_no_call() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let shim = site.shim("a")?;
     for (what, signal) in [("agents killed", Signal::KILL), ("agents hang", Signal::STOP)] {
-        site.unnoticed(what, async {
+        site.without_failures(what, async {
             site.until_agents(2, &site.signal_agents("a", signal).await?).await
         })
         .await?;
     }
     // Reconnecting resets the backoff.
-    site.typed(RECONNECT)?;
+    site.cli(RECONNECT)?;
     let (tokens, away) = (site.cluster.path("hsm/a/tokens"), site.cluster.path("hsm/a/away"));
-    site.unnoticed("token removed", async {
+    site.without_failures("token removed", async {
         fs::rename(&tokens, &away)?;
         site.until_agents(0, &[]).await?;
         site.app.create_key(site.cluster.new_key()?).await?;
@@ -33,7 +33,7 @@ async fn faults_of_one_zones_hsm_fail_no_call() -> anyhow::Result<()> {
         site.until_agents(2, &[]).await
     })
     .await?;
-    site.unnoticed("session table full after three", async {
+    site.without_failures("session table full after three", async {
         shim.set(&format!("C_OpenSession 4+ fail {CKR_SESSION_COUNT}"))?;
         site.until_agents(2, &site.signal_agents("a", Signal::KILL).await?).await?;
         sleep(Duration::from_secs(1)).await;
@@ -46,7 +46,7 @@ async fn faults_of_one_zones_hsm_fail_no_call() -> anyhow::Result<()> {
         .await
     })
     .await?;
-    site.unnoticed("session table full", async {
+    site.without_failures("session table full", async {
         shim.set(&format!(
             "C_OpenSession 1+ fail {CKR_SESSION_COUNT}\nC_EncryptInit 1+ fail {CKR_SESSION_CLOSED}"
         ))?;
@@ -66,7 +66,7 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
     // The header ends with the version's number.
     of_next_version[23] += 1;
     let seen = site
-        .opens(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })
+        .decrypts(v1::DecryptRequest { ciphertext: of_next_version.into(), ..Default::default() })
         .await;
     ensure!(seen.is_err_and(|error| error.to_string().contains("cannot be decrypted")));
     let (began, refused) = (Instant::now(), AtomicU64::new(0));
@@ -80,7 +80,7 @@ async fn garbage_at_full_speed_opens_no_breaker_for_others() -> anyhow::Result<(
             }
         }
     };
-    site.unnoticed("beside garbage", async {
+    site.without_failures("beside garbage", async {
         join_all((0..64).map(sender)).await;
         let refused = refused.load(Ordering::Relaxed);
         println!("{refused} garbage ciphertexts were refused");
@@ -123,8 +123,8 @@ async fn changed_pin_disconnects_and_is_tried_once_by_a_node_at_most() -> anyhow
     ensure!(matches!(seen, Err(twinkeep_client::Error::Precondition(_))), "{seen:?}");
     ensure!(site.doctor()?.contains("twinkeep instance hsm reconnect"));
     fs::write(site.cluster.path("hsm/password"), "another-one")?;
-    site.typed(RECONNECT)?;
-    site.opens(before).await
+    site.cli(RECONNECT)?;
+    site.decrypts(before).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,14 +158,14 @@ async fn lost_hsms_are_reported_and_stop_only_calls_that_need_them() -> anyhow::
         .await?;
     }
     until(async || {
-        let said = site.doctor()?;
+        let printed = site.doctor()?;
         let is_needed =
-            |zone| said.lines().any(|line| line.starts_with(zone) && line.contains("NO HSM"));
+            |zone| printed.lines().any(|line| line.starts_with(zone) && line.contains("NO HSM"));
         ensure!(
-            said.matches("through hsm-a").count() == 2
+            printed.matches("through hsm-a").count() == 2
                 && is_needed("zone b")
                 && !is_needed("zone a"),
-            "{said}"
+            "{printed}"
         );
         Ok(())
     })
@@ -222,7 +222,7 @@ async fn slow_concurrently_created_keys_become_usable_on_every_node() -> anyhow:
         let key_id = made.key.context("no key")?.key_id;
         anyhow::Ok(v1::EncryptRequest { key_id, plaintext: "text".into(), ..Default::default() })
     };
-    site.unnoticed("keys made at once", async {
+    site.without_failures("keys created concurrently", async {
         for _ in 0..10 {
             for request in try_join_all(nodes.iter().map(make)).await? {
                 for node in &nodes {
@@ -250,8 +250,8 @@ async fn reconnect_goes_to_the_zone_that_has_its_hsm() -> anyhow::Result<()> {
     let other = &tokens[usize::from(leader.zone == "a")];
     fs::rename(other.with_extension("away"), other)?;
     site.app.require_state_index(admin.connect_hsm(site.reconnection()?).await?.state_index);
-    until(async || site.opens(before.clone()).await).await?;
-    site.typed("cluster hsm-seal add").map(drop)
+    until(async || site.decrypts(before.clone()).await).await?;
+    site.cli("cluster hsm-seal add").map(drop)
 }
 
 /// Creates a software instance with a key, and returns an Encrypt request for that key.
@@ -271,8 +271,8 @@ async fn software_encryption(site: &Site) -> anyhow::Result<v1::EncryptRequest> 
 
 async fn is_serving(cluster: &Cluster, node: &str, service: &str) -> anyhow::Result<bool> {
     let mut health = HealthClient::new(cluster.channel(cluster.node(node)?).await?);
-    let answer = health.check(HealthCheckRequest { service: service.to_owned() }).await?;
-    Ok(answer.into_inner().status() == ServingStatus::Serving)
+    let response = health.check(HealthCheckRequest { service: service.to_owned() }).await?;
+    Ok(response.into_inner().status() == ServingStatus::Serving)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -284,18 +284,21 @@ async fn slow_login_outlives_a_stopped_node_for_a_limited_time() -> anyhow::Resu
     site.signal_agents("b", Signal::KILL).await?;
     until(async || (shim.delays() == 2).then_some(()).context("zone b does not log in")).await?;
     let node = site.cluster.node("b2")?;
-    let parent = site.cluster.pid(node).context("the node has ended")?;
+    let parent = site.cluster.pid(node).context("the node has exited")?;
     let mut processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
     let agent =
         processes.find(|one| parent_of(one) == Some(parent.as_raw_pid())).context("no agent")?;
 
     kill_process(parent, Signal::TERM)?;
-    until(async || site.cluster.pid(node).is_none().then_some(()).context("the node stays"))
-        .await?;
+    until(async || {
+        site.cluster.pid(node).is_none().then_some(()).context("the node is still running")
+    })
+    .await?;
     // Longer than an agent takes to notice that its node has stopped, and well within its grace period.
     sleep(Duration::from_secs(2)).await;
     ensure!(parent_of(&agent).is_some(), "the agent was killed within its login");
-    until(async || parent_of(&agent).is_none().then_some(()).context("the agent stays")).await
+    until(async || parent_of(&agent).is_none().then_some(()).context("the agent is still running"))
+        .await
 }
 
 /// Takes a process's directory in /proc (`proc_pid_stat(5)`); returns `None` if the process has exited.

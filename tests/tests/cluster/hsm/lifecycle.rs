@@ -86,11 +86,9 @@ async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
     let before = site.encrypt().await?;
     let samples = Sample::all(&site).await?;
     let kinds = samples.len();
+    ensure!(site.cli("instance hsm disconnect hardware --yes --as admin")?.contains("everywhere"));
     ensure!(
-        site.typed("instance hsm disconnect hardware --yes --as admin")?.contains("everywhere")
-    );
-    ensure!(
-        site.opens(before.clone())
+        site.decrypts(before.clone())
             .await
             .is_err_and(|error| error.to_string().contains("DISCONNECTED"))
     );
@@ -98,22 +96,22 @@ async fn keys_survive_disconnect_restart_and_a_wrong_credential() -> anyhow::Res
     site.cluster.start_all()?;
 
     let shims = [site.shim("a")?, site.shim("b")?];
-    let foreign = site.typed(&format!("{RECONNECT} --security-domain callers/endpoint-root.pem"));
+    let foreign = site.cli(&format!("{RECONNECT} --security-domain callers/endpoint-root.pem"));
     ensure!(foreign.is_err_and(|error| error.to_string().contains("another security domain")));
-    let named = site.typed(&format!("{RECONNECT} --user payments"));
+    let named = site.cli(&format!("{RECONNECT} --user payments"));
     ensure!(named.is_err_and(|error| error.to_string().contains("no named users")));
-    let Err(refused) = site.typed(&RECONNECT.replace("hsm/password", "cluster-id")) else {
-        bail!("a wrong password was taken")
+    let Err(refused) = site.cli(&RECONNECT.replace("hsm/password", "cluster-id")) else {
+        bail!("a wrong password was accepted")
     };
     println!("{refused}");
     ensure!(refused.to_string().contains("CKR_PIN_INCORRECT"));
     ensure!(shims.iter().map(Shim::logins).sum::<u64>() == 1);
-    println!("{}", site.typed(RECONNECT)?);
+    println!("{}", site.cli(RECONNECT)?);
     site.cluster.until_caught_up().await?;
     for sample in samples {
         ensure!(sample.holds(&site.app).await?);
     }
-    site.opens(before).await?;
+    site.decrypts(before).await?;
 
     let listed = site.pkcs11_tool("--list-objects")?;
     let keys =
@@ -138,7 +136,7 @@ async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_
     for zone in ["a", "b"] {
         site.shim(zone)?.set("C_Login 1+ delay 2500")?;
     }
-    site.unnoticed("new password", async {
+    site.without_failures("new password", async {
         admin.connect_hsm(site.reconnection()?).await?;
         site.until_agents(2, &former).await
     })
@@ -146,7 +144,7 @@ async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_
     until(async || {
         ensure!(
             former.iter().all(|agent| test_kill_process(*agent).is_err()),
-            "previous agents live on"
+            "previous agents are still running"
         );
         Ok(())
     })
@@ -157,10 +155,10 @@ async fn slow_new_password_fails_no_call_though_logins_take_longer_than_callers_
 async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed()
 -> anyhow::Result<()> {
     let site = Site::start().await?;
-    site.typed(&format!("{RECONNECT} --rotate-after 1000"))?;
+    site.cli(&format!("{RECONNECT} --rotate-after 1000"))?;
     let before = site.encrypt().await?;
     let describe = v1::DescribeKeyRequest { key_id: site.key_id.clone(), ..Default::default() };
-    site.unnoticed(
+    site.without_failures(
         "rotation",
         until(async || {
             ensure!(site.app.describe_key(describe.clone()).await?.versions.len() > 1);
@@ -177,22 +175,22 @@ async fn slow_key_at_its_usage_limit_is_rotated_and_only_orphans_are_destroyed()
         site.key_id
     ))?;
     let first = &site.app.describe_key(describe).await?.versions[0].version_id;
-    let listed = site.typed("instance hsm orphans hardware")?;
+    let listed = site.cli("instance hsm orphans hardware")?;
     ensure!(listed.contains(orphan) && !listed.contains(first), "{listed}");
     // A new leader deletes orphaned objects.
     let leader = site.cluster.until_mode(v1::ReplicationMode::Sync).await?;
-    site.typed(&format!("zone drain {}", leader.zone))?;
+    site.cli(&format!("zone drain {}", leader.zone))?;
     let has_told = |node| site.cluster.messages(node).contains("belong to no key");
     until(async || {
-        site.cluster.data_nodes().any(has_told).then_some(()).context("nobody tells of the orphan")
+        site.cluster.data_nodes().any(has_told).then_some(()).context("no node reports the orphan")
     })
     .await?;
     let destroy =
-        |object: &str| site.typed(&format!("instance hsm destroy-orphan hardware {object} --yes"));
+        |object: &str| site.cli(&format!("instance hsm destroy-orphan hardware {object} --yes"));
     ensure!(destroy(first).is_err_and(|error| error.to_string().contains("does not exist")));
     destroy(orphan)?;
-    ensure!(!site.typed("instance hsm orphans hardware")?.contains(orphan));
-    site.opens(before).await
+    ensure!(!site.cli("instance hsm orphans hardware")?.contains(orphan));
+    site.decrypts(before).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,9 +198,9 @@ async fn hsm_unseals_a_node_without_passphrase_and_gets_a_wrong_password_once() 
 {
     let site = Site::start().await?;
     let (node, before) = (site.cluster.node("b2")?, site.encrypt().await?);
-    ensure!(!site.typed("cluster hsm-seal add")?.contains("previous"));
+    ensure!(!site.cli("cluster hsm-seal add")?.contains("previous"));
     site.cluster.until_caught_up().await?;
-    ensure!(site.typed("cluster hsm-seal add")?.contains("the previous key"));
+    ensure!(site.cli("cluster hsm-seal add")?.contains("the previous key"));
     site.cluster.kill([node])?;
     let path = site.cluster.path("b2/twinkeepd.toml");
     let config = fs::read_to_string(&path)?;
@@ -225,13 +223,16 @@ async fn concurrent_imports_get_a_single_attempt() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let garbage = begin_import(&site).await?;
     let answers = join_all((0..16).map(|_| site.app.import_key(garbage.clone()))).await;
-    let said = format!("{answers:?}");
+    let printed = format!("{answers:?}");
     ensure!(
-        ["does not unwrap", "is not reserved"].map(|text| said.matches(text).count()) == [1, 15],
-        "{said}"
+        ["does not unwrap", "is not reserved"].map(|text| printed.matches(text).count()) == [1, 15],
+        "{printed}"
     );
     until(async || {
-        ensure!(!site.pkcs11_tool("--list-objects")?.contains("RSA"), "the wrapping key stays");
+        ensure!(
+            !site.pkcs11_tool("--list-objects")?.contains("RSA"),
+            "the wrapping key still exists"
+        );
         Ok(())
     })
     .await
@@ -243,9 +244,12 @@ async fn import_reports_the_death_of_its_agent() -> anyhow::Result<()> {
     for zone in ["a", "b"] {
         site.shim(zone)?.set("C_UnwrapKey 1 exit")?;
     }
-    site.typed(RECONNECT)?;
-    let said = format!("{:?}", site.app.import_key(begin_import(&site).await?).await);
-    ensure!(said.contains("start a new import") && said.contains("the agent has ended"), "{said}");
+    site.cli(RECONNECT)?;
+    let printed = format!("{:?}", site.app.import_key(begin_import(&site).await?).await);
+    ensure!(
+        printed.contains("start a new import") && printed.contains("the agent has ended"),
+        "{printed}"
+    );
     Ok(())
 }
 
@@ -265,14 +269,14 @@ pub(super) async fn begin_import(site: &Site) -> anyhow::Result<v1::ImportKeyReq
 async fn status_goes_from_creating_through_enabled_to_disabled() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let status = || site.json("instance hsm status payments");
-    site.typed("instance create payments --type HARDWARE --as admin")?;
+    site.cli("instance create payments --type HARDWARE --as admin")?;
     site.cluster.until_caught_up().await?;
     assert_eq!(status()?["shown_as"], "Creating");
     let assign = "instance hsm assign payments --via a=hsm-a --via b=hsm-b --as admin";
-    ensure!(site.typed(assign).is_err_and(|error| error.to_string().contains("IN_USE")));
+    ensure!(site.cli(assign).is_err_and(|error| error.to_string().contains("IN_USE")));
     let assigned = site.json(&format!("{assign} --user payments"))?;
     assert_eq!(assigned["assignment"]["user"], "payments");
-    site.typed(
+    site.cli(
         "instance hsm connect payments --via a=hsm-a --via b=hsm-b --user kmsuser --as admin \
          --security-domain hsm/security-domain.pem --password-file hsm/password",
     )?;
@@ -280,7 +284,7 @@ async fn status_goes_from_creating_through_enabled_to_disabled() -> anyhow::Resu
     assert_eq!(connected["assignment"]["user"], "kmsuser");
     assert_eq!(connected["shown_as"], "Enabled");
     assert_eq!(connected["endpoints"][0]["domain_checked"], true);
-    site.typed("instance hsm disconnect payments --yes --as admin")?;
+    site.cli("instance hsm disconnect payments --yes --as admin")?;
     assert_eq!(status()?["shown_as"], "Disabled");
     Ok(())
 }
@@ -288,7 +292,7 @@ async fn status_goes_from_creating_through_enabled_to_disabled() -> anyhow::Resu
 #[tokio::test]
 async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
     let site = Site::start().await?;
-    site.typed("instance create other --as admin")?;
+    site.cli("instance create other --as admin")?;
     let id = site.cluster.first_instance()?;
     for command in [
         "instance describe",
@@ -296,9 +300,9 @@ async fn instance_is_found_by_its_name() -> anyhow::Result<()> {
         "key list --instance",
         "access grant billing --role KEY_USER --as admin --instance",
     ] {
-        let answer = site.json(&format!("{command} hardware"))?.to_string();
-        assert!(answer.contains(&id), "{command}: {answer}");
-        let refusal = site.typed(&format!("{command} hardwear")).unwrap_err();
+        let response = site.json(&format!("{command} hardware"))?.to_string();
+        assert!(response.contains(&id), "{command}: {response}");
+        let refusal = site.cli(&format!("{command} hardwear")).unwrap_err();
         assert!(
             format!("{refusal:#}").contains("twinkeep instance list"),
             "{command}: {refusal:#}"
@@ -312,5 +316,5 @@ async fn empty_name_disconnects_no_instance() -> anyhow::Result<()> {
     let site = Site::start().await?;
     let line = ["instance", "hsm", "disconnect", "", "--yes", "--as", "admin"];
     assert_eq!(site.cluster.try_twinkeep(&line)?.status.code(), Some(2));
-    site.opens(site.encrypt().await?).await
+    site.decrypts(site.encrypt().await?).await
 }

@@ -42,12 +42,12 @@ impl Site {
         Ok(Self { app: cluster.client_in("app", "a")?, key_id: cluster.first_key()?, cluster })
     }
 
-    fn typed(&self, line: &str) -> anyhow::Result<String> {
+    fn cli(&self, line: &str) -> anyhow::Result<String> {
         self.cluster.twinkeep(&line.split(' ').collect::<Vec<_>>())
     }
 
     fn json(&self, line: &str) -> anyhow::Result<serde_json::Value> {
-        Ok(serde_json::from_str(&self.typed(&format!("{line} --output json"))?)?)
+        Ok(serde_json::from_str(&self.cli(&format!("{line} --output json"))?)?)
     }
 
     /// Returns what the doctor prints, whatever its exit code.
@@ -99,7 +99,7 @@ impl Site {
         })
     }
 
-    async fn opens(&self, request: v1::DecryptRequest) -> anyhow::Result<()> {
+    async fn decrypts(&self, request: v1::DecryptRequest) -> anyhow::Result<()> {
         ensure!(self.app.decrypt(request).await?.plaintext == "text");
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Site {
         let (seen, ended) = (Mutex::new(Seen::new()), std::sync::OnceLock::new());
         let caller = async |_| {
             while ended.get().is_none() {
-                let result = async { self.opens(self.encrypt().await?).await }.await;
+                let result = async { self.decrypts(self.encrypt().await?).await }.await;
                 let outcome = result.map_or_else(|error| error.to_string(), |()| OK.to_owned());
                 *seen.lock().expect("no caller panics").entry(outcome).or_default() += 1;
                 sleep(Duration::from_millis(5)).await;
@@ -165,7 +165,7 @@ impl Site {
         Ok(seen)
     }
 
-    async fn unnoticed(
+    async fn without_failures(
         &self,
         what: &str,
         fault: impl Future<Output = anyhow::Result<()>>,
