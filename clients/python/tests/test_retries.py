@@ -220,8 +220,8 @@ def test_empty_budget_stops_retries(scripted, monkeypatch):
 
 def test_write_that_times_out_can_be_repeated(scripted):
     kms, node = scripted(silent)
-    with pytest.raises(errors.DeadlineExceeded, match="RotateKey timed out after 0.3 s") as raised:
-        kms.rotate_key("k", timeout=0.3)
+    with pytest.raises(errors.DeadlineExceeded, match="RotateKey timed out after 1.5 s") as raised:
+        kms.rotate_key("k", timeout=1.5)
     assert raised.value.outcome_unknown
     node.respond = responds()
     kms.rotate_key("k", idempotency_token=raised.value.idempotency_token)

@@ -184,7 +184,8 @@ async fn cluster_that_lost_every_node_is_restored_from_a_snapshot_and_the_recove
 
     // Without keys, the file reveals only its cluster, its age and its size.
     let bytes = std::fs::read(&files.saved)?;
-    for readable in ["operator-1", "127.0.1.", "zone", "app"] {
+    // Shorter names could occur in the ciphertext by chance.
+    for readable in ["operator-1", "127.0.1.", "zone", "admin"] {
         ensure!(!contains(&bytes, readable), "the file shows {readable:?}");
     }
     let verified = files.run("verify", 2, &[])?;

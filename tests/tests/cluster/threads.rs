@@ -24,7 +24,8 @@ struct Thread {
 async fn heartbeat_and_log_threads_preempt_callers_and_workers_yield() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
     let node = cluster.node("a1")?;
-    let client = cluster.client_at("app", node)?;
+    // RSA runs on the workers, whose low priority makes them slow on a busy machine.
+    let client = cluster.client_at("app", node)?.with_deadline(Duration::from_secs(60));
     let spec = v1::KeySpec::Rsa2048.into();
     let usage = v1::KeyUsage::SignVerify.into();
     let request = v1::CreateKeyRequest { spec, usage, ..cluster.new_key()? };

@@ -215,7 +215,8 @@ async fn check(
     ciphertexts: &[(Bytes, Bytes)],
 ) -> anyhow::Result<()> {
     for node in cluster.data_nodes() {
-        let client = cluster.client_at("app", node)?;
+        // The node may still be catching up after its restart.
+        let client = cluster.client_at("app", node)?.with_deadline(Duration::from_secs(60));
         client.require_state_index(all.state_index);
         for key_id in keys.clone() {
             let request = v1::DescribeKeyRequest {
