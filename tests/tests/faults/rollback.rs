@@ -27,7 +27,7 @@ const KINDS: [(Disk, Others); 6] = [
 /// Keys that are created at a time.
 const KEYS: usize = 10;
 /// Longest wait for the node to exit.
-const REFUSAL_MAX: Duration = Duration::from_secs(60);
+const REFUSAL_MAX: Duration = Duration::from_secs(30);
 /// Time for heartbeats to tell every node what the others have acknowledged.
 const KNOWN_AFTER: Duration = Duration::from_millis(300);
 /// Ample time for a node to get a freshness lease and persist it. The grace period counts from that lease.

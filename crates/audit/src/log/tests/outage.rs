@@ -11,7 +11,7 @@ fn setup() -> (Arc<Disk>, LogDirectory, Log) {
     (disk, directory, log)
 }
 
-/// Opens a log whose disk hangs and whose clock the test turns.
+/// Opens a log whose disk hangs and whose clock the test advances.
 fn hanging(options: &Options) -> (Arc<Disk>, Arc<ManualClock>, LogDirectory, Log) {
     let (disk, clock) = (Arc::new(Disk::default()), Arc::new(ManualClock::default()));
     let directory = directory();
