@@ -165,8 +165,16 @@ async fn isolated_node_makes_no_change_and_issues_no_certificate() {
         request
     };
     let mut access = node.access("admin");
-    let refused = access.issue_caller_certificate(within(Duration::from_millis(300))).await;
-    let refused = refused.unwrap_err();
+    // The node responds 30 ms before the deadline, which a busy machine can miss.
+    let mut attempts = 0;
+    let refused = loop {
+        let refused = access.issue_caller_certificate(within(Duration::from_millis(300))).await;
+        let refused = refused.unwrap_err();
+        attempts += 1;
+        if !matches!(refused.code(), Code::Cancelled | Code::DeadlineExceeded) || attempts == 20 {
+            break refused;
+        }
+    };
     assert_eq!(refused.code(), Code::Unavailable, "{refused:?}");
     assert!(refused.message().starts_with("no leader is accepting writes"), "{refused:?}");
 

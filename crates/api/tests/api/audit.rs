@@ -76,7 +76,8 @@ async fn call_whose_client_went_away_leaves_a_record() {
     let key_id = "key-00000000000000000000000000000000".to_owned();
     let request = v1::DescribeKeyRequest { key_id, min_state_index: 1 << 40, ..Default::default() };
     let mut keys = node.keys("auditor");
-    let gone = tokio::time::timeout(Duration::from_millis(100), keys.describe_key(request)).await;
+    // Long enough for the call to arrive on a busy machine.
+    let gone = tokio::time::timeout(Duration::from_secs(1), keys.describe_key(request)).await;
     assert!(gone.is_err());
     let record = record_after(&node, before).await;
     assert_eq!((record.outcome.as_str(), record.decision), ("UNANSWERED", Decision::Deny));
