@@ -26,8 +26,6 @@
 //! deadlines.
 
 mod asymmetric;
-#[cfg(test)]
-mod costs;
 mod ec;
 pub(crate) mod ecdh;
 mod ed25519;
@@ -124,8 +122,7 @@ fn probe_key() -> Result<KeyHandle, Error> {
 }
 
 /// Tells whether the private half takes longer than a polling thread may be kept: RSA, and the
-/// curves that aws-lc has in no such assembly as P-256. The ignored test in `costs.rs` prints the
-/// figures.
+/// curves that aws-lc has in no such assembly as P-256.
 const fn is_slow_in_private(spec: KeySpec) -> bool {
     spec.is_asymmetric() && !matches!(spec, KeySpec::EcP256 | KeySpec::Ed25519)
 }
