@@ -48,12 +48,12 @@ impl AccessKey {
     }
 
     /// Counts a caller's AccessKeys that are not revoked.
-    pub(crate) fn active_count(state: &impl Read, caller: &CallerName) -> Result<usize, Fault> {
+    pub(crate) fn active_count(state: &dyn Read, caller: &CallerName) -> Result<usize, Fault> {
         Ok(Self::matches(state, &active_term(caller), usize::MAX)?.len())
     }
 
     /// Reads the `limit` AccessKeys that were revoked first.
-    pub(crate) fn first_revoked(state: &impl Read, limit: usize) -> Result<Vec<Self>, Fault> {
+    pub(crate) fn first_revoked(state: &dyn Read, limit: usize) -> Result<Vec<Self>, Fault> {
         Self::lookup(state, REVOKED, limit)
     }
 

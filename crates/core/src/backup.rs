@@ -156,7 +156,7 @@ impl Backups {
     }
 
     /// Pauses the schedule of a restored cluster.
-    pub(crate) fn pause(state: &mut impl Write) -> Result<(), Fault> {
+    pub(crate) fn pause(state: &mut dyn Write) -> Result<(), Fault> {
         let mut backups = Self::current(state)?;
         if let Some(schedule) = &mut backups.schedule {
             schedule.is_paused = true;
@@ -287,7 +287,7 @@ impl LogBackup {
         self.complete_ms.abs_diff(now_ms) / 1000
     }
 
-    pub(crate) fn delete(state: &mut impl Write) {
+    pub(crate) fn delete(state: &mut dyn Write) {
         state.delete(Self::TABLE, &Self::row(&()));
     }
 }

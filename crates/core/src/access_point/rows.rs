@@ -160,7 +160,7 @@ impl<T: Definition> Indexed for DefinitionRow<T::Name, T> {
 impl Catalog {
     /// Reads the part that an edit concerns: the definition that it names, those that depend on that
     /// one, and all that these and the edit use.
-    pub(crate) fn around(state: &impl Read, edit: &AccessPointEdit) -> Result<Self, Fault> {
+    pub(crate) fn around(state: &dyn Read, edit: &AccessPointEdit) -> Result<Self, Fault> {
         let mut points = BTreeSet::<CallerName>::new();
         let mut policies = BTreeSet::<PolicyName>::new();
         let mut rules = BTreeSet::<NetworkRuleName>::new();
@@ -196,13 +196,13 @@ impl Catalog {
 }
 
 /// Returns the names of the definitions that use another one.
-fn users<T: Definition>(state: &impl Read, used: &str) -> Result<BTreeSet<T::Name>, Fault> {
+fn users<T: Definition>(state: &dyn Read, used: &str) -> Result<BTreeSet<T::Name>, Fault> {
     let rows = Row::<T>::lookup(state, &name_term(used), usize::MAX)?;
     Ok(rows.into_iter().map(|row| row.name).collect())
 }
 
 fn load_each<T: Definition>(
-    state: &impl Read,
+    state: &dyn Read,
     names: BTreeSet<T::Name>,
 ) -> Result<BTreeMap<T::Name, T>, Fault> {
     let mut found = BTreeMap::new();

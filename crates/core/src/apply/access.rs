@@ -10,7 +10,7 @@ use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::policy::{Attachments, Usage};
 use crate::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record};
-use crate::state::{Fault, Table, Write};
+use crate::state::{Fault, Table};
 use crate::tenancy::{self, BindingChange, BindingEdit, Defaults, scope_of, scopes_of};
 
 /// Returns what the rows start with that list the bindings which an instance sponsors and which
@@ -36,7 +36,7 @@ fn check_found(found: Option<Revision>, expected: Option<Revision>) -> Result<()
     if found == expected { Ok(()) } else { Err(Refusal::RevisionMismatch { expected, found }) }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn set_binding(
         &mut self,
         (caller, grants): (CallerName, Vec<Grant>),

@@ -6,12 +6,11 @@ use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::{Indexed as _, has_indexes};
 use crate::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
-use crate::state::Write;
 
 /// Most old records that one creation removes, from cluster version 16.
 const PURGED_MAX: usize = 8;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn access_key(
         &mut self,
         change: AccessKeyChange,

@@ -14,14 +14,14 @@ use crate::id::{InstanceId, Revision};
 use crate::outcome::{Applied, Refusal};
 use crate::record::Record as _;
 use crate::record::index::{Indexed as _, load_number, store_number};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// Returns the row with the log index of a scope's last deletion.
 fn deletion_row(scope: InstanceId) -> Vec<u8> {
     [b"access-point-deleted/".as_slice(), scope.as_bytes()].concat()
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn edit_definition(
         &mut self,
         edit: &AccessPointEdit,

@@ -16,7 +16,7 @@ use crate::outcome::{Applied, Refusal};
 use crate::policy::{CallerPolicy, PolicyLocation, Target, Usage};
 use crate::record::index::Indexed as _;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, Record};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// The writes that follow from a change to the catalog. They are checked together, because a
 /// refusal must change nothing.
@@ -28,7 +28,7 @@ struct Plan {
     sizes: Vec<(PolicyLocation, Option<u64>, Option<u64>)>,
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn access_point(
         &mut self,
         AccessPointChange { edit, expected, as_of }: AccessPointChange,

@@ -7,9 +7,9 @@ use crate::lifecycle::{
 };
 use crate::outcome::Refusal;
 use crate::record::{KeyRecord, Record, shared_name};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn add_alias(&mut self, key: &mut KeyRecord, name: AliasName) -> Result<(), Stop> {
         if InstanceAlias::load(self.state, &(key.instance, name.clone()))?.is_some() {
             return Err(LifecycleRefusal::AliasExists(name).into());

@@ -13,10 +13,10 @@ use crate::record::{
     ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, SealedRecord,
 };
 use crate::rules::{BucketOwner, check_overlap};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 use crate::topology::{NodeRole, Standing};
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn audit(
         &mut self,
         change: AuditChange,

@@ -8,9 +8,8 @@ use crate::id::Incarnation;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{ClusterRecord, ClusterVersion, Record, RestoreRecord, SealedRecord};
 use crate::rules::{BucketOwner, check_overlap};
-use crate::state::Write;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn backup(
         &mut self,
         BackupChange { edit, expected }: BackupChange,

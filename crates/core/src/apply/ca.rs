@@ -6,9 +6,8 @@ use crate::id::Revision;
 use crate::lifecycle::Erasure;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
-use crate::state::Write;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn change_cas(
         &mut self,
         CaChange { edit, expected }: CaChange,

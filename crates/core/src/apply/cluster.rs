@@ -11,7 +11,7 @@ use crate::rate_limit::{RateLimits, RateLimitsRecord};
 use crate::record::{Admission, ClusterRecord, ClusterVersion, NodeRecord, Record, Reservation};
 use crate::replication::set_usable_up_to;
 use crate::root::RootState;
-use crate::state::{Fault, Read, Table, Write};
+use crate::state::{Fault, Read, Table};
 use crate::timing::TimingProfile;
 use crate::topology::{NodeRole, Standing, check_join};
 
@@ -31,7 +31,7 @@ pub fn has_backlog(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
         || RotationRewind::load(state, &())?.is_some())
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn genesis(&mut self, genesis: Genesis) -> Done {
         let NodeRecord { role, standing, placement, .. } = &genesis.node;
         if *role != NodeRole::Data || *standing != Standing::Voter {

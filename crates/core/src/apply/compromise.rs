@@ -20,9 +20,9 @@ use crate::policy::{PolicyLocation, Target};
 use crate::record::index::Indexed as _;
 use crate::record::{Binding, Pages, Record, RecordKind, SealedRecord};
 use crate::root::{Reset, RootRefusal, Staged};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     /// Checks a ceremony's CAs and certificate against its order, and reserves the CAs' generation.
     /// Writes only if it succeeds.
     pub(super) fn stage_reset(&mut self, staged: &Staged) -> Result<(), Stop> {

@@ -10,9 +10,9 @@ use crate::record::{InstanceRecord, Record};
 use crate::secret::{
     AdminUses, Connection, Database, RotationRefusal, Secret, SecretCount, SecretRefusal,
 };
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn change_connection(
         &mut self,
         id: (InstanceId, ConnectionName),

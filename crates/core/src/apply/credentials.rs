@@ -11,14 +11,14 @@ use crate::id::Revision;
 use crate::name::{CallerName, IssuerName};
 use crate::outcome::{Applied, Refusal};
 use crate::record::{ClusterRecord, Record};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// Most expired records that one new credential removes.
 const PRUNED_MAX: usize = 16;
 /// Most credentials that one clock tick examines.
 const SWEPT_MAX: usize = 64;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn credential(
         &mut self,
         change: CredentialChange,

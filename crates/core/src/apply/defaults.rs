@@ -6,13 +6,13 @@ use super::Apply;
 use crate::id::InstanceId;
 use crate::name::CallerName;
 use crate::record::{Binding, InstanceRecord, Record};
-use crate::state::{Fault, Table, Write};
+use crate::state::{Fault, Table};
 use crate::tenancy::{self, no_defaults_row};
 
 /// Bindings that the upgrade reads at a time.
 const UPGRADE_ROWS: usize = 256;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     /// Follows a cluster admin's change of a caller's access: adds the instances that it `granted`,
     /// and removes those without access. The last ones stay, or another tenant's grant would take
     /// over the caller's names between a revocation and the next grant.

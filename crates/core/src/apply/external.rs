@@ -16,7 +16,6 @@ use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus,
     Origin, Record, SealedRecord,
 };
-use crate::state::Write;
 
 impl From<ExternalRefusal> for Stop {
     fn from(refusal: ExternalRefusal) -> Self {
@@ -24,7 +23,7 @@ impl From<ExternalRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn external(
         &mut self,
         change: ExternalChange,

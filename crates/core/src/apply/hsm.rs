@@ -15,7 +15,6 @@ use crate::record::{
     Reservation, SealKind, SealRecord, SealedRecord, UsageCounter,
 };
 use crate::rules::numbering::next_key_version;
-use crate::state::Write;
 
 impl From<HsmRefusal> for Stop {
     fn from(refusal: HsmRefusal) -> Self {
@@ -23,7 +22,7 @@ impl From<HsmRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn hsm(
         &mut self,
         change: HsmChange,

@@ -6,9 +6,9 @@ use crate::access_point::ClientKey;
 use crate::audit::Destination;
 use crate::record::index::Indexed as _;
 use crate::record::{InstanceRecord, Reservation};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn build_indexes(&mut self) -> Result<(), Fault> {
         InstanceRecord::build_index(self.state)?;
         Reservation::build_index(self.state)?;

@@ -17,7 +17,6 @@ use crate::record::{
     ClusterRecord, Holding, InstanceEvent, InstanceKind, InstanceRecord, InstanceStatus, Record,
     SealedRecord,
 };
-use crate::state::Write;
 use crate::tag::TAGS_MAX;
 
 impl From<InstanceRefusal> for Stop {
@@ -26,7 +25,7 @@ impl From<InstanceRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn edit_network(
         &mut self,
         edit: NetworkEdit,

@@ -11,12 +11,11 @@ use crate::record::{
     ClusterRecord, ClusterVersion, Holding, InstanceKind, InstanceRecord, InstanceStatus, Record,
     RecordKind,
 };
-use crate::state::Write;
 
 /// Most instances of a cluster, not counting released ones.
 const INSTANCES_MAX: u64 = 4096;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn create_instance(
         &mut self,
         new: CreateInstance,

@@ -5,9 +5,8 @@ use crate::create::{ImportedVersion, KeyHistory, KeySetup};
 use crate::lifecycle::{Due, Rotation};
 use crate::outcome::Refusal;
 use crate::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind};
-use crate::state::Write;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     /// Completes the records of a new key, which the caller must store. A refusal writes nothing.
     pub(super) fn set_up(
         &mut self,

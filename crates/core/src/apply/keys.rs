@@ -17,9 +17,9 @@ use crate::record::{
     KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
 };
 use crate::rules::numbering::next_key_version;
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     /// Records a key. Keys in an HSM and imported keys come with an `origin`.
     pub(super) fn create_key(
         &mut self,

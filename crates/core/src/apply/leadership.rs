@@ -9,10 +9,10 @@ use crate::record::{
     ClusterRecord, ClusterVersion, LeadershipRecord, NodeRecord, Record, ReplicationRecord,
 };
 use crate::replication::Mode;
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 use crate::topology::{NodeRole, Standing};
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn set_leadership(
         &mut self,
         to: Leadership,

@@ -12,7 +12,7 @@ use crate::outcome::{Applied, Refusal};
 use crate::policy::Subject;
 use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record};
 use crate::secret::KeySecretCount;
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 use crate::tag::{KEY_TAGS_MAX, TAGS_MAX};
 
 impl From<LifecycleRefusal> for Stop {
@@ -46,7 +46,7 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn lifecycle(
         &mut self,
         change: LifecycleChange,

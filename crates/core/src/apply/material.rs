@@ -16,9 +16,9 @@ use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Origin, Record,
     RecordKind, SealedRecord,
 };
-use crate::state::{Fault, Table, Write};
+use crate::state::{Fault, Table};
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn begin_import(&mut self, new: &OpenImport) -> Result<(), Stop> {
         let now = now_ms(self.state)?;
         let all = OpenImport::list(

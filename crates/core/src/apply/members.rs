@@ -14,10 +14,10 @@ use crate::record::{
     Admission, ClusterRecord, ClusterVersion, InstanceRecord, NodeRecord, Record, RecoveryRecord,
 };
 use crate::rules::{moved, reserved};
-use crate::state::{Fault, Read, Write};
+use crate::state::{Fault, Read};
 use crate::topology::{NodeRole, Standing, check_join, check_voters};
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn admit_node(
         &mut self,
         order: AdmissionOrder,

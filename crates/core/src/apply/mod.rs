@@ -77,7 +77,7 @@ pub struct Trust {
 /// # Errors
 /// [`Fault`] when the store fails; the transaction must then be dropped and the node stopped.
 pub fn apply_entry(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     index: u64,
     payload: &[u8],
     trust: &Trust,
@@ -110,7 +110,7 @@ pub fn apply_entry(
 /// # Errors
 /// [`Fault`] when the store fails.
 pub fn signed_ms(
-    state: &impl Read,
+    state: &dyn Read,
     payload: &[u8],
     trust: &Trust,
     verifier: &dyn SignatureVerifier,
@@ -126,7 +126,7 @@ pub fn signed_ms(
 /// Tells whether a data node that the cluster knows has signed the batch. Before there is a
 /// cluster, only the key that this node was told of at its own start counts.
 fn is_trusted(
-    state: &impl Read,
+    state: &dyn Read,
     cluster: Option<&ClusterRecord>,
     signed: &SignedBatch,
     trust: &Trust,
@@ -171,8 +171,8 @@ impl Stop {
     }
 }
 
-struct Apply<'a, S> {
-    state: &'a mut S,
+struct Apply<'a> {
+    state: &'a mut dyn Write,
     index: u64,
     /// The epoch whose key signed the batch.
     epoch: Epoch,
@@ -184,7 +184,7 @@ struct Apply<'a, S> {
     cached_cluster: Option<ClusterRecord>,
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     fn proposal(&mut self, proposal: Proposal) -> Result<Outcome, Fault> {
         let Some((token, principal)) = proposal.token.clone().zip(proposal.actor.clone()) else {
             return self.outcome(proposal);
@@ -352,7 +352,7 @@ impl<S: Write> Apply<'_, S> {
 }
 
 /// Answers a repetition: the first outcome for the same request, a refusal for another one.
-fn repeated(state: &impl Read, record: TokenRecord, token: &Token) -> Result<Outcome, Fault> {
+fn repeated(state: &dyn Read, record: TokenRecord, token: &Token) -> Result<Outcome, Fault> {
     let switched_ms = RootState::current(state)?.switch.map(|(_, at_ms)| at_ms);
     let is_same = record.matches(token, switched_ms);
     Ok(if is_same { record.outcome } else { Outcome::Refused(Refusal::TokenReused) })

@@ -14,13 +14,13 @@ use crate::policy::{
 };
 use crate::record::{Binding, ClusterRecord, ClusterVersion, InstanceRecord, KeyRecord, Record};
 use crate::secret::{Secret, SecretRefusal};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 pub(super) fn size(policy: &Policy) -> u64 {
     crate::record::to_bytes(policy).len() as u64
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn set_policy(
         &mut self,
         change: PolicyChange,

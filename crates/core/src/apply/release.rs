@@ -7,12 +7,12 @@ use crate::key::KeyState;
 use crate::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
 use crate::secret::{Connection, Secret};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// Most keys of one step.
 const STEP_KEYS: usize = 256;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn continue_release(&mut self, instance: &mut InstanceRecord) -> Result<(), Stop> {
         if !instance.is_release_due(self.state)? {
             return Err(LifecycleRefusal::NotDue.into());

@@ -5,10 +5,10 @@ use crate::id::Revision;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{ClusterRecord, ClusterVersion, NodeRecord, Record, ReplicationRecord};
 use crate::replication::{Mode, marker, set_usable_up_to};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 use crate::topology::{NodeRole, Standing};
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn mark_zone_durable(
         &mut self,
         upto: u64,

@@ -8,12 +8,12 @@ use super::keys::restart_rotation_period;
 use crate::clock::UnixMs;
 use crate::lifecycle::{Due, RotationRewind, Task};
 use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, Record};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// Most keys that one command reads.
 const STEP_KEYS: usize = 256;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn start_rewind(
         &mut self,
         now: UnixMs,

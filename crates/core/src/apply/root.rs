@@ -18,7 +18,7 @@ use crate::root::{
     Canceller, Handout, Handover, Progress, RootChange, RootOrder, RootRefusal, RootState,
     Rotation, Staged, Wrapped,
 };
-use crate::state::{Fault, Table, Write};
+use crate::state::{Fault, Table};
 
 impl From<RootRefusal> for Stop {
     fn from(refusal: RootRefusal) -> Self {
@@ -26,7 +26,7 @@ impl From<RootRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn change_root(
         &mut self,
         change: RootChange,

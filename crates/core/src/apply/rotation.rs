@@ -17,7 +17,7 @@ impl From<RotationRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn rotation(
         &mut self,
         change: RotationChange,
@@ -174,7 +174,7 @@ impl<S: Write> Apply<'_, S> {
 }
 
 /// Stores a secret, and replaces its entry in the index of rotations.
-pub(super) fn store_indexed(state: &mut impl Write, secret: &Secret, before: Option<RotationDue>) {
+pub(super) fn store_indexed(state: &mut dyn Write, secret: &Secret, before: Option<RotationDue>) {
     secret.store(state);
     before.iter().for_each(|due| state.delete(RotationDue::TABLE, &due.own_row()));
     RotationDue::of(secret).iter().for_each(|due| due.store(state));
@@ -185,7 +185,7 @@ pub(super) fn store_indexed(state: &mut impl Write, secret: &Secret, before: Opt
 ///
 /// # Errors
 /// [`Fault`] when the store fails.
-pub fn pause_rotations(state: &mut impl Write, now: UnixMs) -> Result<(), Fault> {
+pub fn pause_rotations(state: &mut dyn Write, now: UnixMs) -> Result<(), Fault> {
     let mut pages = Pages::new(Secret::PREFIX);
     while let Some(page) = pages.read::<Secret>(state)? {
         for mut secret in page {

@@ -6,12 +6,12 @@ use super::Apply;
 use crate::id::KeyId;
 use crate::record::{InstanceRecord, KeyRecord, Record};
 use crate::secret::{KeySecretCount, Secret};
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 
 /// Secrets that are read at a time.
 const PAGE: usize = 256;
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     /// Counts the secrets from before cluster version 15.
     pub(super) fn count_existing_secrets(&mut self) -> Result<(), Fault> {
         for instance in InstanceRecord::all(self.state)? {

@@ -20,7 +20,7 @@ use crate::secret::{
     Secret, SecretChange, SecretCount, SecretDue, SecretEdit, SecretInstances, SecretName,
     SecretRefusal, Stage, Value,
 };
-use crate::state::{Fault, Write};
+use crate::state::Fault;
 use crate::tag::TAGS_MAX;
 
 impl From<SecretRefusal> for Stop {
@@ -29,7 +29,7 @@ impl From<SecretRefusal> for Stop {
     }
 }
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn secret(
         &mut self,
         change: SecretChange,

@@ -11,7 +11,7 @@ use crate::idempotency::TokenRecord;
 use crate::name::CallerName;
 use crate::outcome::Outcome;
 use crate::record::{ClusterRecord, ClusterVersion, Record, Token};
-use crate::state::{Fault, Read, Table, Write};
+use crate::state::{Fault, Read, Table};
 
 /// Most expired records that one clock tick removes, so that no tick takes long.
 const TOKENS_PER_TICK: usize = 512;
@@ -20,7 +20,7 @@ const TOKENS_PER_INSERT: usize = 2;
 /// The cursor's row in [`Table::TokenExpiry`]. It sorts before the index.
 const CURSOR_ROW: &[u8] = &[0];
 
-impl<S: Write> Apply<'_, S> {
+impl Apply<'_> {
     pub(super) fn keep_outcome(
         &mut self,
         token: Token,

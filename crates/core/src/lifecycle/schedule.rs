@@ -151,14 +151,14 @@ pub struct Hold {
 
 impl Hold {
     /// Stores the hold if any destruction is scheduled.
-    pub(crate) fn place(self, state: &mut impl Write) -> Result<(), Fault> {
+    pub(crate) fn place(self, state: &mut dyn Write) -> Result<(), Fault> {
         if Self::is_needed(state)? {
             self.store(state);
         }
         Ok(())
     }
 
-    pub(crate) fn is_needed(state: &impl Read) -> Result<bool, Fault> {
+    pub(crate) fn is_needed(state: &dyn Read) -> Result<bool, Fault> {
         for task in Task::HELD {
             if !Due::page(state, task, None, 1)?.is_empty() {
                 return Ok(true);

@@ -29,14 +29,14 @@ pub(crate) trait Indexed: Record {
     }
 
     /// Writes the record, and updates the index.
-    fn save(&self, state: &mut impl Write) -> Result<(), Fault> {
+    fn save(&self, state: &mut dyn Write) -> Result<(), Fault> {
         reindex(state, &self.own_row(), Some(self))?;
         self.store(state);
         Ok(())
     }
 
     /// Deletes the record of an id, if there is one, and updates the index.
-    fn remove(state: &mut impl Write, id: &Self::Id) -> Result<(), Fault> {
+    fn remove(state: &mut dyn Write, id: &Self::Id) -> Result<(), Fault> {
         let row = Self::row(id);
         reindex(state, &row, None::<&Self>)?;
         state.delete(Self::TABLE, &row);
@@ -78,7 +78,7 @@ pub(crate) trait Indexed: Record {
     }
 
     /// Returns the number of records that are [counted](Self::is_counted).
-    fn counted(state: &impl Read) -> Result<u64, Fault> {
+    fn counted(state: &dyn Read) -> Result<u64, Fault> {
         if has_indexes(state)? {
             return load_number(state, &count_row::<Self>());
         }
@@ -87,7 +87,7 @@ pub(crate) trait Indexed: Record {
     }
 
     /// Indexes and counts the records from before cluster version 16.
-    fn build_index(state: &mut impl Write) -> Result<(), Fault> {
+    fn build_index(state: &mut dyn Write) -> Result<(), Fault> {
         let mut count = 0;
         for record in Self::list(&*state, Self::ROWS, &[], usize::MAX)? {
             count += u64::from(record.is_counted());
@@ -112,14 +112,14 @@ pub(crate) fn name_term(name: impl std::fmt::Display) -> Vec<u8> {
 }
 
 /// Reads a number from the cluster table; an absent row is zero.
-pub(crate) fn load_number(state: &impl Read, row: &[u8]) -> Result<u64, Fault> {
+pub(crate) fn load_number(state: &dyn Read, row: &[u8]) -> Result<u64, Fault> {
     let Some(value) = state.get(Table::Cluster, row)? else { return Ok(0) };
     let bytes = <[u8; 8]>::try_from(value).map_err(|_| Fault::new("a stored number is no u64"))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
 /// Writes a number for [`load_number`].
-pub(crate) fn store_number(state: &mut impl Write, row: &[u8], number: u64) {
+pub(crate) fn store_number(state: &mut dyn Write, row: &[u8], number: u64) {
     match number {
         0 => state.delete(Table::Cluster, row),
         _ => state.put(Table::Cluster, row, number.to_be_bytes().to_vec()),
@@ -127,7 +127,7 @@ pub(crate) fn store_number(state: &mut impl Write, row: &[u8], number: u64) {
 }
 
 /// Updates the index and the count before a row is replaced by `new`.
-fn reindex<R: Indexed>(state: &mut impl Write, row: &[u8], new: Option<&R>) -> Result<(), Fault> {
+fn reindex<R: Indexed>(state: &mut dyn Write, row: &[u8], new: Option<&R>) -> Result<(), Fault> {
     if !has_indexes(&*state)? {
         return Ok(());
     }

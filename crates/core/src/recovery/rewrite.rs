@@ -32,7 +32,7 @@ use crate::topology::{Misplaced, NodeRole, Placement, Standing};
 /// [`Fault`] when the store fails; inside, [`InvalidOrder`] when the order is not fit. Nothing was
 /// written then.
 pub fn recover(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     order: &RecoveryOrder,
     approvals: &[Approval],
     index: u64,
@@ -89,7 +89,7 @@ impl Majority {
     /// Lends the majority to the one zone that is there, unless it may hold it anyway: until there
     /// are nodes elsewhere, there could not be two copies otherwise.
     fn of(
-        state: &impl Read,
+        state: &dyn Read,
         cluster: &ClusterRecord,
         alone: Option<&ZoneName>,
     ) -> Result<Self, Fault> {
@@ -205,7 +205,7 @@ pub enum RestoreError {
 /// # Errors
 /// [`Fault`] when the store fails; inside, [`RestoreError`]. Nothing was written then.
 pub fn restore(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     first_node: FirstNode,
     begins: Incarnation,
     index: u64,
@@ -279,7 +279,7 @@ pub fn fresh_node_id(state: &(impl Read + ?Sized)) -> Result<NodeId, Fault> {
 }
 
 /// Makes every secret number its next version in the new incarnation's range.
-fn skip_secret_versions(state: &mut impl Write, cluster: &ClusterRecord) -> Result<(), Fault> {
+fn skip_secret_versions(state: &mut dyn Write, cluster: &ClusterRecord) -> Result<(), Fault> {
     let versions_added = reserved_secret_versions(cluster);
     if versions_added == 0 {
         return Ok(());
@@ -297,7 +297,7 @@ fn skip_secret_versions(state: &mut impl Write, cluster: &ClusterRecord) -> Resu
 /// run too, from `now_ms` on: the replicated clock stood still since there was no majority, or
 /// since the snapshot. Those in `stopped` have ended.
 fn remove(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     nodes: Vec<NodeRecord>,
     stopped: &[NodeId],
     now_ms: UnixMs,
@@ -314,7 +314,7 @@ fn remove(
 /// Records the first survivor as the only voter and admits the others for as long as the order
 /// holds. Admissions of the previous incarnation are deleted, because their passes name it.
 fn admit(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     order: &RecoveryOrder,
     survivors: &[NodeRecord],
     begins: Incarnation,
@@ -343,7 +343,7 @@ fn admit(
 
 /// Puts one seal into the place of all others: what opened those opens nothing here any more.
 fn replace_seals(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     seal: &SealRecord,
     root: &SealedRecord,
 ) -> Result<(), Fault> {
@@ -360,7 +360,7 @@ fn replace_seals(
 }
 
 /// Deletes unused admissions and a staged root key, because they name the previous incarnation.
-fn delete_open_orders(state: &mut impl Write) -> Result<(), Fault> {
+fn delete_open_orders(state: &mut dyn Write) -> Result<(), Fault> {
     state.delete(Staged::TABLE, &Staged::row(&()));
     for open in Admission::all(state)? {
         state.delete(Admission::TABLE, &open.own_row());
@@ -370,7 +370,7 @@ fn delete_open_orders(state: &mut impl Write) -> Result<(), Fault> {
 
 /// Lets the cluster begin as one of one node does: in sync with itself, no zone preferred or
 /// drained, and with every key usable, since it is as durable as it can be now.
-fn reset_zones(state: &mut impl Write, index: u64) -> Result<(), Fault> {
+fn reset_zones(state: &mut dyn Write, index: u64) -> Result<(), Fault> {
     if let Some(record) = ReplicationRecord::load(state, &())? {
         let (since_ms, revision) = (apply::now_ms(state)?, next_revision(record.revision)?);
         ReplicationRecord { mode: Mode::Sync, since_ms, revision, index }.store(state);

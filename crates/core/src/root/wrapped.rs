@@ -88,7 +88,7 @@ impl Wrapped {
 
     /// Replaces the sealed record of the stored row, if that is outdated and has the same location
     /// and revision. Tells whether it did.
-    pub(crate) fn replace(&self, state: &mut impl Write, epoch: Epoch) -> Result<bool, Fault> {
+    pub(crate) fn replace(&self, state: &mut dyn Write, epoch: Epoch) -> Result<bool, Fault> {
         let new = self.sealed();
         let is_replaced = |stored: &Self| {
             let old = stored.sealed();
@@ -104,7 +104,7 @@ impl Wrapped {
         Ok(true)
     }
 
-    fn stored(&self, state: &impl Read) -> Result<Option<Self>, Fault> {
+    fn stored(&self, state: &dyn Read) -> Result<Option<Self>, Fault> {
         Ok(match self {
             Self::Record(record) => {
                 let id = (record.kind, record.instance, record.record_key.clone());

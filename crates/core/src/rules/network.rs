@@ -13,7 +13,7 @@ impl Network {
     /// Reads the instances that could keep an edit from being made.
     pub(crate) fn dependents(
         &self,
-        state: &impl Read,
+        state: &dyn Read,
         edit: &NetworkEdit,
     ) -> Result<Vec<InstanceRecord>, Fault> {
         match edit {

@@ -73,7 +73,7 @@ pub fn trust_changes(point: &dyn Read, newest: &dyn Read) -> Result<Vec<&'static
 /// # Errors
 /// [`Fault`] when a store fails or has no cluster.
 pub fn carry_over(
-    point: &mut impl Write,
+    point: &mut dyn Write,
     newest: &dyn Read,
     index: u64,
     now_ms: UnixMs,
@@ -100,7 +100,7 @@ pub fn carry_over(
 /// # Errors
 /// [`Fault`] when the store fails or has no cluster.
 pub fn add_admin(
-    state: &mut impl Write,
+    state: &mut dyn Write,
     serial: Serial,
     details: Details,
     index: u64,
@@ -123,13 +123,13 @@ pub fn add_admin(
     Ok(())
 }
 
-fn offline<'a, S>(
-    state: &'a mut S,
+fn offline<'a>(
+    state: &'a mut dyn Write,
     cluster: &ClusterRecord,
     index: u64,
     now_ms: UnixMs,
     verifier: &'a dyn SignatureVerifier,
-) -> Apply<'a, S> {
+) -> Apply<'a> {
     Apply { state, index, epoch: cluster.epoch, signed_ms: now_ms, verifier, cached_cluster: None }
 }
 

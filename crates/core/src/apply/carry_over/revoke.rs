@@ -14,12 +14,12 @@ use crate::key::KeyState::{Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::name::CallerName;
 use crate::record::index::Indexed as _;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Pages, Record};
-use crate::state::{Fault, Read, Write};
+use crate::state::{Fault, Read};
 
 const REVOKED: &str = "revoked";
 
-struct Revoker<'a, S> {
-    apply: Apply<'a, S>,
+struct Revoker<'a> {
+    apply: Apply<'a>,
     newest: &'a dyn Read,
     now_ms: UnixMs,
     /// The point's cluster version.
@@ -33,8 +33,8 @@ struct Revoker<'a, S> {
     has_revoked_admin: bool,
 }
 
-pub(super) fn apply_again<'a, S: Write>(
-    apply: Apply<'a, S>,
+pub(super) fn apply_again<'a>(
+    apply: Apply<'a>,
     cluster: &ClusterRecord,
     newest: &'a dyn Read,
 ) -> Result<CarriedOver, Fault> {
@@ -60,7 +60,7 @@ pub(super) fn apply_again<'a, S: Write>(
     Ok(CarriedOver { applied: carried.applied, review, needs_admin })
 }
 
-impl<S: Write> Revoker<'_, S> {
+impl Revoker<'_> {
     fn point(&self) -> &dyn Read {
         &*self.apply.state
     }
