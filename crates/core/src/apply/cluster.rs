@@ -1,6 +1,6 @@
 //! Initializes the cluster, and sets its clock and version.
 
-use super::{Apply, Done, now_ms, refuse};
+use super::{Apply, Stop, now_ms};
 use crate::audit;
 use crate::clock::{CLOCK_ROW, UnixMs};
 use crate::command::Genesis;
@@ -32,19 +32,17 @@ pub fn has_backlog(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
 }
 
 impl Apply<'_> {
-    pub(super) fn genesis(&mut self, genesis: Genesis) -> Done {
+    pub(super) fn genesis(&mut self, genesis: Genesis) -> Result<Applied, Stop> {
         let NodeRecord { role, standing, placement, .. } = &genesis.node;
         if *role != NodeRole::Data || *standing != Standing::Voter {
-            return refuse(Refusal::NoNode(genesis.node.id));
+            return Err(Refusal::NoNode(genesis.node.id).into());
         }
         // Where nobody can approve, no second node could ever join; where none has to, anybody's
         // could.
         if !genesis.cluster.can_approve() {
-            return refuse(Refusal::InvalidOperators);
+            return Err(Refusal::InvalidOperators.into());
         }
-        if let Err(misplaced) = check_join(&[], *role, placement) {
-            return refuse(Refusal::Misplaced(misplaced));
-        }
+        check_join(&[], *role, placement).map_err(Refusal::Misplaced)?;
         self.state.put(Table::Cluster, CLOCK_ROW, genesis.unix_ms.to_be_bytes().to_vec());
         genesis.cluster.store(self.state);
         genesis.node.store(self.state);
@@ -59,10 +57,14 @@ impl Apply<'_> {
             RateLimitsRecord { limits: RateLimits::INITIAL, revision: Revision::FIRST }
                 .store(self.state);
         }
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
-    pub(super) fn clock(&mut self, unix_ms: UnixMs, cluster: &ClusterRecord) -> Done {
+    pub(super) fn clock(
+        &mut self,
+        unix_ms: UnixMs,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
         let before = now_ms(self.state)?;
         let now = before.max(unix_ms);
         let has_stepped = now - before > DAY_MS;
@@ -75,7 +77,7 @@ impl Apply<'_> {
             self.sweep_credentials(now, has_stepped)?;
         }
         self.continue_rewind(now)?;
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     /// Sets the clock back, along with the times that would otherwise outlast the correction.
@@ -84,12 +86,10 @@ impl Apply<'_> {
         unix_ms: UnixMs,
         expected_ms: UnixMs,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = super::needs_version(cluster, ClusterVersion::SET_CLOCK) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        super::needs_version(cluster, ClusterVersion::SET_CLOCK)?;
         if now_ms(self.state)? != expected_ms || unix_ms >= expected_ms || unix_ms == 0 {
-            return refuse(Refusal::ClockMoved);
+            return Err(Refusal::ClockMoved.into());
         }
         self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
         self.start_rewind(unix_ms, cluster)?;
@@ -118,7 +118,7 @@ impl Apply<'_> {
                 Reservation { expires_ms: latest_ms, ..reservation }.store(self.state);
             }
         }
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     pub(super) fn set_timing_profile(
@@ -126,17 +126,12 @@ impl Apply<'_> {
         to: TimingProfile,
         expected: Revision,
         cluster: ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = super::needs_version(&cluster, ClusterVersion::TIMING_PROFILES) {
-            return refuse(refusal);
-        }
-        if cluster.revision != expected {
-            let found = Some(cluster.revision);
-            return refuse(Refusal::RevisionMismatch { expected: Some(expected), found });
-        }
+    ) -> Result<Applied, Stop> {
+        super::needs_version(&cluster, ClusterVersion::TIMING_PROFILES)?;
+        super::check_revision(cluster.revision, expected)?;
         let revision = super::next_revision(cluster.revision)?;
         ClusterRecord { timing: to.stored(), revision, ..cluster }.store(self.state);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     pub(super) fn set_rate_limits(
@@ -144,17 +139,15 @@ impl Apply<'_> {
         limits: RateLimits,
         expected: Option<Revision>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = super::needs_version(cluster, ClusterVersion::SCALING) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        super::needs_version(cluster, ClusterVersion::SCALING)?;
         let found = RateLimitsRecord::load(self.state, &())?.map(|record| record.revision);
         if found != expected {
-            return refuse(Refusal::RevisionMismatch { expected, found });
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
         }
         let revision = found.map_or(Ok(Revision::FIRST), super::next_revision)?;
         RateLimitsRecord { limits, revision }.store(self.state);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     pub(super) fn raise_version(
@@ -162,13 +155,10 @@ impl Apply<'_> {
         to: ClusterVersion,
         expected: Revision,
         mut cluster: ClusterRecord,
-    ) -> Done {
-        if cluster.revision != expected {
-            let found = Some(cluster.revision);
-            return refuse(Refusal::RevisionMismatch { expected: Some(expected), found });
-        }
+    ) -> Result<Applied, Stop> {
+        super::check_revision(cluster.revision, expected)?;
         if to <= cluster.version {
-            return refuse(Refusal::VersionNotRaised { from: cluster.version, to });
+            return Err(Refusal::VersionNotRaised { from: cluster.version, to }.into());
         }
         // Others understand it and apply it. To refuse it here would let this node's state differ
         // from theirs.
@@ -191,6 +181,6 @@ impl Apply<'_> {
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 }

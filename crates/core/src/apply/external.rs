@@ -114,7 +114,7 @@ impl Apply<'_> {
         if let Some(other) = KeyLink::load(self.state, &(link.instance, link.external.clone()))? {
             return Err(ExternalRefusal::KeyInUse(other.external, other.key).into());
         }
-        let mut applied = self.create_key(new, Some(Origin::KeyManager), actor, cluster)??;
+        let mut applied = self.create_key(new, Some(Origin::KeyManager), actor, cluster)?;
         if let Applied::Key(key) = &mut applied {
             link.store(self.state);
             key.lifecycle.external_key_id = Some(link.external);

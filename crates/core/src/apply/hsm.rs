@@ -199,7 +199,7 @@ impl Apply<'_> {
             ..*reserved
         })?;
         let version = new.version;
-        let applied = self.create_key(new, Some(origin), actor, cluster)??;
+        let applied = self.create_key(new, Some(origin), actor, cluster)?;
         Reservation::remove(self.state, &version)?;
         Ok(applied)
     }
@@ -269,7 +269,7 @@ impl Apply<'_> {
         mut cluster: ClusterRecord,
     ) -> Result<Applied, Stop> {
         check_revision(cluster.revision, expected)?;
-        self.check_no_ceremony()??;
+        self.check_no_ceremony()?;
         let seals = SealRecord::all(self.state)?;
         let is_by_hsm = |seal: &SealRecord| matches!(seal.kind, SealKind::Hsm(_));
         let fits = |(seal, root): &(SealRecord, SealedRecord)| {

@@ -49,12 +49,12 @@ impl Apply<'_> {
     ) -> Result<Applied, Stop> {
         needs_version(cluster, change.min_version())?;
         match change {
-            InstanceChange::Create { new, awaits_enable, terms } => Ok(self.create_instance(
+            InstanceChange::Create { new, awaits_enable, terms } => self.create_instance(
                 new,
                 Settings { awaits_enable, terms, ..Settings::default() },
                 actor,
                 cluster,
-            )??),
+            ),
             InstanceChange::Edit { instance, edit, expected } => {
                 self.edit_instance(instance, edit, expected)
             }

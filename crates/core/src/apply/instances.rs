@@ -1,6 +1,6 @@
 //! Instances.
 
-use super::{Apply, Done, check_when_stale, needs_version, now_ms, refuse};
+use super::{Apply, Stop, check_when_stale, needs_version, now_ms};
 use crate::create::CreateInstance;
 use crate::id::{Epoch, InstanceId, InstanceKeyVersion, Revision};
 use crate::instance::{KeyCount, Settings};
@@ -22,37 +22,35 @@ impl Apply<'_> {
         settings: Settings,
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        let Some(created_by) = actor else { return refuse(Refusal::NoActor) };
-        if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        let created_by = actor.ok_or(Refusal::NoActor)?;
+        check_when_stale(new.when_stale, cluster)?;
         let status = match new.kind {
             InstanceKind::Software if settings.awaits_enable => InstanceStatus::Uninitialized,
             InstanceKind::Software => InstanceStatus::Connected,
-            InstanceKind::Hardware => match needs_version(cluster, ClusterVersion::HARDWARE) {
-                Ok(()) => InstanceStatus::Uninitialized,
-                Err(refusal) => return refuse(refusal),
-            },
-            InstanceKind::External => match needs_version(cluster, ClusterVersion::EXTERNAL) {
-                Ok(()) => InstanceStatus::Uninitialized,
-                Err(refusal) => return refuse(refusal),
-            },
+            InstanceKind::Hardware => {
+                needs_version(cluster, ClusterVersion::HARDWARE)?;
+                InstanceStatus::Uninitialized
+            }
+            InstanceKind::External => {
+                needs_version(cluster, ClusterVersion::EXTERNAL)?;
+                InstanceStatus::Uninitialized
+            }
         };
         if new.id == InstanceId::CLUSTER
             || InstanceRecord::load(self.state, &new.id)?.is_some()
             || !InstanceRecord::holding(self.state, Holding::Name(&new.name), 1)?.is_empty()
         {
-            return refuse(Refusal::InstanceExists { id: new.id, name: new.name });
+            return Err(Refusal::InstanceExists { id: new.id, name: new.name }.into());
         }
         if InstanceRecord::counted(self.state)? >= INSTANCES_MAX {
             let what = "instances in a cluster".to_owned();
-            return refuse(Refusal::LimitReached { what, max: INSTANCES_MAX });
+            return Err(Refusal::LimitReached { what, max: INSTANCES_MAX }.into());
         }
         let record_key = InstanceRecord::instance_key(&new.id, InstanceKeyVersion::FIRST);
         if !super::is_fresh(&new.sealed, RecordKind::InstanceKey, &InstanceId::CLUSTER, &record_key)
         {
-            return refuse(Refusal::SealedElsewhere);
+            return Err(Refusal::SealedElsewhere.into());
         }
         let instance = InstanceRecord {
             id: new.id,
@@ -76,6 +74,6 @@ impl Apply<'_> {
             new.sealed.store(self.state);
         }
         instance.save(self.state)?;
-        Ok(Ok(Applied::Instance(Box::new(instance))))
+        Ok(Applied::Instance(Box::new(instance)))
     }
 }

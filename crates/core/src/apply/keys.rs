@@ -1,7 +1,7 @@
 //! Keys.
 
 use super::{
-    Apply, Done, Stop, check_when_stale, is_fresh, needs_version, next_revision, now_ms, refuse,
+    Apply, Stop, check_revision, check_when_stale, is_fresh, needs_version, next_revision, now_ms,
 };
 use crate::clock::UnixMs;
 use crate::command::MinVersion;
@@ -27,14 +27,10 @@ impl Apply<'_> {
         origin: Option<Origin>,
         actor: Option<CallerName>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        let Some(created_by) = actor else { return refuse(Refusal::NoActor) };
-        if let Err(refusal) = check_when_stale(new.when_stale, cluster) {
-            return refuse(refusal);
-        }
-        if let Err(refusal) = needs_version(cluster, new.min_version()) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        let created_by = actor.ok_or(Refusal::NoActor)?;
+        check_when_stale(new.when_stale, cluster)?;
+        needs_version(cluster, new.min_version())?;
         let kind = match (origin, new.backend) {
             (None, _) => InstanceKind::Software,
             (Some(Origin::KeyManager), _) => InstanceKind::External,
@@ -48,26 +44,21 @@ impl Apply<'_> {
         let Some(instance) =
             InstanceRecord::load(self.state, &new.instance)?.filter(|found| found.kind == kind)
         else {
-            return refuse(Refusal::NoInstance(new.instance));
+            return Err(Refusal::NoInstance(new.instance).into());
         };
-        if let Err(refusal) = instance
-            .check_active()
-            .map_err(Refusal::from)
-            .and(instance.check_key_quota(self.state)?)
-        {
-            return refuse(refusal);
-        }
+        instance.check_active()?;
+        instance.check_key_quota(self.state)??;
         if KeyRecord::load(self.state, &new.id)?.is_some() {
-            return refuse(Refusal::KeyExists(new.id));
+            return Err(Refusal::KeyExists(new.id).into());
         }
         if !new.spec.usages().contains(&new.usage) {
-            return refuse(Refusal::UsageMismatch { spec: new.spec, usage: new.usage });
+            return Err(Refusal::UsageMismatch { spec: new.spec, usage: new.usage }.into());
         }
         let history = new.setup.as_ref().and_then(|setup| setup.history.as_ref());
         let number = history.map_or(KeyVersionNumber::FIRST, |history| history.primary);
         let material = KeyVersionRecord::material_key(&new.id, number);
         if !is_fresh(&new.sealed, RecordKind::KeyMaterial, &new.instance, &material) {
-            return refuse(Refusal::SealedElsewhere);
+            return Err(Refusal::SealedElsewhere.into());
         }
         let now = now_ms(self.state)?;
         let mut version = KeyVersionRecord {
@@ -95,19 +86,22 @@ impl Apply<'_> {
             when_stale: new.when_stale,
             lifecycle: Lifecycle::default(),
         };
-        if let Some(setup) = new.setup
-            && let Err(stop) = self.set_up(&mut key, &mut version, *setup)
-        {
-            return Stop::done(Err(stop));
+        if let Some(setup) = new.setup {
+            self.set_up(&mut key, &mut version, *setup)?;
         }
         new.sealed.store(self.state);
         version.store(self.state);
         key.store(self.state);
         self.count_keys(key.instance, 1)?;
-        Ok(Ok(Applied::Key(Box::new(key))))
+        Ok(Applied::Key(Box::new(key)))
     }
 
-    pub(super) fn move_key(&mut self, id: &KeyId, event: KeyEvent, expected: Revision) -> Done {
+    pub(super) fn move_key(
+        &mut self,
+        id: &KeyId,
+        event: KeyEvent,
+        expected: Revision,
+    ) -> Result<Applied, Stop> {
         self.change_key(id, expected, |key| {
             key.state = key.state.on(event).map_err(Refusal::IllegalTransition)?;
             Ok(())
@@ -119,7 +113,7 @@ impl Apply<'_> {
         id: &KeyId,
         description: Description,
         expected: Revision,
-    ) -> Done {
+    ) -> Result<Applied, Stop> {
         self.change_key(id, expected, |key| {
             key.description = description;
             Ok(())
@@ -134,13 +128,11 @@ impl Apply<'_> {
         sealed: &SealedRecord,
         expected: Revision,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = needs_version(cluster, ClusterVersion::ROTATION) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::ROTATION)?;
         let instance = InstanceRecord::load(self.state, &sealed.instance)?;
         if instance.is_none_or(|instance| instance.kind != InstanceKind::Software) {
-            return refuse(Refusal::NoInstance(sealed.instance));
+            return Err(Refusal::NoInstance(sealed.instance).into());
         }
         let now = now_ms(self.state)?;
         let key = KeyRecord::load(self.state, id)?;
@@ -153,7 +145,7 @@ impl Apply<'_> {
             let fits = is_fresh(sealed, RecordKind::KeyMaterial, &key.instance, &material);
             if fits { Ok(()) } else { Err(Refusal::SealedElsewhere) }
         })?;
-        if let Ok(Applied::Key(key)) = &rotated {
+        if let Applied::Key(key) = &rotated {
             sealed.store(self.state);
             let version = KeyVersionRecord {
                 key: *id,
@@ -176,20 +168,15 @@ impl Apply<'_> {
         id: &KeyId,
         expected: Revision,
         change: impl FnOnce(&mut KeyRecord) -> Result<(), Refusal>,
-    ) -> Done {
+    ) -> Result<Applied, Stop> {
         let Some(mut key) = KeyRecord::load(self.state, id)? else {
-            return refuse(Refusal::NoKey(*id));
+            return Err(Refusal::NoKey(*id).into());
         };
-        if key.revision != expected {
-            let found = Some(key.revision);
-            return refuse(Refusal::RevisionMismatch { expected: Some(expected), found });
-        }
-        if let Err(refusal) = change(&mut key) {
-            return refuse(refusal);
-        }
+        check_revision(key.revision, expected)?;
+        change(&mut key)?;
         self.touch(&mut key)?;
         self.save_key(&key)?;
-        Ok(Ok(Applied::Key(Box::new(key))))
+        Ok(Applied::Key(Box::new(key)))
     }
 
     /// Stores a changed key and updates the due-time index.

@@ -1,6 +1,6 @@
 //! Sets the preferred zone and the drained zone.
 
-use super::{Apply, Done, needs_version, next_revision, now_ms, refuse};
+use super::{Apply, Stop, needs_version, next_revision, now_ms};
 use crate::id::Revision;
 use crate::leadership::{Leadership, RemainingVoters};
 use crate::name::ZoneName;
@@ -18,25 +18,23 @@ impl Apply<'_> {
         to: Leadership,
         expected: Option<Revision>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = needs_version(cluster, ClusterVersion::LEADERSHIP) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::LEADERSHIP)?;
         let (from, found) = Leadership::read(self.state)?;
         if found != expected {
-            return refuse(Refusal::RevisionMismatch { expected, found });
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
         }
         if let Some(zone) =
             to.preferred.as_ref().filter(|zone| from.preferred.as_ref() != Some(zone))
             && !self.has_voting_data(zone)?
         {
-            return refuse(Refusal::NoDataZone(zone.clone()));
+            return Err(Refusal::NoDataZone(zone.clone()).into());
         }
         let is_drain = to.drained != from.drained;
         if let Some(zone) = to.drained.as_ref().filter(|_| is_drain)
             && let Some(refusal) = self.cannot_drain(zone, from.drained.as_ref())?
         {
-            return refuse(refusal);
+            return Err(refusal.into());
         }
         let drained_ms = match LeadershipRecord::load(self.state, &())? {
             Some(record) if !is_drain => record.drained_ms,
@@ -44,7 +42,7 @@ impl Apply<'_> {
         };
         let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
         LeadershipRecord { leadership: to, drained_ms, revision }.store(self.state);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     /// Says why a zone cannot be drained, if it cannot: the other one has to be able to carry

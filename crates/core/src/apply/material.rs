@@ -65,7 +65,7 @@ impl Apply<'_> {
         if new.backend != BackendKind::Software || fingerprint.key != new.id {
             return Err(Refusal::SealedElsewhere.into());
         }
-        let mut applied = self.create_key(new, Some(Origin::External), actor, cluster)??;
+        let mut applied = self.create_key(new, Some(Origin::External), actor, cluster)?;
         if let Applied::Key(key) = &mut applied {
             fingerprint.store(self.state);
             key.lifecycle.material_expires_ms = expires_ms;
@@ -86,7 +86,7 @@ impl Apply<'_> {
             return Err(Refusal::Malformed.into());
         }
         let placeholder = new.sealed.own_row();
-        let mut applied = self.create_key(new, Some(Origin::External), actor, cluster)??;
+        let mut applied = self.create_key(new, Some(Origin::External), actor, cluster)?;
         if let Applied::Key(key) = &mut applied {
             self.state.delete(SealedRecord::TABLE, &placeholder);
             self.state.put(Table::Cluster, &empty_row(key), Vec::new());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Apply, Done, needs_version, next_revision, now_ms, refuse};
+use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
 use crate::address::Move;
 use crate::admission::{AdmissionOrder, Approval};
 use crate::clock::UnixMs;
@@ -23,37 +23,33 @@ impl Apply<'_> {
         order: AdmissionOrder,
         approvals: &[Approval],
         cluster: &ClusterRecord,
-    ) -> Done {
+    ) -> Result<Applied, Stop> {
         let now = now_ms(self.state)?;
-        if let Err(refusal) = order.check(approvals, cluster, now, self.verifier) {
-            return refuse(refusal);
-        }
-        if let Err(refusal) = self.check_no_ceremony()? {
-            return refuse(refusal);
-        }
+        order.check(approvals, cluster, now, self.verifier)?;
+        self.check_no_ceremony()?;
         let AdmissionOrder { spki_sha256, role, zone, expires_ms, .. } = order;
         let nodes = NodeRecord::all(self.state)?;
         if nodes.iter().any(|node| node.spki_sha256 == spki_sha256) {
-            return refuse(Refusal::KeyJoined);
+            return Err(Refusal::KeyJoined.into());
         }
         let open = self.drop_expired_admissions(now)?;
         if let Some(admission) = open.iter().find(|open| open.spki_sha256 == spki_sha256) {
             // The first response, with the pass, may have been lost. Only the key can use the pass,
             // so a repeated request gets the open admission with its expiry, and no second node id.
             if admission.role != role || admission.zone != zone {
-                return refuse(Refusal::KeyJoined);
+                return Err(Refusal::KeyJoined.into());
             }
-            return Ok(Ok(Applied::Admission(Box::new(admission.clone()))));
+            return Ok(Applied::Admission(Box::new(admission.clone())));
         }
         if open.len() >= Admission::OPEN_MAX {
             let what = "open admissions".to_owned();
-            return refuse(Refusal::LimitReached { what, max: Admission::OPEN_MAX as u64 });
+            return Err(Refusal::LimitReached { what, max: Admission::OPEN_MAX as u64 }.into());
         }
         let node = self.next_node_id(&nodes)?;
         let expires_ms = expires_ms.min(now.saturating_add(Admission::TTL_MAX_MS));
         let admission = Admission { spki_sha256, node, role, zone, expires_ms };
         admission.store(self.state);
-        Ok(Ok(Applied::Admission(Box::new(admission))))
+        Ok(Applied::Admission(Box::new(admission)))
     }
 
     fn drop_expired_admissions(&mut self, now: UnixMs) -> Result<Vec<Admission>, Fault> {
@@ -75,14 +71,18 @@ impl Apply<'_> {
         Ok(next)
     }
 
-    pub(super) fn join_node(&mut self, node: NodeRecord, cluster: &ClusterRecord) -> Done {
+    pub(super) fn join_node(
+        &mut self,
+        node: NodeRecord,
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
         // Asked first: a node that comes with its old key and an empty disk has no admission
         // either.
         if NodeRecord::load(self.state, &node.id)?.is_some() {
-            return refuse(Refusal::NodeIdTaken(node.id));
+            return Err(Refusal::NodeIdTaken(node.id).into());
         }
         let Some(admission) = Admission::load(self.state, &node.spki_sha256)? else {
-            return refuse(Refusal::NotAdmitted);
+            return Err(Refusal::NotAdmitted.into());
         };
         let as_admitted = admission.node == node.id
             && admission.role == node.role
@@ -92,57 +92,52 @@ impl Apply<'_> {
             && node.incarnation == cluster.incarnation
             && node.revision == Revision::FIRST;
         if !as_admitted {
-            return refuse(Refusal::NotAdmitted);
+            return Err(Refusal::NotAdmitted.into());
         }
         let recorded = NodeRecord::all(self.state)?;
         let wanted = [node.placement.client_address.ip(), node.placement.peer_address.ip()];
         if let Some(held) = reserved(&InstanceRecord::holding_addresses(self.state, wanted)?, &node)
         {
-            return refuse(held);
+            return Err(held.into());
         }
-        if let Err(misplaced) = check_join(&recorded, node.role, &node.placement) {
-            return refuse(Refusal::Misplaced(misplaced));
-        }
+        check_join(&recorded, node.role, &node.placement).map_err(Refusal::Misplaced)?;
         self.state.delete(Admission::TABLE, &admission.own_row());
         node.store(self.state);
         Network::refresh(self.state)?;
-        Ok(Ok(Applied::Nodes(vec![node])))
+        Ok(Applied::Nodes(vec![node]))
     }
 
-    pub(super) fn move_nodes(&mut self, moves: &[Move], cluster: &ClusterRecord) -> Done {
-        if let Err(refusal) = needs_version(cluster, ClusterVersion::ADDRESSES) {
-            return refuse(refusal);
-        }
+    pub(super) fn move_nodes(
+        &mut self,
+        moves: &[Move],
+        cluster: &ClusterRecord,
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::ADDRESSES)?;
         let wanted = moves.iter().flat_map(|one| [one.to.client.ip(), one.to.peer.ip()]);
         let holders = InstanceRecord::holding_addresses(self.state, wanted)?;
-        let mut nodes = match moved(&members(self.state)?, &holders, moves) {
-            Ok(nodes) => nodes,
-            Err((_, refusal)) => return refuse(refusal),
-        };
+        let mut nodes =
+            moved(&members(self.state)?, &holders, moves).map_err(|(_, refusal)| refusal)?;
         for node in &mut nodes {
             node.revision = next_revision(node.revision)?;
             node.store(self.state);
         }
-        Ok(Ok(Applied::Nodes(nodes)))
+        Ok(Applied::Nodes(nodes))
     }
 
     pub(super) fn set_standings(
         &mut self,
         changes: &[StandingChange],
         cluster: &ClusterRecord,
-    ) -> Done {
+    ) -> Result<Applied, Stop> {
         let mut nodes: BTreeMap<NodeId, NodeRecord> =
             NodeRecord::all(self.state)?.into_iter().map(|node| (node.id, node)).collect();
         let removed_ms = self.removal_time(cluster)?;
         for change in changes {
             let node = nodes.get_mut(&change.node);
             let Some(node) = node.filter(|node| node.standing != Standing::Removed) else {
-                return refuse(Refusal::NoNode(change.node));
+                return Err(Refusal::NoNode(change.node).into());
             };
-            if node.revision != change.expected {
-                let (expected, found) = (Some(change.expected), Some(node.revision));
-                return refuse(Refusal::RevisionMismatch { expected, found });
-            }
+            check_revision(node.revision, change.expected)?;
             node.standing = change.to;
             node.removed_ms = removed_ms.filter(|_| change.to == Standing::Removed);
             node.revision = next_revision(node.revision)?;
@@ -150,7 +145,7 @@ impl Apply<'_> {
         let voters = nodes.values().filter(|node| node.standing == Standing::Voter);
         // A witness has no keys and never leads.
         if !voters.clone().any(|node| node.role == NodeRole::Data) {
-            return refuse(Refusal::LastVoter);
+            return Err(Refusal::LastVoter.into());
         }
         let permanent = RecoveryRecord::permanent_preferred_zone(self.state, cluster)?;
         // A zone that is gone needs no majority, and the one that has it may need it still.
@@ -163,12 +158,12 @@ impl Apply<'_> {
         {
             self.take_back_majority(cluster)?;
         } else if let Err(misplaced) = check_voters(voters, cluster.preferred_zone.as_ref()) {
-            return refuse(Refusal::Misplaced(misplaced));
+            return Err(Refusal::Misplaced(misplaced).into());
         }
         let changed: Vec<_> =
             changes.iter().filter_map(|change| nodes.remove(&change.node)).collect();
         changed.iter().for_each(|node| node.store(self.state));
-        Ok(Ok(Applied::Nodes(changed)))
+        Ok(Applied::Nodes(changed))
     }
 
     /// Returns the time that is kept of a removal. Revocations count the node's grace from it, so

@@ -145,30 +145,12 @@ fn is_trusted(
         && (signed.is_signed_by(key, cluster.id, verifier) || is_off(Guarantee::Signatures)))
 }
 
-/// What a command's work comes to: nothing is written before the last check has passed.
-type Done = Result<Result<Applied, Refusal>, Fault>;
-
-/// Leaves the command with a refusal.
-fn refuse(refusal: Refusal) -> Done {
-    Ok(Err(refusal))
-}
-
-/// Either way in which a change ends early, so that `?` serves for both.
+/// Why a command ends early. A command writes nothing before its last check has passed.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 enum Stop {
     Refused(#[from] Refusal),
     Fault(#[from] Fault),
-}
-
-impl Stop {
-    fn done(result: Result<Applied, Self>) -> Done {
-        match result {
-            Ok(applied) => Ok(Ok(applied)),
-            Err(Self::Refused(refusal)) => Ok(Err(refusal)),
-            Err(Self::Fault(fault)) => Err(fault),
-        }
-    }
 }
 
 struct Apply<'a> {
@@ -203,25 +185,26 @@ impl Apply<'_> {
     }
 
     fn outcome(&mut self, proposal: Proposal) -> Result<Outcome, Fault> {
-        Ok(match self.command(proposal)? {
-            Ok(applied) => Outcome::Applied(applied),
-            Err(refusal) => Outcome::Refused(refusal),
-        })
+        match self.command(proposal) {
+            Ok(applied) => Ok(Outcome::Applied(applied)),
+            Err(Stop::Refused(refusal)) => Ok(Outcome::Refused(refusal)),
+            Err(Stop::Fault(fault)) => Err(fault),
+        }
     }
 
-    fn command(&mut self, Proposal { actor, command, .. }: Proposal) -> Done {
+    fn command(&mut self, Proposal { actor, command, .. }: Proposal) -> Result<Applied, Stop> {
         // Without a cluster record there is no state to change.
         let initialized = match self.cached_cluster.take() {
             None => ClusterRecord::load(self.state, &())?,
             cached => cached,
         };
         if initialized.as_ref().is_some_and(|cluster| self.is_outdated(&command, cluster.epoch)) {
-            return refuse(Refusal::EpochChanged);
+            return Err(Refusal::EpochChanged.into());
         }
         match (command, initialized) {
             (Command::Genesis(genesis), None) => self.genesis(*genesis),
-            (Command::Genesis(_), Some(_)) => refuse(Refusal::AlreadyInitialized),
-            (_, None) => refuse(Refusal::Unsigned),
+            (Command::Genesis(_), Some(_)) => Err(Refusal::AlreadyInitialized.into()),
+            (_, None) => Err(Refusal::Unsigned.into()),
             (Command::Clock { unix_ms }, Some(cluster)) => self.clock(unix_ms, &cluster),
             (Command::SetTimingProfile { to, expected }, Some(cluster)) => {
                 self.set_timing_profile(to, expected, cluster)
@@ -236,9 +219,9 @@ impl Apply<'_> {
                 self.create_instance(*new, crate::instance::Settings::default(), actor, &cluster)
             }
             (Command::CreateKey(new), Some(cluster)) => {
-                let done = self.create_key(*new, None, actor, &cluster);
+                let created = self.create_key(*new, None, actor, &cluster);
                 self.cached_cluster = Some(cluster);
-                done
+                created
             }
             (Command::MoveKey { key, event, expected }, Some(_)) => {
                 self.move_key(&key, event, expected)
@@ -250,10 +233,10 @@ impl Apply<'_> {
                 self.rotate_key(&key, version, public_key, &sealed, expected, &cluster)
             }
             (Command::SetBinding { caller, grants, expected }, Some(cluster)) => {
-                Stop::done(self.set_binding((caller, grants), expected, actor.as_ref(), &cluster))
+                self.set_binding((caller, grants), expected, actor.as_ref(), &cluster)
             }
             (Command::Binding(change), Some(cluster)) => {
-                Stop::done(self.change_binding(*change, actor.as_ref(), &cluster))
+                self.change_binding(*change, actor.as_ref(), &cluster)
             }
             (
                 Command::AdmitNode { spki_sha256, role, zone, expires_ms, approvals },
@@ -279,51 +262,31 @@ impl Apply<'_> {
             (Command::SetLeadership { to, expected }, Some(cluster)) => {
                 self.set_leadership(to, expected, &cluster)
             }
-            (Command::Hsm(change), Some(cluster)) => Stop::done(self.hsm(*change, actor, cluster)),
-            (Command::Lifecycle(change), Some(cluster)) => {
-                Stop::done(self.lifecycle(*change, actor, &cluster))
-            }
+            (Command::Hsm(change), Some(cluster)) => self.hsm(*change, actor, cluster),
+            (Command::Lifecycle(change), Some(cluster)) => self.lifecycle(*change, actor, &cluster),
             (Command::Instance(change), Some(cluster)) => {
-                Stop::done(self.manage_instance(*change, actor, &cluster))
+                self.manage_instance(*change, actor, &cluster)
             }
             (Command::Network { edit, expected }, Some(cluster)) => {
-                Stop::done(self.edit_network(*edit, expected, &cluster))
+                self.edit_network(*edit, expected, &cluster)
             }
-            (Command::External(change), Some(cluster)) => {
-                Stop::done(self.external(*change, actor, &cluster))
-            }
+            (Command::External(change), Some(cluster)) => self.external(*change, actor, &cluster),
             (Command::AccessKey(change), Some(cluster)) => {
-                Stop::done(self.access_key(*change, actor, &cluster))
+                self.access_key(*change, actor, &cluster)
             }
-            (Command::Secret(change), Some(cluster)) => {
-                Stop::done(self.secret(*change, actor, &cluster))
-            }
-            (Command::Rotation(change), Some(cluster)) => {
-                Stop::done(self.rotation(*change, &cluster))
-            }
-            (Command::Policy(change), Some(cluster)) => {
-                Stop::done(self.set_policy(*change, actor, &cluster))
-            }
-            (Command::Credential(change), Some(cluster)) => {
-                Stop::done(self.credential(*change, &cluster))
-            }
-            (Command::AccessPoint(change), Some(cluster)) => {
-                Stop::done(self.access_point(*change, &cluster))
-            }
-            (Command::Backup(change), Some(cluster)) => Stop::done(self.backup(*change, &cluster)),
-            (Command::LogShipped(report), Some(cluster)) => {
-                Stop::done(self.log_shipped(*report, &cluster))
-            }
+            (Command::Secret(change), Some(cluster)) => self.secret(*change, actor, &cluster),
+            (Command::Rotation(change), Some(cluster)) => self.rotation(*change, &cluster),
+            (Command::Policy(change), Some(cluster)) => self.set_policy(*change, actor, &cluster),
+            (Command::Credential(change), Some(cluster)) => self.credential(*change, &cluster),
+            (Command::AccessPoint(change), Some(cluster)) => self.access_point(*change, &cluster),
+            (Command::Backup(change), Some(cluster)) => self.backup(*change, &cluster),
+            (Command::LogShipped(report), Some(cluster)) => self.log_shipped(*report, &cluster),
             (Command::RestoreRecorded { begins }, Some(cluster)) => {
-                Stop::done(self.restore_recorded(begins, &cluster))
+                self.restore_recorded(begins, &cluster)
             }
-            (Command::Ca(change), Some(cluster)) => Stop::done(self.change_cas(*change, cluster)),
-            (Command::Root(change), Some(cluster)) => {
-                Stop::done(self.change_root(*change, cluster))
-            }
-            (Command::Audit(change), Some(cluster)) => {
-                Stop::done(self.audit(*change, actor, &cluster))
-            }
+            (Command::Ca(change), Some(cluster)) => self.change_cas(*change, cluster),
+            (Command::Root(change), Some(cluster)) => self.change_root(*change, cluster),
+            (Command::Audit(change), Some(cluster)) => self.audit(*change, actor, &cluster),
         }
     }
 

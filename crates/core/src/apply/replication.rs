@@ -1,6 +1,6 @@
 //! The replication mode and the marker that key versions wait for.
 
-use super::{Apply, Done, needs_version, next_revision, now_ms, refuse};
+use super::{Apply, Stop, needs_version, next_revision, now_ms};
 use crate::id::Revision;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{ClusterRecord, ClusterVersion, NodeRecord, Record, ReplicationRecord};
@@ -14,23 +14,21 @@ impl Apply<'_> {
         upto: u64,
         judged_under: Option<Revision>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = needs_version(cluster, ClusterVersion::ZONE_GUARANTEES) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::ZONE_GUARANTEES)?;
         // An entry cannot say of itself, or of one behind it, where it is on disk.
         if upto >= self.index {
-            return refuse(Refusal::MarkerAhead { upto, index: self.index });
+            return Err(Refusal::MarkerAhead { upto, index: self.index }.into());
         }
         // Judged while a zone was not counted on, and applied when it is again: not every zone may
         // hold it.
         let found = self.mode()?.map(|record| record.revision);
         if found != judged_under {
-            return refuse(Refusal::RevisionMismatch { expected: judged_under, found });
+            return Err(Refusal::RevisionMismatch { expected: judged_under, found }.into());
         }
         let upto = upto.max(marker(self.state)?);
         set_usable_up_to(self.state, upto);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     pub(super) fn set_replication_mode(
@@ -38,14 +36,12 @@ impl Apply<'_> {
         to: Mode,
         expected: Option<Revision>,
         cluster: &ClusterRecord,
-    ) -> Done {
-        if let Err(refusal) = needs_version(cluster, ClusterVersion::ZONE_GUARANTEES) {
-            return refuse(refusal);
-        }
+    ) -> Result<Applied, Stop> {
+        needs_version(cluster, ClusterVersion::ZONE_GUARANTEES)?;
         let present = self.mode()?;
         let found = present.as_ref().map(|record| record.revision);
         if found != expected {
-            return refuse(Refusal::RevisionMismatch { expected, found });
+            return Err(Refusal::RevisionMismatch { expected, found }.into());
         }
         let from = present.map_or(Mode::Sync, |record| record.mode);
         let known = match &to {
@@ -53,12 +49,12 @@ impl Apply<'_> {
             Mode::Sync | Mode::Recovering { .. } => true,
         };
         if !known || !from.may_become(&to) {
-            return refuse(Refusal::IllegalMode { from: Box::new(from), to: Box::new(to) });
+            return Err(Refusal::IllegalMode { from: Box::new(from), to: Box::new(to) }.into());
         }
         let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
         let (since_ms, index) = (now_ms(self.state)?, self.index);
         ReplicationRecord { mode: to, since_ms, revision, index }.store(self.state);
-        Ok(Ok(Applied::Cluster))
+        Ok(Applied::Cluster)
     }
 
     fn mode(&self) -> Result<Option<ReplicationRecord>, Fault> {

@@ -46,11 +46,11 @@ impl Apply<'_> {
     }
 
     /// Refuses a change of the nodes or seals, which the staged order does not know of.
-    pub(super) fn check_no_ceremony(&self) -> Result<Result<(), Refusal>, Fault> {
-        Ok(match Staged::current(self.state)? {
+    pub(super) fn check_no_ceremony(&self) -> Result<(), Stop> {
+        match Staged::current(self.state)? {
             Some(_) => Err(RootRefusal::InProgress.into()),
             None => Ok(()),
-        })
+        }
     }
 
     fn stage_root(&mut self, new: &Staged, replaces: Option<&CommandKey>) -> Result<(), Stop> {
