@@ -25,6 +25,10 @@ pub struct Method {
     pub server_streaming: bool,
     /// Whether the response has a field marked `secret`.
     pub returns_secret: bool,
+    /// Whether its `retry` option is that of a change. Batches and streams have no such option.
+    pub is_write: bool,
+    /// Whether it is served while the node's disk may be an old copy.
+    pub allows_unconfirmed_disk: bool,
 }
 "#;
 
@@ -34,6 +38,7 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
     let methods: Vec<_> =
         of_package.flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
     let with_secrets = crate::redaction::messages(pool, package)?;
+    let unconfirmed_disk = crate::option(pool, "allows_unconfirmed_disk")?;
     let mut out = HEAD.to_owned();
     let mut all = String::new();
     for (index, method) in methods.iter().enumerate() {
@@ -43,6 +48,10 @@ pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, Str
         let path = format!("/{package}.{service}/{name}");
         let (asking, answering) = (method.is_client_streaming(), method.is_server_streaming());
         let returns_secret = with_secrets.contains(&method.output());
+        let is_write =
+            declared(pool, method, "retry").is_ok_and(|retry| retry != "Read" && retry != "Crypto");
+        let allows_unconfirmed_disk =
+            method.options().get_extension(&unconfirmed_disk).as_bool() == Some(true);
         write!(
             out,
             "\n/// `{service}.{name}`.
@@ -55,6 +64,8 @@ pub const {constant}: Method = Method {{
     client_streaming: {asking},
     server_streaming: {answering},
     returns_secret: {returns_secret},
+    is_write: {is_write},
+    allows_unconfirmed_disk: {allows_unconfirmed_disk},
 }};
 "
         )

@@ -129,6 +129,26 @@ fn outside_batches_no_two_calls_share_a_permission() {
 }
 
 #[test]
+fn writes_are_the_calls_that_retry_as_changes() {
+    use v1::method as m;
+    for method in [m::CREATE_KEY, m::PUT_SECRET_VALUE, m::UPDATE_INSTANCE, m::UNSEAL] {
+        assert!(method.is_write, "{}", method.name);
+    }
+    for method in [m::DESCRIBE_KEY, m::DIAGNOSE, m::GET_SECRET_VALUE, m::ENCRYPT_BATCH] {
+        assert!(!method.is_write, "{}", method.name);
+    }
+}
+
+#[test]
+fn unconfirmed_disk_serves_only_operators_and_the_opening_of_a_stream() {
+    for method in v1::method::ALL {
+        let is_exempt = method.service == "ClusterService"
+            || [v1::method::TAIL_AUDIT, v1::method::CRYPTO_STREAM].contains(method);
+        assert_eq!(method.allows_unconfirmed_disk, is_exempt, "{}", method.name);
+    }
+}
+
+#[test]
 fn peer_services_are_not_shown_by_reflection() {
     let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap();
     assert!(set.file.iter().all(|file| !file.package().starts_with("twinkeep.peer")));

@@ -131,7 +131,7 @@ impl<'a> Call<'a> {
         debug_assert!(self.route.rpcs.contains(&name), "{} lacks {name}", self.route.path);
         let internal = || Error::internal(format!("{name} cannot be called"));
         let rpc = rpc_named(name).ok_or_else(internal)?;
-        let is_write = !["Describe", "Get", "List"].iter().any(|verb| name.starts_with(verb));
+        let is_write = rpc.method.is_write;
         if is_write && self.is_read_only {
             let message = format!("the request changes state; send it without {READ_ONLY}");
             return Err(Error::new(StatusCode::PRECONDITION_REQUIRED, message));

@@ -384,7 +384,7 @@ impl Gate {
         audit_record.shed_if_disk_is_slow()?;
         // Before roles and keys are looked up: an old disk that lacks one would cause a
         // non-retryable error.
-        if !self.control.is_disk_confirmed() && needs_confirmed_disk(operation.method) {
+        if !self.control.is_disk_confirmed() && !operation.method.allows_unconfirmed_disk {
             return Err(CallError::DiskUnconfirmed);
         }
         // Before the wait below, which any authenticated caller can reach.
@@ -535,12 +535,6 @@ struct CheckedCaller {
     caller: Cached<Caller>,
     permit: Option<Permit>,
     state_index: u64,
-}
-
-/// Tells whether a call is refused while the node's disk may be an old copy. Operators may still
-/// inspect and unseal the node, and the calls of a stream are refused individually.
-fn needs_confirmed_disk(method: Method) -> bool {
-    method.service != "ClusterService" && method.name != "TailAudit" && !method.client_streaming
 }
 
 /// Tells whether a cryptographic call was queued too long. Opening a stream is exempt: it costs
