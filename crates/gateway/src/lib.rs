@@ -19,9 +19,11 @@
 //! | [`limits`]            | sizes and timeouts                                                |
 //! | `encoding`            | base64, and buffers that are wiped                                |
 
+#[macro_use]
+mod client;
+
 pub mod alibaba;
 pub mod aws;
-mod client;
 mod drain;
 mod encoding;
 mod error;

@@ -3,15 +3,6 @@
 //! Each action becomes one or more RPCs of the caller that owns the AccessKey. [`ACTIONS`] lists
 //! them.
 
-/// Calls the RPC of a request, whose other fields have their defaults.
-macro_rules! rpc {
-    ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        $session
-            .call(stringify!($request), v1::$request { $($field $(: $value)?,)* ..Default::default() })
-            .await
-    };
-}
-
 mod actions;
 mod error;
 mod key_name;
@@ -41,7 +32,8 @@ use self::error::{Code, Error};
 use self::key_name::KeyName;
 use self::params::Params;
 pub use self::session::Action;
-use self::session::{Kind, Session};
+use self::session::Session;
+use crate::client::Kind;
 use crate::http::{BodyError, check_repeated_headers};
 use crate::limits::SIGNED_BODY_BYTES_MAX;
 use crate::signed_body::BodyReader;

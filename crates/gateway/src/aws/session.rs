@@ -1,7 +1,4 @@
 //! The RPCs of one action.
-//!
-//! AWS's SDKs send no `min_state_index`. So that they read their own writes through any node, the
-//! node catches up with the leader as the action's [`Kind`] says.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,34 +6,20 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::request::Parts;
-use parking_lot::Mutex;
-use prost::Message as _;
 use ring::digest;
 use serde_json::Value;
-use twinkeep_api::{Operations, Rpc};
+use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::arn::{Account, REGION};
-use twinkeep_core::id::RequestId;
 
 use super::error::{Code, Error, JSON, Reply, response};
 use super::key_name::{KeyName, Target};
 use super::params::{Params, invalid, wipe};
 use super::signature::Signer;
-use crate::client::rpc_named;
+use crate::client::{ActionCalls, CatchUp, Kind, Retries, decode, rpc_of};
 
 /// SDKs send the same random value with every attempt of a call.
 const INVOCATION_ID: &str = "amz-sdk-invocation-id";
 const KEY_NAME_BYTES_MAX: usize = 2048;
-
-/// Decides when the node catches up with the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// After a refusal.
-    Use,
-    /// Before the action.
-    Read,
-    /// Before the action and between its RPCs.
-    Write,
-}
 
 /// A supported action.
 #[derive(Debug)]
@@ -65,8 +48,7 @@ pub(super) struct Session<'a> {
     params: Params,
     /// The hash of a write that is the same in each of the SDK's attempts.
     invocation: Option<digest::Context>,
-    /// The id of the action's main RPC, or else of its first.
-    request: Mutex<Option<RequestId>>,
+    calls: ActionCalls,
     has_called: AtomicBool,
 }
 
@@ -88,8 +70,8 @@ impl<'a> Session<'a> {
             }
             hash
         });
-        let (request, has_called) = Default::default();
-        Ok(Self { signer, action, params, invocation, request, has_called })
+        let calls = ActionCalls::new(action.rpcs, CatchUp::BetweenCalls);
+        Ok(Self { signer, action, params, invocation, calls, has_called: AtomicBool::new(false) })
     }
 
     pub(super) async fn run(mut self) -> Result<Response, Error> {
@@ -97,7 +79,7 @@ impl<'a> Session<'a> {
         self.signer.client =
             self.signer.client.with_details(is_dry_run.then(|| ("dry-run", "true".to_owned())));
         let outcome = self.on_current_state().await;
-        let request = *self.request.lock();
+        let request = self.calls.request();
         let mut reply = outcome.map_err(|error| Error {
             request: error.request.or(request),
             ..self.name_missing(error)
@@ -114,15 +96,11 @@ impl<'a> Session<'a> {
 
     async fn on_current_state(&self) -> Reply {
         let attempt = || (self.action.run)(self, &self.params);
-        if self.action.kind != Kind::Use {
-            self.operations().catch_up().await;
-            return attempt().await;
-        }
         let may_be_stale = |error: &Error| {
             [Code::DENIED, Code::NOT_FOUND, Code::DISABLED, Code::STATE].contains(&error.code)
                 && error.request.is_some()
         };
-        self.signer.client.retry_after_catch_up(attempt, may_be_stale).await
+        self.signer.client.run_action(self.action.kind, attempt, may_be_stale).await
     }
 
     /// RPCs deny a missing key, so that it looks like another tenant's. AWS's clients need
@@ -196,39 +174,24 @@ impl<'a> Session<'a> {
         Ok(Account::of(instance).key_arn(key))
     }
 
-    /// Use the `rpc!` macro.
-    pub(super) async fn call<R: Rpc<Response: Default>>(
+    pub(super) async fn rpc<R: Rpc<Response: Default>>(
         &self,
-        type_name: &str,
         request: R,
     ) -> Result<R::Response, Error> {
-        let name = type_name.trim_end_matches("Request");
-        let response = self.call_encoded(name, request.encode_to_vec()).await?;
-        Ok(R::Response::decode(response).expect("this process encoded the response"))
+        Ok(decode(self.call(rpc_of(&R::METHOD), request.encode_to_vec()).await?))
     }
 
-    async fn call_encoded(&self, name: &str, request: Vec<u8>) -> Result<Bytes, Error> {
-        debug_assert!(self.action.rpcs.contains(&name), "{} lacks {name}", self.action.name);
+    async fn call(&self, rpc: &EncodedRpc, request: Vec<u8>) -> Result<Bytes, Error> {
+        let name = rpc.method.name;
         let is_write = self.action.kind == Kind::Write;
-        let continues = is_write && self.has_called.swap(true, Ordering::Relaxed);
-        if continues {
-            self.operations().catch_up().await;
-        }
+        let continues_action = is_write && self.has_called.swap(true, Ordering::Relaxed);
         let token = self.invocation.clone().and_then(|mut hash| {
             hash.update(name.as_bytes());
             hash.finish().as_ref().first_chunk().copied()
         });
-        let rpc = rpc_named(name).expect("each request type has an RPC");
-        let outcome =
-            self.signer.client.call_with_token(rpc, request, token, is_write, continues).await;
-        let (id, response) = outcome
-            .expect("this process encoded the request")
-            .map_err(|failure| Error::of(failure, name))?;
-        let mut request = self.request.lock();
-        if request.is_none() || name == self.action.rpcs[0] {
-            *request = Some(id);
-        }
-        Ok(Bytes::from_owner(response))
+        let retries = Retries { is_write, continues_action, token };
+        let outcome = self.calls.call(&self.signer.client, rpc, request, retries).await;
+        outcome.map_err(|failure| Error::of(failure, name))
     }
 }
 

@@ -10,12 +10,13 @@
 //! |---------------------------------------|--------------------------------------------------------|
 //! | [`LocalClient::call`]                 | a few hot RPCs; compiles the pipeline for each of them |
 //! | [`LocalClient::call_encoded`]         | any unary RPC, as protobuf bytes                       |
-//! | [`LocalClient::call_with_retries`]    | the same, for SDKs that do not retry                   |
+//! | [`ActionCalls::call`]                 | the same with retries, for another product's action    |
 //! | [`LocalClient::retry_after_catch_up`] | read-your-writes without `min_state_index`             |
 
+#[macro_use]
+mod action;
 mod retry;
 
-use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -27,8 +28,11 @@ use prost::{DecodeError, Message as _};
 use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::{EncryptMode, Failure, FrontEnd, Peer, Principal, RequestContext};
+use twinkeep_proto::v1::method::{self, Method};
 use zeroize::Zeroizing;
 
+pub(crate) use self::action::{ActionCalls, CatchUp, Kind, decode};
+pub(crate) use self::retry::Retries;
 use crate::routing::Report;
 
 /// The request id and the response, or the failure.
@@ -44,11 +48,21 @@ struct AnyResponse {
     state_index: u64,
 }
 
+/// The unary RPCs, by [`Method::index`].
+static RPCS: LazyLock<Vec<Option<EncodedRpc>>> = LazyLock::new(|| {
+    let mut rpcs = vec![None; method::ALL.len()];
+    EncodedRpc::all().for_each(|rpc| rpcs[rpc.method.index] = Some(rpc));
+    rpcs
+});
+
+/// Returns the RPC of an [`Rpc::METHOD`].
+pub(crate) fn rpc_of(method: &Method) -> &'static EncodedRpc {
+    RPCS[method.index].as_ref().expect("the method is unary")
+}
+
 /// Returns the unary RPC with a name such as `CreateKey`.
 pub(crate) fn rpc_named(name: &str) -> Option<&'static EncodedRpc> {
-    static RPCS: LazyLock<HashMap<&str, EncodedRpc>> =
-        LazyLock::new(|| EncodedRpc::all().map(|rpc| (rpc.method.name, rpc)).collect());
-    RPCS.get(name)
+    RPCS.iter().flatten().find(|rpc| rpc.method.name == name)
 }
 
 /// Returns the sender of a request that carries its own credential. The address and the instance

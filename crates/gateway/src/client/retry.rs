@@ -16,6 +16,18 @@ use crate::json::descriptor;
 const RETRY_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
+/// Decides which failures of a call are retried.
+#[derive(Clone, Copy)]
+pub(crate) struct Retries {
+    /// A write gets an idempotency token. If its RPC takes none, it is retried only when it was not
+    /// proposed.
+    pub(crate) is_write: bool,
+    /// Such a call also waits for a rate limit, so that its action is not left half done.
+    pub(crate) continues_action: bool,
+    /// The idempotency token of a write. `None` selects a random one.
+    pub(crate) token: Option<[u8; 16]>,
+}
+
 /// Appends an idempotency token to an encoded request, and tells whether it now has one.
 fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -> bool {
     let mut token = given.unwrap_or_default().to_vec();
@@ -29,28 +41,12 @@ fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -
 }
 
 impl LocalClient<'_> {
-    /// As [`Self::call_encoded`], with retries; returns the outcome of the last attempt. A write
-    /// gets an idempotency token. If its RPC takes none, it is retried only when it was not
-    /// proposed. An RPC that `continues_action` also waits for a rate limit, so that its action
-    /// is not left half done.
-    pub(crate) async fn call_with_retries(
-        &self,
-        rpc: &EncodedRpc,
-        request: Vec<u8>,
-        is_write: bool,
-        continues_action: bool,
-    ) -> Result<Outcome<Encoded>, DecodeError> {
-        self.call_with_token(rpc, request, None, is_write, continues_action).await
-    }
-
-    /// As [`Self::call_with_retries`], with this idempotency token instead of a random one.
-    pub(crate) async fn call_with_token(
+    /// As [`Self::call_encoded`], with retries; returns the outcome of the last attempt.
+    pub(super) async fn call_with_retries(
         &self,
         rpc: &EncodedRpc,
         mut request: Vec<u8>,
-        token: Option<[u8; 16]>,
-        is_write: bool,
-        continues_action: bool,
+        Retries { is_write, continues_action, token }: Retries,
     ) -> Result<Outcome<Encoded>, DecodeError> {
         use ErrorReason as R;
         let is_repeatable = !is_write || add_token(rpc, &mut request, token);

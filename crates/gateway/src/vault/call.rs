@@ -1,7 +1,4 @@
 //! Routes, and the RPCs of one request.
-//!
-//! Vault's clients send no `min_state_index`. To let them read their own writes through any node,
-//! the node catches up with the leader as the route's [`Kind`] says.
 
 use std::time::{Duration, Instant};
 
@@ -9,35 +6,21 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::StatusCode;
-use parking_lot::Mutex;
-use prost::Message as _;
-use twinkeep_api::{Namespace, Rpc};
-use twinkeep_core::id::RequestId;
+use twinkeep_api::{EncodedRpc, Namespace, Rpc};
 use twinkeep_core::mount::MountPath;
 use twinkeep_pipeline::limits::DEADLINE_MAX;
-use twinkeep_proto::v1::ErrorReason;
+use twinkeep_proto::v1::{ErrorReason, method};
 
 use super::error::Error;
 use super::params::Params;
 use super::reply::{Outcome, Reply};
 use super::target::Verb;
-use crate::client::{LocalClient, rpc_named};
+use crate::client::{ActionCalls, Kind, LocalClient, Retries, decode, rpc_of};
 use crate::routing::READ_ONLY;
 
 /// How long a use of a key is retried while its newest version is being replicated.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// Decides when the node catches up with the leader. It also does so after each change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// After a refusal. The handler must be safe to repeat.
-    Use,
-    /// Before the handler.
-    Read,
-    /// Before the handler, which runs to its end even if the client disconnects.
-    Write,
-}
 
 /// A supported path.
 #[derive(Debug)]
@@ -86,8 +69,7 @@ pub(super) struct Call<'a> {
     pub(super) namespace: Option<&'a Namespace>,
     /// `None` under `auth/` and `sys/`.
     pub(super) mount: Option<&'a MountPath>,
-    /// The id of the route's main RPC, or else of its first.
-    pub(super) request: Mutex<Option<RequestId>>,
+    pub(super) calls: ActionCalls,
 }
 
 impl<'a> Call<'a> {
@@ -111,8 +93,8 @@ impl<'a> Call<'a> {
     /// Calls an RPC that uses a key or reads a secret, without encoding its messages.
     pub(super) async fn fast<R: Rpc>(&self, request: R) -> Result<R::Response, Error> {
         let outcome = Box::pin(self.client.clone().call(request)).await;
-        *self.request.lock() =
-            Some(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
+        self.calls
+            .set_request(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
         Ok(outcome?.1)
     }
 
@@ -121,34 +103,22 @@ impl<'a> Call<'a> {
         &self,
         request: R,
     ) -> Result<R::Response, Error> {
-        let name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
-        let response =
-            self.encoded(name.trim_end_matches("Request"), request.encode_to_vec()).await?;
-        R::Response::decode(response).map_err(|_| Error::internal("a response cannot be decoded"))
+        Ok(decode(self.encoded(rpc_of(&R::METHOD), request.encode_to_vec()).await?))
     }
 
-    async fn encoded(&self, name: &str, request: Vec<u8>) -> Result<Bytes, Error> {
-        debug_assert!(self.route.rpcs.contains(&name), "{} lacks {name}", self.route.path);
-        let internal = || Error::internal(format!("{name} cannot be called"));
-        let rpc = rpc_named(name).ok_or_else(internal)?;
+    async fn encoded(&self, rpc: &EncodedRpc, request: Vec<u8>) -> Result<Bytes, Error> {
         let is_write = rpc.method.is_write;
         if is_write && self.is_read_only {
             let message = format!("the request changes state; send it without {READ_ONLY}");
             return Err(Error::new(StatusCode::PRECONDITION_REQUIRED, message));
         }
-        let continues = self.request.lock().is_some();
+        let continues_action = self.calls.request().is_some();
         // An RSA key can take long to generate, and Vault's clients cannot ask for more time.
-        let timeout = matches!(name, "CreateKey" | "RotateKey").then_some(DEADLINE_MAX);
+        let timeout =
+            [method::CREATE_KEY, method::ROTATE_KEY].contains(&rpc.method).then_some(DEADLINE_MAX);
         let client = self.client.clone().with_timeout(timeout);
-        let outcome = client.call_with_retries(rpc, request, is_write, continues).await;
-        let (id, response) = outcome.map_err(|_| internal())??;
-        if is_write {
-            self.client.operations().catch_up().await;
-        }
-        if !continues || self.route.rpcs.first() == Some(&name) {
-            *self.request.lock() = Some(id);
-        }
-        Ok(Bytes::from_owner(response))
+        let retries = Retries { is_write, continues_action, token: None };
+        Ok(self.calls.call(&client, rpc, request, retries).await?)
     }
 
     pub(super) async fn respond(&self, mount_type: &str) -> Result<Response, Error> {
@@ -159,7 +129,7 @@ impl<'a> Call<'a> {
         };
         let warning = self.params.unknown(self.route.params);
         let reply = warning.into_iter().fold(reply, Reply::with_warning);
-        Ok(reply.into_response(*self.request.lock(), mount_type))
+        Ok(reply.into_response(self.calls.request(), mount_type))
     }
 
     async fn run_when_ready(&self) -> Outcome {

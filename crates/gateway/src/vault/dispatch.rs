@@ -19,12 +19,12 @@ use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::call::{Call, Kind, Refused, Route};
+use super::call::{Call, Refused, Route};
 use super::error::Error;
 use super::params::{Params, parse_body, wipe, without_bom};
 use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
-use crate::client::{LocalClient, peer_as, rpc_named};
+use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, peer_as, rpc_named};
 use crate::http::{BodyError, check_repeated_headers, read_body};
 use crate::json::PATH_PREFIX;
 use crate::limits::{BODY_BYTES_MAX, VAULT_AUTH_BODY_BYTES_MAX};
@@ -325,7 +325,7 @@ impl Incoming {
             args,
             namespace: self.namespace.as_ref(),
             mount,
-            request: Default::default(),
+            calls: ActionCalls::new(route.rpcs, CatchUp::AfterCalls),
         };
         call.respond(mount_type).await
     }

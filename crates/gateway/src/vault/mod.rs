@@ -12,13 +12,6 @@
 //! | `target`, `params`            | parsers of the URL and of the parameters         |
 //! | `reply`, `error`              | responses                                        |
 
-/// Calls the RPC of a request, whose other fields have their defaults.
-macro_rules! rpc {
-    ($call:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        $call.rpc(v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
-    };
-}
-
 /// Declares a [`Route`].
 macro_rules! route {
     ($verb:ident $path:literal, $kind:ident, $run:path, [$($rpc:literal),* $(,)?], $params:expr $(,)?) => {
@@ -27,7 +20,7 @@ macro_rules! route {
             path: $path,
             rpcs: &[$($rpc),*],
             params: $params,
-            kind: $crate::vault::call::Kind::$kind,
+            kind: $crate::client::Kind::$kind,
             run: |call| Box::pin($run(call)),
         }
     };

@@ -215,6 +215,8 @@ macro_rules! route {
         $(impl Rpc for v1::$request {
             type Response = v1::$response;
 
+            const METHOD: method::Method = method::$method;
+
             fn state_index(response: &Self::Response) -> u64 {
                 response.state_index
             }
@@ -232,6 +234,8 @@ macro_rules! route {
 
         $(impl Rpc for v1::$b_request {
             type Response = v1::$b_response;
+
+            const METHOD: method::Method = method::$b_method;
 
             fn state_index(response: &Self::Response) -> u64 {
                 response.state_index

@@ -28,6 +28,9 @@ pub trait Rpc: Message + Default + 'static {
     /// Its response.
     type Response: Message;
 
+    /// Which RPC.
+    const METHOD: Method;
+
     /// Returns the Raft log index that a response reflects.
     fn state_index(response: &Self::Response) -> u64;
 

@@ -4,15 +4,6 @@
 //! Each action becomes one or more RPCs of the caller that owns the AccessKey. [`ACTIONS`] lists
 //! them.
 
-/// Calls the RPC of a request, whose other fields have their defaults.
-macro_rules! rpc {
-    ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        $session
-            .call(&$session.client, stringify!($request), v1::$request { $($field $(: $value)?,)* ..Default::default() })
-            .await
-    };
-}
-
 mod actions;
 mod cursors;
 mod error;

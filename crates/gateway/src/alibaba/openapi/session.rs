@@ -1,40 +1,22 @@
 //! The RPCs of one action.
-//!
-//! Alibaba's SDKs send no `min_state_index`. To let them read their own writes through any node,
-//! the node catches up with the leader before a management action. A cryptographic action does that
-//! only after a refusal that newer state could change.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use prost::Message as _;
-use twinkeep_api::{Operations, Rpc};
-use twinkeep_core::id::RequestId;
+use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_pipeline::Peer;
 use twinkeep_xks::messages::printable;
 
 use super::cursors::Cursors;
 use super::error::{Code, Error, Refusal, Reply};
 use super::params::Params;
-use crate::client::{LocalClient, rpc_named};
+use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, Retries, decode, rpc_named, rpc_of};
 
 /// Most RPCs of one action. Counting a list takes one for each instance and for each 1,000
 /// entries.
 const CALLS_MAX: usize = 2000;
-
-/// Decides when the node catches up with the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// After a refusal.
-    Use,
-    /// Before the action.
-    Read,
-    /// Before the action and after each RPC.
-    Write,
-}
 
 /// A supported action.
 #[derive(Debug)]
@@ -61,9 +43,8 @@ pub(super) struct Session<'a> {
     pub(super) client: LocalClient<'a>,
     pub(super) cursors: &'a Cursors,
     action: &'static Action,
-    /// The id of the action's main RPC, or else of its first.
-    request: Mutex<Option<RequestId>>,
-    calls: AtomicUsize,
+    calls: ActionCalls,
+    call_count: AtomicUsize,
     region: OnceLock<String>,
 }
 
@@ -79,8 +60,8 @@ impl<'a> Session<'a> {
                 .with_details([("alibaba-action", action.name.to_owned())]),
             cursors,
             action,
-            request: Mutex::default(),
-            calls: AtomicUsize::new(0),
+            calls: ActionCalls::new(action.rpcs, CatchUp::AfterCalls),
+            call_count: AtomicUsize::new(0),
             region: OnceLock::new(),
         }
     }
@@ -88,7 +69,8 @@ impl<'a> Session<'a> {
     /// Writes the audit record of a request whose signature was not accepted.
     pub(super) async fn refuse(mut self, (code, why): Refusal) -> Error {
         self.client = self.client.with_details([("alibaba-error", code.1.to_owned())]);
-        let refused = self.call_encoded(&self.client, self.action.rpcs[0], Vec::new()).await.err();
+        let rpc = rpc_named(self.action.rpcs[0]).expect("actions name existing RPCs");
+        let refused = self.call(&self.client, rpc, Vec::new()).await.err();
         Error { request: refused.and_then(|error| error.request), ..code.with(why) }
     }
 
@@ -101,7 +83,7 @@ impl<'a> Session<'a> {
         self.client = self.client.with_details(dry_run).with_details(description);
         let outcome =
             self.on_current_state(params).await.map_err(|error| name_missing(error, params));
-        let request = *self.request.lock();
+        let request = self.calls.request();
         match (outcome, is_dry_run) {
             (Ok(mut reply), false) => {
                 reply["RequestId"] = request.map(|id| id.to_string()).into();
@@ -123,64 +105,46 @@ impl<'a> Session<'a> {
     }
 
     async fn on_current_state(&self, params: &Params<'_>) -> Reply {
-        if self.action.kind != Kind::Use {
-            self.client.operations().catch_up().await;
-            return (self.action.run)(self, params).await;
-        }
         let attempt = || (self.action.run)(self, params);
         self.client
-            .retry_after_catch_up(attempt, |error| matches!(error.code.0, 403 | 404 | 409))
+            .run_action(self.action.kind, attempt, |error| matches!(error.code.0, 403 | 404 | 409))
             .await
     }
 
-    /// Use the `rpc!` macro. Calls are encoded so that this crate does not compile each handler
-    /// again.
-    pub(super) async fn call<R: Rpc<Response: Default>>(
+    pub(super) fn rpc<R: Rpc<Response: Default>>(
         &self,
-        client: &LocalClient<'_>,
-        type_name: &str,
         request: R,
-    ) -> Result<R::Response, Error> {
-        let response = self
-            .call_encoded(client, type_name.trim_end_matches("Request"), request.encode_to_vec())
-            .await?;
-        R::Response::decode(response)
-            .map_err(|_| Code::INTERNAL.with("a response cannot be decoded"))
+    ) -> impl Future<Output = Result<R::Response, Error>> {
+        self.rpc_as(&self.client, request)
     }
 
-    async fn call_encoded(
+    /// As [`Self::rpc`], with a client that has other settings.
+    pub(super) async fn rpc_as<R: Rpc<Response: Default>>(
         &self,
         client: &LocalClient<'_>,
-        name: &str,
+        request: R,
+    ) -> Result<R::Response, Error> {
+        Ok(decode(self.call(client, rpc_of(&R::METHOD), request.encode_to_vec()).await?))
+    }
+
+    async fn call(
+        &self,
+        client: &LocalClient<'_>,
+        rpc: &EncodedRpc,
         request: Vec<u8>,
     ) -> Result<Bytes, Error> {
-        debug_assert!(
-            self.action.rpcs.contains(&name),
-            "the table lacks {name} for {}",
-            self.action.name
-        );
-        let earlier_calls = self.calls.fetch_add(1, Ordering::Relaxed);
+        let earlier_calls = self.call_count.fetch_add(1, Ordering::Relaxed);
         if earlier_calls >= CALLS_MAX {
             return Err(Code::LIMIT.with(format!(
                 "the list takes more than {CALLS_MAX} calls; use the endpoint of one instance"
             )));
         }
-        let internal = || Code::INTERNAL.with(format!("{name} cannot be called"));
-        let rpc = rpc_named(name).ok_or_else(internal)?;
         let is_write = self.action.kind == Kind::Write;
-        let outcome = client
-            .call_with_retries(rpc, request, is_write, earlier_calls > 0)
-            .await
-            .map_err(|_| internal())?;
-        if is_write && outcome.is_ok() {
-            self.client.operations().catch_up().await;
-        }
-        let mut request = self.request.lock();
-        if request.is_none() || name == self.action.rpcs[0] {
-            *request = Some(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
-        }
-        let (_, response) = outcome.map_err(|failure| Error::of(failure, name))?;
-        Ok(Bytes::from_owner(response))
+        let retries = Retries { is_write, continues_action: earlier_calls > 0, token: None };
+        self.calls.call(client, rpc, request, retries).await.map_err(|failure| {
+            self.calls.offer_request(rpc, failure.request);
+            Error::of(failure, rpc.method.name)
+        })
     }
 
     pub(super) fn region(&self) -> &str {

@@ -12,7 +12,7 @@ use crate::aws::params::{NO_KEY_STORES, NO_REGIONS};
 pub(super) async fn create(session: &Session<'_>, params: &Params) -> Reply {
     let (request, tags) = (new_key(params)?, params.tags()?);
     let policy = policies::for_new_key(session, params).await?;
-    let key = session.call("CreateKey", request).await?.key.unwrap_or_default();
+    let key = session.rpc(request).await?.key.unwrap_or_default();
     let Err(mut error) = complete(session, &key.key_id, tags, policy).await else {
         return Ok(key_metadata(&key));
     };

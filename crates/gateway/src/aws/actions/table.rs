@@ -5,7 +5,8 @@ use super::{
     sign, tags,
 };
 use crate::aws::params::{NO_GRANTS, NO_KEY_STORES, NO_REGIONS};
-use crate::aws::session::{Action, Kind};
+use crate::aws::session::Action;
+use crate::client::Kind;
 
 macro_rules! actions {
     ($($kind:ident $name:ident $run:path [$($rpc:ident)+] $params:literal;)*) => {

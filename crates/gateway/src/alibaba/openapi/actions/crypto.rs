@@ -105,7 +105,7 @@ pub(super) async fn encrypt(session: &Session<'_>, params: &Params<'_>) -> Reply
         ..Default::default()
     };
     let client = session.client.clone().with_encrypt_mode(mode);
-    let out = session.call(&client, "EncryptRequest", request).await?;
+    let out = session.rpc_as(&client, request).await?;
     Ok(reply(out.key_id, out.key_version_id, [("CiphertextBlob", out.ciphertext)]))
 }
 

@@ -5,7 +5,8 @@ use super::{
     Code, Error, access_points, aliases, crypto, import, instances, keys, policies, rotation,
     secrets, tags,
 };
-use crate::alibaba::openapi::session::{Action, Kind};
+use crate::alibaba::openapi::session::Action;
+use crate::client::Kind;
 
 const NO_MANAGED_DATA_KEYS: &str = "Twinkeep stores no data keys; call GenerateDataKey";
 

@@ -1,0 +1,120 @@
+//! The RPCs of one action: a request to the AWS, Alibaba or Vault API.
+//!
+//! Their clients send no `min_state_index`. So that they read their own writes through any node, the
+//! node catches up with the leader as the action's [`Kind`] and the front end's [`CatchUp`] say.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use twinkeep_api::EncodedRpc;
+use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::Failure;
+
+use super::{LocalClient, Retries};
+
+/// Calls the RPC of a request, whose other fields have their defaults.
+macro_rules! rpc {
+    ($session:expr, $request:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        $session.rpc(v1::$request { $($field $(: $value)?,)* ..Default::default() }).await
+    };
+}
+
+/// Decides when the node catches up with the leader for an action.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// After a refusal that newer state could change. The action must be safe to repeat.
+    Use,
+    /// Before the action.
+    Read,
+    /// Before the action, and as [`CatchUp`] says.
+    Write,
+}
+
+/// Decides when the node catches up with the leader during a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CatchUp {
+    /// Before each RPC but the first.
+    BetweenCalls,
+    /// After each RPC that succeeds.
+    AfterCalls,
+}
+
+/// Makes the RPCs of one action, and picks the request id of its response.
+pub(crate) struct ActionCalls {
+    /// The RPCs that the action may call, with the main one first.
+    rpcs: &'static [&'static str],
+    catch_up: CatchUp,
+    request: Mutex<Option<RequestId>>,
+}
+
+impl ActionCalls {
+    pub(crate) const fn new(rpcs: &'static [&'static str], catch_up: CatchUp) -> Self {
+        Self { rpcs, catch_up, request: Mutex::new(None) }
+    }
+
+    /// Calls an RPC, with retries. Its messages are encoded so that this crate does not compile each
+    /// handler again.
+    pub(crate) async fn call(
+        &self,
+        client: &LocalClient<'_>,
+        rpc: &EncodedRpc,
+        request: Vec<u8>,
+        retries: Retries,
+    ) -> Result<Bytes, Failure> {
+        debug_assert!(
+            self.rpcs.contains(&rpc.method.name),
+            "{:?} lacks {}",
+            self.rpcs,
+            rpc.method.name
+        );
+        if retries.is_write && retries.continues_action && self.catch_up == CatchUp::BetweenCalls {
+            client.operations().catch_up().await;
+        }
+        let outcome = client.call_with_retries(rpc, request, retries).await;
+        let (id, response) = outcome.expect("this process encoded the request")?;
+        if retries.is_write && self.catch_up == CatchUp::AfterCalls {
+            client.operations().catch_up().await;
+        }
+        self.offer_request(rpc, id);
+        Ok(Bytes::from_owner(response))
+    }
+
+    /// Returns the id of the action's main RPC, or else of its first.
+    pub(crate) fn request(&self) -> Option<RequestId> {
+        *self.request.lock()
+    }
+
+    /// Keeps the id of a call if it is the first, or of the main RPC.
+    pub(crate) fn offer_request(&self, rpc: &EncodedRpc, id: RequestId) {
+        let mut request = self.request.lock();
+        if request.is_none() || self.rpcs.first() == Some(&rpc.method.name) {
+            *request = Some(id);
+        }
+    }
+
+    /// Replaces the id.
+    pub(crate) fn set_request(&self, id: RequestId) {
+        *self.request.lock() = Some(id);
+    }
+}
+
+/// Decodes a response of [`ActionCalls::call`].
+pub(crate) fn decode<M: Message + Default>(response: Bytes) -> M {
+    M::decode(response).expect("this process encoded the response")
+}
+
+impl LocalClient<'_> {
+    /// Runs an action, and catches up with the leader before it or after a refusal.
+    pub(crate) async fn run_action<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        kind: Kind,
+        attempt: impl Fn() -> F,
+        may_be_stale: fn(&E) -> bool,
+    ) -> Result<T, E> {
+        if kind == Kind::Use {
+            return self.retry_after_catch_up(attempt, may_be_stale).await;
+        }
+        self.operations().catch_up().await;
+        attempt().await
+    }
+}
