@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use twinkeep_core::secret::Connection;
+use twinkeep_core::secret::DatabaseConnection;
 use twinkeep_report::{Report, Target};
 use twinkeep_testkit::database::{ADMIN, ADMIN_PASSWORD, Database, Kind};
 use twinkeep_tests::rotating::{FIRST_PASSWORD, Rotating, allow};
@@ -75,7 +75,7 @@ pub(super) async fn run(nodes: &Nodes, secrets: u32, report: &mut Report) -> any
 
 /// Creates the accounts and their secrets, with as few connections as the limit allows.
 async fn create(rotating: &Rotating, database: &Database, names: &[String]) -> anyhow::Result<()> {
-    for names in names.chunks(Connection::ACCOUNTS_MAX / 2) {
+    for names in names.chunks(DatabaseConnection::ACCOUNTS_MAX / 2) {
         let accounts: Vec<_> = names.iter().map(|name| (name.as_str(), FIRST_PASSWORD)).collect();
         database.create_accounts(&accounts)?;
         let server = (Kind::Postgres.name(), database.address(), database.ca_pem());

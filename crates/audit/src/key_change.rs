@@ -6,7 +6,7 @@
 
 use ring::signature::{ED25519, UnparsedPublicKey};
 use twinkeep_core::command::SignatureVerifier;
-use twinkeep_core::root::{Group, Rotation};
+use twinkeep_core::root::{Group, RootRotationRecord};
 
 /// Why a rotation does not authorize its audit key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,8 +34,11 @@ impl SignatureVerifier for Ed25519 {
 ///
 /// # Errors
 /// [`Unauthorized`] with the first thing that is wrong.
-pub fn check(rotation: &Rotation, previous: Option<&Rotation>) -> Result<(), Unauthorized> {
-    let Rotation { order, keys, confirmations, .. } = rotation;
+pub fn check(
+    rotation: &RootRotationRecord,
+    previous: Option<&RootRotationRecord>,
+) -> Result<(), Unauthorized> {
+    let RootRotationRecord { order, keys, confirmations, .. } = rotation;
     if !is_approved(rotation) {
         return Err(Unauthorized::Approvals);
     }
@@ -43,7 +46,7 @@ pub fn check(rotation: &Rotation, previous: Option<&Rotation>) -> Result<(), Una
     if confirmed.is_err() || confirmations.is_empty() {
         return Err(Unauthorized::Confirmations);
     }
-    let is_continued = |previous: &Rotation| {
+    let is_continued = |previous: &RootRotationRecord| {
         previous.keys.audit_key == keys.former_audit_key
             && is_same(&previous.order.operators, &order.approvers)
     };
@@ -51,7 +54,7 @@ pub fn check(rotation: &Rotation, previous: Option<&Rotation>) -> Result<(), Una
 }
 
 /// Every approval must be valid, so that each can be shown as a signer.
-fn is_approved(Rotation { order, approvals, .. }: &Rotation) -> bool {
+fn is_approved(RootRotationRecord { order, approvals, .. }: &RootRotationRecord) -> bool {
     let message = order.message();
     let are_valid = approvals.iter().enumerate().all(|(at, approval)| {
         let operator = order.approvers.member(&approval.operator);
@@ -92,7 +95,7 @@ mod tests {
     }
 
     /// Replaces two operators, and the audit key `former` with the next one.
-    fn rotation(from: [u8; 2], to: [u8; 2], former: u8) -> Rotation {
+    fn rotation(from: [u8; 2], to: [u8; 2], former: u8) -> RootRotationRecord {
         let group = |seeds: [u8; 2]| Group { threshold: 2, members: seeds.map(operator).to_vec() };
         let command_key = CommandKey { epoch: Epoch::FIRST, public: [1; 32] };
         let order = RootOrder {
@@ -114,7 +117,7 @@ mod tests {
             former_audit_key: [former; 32],
             files_sha256: Digest([0; 32]),
         };
-        Rotation {
+        RootRotationRecord {
             approvals: signed(from, &order.message()),
             confirmations: signed(to, &order.confirmation(&keys)),
             order,
@@ -127,7 +130,7 @@ mod tests {
 
     #[test]
     fn audit_key_needs_the_former_and_the_new_operators() {
-        let changed = |change: fn(&mut Rotation)| {
+        let changed = |change: fn(&mut RootRotationRecord)| {
             let mut rotation = rotation([1, 2], [2, 3], 7);
             change(&mut rotation);
             check(&rotation, None).err()

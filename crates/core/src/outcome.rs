@@ -69,7 +69,7 @@ pub enum Applied {
     Credentials(#[n(0)] Vec<crate::credential::Credential>),
     /// A database connection was created, changed or deleted.
     #[n(11)]
-    Connection(#[n(0)] Box<crate::secret::Connection>),
+    Connection(#[n(0)] Box<crate::secret::DatabaseConnection>),
 }
 
 /// Why a command changed nothing.

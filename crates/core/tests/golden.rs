@@ -16,7 +16,7 @@ use twinkeep_core::command::{
 };
 use twinkeep_core::credential::{CredentialChange, CredentialRefusal};
 use twinkeep_core::freshness::WhenStale;
-use twinkeep_core::hsm::{Access, Connection, Findings, HsmChange, HsmCiphertext, Offer, Site};
+use twinkeep_core::hsm::{Access, Findings, HsmChange, HsmCiphertext, HsmCluster, Offer, Site};
 use twinkeep_core::id::{
     ClusterId, Epoch, Incarnation, InstanceId, InstanceKeyVersion, KeyId, KeyVersionId,
     KeyVersionNumber, NodeId, Revision,
@@ -391,7 +391,7 @@ fn orders_keep_their_signed_bytes() {
     );
 }
 
-fn connection() -> Connection {
+fn connection() -> HsmCluster {
     let site = Site {
         zone: "a".parse().unwrap(),
         vswitch: "vsw-a".parse().unwrap(),
@@ -403,7 +403,7 @@ fn connection() -> Connection {
         usage: KeyUsage::EncryptDecrypt,
         algorithms: vec![Algorithm::AesCbc, Algorithm::AesEcbPkcs7],
     };
-    Connection {
+    HsmCluster {
         access: Access {
             sites: vec![site],
             user: "kmsuser".into(),
@@ -648,8 +648,8 @@ fn admin_order_is_signed_as_documented() {
 fn lifecycle_commands_and_records_keep_their_encoding() {
     use twinkeep_core::lifecycle::{
         AliasName, AliasTargets, AliasTimes, Due, Erasure, Fingerprint, FullErasure, Hold,
-        HoldCause, InstanceAlias, LastUsed, Lifecycle, LifecycleChange, LifecycleEdit,
-        LifecycleRefusal, OpenImport, Rotation, RotationRewind, Task,
+        HoldCause, InstanceAlias, KeyRotation, LastUsed, Lifecycle, LifecycleChange, LifecycleEdit,
+        LifecycleRefusal, OpenImport, RotationRewind, Task,
     };
     let (key, instance) = (KeyId::from_bytes([0xa0; 16]), InstanceId::from_bytes([0x20; 16]));
     let (id, name) =
@@ -725,7 +725,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         policy: None,
         aliases: [(name.clone(), AliasTimes { created_ms: 1, updated_ms: 2 })].into(),
         tags,
-        rotation: Some(Rotation { period_days: 90, last_ms: 3 }),
+        rotation: Some(KeyRotation { period_days: 90, last_ms: 3 }),
         deletion_ms: Some(4),
         protected: true,
         was_disabled: false,
@@ -1551,8 +1551,8 @@ fn root_rotation_keeps_its_encoding() {
     use twinkeep_core::record::Record as _;
     use twinkeep_core::root::{
         Canceller, Files, Group, Handout, Handover, HeldShare, Member, NewAdmin, NewKeys, Progress,
-        Reset, RootChange, RootOrder, RootRefusal as R, RootState, Rotation, Staged, Starter,
-        Wrapped,
+        Reset, RootChange, RootOrder, RootRefusal as R, RootRotationRecord, RootState, Staged,
+        Starter, Wrapped,
     };
 
     let (cluster, CreateKey { id: key, version: id, .. }) = (cluster(), new_key());
@@ -1638,9 +1638,16 @@ fn root_rotation_keeps_its_encoding() {
     check("root-commands", &commands);
 
     let (approvals, confirmations) = (vec![approval], Vec::new());
-    let rotation =
-        Rotation { order, approvals, keys, confirmations, handover, index: 24, at_ms: 25 };
-    assert_eq!(Rotation::from_bytes(&rotation.to_bytes()).as_ref(), Some(&rotation));
+    let rotation = RootRotationRecord {
+        order,
+        approvals,
+        keys,
+        confirmations,
+        handover,
+        index: 24,
+        at_ms: 25,
+    };
+    assert_eq!(RootRotationRecord::from_bytes(&rotation.to_bytes()).as_ref(), Some(&rotation));
     let rewrap = Some(Progress { done: 26, left: Some(27) });
     let root =
         RootState { last_order: 3, switch: Some((24, 25)), rewrap, exposed_before: Some(24) };
@@ -1694,9 +1701,10 @@ fn secret_rotation_keeps_its_encoding() {
     use twinkeep_core::id::ValueId;
     use twinkeep_core::record::Record as _;
     use twinkeep_core::secret::{
-        AdminUses, Connection, Database, DatabaseEngine, Intervals, NewSecret, Phase, Previous,
-        Rotation, RotationChange, RotationDue, RotationEdit, RotationFailure, RotationRefusal,
-        RotationRequest, RotationSetup, RotationStep, Secret, SecretChange, SecretEdit, Value,
+        AdminUses, Database, DatabaseConnection, DatabaseEngine, Intervals, NewSecret, Phase,
+        Previous, RotationChange, RotationDue, RotationEdit, RotationFailure, RotationRefusal,
+        RotationRequest, RotationSetup, RotationStep, Secret, SecretChange, SecretEdit,
+        SecretRotation, Value,
     };
 
     let (instance, key) = (InstanceId::from_bytes([1; 16]), KeyId::from_bytes([2; 16]));
@@ -1763,7 +1771,7 @@ fn secret_rotation_keeps_its_encoding() {
     assert!(commands.iter().all(|one| one.min_version() == ClusterVersion::SECRET_ROTATION));
     check("secret-rotation-commands", &commands);
 
-    let rotation = Rotation {
+    let rotation = SecretRotation {
         connection: name("c"),
         accounts: vec![name("a"), name("b")],
         interval_s: 60,
@@ -1798,7 +1806,7 @@ fn secret_rotation_keeps_its_encoding() {
         metadata: Default::default(),
         rotation: Some(Box::new(rotation)),
     };
-    let connection = Connection {
+    let connection = DatabaseConnection {
         instance,
         name: name("c"),
         database,

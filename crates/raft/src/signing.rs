@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 use twinkeep_core::command::{Batch, Purpose, SignatureVerifier, SignedBatch, Signer};
 use twinkeep_core::id::{Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, CommandKey, NodeRecord, Record};
-use twinkeep_core::root::{Handover, Rotation};
+use twinkeep_core::root::{Handover, RootRotationRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::NodeRole;
 
@@ -67,7 +67,7 @@ impl Lineage {
     /// Reads it from a point-in-time view.
     pub(crate) fn of(state: &(impl Read + ?Sized)) -> Result<Self, Fault> {
         let epoch = current_key(state)?.map_or(Epoch::FIRST, |key| key.epoch);
-        let history = Rotation::history(state)?;
+        let history = RootRotationRecord::history(state)?;
         let older = history.len().saturating_sub(HANDOVERS_MAX);
         let handovers = history.into_iter().skip(older).map(|rotation| rotation.handover).collect();
         Ok(Self { epoch, handovers })

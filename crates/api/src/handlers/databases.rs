@@ -9,8 +9,8 @@ use twinkeep_core::name::ConnectionName;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_core::secret::{
-    AccountName, Connection, Database, DatabaseEngine, RotationChange, RotationRefusal, Secret,
-    SecretCount,
+    AccountName, Database, DatabaseConnection, DatabaseEngine, RotationChange, RotationRefusal,
+    Secret, SecretCount,
 };
 use twinkeep_core::state::Read;
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
@@ -103,8 +103,8 @@ impl Handle<op::ListDatabaseConnections> for Connections {
         }
         let chunk = |after: Option<ConnectionName>, limit: usize| -> Result<Vec<_>, CallError> {
             let (prefix, after) =
-                (Connection::prefix(instance), after.map(|name| (instance, name)));
-            let rows: Vec<Connection> =
+                (DatabaseConnection::prefix(instance), after.map(|name| (instance, name)));
+            let rows: Vec<DatabaseConnection> =
                 records_after(&*self.ports.control.view(), &prefix, after.as_ref(), limit)?;
             Ok(rows.into_iter().map(|one| (one.name.clone(), Row::Shown(shown(one)))).collect())
         };
@@ -172,16 +172,23 @@ impl Connections {
     /// instance admin's call must not depend on other tenants.
     async fn check_unshared(&self, put: &Put) -> Result<(), CallError> {
         let (mut new, mut after) = (put.database.clone(), None);
-        let old = Connection::load(&*self.ports.control.view(), &(put.instance, put.name.clone()))?;
+        let old = DatabaseConnection::load(
+            &*self.ports.control.view(),
+            &(put.instance, put.name.clone()),
+        )?;
         if let Some(old) = old.filter(|old| old.database.address == new.address) {
             new.accounts.retain(|account| !old.database.accounts.contains(account));
         }
         loop {
-            let chunk: Vec<Connection> =
-                records_after(&*self.ports.control.view(), Connection::PREFIX, after.as_ref(), 64)?;
+            let chunk: Vec<DatabaseConnection> = records_after(
+                &*self.ports.control.view(),
+                DatabaseConnection::PREFIX,
+                after.as_ref(),
+                64,
+            )?;
             let Some(last) = chunk.last() else { return Ok(()) };
             after = Some((last.instance, last.name.clone()));
-            for Connection { instance, database, .. } in chunk {
+            for DatabaseConnection { instance, database, .. } in chunk {
                 if instance != put.instance
                     && database.address == new.address
                     && let Some(account) = database.accounts.intersection(&new.accounts).next()
@@ -198,7 +205,7 @@ impl Put {
     /// Checks the assignment, the precondition and the use of the administrator secret.
     fn command(&self, call: &AdmittedCall, view: &dyn Read) -> Result<Command, CallError> {
         let (instance, name) = (self.instance, self.name.clone());
-        let all = Connection::of_instance(view, instance)?;
+        let all = DatabaseConnection::of_instance(view, instance)?;
         let old = all.iter().find(|one| one.name == name);
         match (self.expected_revision, old.map(|old| old.revision)) {
             (Some(0), Some(_)) => return Err(RotationRefusal::ConnectionExists(name).into()),
@@ -209,7 +216,7 @@ impl Put {
             }
             _ => {}
         }
-        let has_address = |one: &Connection| one.database.address == self.database.address;
+        let has_address = |one: &DatabaseConnection| one.database.address == self.database.address;
         let is_assigned = old.map_or_else(|| all.iter().any(has_address), has_address);
         if !is_assigned && !call.sees(Resource::Cluster) {
             return Err(CallError::NotAssigned(NOT_ASSIGNED));
@@ -244,8 +251,8 @@ pub fn load(
     view: &dyn Read,
     instance: InstanceId,
     name: &ConnectionName,
-) -> Result<Connection, CallError> {
-    Connection::load(view, &(instance, name.clone()))?
+) -> Result<DatabaseConnection, CallError> {
+    DatabaseConnection::load(view, &(instance, name.clone()))?
         .ok_or_else(|| RotationRefusal::NoConnection(name.clone()).into())
 }
 
@@ -268,7 +275,7 @@ fn settings(request: &v1::PutDatabaseConnectionRequest) -> Result<Database, Call
         }
     };
     let accounts: Vec<AccountName> =
-        field::list("accounts", &request.accounts, Connection::ACCOUNTS_MAX)?;
+        field::list("accounts", &request.accounts, DatabaseConnection::ACCOUNTS_MAX)?;
     for account in &accounts {
         field::parse_with("accounts", account.as_str(), |name| driver(engine).check_account(name))?;
     }
@@ -299,7 +306,7 @@ fn certificates(text: &str) -> Result<String, CallError> {
 }
 
 fn shown(
-    Connection { instance, name, database, revision, claims }: Connection,
+    DatabaseConnection { instance, name, database, revision, claims }: DatabaseConnection,
 ) -> v1::DatabaseConnection {
     let engine = match database.engine {
         DatabaseEngine::Postgres => v1::DatabaseEngine::Postgresql,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
-use twinkeep_core::hsm::{Access, Connection, Findings, HsmCiphertext, Site};
+use twinkeep_core::hsm::{Access, Findings, HsmCiphertext, HsmCluster, Site};
 use twinkeep_core::id::{InstanceId, KeyVersionId, NodeId};
 use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, InstanceStatus, NodeRecord,
@@ -56,14 +56,14 @@ async fn start() -> Json {
     node
 }
 
-fn connection(endpoint: &str) -> Connection {
+fn connection(endpoint: &str) -> HsmCluster {
     let site = |(zone, vswitch): (&str, &str)| Site {
         zone: zone.parse().unwrap(),
         vswitch: vswitch.parse().unwrap(),
         endpoints: vec![endpoint.parse().unwrap()],
         addresses: Vec::new(),
     };
-    Connection {
+    HsmCluster {
         access: Access {
             sites: [("zone-a", "vsw-a"), ("zone-b", "vsw-b")].map(site).into(),
             user: "kmsuser".into(),

@@ -8,7 +8,7 @@ use crate::name::ConnectionName;
 use crate::outcome::{Applied, Refusal};
 use crate::record::{InstanceRecord, Record};
 use crate::secret::{
-    AdminUses, Connection, Database, RotationRefusal, Secret, SecretCount, SecretRefusal,
+    AdminUses, Database, DatabaseConnection, RotationRefusal, Secret, SecretCount, SecretRefusal,
 };
 use crate::state::Fault;
 
@@ -21,7 +21,7 @@ impl Apply<'_> {
     ) -> Result<Applied, Stop> {
         let count = SecretCount::of(self.state, id.0)?;
         check_revision(count.revision, expected)?;
-        let old = Connection::load(self.state, &id)?;
+        let old = DatabaseConnection::load(self.state, &id)?;
         old.iter().try_for_each(|old| check_claims_kept(old, database.as_ref()))?;
         let connection = match database {
             Some(database) => self.put_connection(id, database, old)?,
@@ -39,19 +39,19 @@ impl Apply<'_> {
         &mut self,
         (instance, name): (InstanceId, ConnectionName),
         database: Database,
-        old: Option<Connection>,
-    ) -> Result<Connection, Stop> {
+        old: Option<DatabaseConnection>,
+    ) -> Result<DatabaseConnection, Stop> {
         let owner = InstanceRecord::load(self.state, &instance)?;
         owner.ok_or(Refusal::NoInstance(instance))?.check_active()?;
         if let Some(admin) = &database.admin {
             let secret = Secret::load(self.state, &(instance, admin.clone()))?;
             secret.ok_or_else(|| SecretRefusal::Missing(admin.clone()))?.check_active()?;
         }
-        let mut others = Connection::of_instance(self.state, instance)?;
+        let mut others = DatabaseConnection::of_instance(self.state, instance)?;
         others.retain(|other| other.name != name);
-        if others.len() >= Connection::MAX {
+        if others.len() >= DatabaseConnection::MAX {
             let what = "database connections in an instance; delete one first";
-            return Err(Refusal::limit(what, Connection::MAX as u64).into());
+            return Err(Refusal::limit(what, DatabaseConnection::MAX as u64).into());
         }
         for other in others.into_iter().filter(|other| other.database.address == database.address) {
             if let Some(account) = other.database.accounts.intersection(&database.accounts).next() {
@@ -62,14 +62,17 @@ impl Apply<'_> {
         let revision =
             old.as_ref().map_or(Ok(Revision::FIRST), |old| next_revision(old.revision))?;
         let claims = old.map(|old| old.claims).unwrap_or_default();
-        let connection = Connection { instance, name, database, revision, claims };
+        let connection = DatabaseConnection { instance, name, database, revision, claims };
         connection.store(self.state);
         self.index_admin(&connection, true)?;
         Ok(connection)
     }
 
-    pub(super) fn delete_connection(&mut self, connection: &Connection) -> Result<(), Fault> {
-        self.state.delete(Connection::TABLE, &connection.own_row());
+    pub(super) fn delete_connection(
+        &mut self,
+        connection: &DatabaseConnection,
+    ) -> Result<(), Fault> {
+        self.state.delete(DatabaseConnection::TABLE, &connection.own_row());
         self.index_admin(connection, false)
     }
 
@@ -82,7 +85,7 @@ impl Apply<'_> {
         }
     }
 
-    fn index_admin(&mut self, connection: &Connection, exists: bool) -> Result<(), Fault> {
+    fn index_admin(&mut self, connection: &DatabaseConnection, exists: bool) -> Result<(), Fault> {
         let Some(secret) = connection.database.admin.clone() else { return Ok(()) };
         let id = (connection.instance, secret);
         let mut connections =
@@ -99,7 +102,10 @@ impl Apply<'_> {
 }
 
 /// Checks that new settings, or a deletion, take nothing away from the secrets of a connection.
-fn check_claims_kept(old: &Connection, new: Option<&Database>) -> Result<(), RotationRefusal> {
+fn check_claims_kept(
+    old: &DatabaseConnection,
+    new: Option<&Database>,
+) -> Result<(), RotationRefusal> {
     let mut secrets = BTreeSet::new();
     for (account, secret) in &old.claims {
         let Some(new) = new.filter(|new| new.accounts.contains(account)) else {

@@ -3,7 +3,7 @@
 use super::keys::restart_rotation_period;
 use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision, now_ms};
 use crate::create::CreateKey;
-use crate::hsm::{Assignment, Connection, HsmChange, HsmRefusal};
+use crate::hsm::{Assignment, HsmChange, HsmCluster, HsmRefusal};
 use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
 use crate::instance::InstanceRefusal;
 use crate::name::CallerName;
@@ -116,7 +116,7 @@ impl Apply<'_> {
     pub(super) fn plug(
         &mut self,
         mut instance: InstanceRecord,
-        mut connection: Connection,
+        mut connection: HsmCluster,
         credential: &SealedRecord,
     ) -> Result<Applied, Stop> {
         if credential.own_row() != credential_row(instance.id) {

@@ -2,7 +2,7 @@
 
 use super::{Apply, Stop, check_revision, needs_version, next_revision, now_ms};
 use crate::command::MinVersion;
-use crate::hsm::{Connection, HsmRefusal};
+use crate::hsm::{HsmCluster, HsmRefusal};
 use crate::id::{InstanceId, Revision};
 use crate::instance::{
     self, InstanceChange, InstanceEdit, InstanceRefusal, KeyCount, Placement, Properties, Release,
@@ -112,7 +112,7 @@ impl Apply<'_> {
         &mut self,
         mut instance: InstanceRecord,
         wanted: &instance::PlacementRequest,
-        hsm: Option<Box<(Connection, SealedRecord)>>,
+        hsm: Option<Box<(HsmCluster, SealedRecord)>>,
     ) -> Result<Applied, Stop> {
         let network = Network::current(self.state)?;
         let placement = Placement::plan(self.state, &instance, wanted)??;

@@ -2,7 +2,7 @@
 
 use super::{Apply, Stop, is_fresh};
 use crate::create::{ImportedVersion, KeyHistory, KeySetup};
-use crate::lifecycle::{Due, Rotation};
+use crate::lifecycle::{Due, KeyRotation};
 use crate::outcome::Refusal;
 use crate::record::{BackendKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind};
 
@@ -27,7 +27,8 @@ impl Apply<'_> {
             self.store_history(primary, history);
         }
         let last_ms = primary.created_ms;
-        key.lifecycle.rotation = rotation_days.map(|period_days| Rotation { period_days, last_ms });
+        key.lifecycle.rotation =
+            rotation_days.map(|period_days| KeyRotation { period_days, last_ms });
         key.lifecycle.protected = protected;
         key.lifecycle.transit = transit;
         Due::of(key).iter().for_each(|due| due.store(self.state));

@@ -4,8 +4,8 @@ use super::{Apply, Stop, check_revision, needs_version, now_ms};
 use crate::id::{KeyId, Revision};
 use crate::key::KeyState::{self, Destroyed, Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::lifecycle::{
-    AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, LastUsed, LifecycleChange,
-    LifecycleEdit, LifecycleRefusal, Rotation, Task,
+    AliasTimes, DAY_MS, DELETION_DAYS, Hold, InstanceAlias, KeyRotation, LastUsed, LifecycleChange,
+    LifecycleEdit, LifecycleRefusal, Task,
 };
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
@@ -108,7 +108,8 @@ impl Apply<'_> {
         match edit {
             LifecycleEdit::SetRotation(days) => {
                 let last_ms = self.primary(&key)?.created_ms.min(now_ms(self.state)?);
-                key.lifecycle.rotation = days.map(|period_days| Rotation { period_days, last_ms });
+                key.lifecycle.rotation =
+                    days.map(|period_days| KeyRotation { period_days, last_ms });
             }
             LifecycleEdit::ScheduleDeletion(days) => {
                 self.schedule_deletion(&mut key, days)?;

@@ -6,7 +6,7 @@ use crate::instance::{KeyCount, Release, Settings};
 use crate::key::KeyState;
 use crate::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
-use crate::secret::{Connection, Secret};
+use crate::secret::{DatabaseConnection, Secret};
 use crate::state::Fault;
 
 /// Most keys of one step.
@@ -21,7 +21,7 @@ impl Apply<'_> {
             Some(Release::Running(after)) => after,
             _ => None,
         };
-        for connection in Connection::of_instance(self.state, instance.id)? {
+        for connection in DatabaseConnection::of_instance(self.state, instance.id)? {
             self.delete_connection(&connection)?;
         }
         let secrets = Secret::page(self.state, instance.id, "", None, STEP_KEYS)?;

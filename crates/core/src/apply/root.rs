@@ -15,8 +15,8 @@ use crate::record::{
     SealedRecord,
 };
 use crate::root::{
-    Canceller, Handout, Handover, Progress, RootChange, RootOrder, RootRefusal, RootState,
-    Rotation, Staged, Wrapped,
+    Canceller, Handout, Handover, Progress, RootChange, RootOrder, RootRefusal, RootRotationRecord,
+    RootState, Staged, Wrapped,
 };
 use crate::state::{Fault, Table};
 
@@ -175,7 +175,7 @@ impl Apply<'_> {
         root.switch = Some((index, at_ms));
         root.rewrap = Some(Progress { done: 0, left: None });
         root.store(self.state);
-        Rotation { order, approvals, keys, confirmations, handover, index, at_ms }
+        RootRotationRecord { order, approvals, keys, confirmations, handover, index, at_ms }
             .store(self.state);
         self.state.delete(Staged::TABLE, &Staged::row(&()));
         self.delete_rows(Admission::TABLE, &[])?;

@@ -6,8 +6,8 @@ use crate::outcome::Applied;
 use crate::record::{ClusterRecord, ClusterVersion, Pages, Record, ReplicationRecord};
 use crate::rules::secrets::VersionContext;
 use crate::secret::{
-    Connection, Phase, Previous, Rotation, RotationChange, RotationDue, RotationEdit,
-    RotationRefusal, RotationSetup, RotationStep, RotationTask, Secret, Value,
+    DatabaseConnection, Phase, Previous, RotationChange, RotationDue, RotationEdit,
+    RotationRefusal, RotationSetup, RotationStep, RotationTask, Secret, SecretRotation, Value,
 };
 use crate::state::{Fault, Write};
 
@@ -143,7 +143,7 @@ impl Apply<'_> {
             return Err(RotationRefusal::Rotating(secret.name.clone()).into());
         }
         let mut connection =
-            Connection::load(self.state, &(secret.instance, setup.connection.clone()))?
+            DatabaseConnection::load(self.state, &(secret.instance, setup.connection.clone()))?
                 .ok_or_else(|| RotationRefusal::NoConnection(setup.connection.clone()))?;
         connection.check_claim(&setup.accounts)?;
         connection
@@ -167,9 +167,9 @@ impl Apply<'_> {
     fn connection_of(
         &self,
         secret: &Secret,
-        rotation: &Rotation,
-    ) -> Result<Option<Connection>, Fault> {
-        Connection::load(self.state, &(secret.instance, rotation.connection.clone()))
+        rotation: &SecretRotation,
+    ) -> Result<Option<DatabaseConnection>, Fault> {
+        DatabaseConnection::load(self.state, &(secret.instance, rotation.connection.clone()))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::ca::CaEdit;
 use crate::credential::{CredentialChange, CredentialId, Details, KeySource};
 use crate::external::{Connectivity, ExternalChange, ExternalEdit};
 use crate::freshness::WhenStale;
-use crate::hsm::{Connection, HsmChange, Offer};
+use crate::hsm::{HsmChange, HsmCluster, Offer};
 use crate::instance::{InstanceChange, InstanceEdit};
 use crate::key::{Algorithm, KeyEvent, KeySpec, KeyUsage};
 use crate::lifecycle::{LifecycleChange, LifecycleEdit, OpenImport};
@@ -245,7 +245,7 @@ impl MinVersion for BindingEdit {
     }
 }
 
-impl MinVersion for Connection {
+impl MinVersion for HsmCluster {
     fn min_version(&self) -> V {
         self.findings.offers.min_version()
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{ADDRESSES_PER_VSWITCH, Assignment, Connection};
+use super::{ADDRESSES_PER_VSWITCH, Assignment, HsmCluster};
 use crate::create::CreateKey;
 use crate::id::{InstanceId, KeyId, KeyVersionId, Revision};
 use crate::name::{VswitchName, ZoneName};
@@ -40,7 +40,7 @@ pub enum HsmChange {
         expected: Revision,
         /// The HSM cluster. Its addresses are chosen when this is applied.
         #[n(2)]
-        connection: Connection,
+        connection: HsmCluster,
         /// The password, sealed under the instance key.
         #[n(3)]
         credential: SealedRecord,

@@ -10,7 +10,7 @@ mod sites;
 pub use self::change::{HsmChange, HsmRefusal};
 pub use self::sites::{ADDRESSES_PER_VSWITCH, reserve_addresses};
 pub use crate::record::hsm::{
-    Access, Assignment, Connection, Findings, HsmCiphertext, Offer, Site,
+    Access, Assignment, Findings, HsmCiphertext, HsmCluster, Offer, Site,
 };
 
 /// The HSM's user, unless another one is named.

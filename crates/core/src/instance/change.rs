@@ -3,7 +3,7 @@
 
 use super::{PlacementRequest, Properties, Terms};
 use crate::create::CreateInstance;
-use crate::hsm::Connection;
+use crate::hsm::HsmCluster;
 use crate::id::{InstanceId, Revision};
 use crate::name::{InstanceName, VswitchName, ZoneName};
 use crate::record::SealedRecord;
@@ -51,7 +51,7 @@ pub enum InstanceEdit {
         /// The HSM that the proposer has tested, and the sealed password. They are stored in the
         /// same step.
         #[n(1)]
-        hsm: Option<Box<(Connection, SealedRecord)>>,
+        hsm: Option<Box<(HsmCluster, SealedRecord)>>,
     },
     /// Replaces quotas and subscription.
     #[n(2)]

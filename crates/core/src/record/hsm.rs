@@ -10,7 +10,7 @@ use crate::name::{EndpointName, VswitchName, ZoneName};
 
 /// An instance's HSM cluster.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Connection {
+pub struct HsmCluster {
     /// The connection settings that the administrator supplied.
     #[n(0)]
     pub access: Access,

@@ -8,7 +8,7 @@ use crate::freshness::WhenStale;
 use crate::id::{InstanceId, InstanceKeyVersion, Revision};
 use crate::name::{CallerName, InstanceName};
 use crate::record::Record;
-use crate::record::hsm::Connection;
+use crate::record::hsm::HsmCluster;
 use crate::record::proxy::Proxy;
 use crate::record::settings::{Release, Settings};
 use crate::state::{RowMark, Table};
@@ -106,7 +106,7 @@ pub struct InstanceRecord {
     pub when_stale: Option<WhenStale>,
     /// The HSM cluster of a hardware instance, from its first connection on.
     #[n(9)]
-    pub hsm: Option<Box<Connection>>,
+    pub hsm: Option<Box<HsmCluster>>,
     /// Why it is not connected, for people.
     #[n(10)]
     pub reason: Option<String>,

@@ -21,7 +21,7 @@ pub struct Lifecycle {
     pub tags: Tags,
     /// Automatic rotation, if it is on.
     #[n(2)]
-    pub rotation: Option<Rotation>,
+    pub rotation: Option<KeyRotation>,
     /// When it is to be destroyed, or was.
     #[n(3)]
     pub deletion_ms: Option<UnixMs>,
@@ -70,7 +70,7 @@ impl Lifecycle {
 
 /// A key's automatic rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Rotation {
+pub struct KeyRotation {
     /// Days between rotations.
     #[n(0)]
     pub period_days: u32,

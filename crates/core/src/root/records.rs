@@ -180,7 +180,7 @@ impl Handover {
 
 /// A completed switch, with all signatures. Row: `root-rotation/`, the new epoch (u32 big-endian).
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Rotation {
+pub struct RootRotationRecord {
     /// The order.
     #[n(0)]
     pub order: RootOrder,
@@ -204,7 +204,7 @@ pub struct Rotation {
     pub at_ms: UnixMs,
 }
 
-impl Rotation {
+impl RootRotationRecord {
     const PREFIX: &[u8] = b"root-rotation/";
 
     /// Reads all rotations, oldest first.
@@ -228,7 +228,7 @@ impl Rotation {
     }
 }
 
-impl Record for Rotation {
+impl Record for RootRotationRecord {
     const TABLE: Table = Table::Cluster;
     type Id = Epoch;
 

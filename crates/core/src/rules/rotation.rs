@@ -6,8 +6,8 @@ use crate::id::{KeyId, ValueId};
 use crate::name::CallerName;
 use crate::outcome::Refusal;
 use crate::secret::{
-    CUSTOM_STAGES_MAX, Intervals, NewVersion, Phase, Previous, Rotation, RotationRefusal,
-    RotationRequest, RotationSetup, Secret, SecretEdit, SecretRefusal, Stage, Value, VersionState,
+    CUSTOM_STAGES_MAX, Intervals, NewVersion, Phase, Previous, RotationRefusal, RotationRequest,
+    RotationSetup, Secret, SecretEdit, SecretRefusal, SecretRotation, Stage, Value, VersionState,
 };
 
 impl Secret {
@@ -37,7 +37,7 @@ impl Secret {
     /// stopped, because its database may never return; the pending version keeps the new password.
     pub(crate) fn check_not_setting(&self) -> Result<(), RotationRefusal> {
         match self.rotation.as_deref() {
-            Some(rotation @ Rotation { phase: Phase::Setting, is_paused: false, .. })
+            Some(rotation @ SecretRotation { phase: Phase::Setting, is_paused: false, .. })
                 if rotation.retry_ms() == 0 =>
             {
                 Err(RotationRefusal::InProgress(self.name.clone()))
@@ -65,11 +65,13 @@ impl Secret {
             return Err(Refusal::limit(what, CUSTOM_STAGES_MAX as u64 - 1));
         }
         self.keep_readable(tested);
-        let mut rotation = Rotation {
+        let mut rotation = SecretRotation {
             connection,
             accounts,
             interval_s: intervals.interval_s.unwrap_or(0),
-            min_interval_s: intervals.min_interval_s.unwrap_or(Rotation::MIN_INTERVAL_S_DEFAULT),
+            min_interval_s: intervals
+                .min_interval_s
+                .unwrap_or(SecretRotation::MIN_INTERVAL_S_DEFAULT),
             index,
             phase: Phase::Idle,
             request: None,
@@ -126,7 +128,7 @@ impl Secret {
     }
 
     /// Forgets earlier failures. Also corrects times from a clock that was ahead.
-    fn end_backoff(&mut self, now: UnixMs) -> Result<&mut Rotation, RotationRefusal> {
+    fn end_backoff(&mut self, now: UnixMs) -> Result<&mut SecretRotation, RotationRefusal> {
         let rotation = self.rotation_mut()?;
         (rotation.failure, rotation.changed_ms) = (None, now);
         rotation.last_ms = rotation.last_ms.min(now);
@@ -170,7 +172,7 @@ impl Secret {
         Ok(())
     }
 
-    pub(crate) fn rotation_mut(&mut self) -> Result<&mut Rotation, RotationRefusal> {
+    pub(crate) fn rotation_mut(&mut self) -> Result<&mut SecretRotation, RotationRefusal> {
         self.rotation.as_deref_mut().ok_or_else(|| RotationRefusal::NotRotating(self.name.clone()))
     }
 

@@ -50,7 +50,7 @@ impl fmt::Display for AccountName {
     }
 }
 
-/// The settings of a [`Connection`].
+/// The settings of a [`DatabaseConnection`].
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Database {
     /// The product.
@@ -75,7 +75,7 @@ pub struct Database {
 
 /// A database connection. Row of the cluster table: `database/`, instance id, name.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Connection {
+pub struct DatabaseConnection {
     /// The instance.
     #[n(0)]
     pub instance: InstanceId,
@@ -93,7 +93,7 @@ pub struct Connection {
     pub claims: BTreeMap<AccountName, SecretName>,
 }
 
-impl Connection {
+impl DatabaseConnection {
     /// The start of all rows.
     pub const PREFIX: &[u8] = b"database/";
     /// Most connections of an instance.
@@ -135,7 +135,7 @@ impl Connection {
     }
 }
 
-impl Record for Connection {
+impl Record for DatabaseConnection {
     const TABLE: Table = Table::Cluster;
     type Id = (InstanceId, ConnectionName);
 

@@ -15,11 +15,11 @@ use std::ops::RangeInclusive;
 pub use self::change::{
     Create, History, NewSecret, NewVersion, Precondition, SecretChange, SecretEdit, SecretRefusal,
 };
-pub use self::connection::{AccountName, AdminUses, Connection, Database, DatabaseEngine};
+pub use self::connection::{AccountName, AdminUses, Database, DatabaseConnection, DatabaseEngine};
 pub use self::index::{KeySecretCount, SecretCount, SecretDue, SecretInstances};
 pub use self::metadata::{CUSTOM_METADATA_MAX, Metadata, MetadataChange};
 pub use self::rotation::{
-    Phase, Previous, Rotation, RotationDue, RotationFailure, RotationRequest, RotationTask,
+    Phase, Previous, RotationDue, RotationFailure, RotationRequest, RotationTask, SecretRotation,
 };
 pub use self::rotation_change::{
     Intervals, RotationChange, RotationEdit, RotationRefusal, RotationSetup, RotationStep,
@@ -176,7 +176,7 @@ pub struct Secret {
     pub metadata: Metadata,
     /// The rotation of its database password. Needs cluster version 21.
     #[n(16)]
-    pub rotation: Option<Box<Rotation>>,
+    pub rotation: Option<Box<SecretRotation>>,
 }
 
 impl Secret {

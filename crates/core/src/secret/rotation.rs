@@ -15,7 +15,7 @@ const URGENT_BACKOFF_MS_MAX: u64 = 10_000;
 
 /// The settings and progress of a secret's rotation.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
-pub struct Rotation {
+pub struct SecretRotation {
     /// The database connection.
     #[n(0)]
     pub connection: ConnectionName,
@@ -126,7 +126,7 @@ pub enum RotationTask {
     Rotate,
 }
 
-impl Rotation {
+impl SecretRotation {
     /// The default of `min_interval_s`: as long as common clients cache a secret.
     pub const MIN_INTERVAL_S_DEFAULT: u32 = 3600;
 

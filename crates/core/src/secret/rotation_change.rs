@@ -32,7 +32,7 @@ pub enum RotationChange {
         /// The secret's name.
         #[n(1)]
         name: SecretName,
-        /// The [`Rotation::index`](super::Rotation::index) that the proposer saw.
+        /// The [`SecretRotation::index`](super::SecretRotation::index) that the proposer saw.
         #[n(2)]
         expected: u64,
         /// The progress.
@@ -119,7 +119,7 @@ pub struct RotationSetup {
     pub tested: ValueId,
 }
 
-/// New intervals of a [`Rotation`](super::Rotation). `None` keeps a value.
+/// New intervals of a [`SecretRotation`](super::SecretRotation). `None` keeps a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct Intervals {
     /// Time between rotations.

@@ -4,7 +4,7 @@ use twinkeep_core::access::Permission;
 use twinkeep_core::apply::has_backlog;
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details};
 use twinkeep_core::id::{TokenId, ValueId};
-use twinkeep_core::lifecycle::{DAY_MS, Due, LifecycleChange, Rotation, Task};
+use twinkeep_core::lifecycle::{DAY_MS, Due, KeyRotation, LifecycleChange, Task};
 use twinkeep_core::record::SealedBlob;
 use twinkeep_core::secret::{Create, NewVersion, SecretChange, SecretEdit, Stage, Value};
 use twinkeep_core::state::{Read as _, Table};
@@ -132,7 +132,7 @@ fn records_from_after_a_clock_correction_expire() {
 #[test]
 fn clock_correction_rewinds_rotations_in_steps_from_version_16() {
     let ahead_ms = START_MS + 365 * DAY_MS;
-    let rotation = Rotation { period_days: 30, last_ms: ahead_ms };
+    let rotation = KeyRotation { period_days: 30, last_ms: ahead_ms };
     let left = |node: &Node| {
         let is_ahead = |key: &KeyRecord| key.lifecycle.rotation == Some(rotation);
         KeyRecord::all(&node.state).unwrap().into_iter().filter(is_ahead).count()

@@ -1,7 +1,7 @@
 //! Hardware instances: reservations, counts and addresses.
 
 use twinkeep_core::hsm::{
-    Access, Assignment, Connection, Findings, HsmChange, HsmCiphertext, HsmRefusal, Site,
+    Access, Assignment, Findings, HsmChange, HsmCiphertext, HsmCluster, HsmRefusal, Site,
     reserve_addresses,
 };
 use twinkeep_core::id::{InstanceId, KeyVersionId};
@@ -50,7 +50,7 @@ fn connected() -> Node {
         derives: false,
         data_bytes_max: 0,
     };
-    let (instance, connection) = (HARDWARE, Connection { access, findings });
+    let (instance, connection) = (HARDWARE, HsmCluster { access, findings });
     let credential =
         sealed(RecordKind::BackendCredential, instance, InstanceRecord::CREDENTIAL_KEY.to_vec());
     let outcomes = node.apply(vec![

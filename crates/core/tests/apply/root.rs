@@ -9,7 +9,7 @@ use twinkeep_core::record::{Admission, SealId, SealKind, SealRecord, SealedBlob}
 use twinkeep_core::recovery::restore;
 use twinkeep_core::root::{
     Canceller, Cursor, Files, Group, Handout, Handover, Member, NewKeys, Progress, RootChange,
-    RootOrder, RootRefusal, RootState, Rotation, Staged, Starter, Wrapped,
+    RootOrder, RootRefusal, RootRotationRecord, RootState, Staged, Starter, Wrapped,
 };
 use twinkeep_core::state::{Table, Write as _};
 use twinkeep_testkit::records::sealed;
@@ -376,7 +376,7 @@ fn switch_replaces_seals_operators_and_command_key() {
     assert_eq!(FullErasure::load(&node.state, &()).unwrap().unwrap().index, index);
     let root = RootState::current(&node.state).unwrap();
     assert_eq!((root.switch, root.exposed_before), (Some((index, START_MS)), None));
-    let history = Rotation::history(&node.state).unwrap();
+    let history = RootRotationRecord::history(&node.state).unwrap();
     assert_eq!((history.len(), &history[0].approvals), (1, &staged.approvals));
 
     assert_eq!(node.refused(&old_batch), Refusal::Unsigned);

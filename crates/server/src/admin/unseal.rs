@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use twinkeep_core::id::Epoch;
 use twinkeep_core::record::{ClusterRecord, Record, RecoveryRecord, SealId, SealKind, SealRecord};
-use twinkeep_core::root::{Group, RootLabel, Rotation};
+use twinkeep_core::root::{Group, RootLabel, RootRotationRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{
@@ -438,7 +438,9 @@ fn needs(state: &impl Read) -> Option<String> {
 /// Returns the holders of an epoch's shares. Only a rotation records them, and a later restore may
 /// have replaced their shares (`--new-shares`).
 fn known_holders(state: &impl Read, epoch: Epoch) -> Result<Option<Group>, Fault> {
-    let Some(Rotation { order, .. }) = Rotation::load(state, &epoch)? else { return Ok(None) };
+    let Some(RootRotationRecord { order, .. }) = RootRotationRecord::load(state, &epoch)? else {
+        return Ok(None);
+    };
     let is_later_restore =
         |recovery: &RecoveryRecord| recovery.order.is_none() && recovery.begins > order.incarnation;
     let was_restored = RecoveryRecord::history(state)?.iter().any(is_later_restore);

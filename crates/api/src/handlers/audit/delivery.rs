@@ -8,7 +8,7 @@ use twinkeep_core::audit::{
 };
 use twinkeep_core::id::{DestinationId, InstanceId};
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_core::root::Rotation;
+use twinkeep_core::root::RootRotationRecord;
 use twinkeep_crypto::random;
 use twinkeep_delivery::{Access, Progress};
 use twinkeep_envelope::SecretBytes;
@@ -205,7 +205,7 @@ impl Handle<op::DescribeAudit> for AuditLog {
                 .map(|(key, _)| key.to_pem())
                 .unwrap_or_default(),
             key_changes: key_changes(
-                &Rotation::history(&*self.changes.control().view())?,
+                &RootRotationRecord::history(&*self.changes.control().view())?,
                 call.sees(Resource::Cluster),
             ),
             state_index: 0,
@@ -214,9 +214,9 @@ impl Handle<op::DescribeAudit> for AuditLog {
 }
 
 /// The signatures name operators and nodes, which an instance's auditor may not see.
-fn key_changes(history: &[Rotation], with_signatures: bool) -> Vec<v1::AuditKeyChange> {
+fn key_changes(history: &[RootRotationRecord], with_signatures: bool) -> Vec<v1::AuditKeyChange> {
     let signed_from = history.len().saturating_sub(SIGNED_KEY_CHANGES_MAX);
-    let change = |(at, rotation): (usize, &Rotation)| v1::AuditKeyChange {
+    let change = |(at, rotation): (usize, &RootRotationRecord)| v1::AuditKeyChange {
         former_public_key_pem: PublicKey(rotation.keys.former_audit_key).to_pem(),
         public_key_pem: PublicKey(rotation.keys.audit_key).to_pem(),
         changed_unix_ms: rotation.at_ms,

@@ -15,7 +15,7 @@ use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
-use twinkeep_core::root::{RootState, Rotation};
+use twinkeep_core::root::{RootRotationRecord, RootState};
 use twinkeep_core::secret::{Secret, Stage};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::error::CallError;
@@ -108,7 +108,8 @@ struct Recovery {
 
 fn last_recovery(state: &dyn Read) -> Result<Option<Recovery>, CallError> {
     let Some(index) = RootState::current(state)?.exposed_before else { return Ok(None) };
-    let rotation = Rotation::history(state)?.into_iter().rfind(|rotation| rotation.index == index);
+    let rotation =
+        RootRotationRecord::history(state)?.into_iter().rfind(|rotation| rotation.index == index);
     let rotation =
         rotation.ok_or_else(|| CallError::Missing(format!("the rotation at index {index}")))?;
     Ok(Some(Recovery { index, at_ms: rotation.at_ms }))

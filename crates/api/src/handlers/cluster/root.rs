@@ -8,8 +8,8 @@ use twinkeep_core::record::{
     ClusterRecord, ClusterVersion, CommandKey, Digest, Operator, Record as _, SealKind, SealRecord,
 };
 use twinkeep_core::root::{
-    Canceller, Reset, RootChange, RootLabel, RootOrder, RootRefusal, RootState, Rotation, Staged,
-    Starter,
+    Canceller, Reset, RootChange, RootLabel, RootOrder, RootRefusal, RootRotationRecord, RootState,
+    Staged, Starter,
 };
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -43,7 +43,7 @@ impl Handle<op::DescribeRoot> for Cluster {
         let view = self.changes.control().view();
         let cluster = ClusterRecord::load(&*view, &())?;
         let cluster = cluster.ok_or_else(|| CallError::Missing("the cluster record".to_owned()))?;
-        let (root, history) = (RootState::current(&*view)?, Rotation::history(&*view)?);
+        let (root, history) = (RootState::current(&*view)?, RootRotationRecord::history(&*view)?);
         let operator = |operator: &Operator| v1::RootOperator {
             name: operator.name.to_string(),
             public_key: root_order::public_key(operator),
@@ -312,7 +312,7 @@ fn key_id(key: &CommandKey) -> v1::RootKeyId {
     }
 }
 
-fn rotation(rotation: &Rotation) -> v1::RootRotation {
+fn rotation(rotation: &RootRotationRecord) -> v1::RootRotation {
     let names = |signed: &[Approval]| -> Vec<String> {
         signed.iter().map(|approval| approval.operator.to_string()).collect()
     };

@@ -3,7 +3,7 @@
 //! One node tries a password, once, before it is stored, so the other nodes never receive a
 //! password that was wrong from the start.
 
-use twinkeep_core::hsm::{Connection, HsmChange};
+use twinkeep_core::hsm::{HsmChange, HsmCluster};
 use twinkeep_core::key::KeyUsage;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{
@@ -81,7 +81,7 @@ impl Hardware {
         instance: &InstanceRecord,
         request: &v1::ConnectHsmRequest,
         password: &str,
-    ) -> Result<(InstanceRecord, Connection, SealedRecord), CallError> {
+    ) -> Result<(InstanceRecord, HsmCluster, SealedRecord), CallError> {
         self.survey(call, instance, request, access::password(password)?).await
     }
 
@@ -91,7 +91,7 @@ impl Hardware {
         instance: &InstanceRecord,
         request: &v1::ConnectHsmRequest,
         password: SecretBytes,
-    ) -> Result<(InstanceRecord, Connection, SealedRecord), CallError> {
+    ) -> Result<(InstanceRecord, HsmCluster, SealedRecord), CallError> {
         let access = access::access(&self.ports, instance, request)?;
         self.changes.still_allowed(call).await?;
         self.check_assigned(call, instance.id, &access)?;
@@ -115,7 +115,7 @@ impl Hardware {
             // Older members could not decode these offers.
             findings.offers.retain(|offer| offer.usage != KeyUsage::KeyAgreement);
         }
-        Ok((instance, Connection { access, findings }, credential))
+        Ok((instance, HsmCluster { access, findings }, credential))
     }
 
     /// Proposes a call's first change. If this node had an older revision, the gate restarts the

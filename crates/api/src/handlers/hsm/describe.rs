@@ -1,7 +1,7 @@
 //! DescribeHsm.
 
 use twinkeep_core::access::Resource;
-use twinkeep_core::hsm::{Connection, Offer, Site};
+use twinkeep_core::hsm::{HsmCluster, Offer, Site};
 use twinkeep_core::record::InstanceRecord;
 use twinkeep_crypto::hsm::EndpointStatus;
 use twinkeep_envelope::hsm::Suite;
@@ -69,7 +69,7 @@ pub(super) fn assignment(instance: &InstanceRecord) -> Option<v1::HsmAssignment>
     })
 }
 
-fn cluster(Connection { access, findings }: &Connection) -> v1::HsmCluster {
+fn cluster(HsmCluster { access, findings }: &HsmCluster) -> v1::HsmCluster {
     let domain = |domain: SecurityDomain| v1::SecurityDomain {
         subject: domain.subject,
         fingerprint: domain.fingerprint,

@@ -1,7 +1,7 @@
 //! EnableInstance. One command stores the placement, the addresses and the HSM connection, or none
 //! of them.
 
-use twinkeep_core::hsm::{Connection, HsmRefusal};
+use twinkeep_core::hsm::{HsmCluster, HsmRefusal};
 use twinkeep_core::instance::{InstanceEdit, Placement, PlacementRequest};
 use twinkeep_core::name::{VpcName, VswitchName};
 use twinkeep_core::record::{
@@ -69,7 +69,7 @@ impl Handle<op::EnableInstance> for Instances {
     }
 }
 
-type Tested = (InstanceRecord, Box<(Connection, SealedRecord)>);
+type Tested = (InstanceRecord, Box<(HsmCluster, SealedRecord)>);
 
 impl Instances {
     /// Tries the HSM password, if the request has one or needs one.

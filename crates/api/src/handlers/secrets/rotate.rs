@@ -7,8 +7,8 @@ use tokio::time::sleep;
 use twinkeep_core::clock::Utc;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
-    Phase, Precondition, Rotation, RotationEdit, RotationRefusal, RotationRequest, RotationTask,
-    Secret, SecretEdit, VersionId,
+    Phase, Precondition, RotationEdit, RotationRefusal, RotationRequest, RotationTask, Secret,
+    SecretEdit, SecretRotation, VersionId,
 };
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
@@ -102,7 +102,7 @@ impl Secrets {
         described
     }
 
-    fn waiting_reason(&self, rotation: &Rotation) -> Option<String> {
+    fn waiting_reason(&self, rotation: &SecretRotation) -> Option<String> {
         if rotation.is_paused {
             return Some(
                 "paused after a restore or recovery; run `twinkeep secret set-rotation --resume`, \

@@ -5,8 +5,8 @@ use twinkeep_core::id::{InstanceId, ValueId};
 use twinkeep_core::name::ConnectionName;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{
-    AccountName, Database, Intervals, Precondition, Rotation, RotationEdit, RotationRefusal,
-    RotationSetup, SecretEdit, SecretName, VALUE_BYTES_MAX,
+    AccountName, Database, Intervals, Precondition, RotationEdit, RotationRefusal, RotationSetup,
+    SecretEdit, SecretName, SecretRotation, VALUE_BYTES_MAX,
 };
 use twinkeep_database::{Error as DatabaseError, Login};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -220,7 +220,7 @@ impl<'a> RotationPolicy<'a> {
     }
 
     /// Tells whether the policy leaves a rotation's connection and accounts as they are.
-    fn keeps(&self, rotation: &Rotation) -> bool {
+    fn keeps(&self, rotation: &SecretRotation) -> bool {
         let has_two = rotation.accounts.len() > 1;
         let is_same = match &self.connection {
             Some(name) => *name == rotation.connection && self.two_accounts == has_two,

@@ -12,7 +12,7 @@ use twinkeep_core::clock::Clock as _;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::record::Record as _;
-use twinkeep_core::secret::{Rotation, Secret};
+use twinkeep_core::secret::{Secret, SecretRotation};
 use twinkeep_pipeline::ports::ControlPlane as _;
 
 use crate::node::{Json, MAIN, MemoryControl, base64};
@@ -96,11 +96,11 @@ fn stored(control: &MemoryControl) -> Secret {
     Secret::load(&*control.view(), &(MAIN, "db".parse().unwrap())).unwrap().unwrap()
 }
 
-fn rotation(node: &Json) -> Rotation {
+fn rotation(node: &Json) -> SecretRotation {
     *stored(&node.control).rotation.unwrap()
 }
 
-async fn until(node: &Json, holds: impl Fn(&Rotation) -> bool) {
+async fn until(node: &Json, holds: impl Fn(&SecretRotation) -> bool) {
     for _ in 0..6000 {
         if holds(&rotation(node)) {
             return;

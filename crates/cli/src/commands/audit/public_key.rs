@@ -10,7 +10,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
-use twinkeep_core::root::Rotation;
+use twinkeep_core::root::RootRotationRecord;
 
 use crate::context::Context;
 use crate::ui::output::{Show, plain, show, time};
@@ -64,9 +64,10 @@ fn history(current: PublicKey, changes: &[v1::AuditKeyChange]) -> anyhow::Result
 fn verified(
     bytes: &[u8],
     [former, new]: [PublicKey; 2],
-    previous: Option<&Rotation>,
-) -> anyhow::Result<Rotation> {
-    let rotation = Rotation::from_bytes(bytes).context("its rotation cannot be decoded")?;
+    previous: Option<&RootRotationRecord>,
+) -> anyhow::Result<RootRotationRecord> {
+    let rotation =
+        RootRotationRecord::from_bytes(bytes).context("its rotation cannot be decoded")?;
     let named = [rotation.keys.former_audit_key, rotation.keys.audit_key];
     ensure!(named == [former.0, new.0], "its rotation names other keys");
     key_change::check(&rotation, previous)?;

@@ -9,7 +9,7 @@ use crate::access_point::{AccessPoint, Definition, NamedPolicy, NetworkRule};
 use crate::audit::Destination;
 use crate::key::KeyState::{Destroyed, PendingDeletion};
 use crate::record::{Binding, InstanceRecord, KeyRecord};
-use crate::secret::{Connection, Secret, Version};
+use crate::secret::{DatabaseConnection, Secret, Version};
 use crate::state::{Fault, Read};
 
 pub(super) const LOST: &str = "lost: created after the point";
@@ -168,8 +168,8 @@ fn secrets(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
 
 fn connections(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
     let mut items = Vec::new();
-    for change in changes::<Connection>(point, newest, Connection::PREFIX)? {
-        let (Connection { instance, name, .. }, detail) = match change {
+    for change in changes::<DatabaseConnection>(point, newest, DatabaseConnection::PREFIX)? {
+        let (DatabaseConnection { instance, name, .. }, detail) = match change {
             Added(new) => (new, LOST),
             Removed(old) => (old, NOT_DELETED),
             Changed(old, _) => (old, CHANGED),

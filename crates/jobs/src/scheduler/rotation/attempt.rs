@@ -13,8 +13,8 @@ use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::id::RequestId;
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::secret::{
-    Connection, Phase, Rotation, RotationChange, RotationDue, RotationRefusal, RotationStep,
-    RotationTask, Secret, SecretRefusal,
+    DatabaseConnection, Phase, RotationChange, RotationDue, RotationRefusal, RotationStep,
+    RotationTask, Secret, SecretRefusal, SecretRotation,
 };
 use twinkeep_database::Error as DatabaseError;
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
@@ -81,7 +81,7 @@ struct Attempt<'a> {
     /// As of this attempt's last step. It is never read again, so any other node's step makes the
     /// next one of this attempt fail.
     secret: Secret,
-    connection: Connection,
+    connection: DatabaseConnection,
     /// Whether the holder of the lock has found that the database lacks the pending password.
     is_undone: bool,
 }
@@ -364,7 +364,7 @@ impl<'a> Attempt<'a> {
             .await
     }
 
-    fn rotation(&self) -> &Rotation {
+    fn rotation(&self) -> &SecretRotation {
         self.secret.rotation.as_ref().expect("an attempt holds only secrets that rotate")
     }
 }

@@ -2,7 +2,7 @@
 
 use twinkeep_core::address::HostPort;
 use twinkeep_core::name::ConnectionName;
-use twinkeep_core::secret::{AccountName, Connection, SecretName, VersionId};
+use twinkeep_core::secret::{AccountName, DatabaseConnection, SecretName, VersionId};
 use twinkeep_proto::v1;
 
 use super::details::CERTIFICATES_MAX;
@@ -34,7 +34,7 @@ request!(PutDatabaseConnectionRequest, |m, a| {
     a.parsed::<SecretName>("admin-secret", &m.admin_secret);
     let fingerprints = twinkeep_xks::fingerprints(&m.ca_certificate_pem);
     fingerprints.iter().take(CERTIFICATES_MAX).for_each(|one| a.detail("ca-certificate", one));
-    let accounts = m.accounts.iter().take(Connection::ACCOUNTS_MAX);
+    let accounts = m.accounts.iter().take(DatabaseConnection::ACCOUNTS_MAX);
     accounts.for_each(|name| a.parsed::<AccountName>("account", name));
 });
 response!(PutDatabaseConnectionResponse);
