@@ -12,12 +12,15 @@ mod stream;
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::server::Router;
+use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_reflection::server::Builder;
 use twinkeep_api::Operations;
 use twinkeep_pipeline::limits::REQUEST_BYTES_MAX;
+use twinkeep_pki::Incoming;
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};
 use twinkeep_proto::v1::method::ENCRYPT;
@@ -59,7 +62,7 @@ macro_rules! forward {
 
 twinkeep_proto::crypto_service_rpcs!(forward {});
 
-/// Returns the services as routes for [`tonic::transport::Server`]. The server adds health and
+/// Returns the services as routes for [`serve`]. The server adds health and
 /// reflection.
 #[must_use]
 pub fn routes(operations: &Arc<Operations>) -> Routes {
@@ -77,7 +80,7 @@ pub fn routes(operations: &Arc<Operations>) -> Routes {
 /// Adds gRPC reflection (v1 and v1alpha, as older clients ask) for the public services and health.
 /// Peer services are not in it.
 #[must_use]
-pub fn reflection<L>(server: Router<L>) -> Router<L> {
+pub fn reflection(routes: Routes) -> Routes {
     let builder = || {
         Builder::configure()
             .register_encoded_file_descriptor_set(twinkeep_proto::FILE_DESCRIPTOR_SET)
@@ -85,5 +88,24 @@ pub fn reflection<L>(server: Router<L>) -> Router<L> {
     };
     let v1 = builder().build_v1().expect("our own descriptors decode");
     let v1alpha = builder().build_v1alpha().expect("our own descriptors decode");
-    server.add_service(v1).add_service(v1alpha)
+    routes.add_service(v1).add_service(v1alpha)
+}
+
+/// Serves TLS connections. With `stop`, it finishes the calls in progress once that is cancelled.
+///
+/// The client port and the peer port both use this, and it is neither generic nor `async`, so that
+/// the HTTP/2 server is compiled once, in this crate.
+pub fn serve(
+    settings: Server,
+    routes: Routes,
+    incoming: Incoming,
+    stop: Option<CancellationToken>,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    let server = settings.layer(arrival::Arrivals).add_routes(routes);
+    match stop {
+        Some(stop) => {
+            Box::pin(server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()))
+        }
+        None => Box::pin(server.serve_with_incoming(incoming)),
+    }
 }

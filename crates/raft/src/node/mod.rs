@@ -24,11 +24,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use barrier::{BarrierError, Laggard};
 use bytes::Bytes;
+pub use drain::StillLeader;
+pub use fatal::Fatal;
+pub use open::{OpenError, Parts};
 use parking_lot::Mutex;
+pub(crate) use propose::propose_response;
+pub use propose::{ProposeError, Proposed};
+pub use read::ReadError;
+pub(crate) use read::{Reader, Round};
+pub use reconcile::{InitializeError, MembershipPending};
+pub use status::{Member, PeerStatus, RaftRole, Status};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use tonic::service::Routes;
 use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::command::SignatureVerifier;
@@ -39,20 +50,8 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::replication::Durability;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_proto::peer::v1 as pb;
-use twinkeep_proto::peer::v1::peer_service_server::{PeerService, PeerServiceServer};
 use twinkeep_storage::snapshot::{Snapshot, SnapshotError};
 use twinkeep_storage::{LogDb, StateDb};
-
-pub use barrier::{BarrierError, Laggard};
-pub use drain::StillLeader;
-pub use fatal::Fatal;
-pub use open::{OpenError, Parts};
-pub(crate) use propose::propose_response;
-pub use propose::{ProposeError, Proposed};
-pub use read::ReadError;
-pub(crate) use read::{Reader, Round};
-pub use reconcile::{InitializeError, MembershipPending};
-pub use status::{Member, PeerStatus, RaftRole, Status};
 pub(crate) use zone_gate::{GateError, Reached};
 
 use crate::backlog::{self, Backlog, Committed};
@@ -257,8 +256,8 @@ impl Node {
 
     /// Returns the service for the peer port.
     #[must_use]
-    pub fn peer_service(&self) -> PeerServiceServer<impl PeerService> {
-        PeerServer::service(Arc::clone(&self.wire), Arc::clone(&self.shared))
+    pub fn peer_service(&self) -> Routes {
+        Routes::new(PeerServer::service(Arc::clone(&self.wire), Arc::clone(&self.shared)))
     }
 
     /// Proposes a signed batch through the current leader, and returns the outcomes once they are

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use twinkeep_core::clock::Clock;
@@ -61,7 +62,12 @@ impl Node {
     ///
     /// # Errors
     /// [`OpenError`] with a one-line description of the inconsistency.
-    pub async fn open(parts: Parts) -> Result<Self, OpenError> {
+    pub fn open(parts: Parts) -> BoxFuture<'static, Result<Self, OpenError>> {
+        // Boxed, so that openraft is compiled in this crate and not again in each caller.
+        Box::pin(Self::assemble(parts))
+    }
+
+    async fn assemble(parts: Parts) -> Result<Self, OpenError> {
         let Parts { role, config, stores, wire, clock, boot_id } = parts;
         let openraft_config = Arc::new(config.openraft()?);
         let Opened { log, state_machine, applied, changes, replication, snapshots } =

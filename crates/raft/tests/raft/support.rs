@@ -456,7 +456,7 @@ impl Cluster {
         let started = running.runtime.spawn(async move {
             let listener = TcpListener::bind(address).await.unwrap();
             let connections = incoming(listener, tls.server().unwrap(), Limits::default());
-            let server = Server::builder().add_service(service);
+            let server = Server::builder().add_routes(service);
             tokio::spawn(async move { server.serve_with_incoming(connections).await.unwrap() });
             starting.run();
         });

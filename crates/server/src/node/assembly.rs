@@ -7,7 +7,6 @@ use anyhow::{Context, ensure};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tower::util::option_layer;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{Incarnation, NodeId};
 use twinkeep_core::record::{Admission, ClusterRecord, NodeRecord, Record};
@@ -303,17 +302,19 @@ async fn serve_peers(
     let server = Server::builder()
         .tcp_nodelay(true)
         // A peer that loses power does not close its connections.
-        .http2_keepalive_interval(Some(Duration::from_secs(10)))
-        .layer(option_layer(TraceCalls::of(config, TraceStart::Never)))
-        .add_service(assembly.node().peer_service())
+        .http2_keepalive_interval(Some(Duration::from_secs(10)));
+    let routes = assembly
+        .node()
+        .peer_service()
         .add_service(JoinServiceServer::new(JoinHandler::new(assembly)))
         .add_service(UnsealServiceServer::new(RootKeyService::new(&config.unseal, assembly)))
         .add_service(FenceServiceServer::new(FenceHandler::new(data, assembly)));
+    let routes = TraceCalls::apply(TraceCalls::of(config, TraceStart::Never), routes);
     let closed = assembly.peer_port_closed.clone();
     tokio::spawn(async move {
         // The guard also fires on a panic.
         let _closed = closed.drop_guard();
-        let served = server.serve_with_incoming(connections).await;
+        let served = twinkeep_grpc::serve(server, routes, connections, None).await;
         tracing::error!(error = ?served.err(), "the peer port has closed");
     });
     Ok(())

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
-use tower::util::option_layer;
 use twinkeep_api::Operations;
 use twinkeep_audit::Log;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
@@ -19,7 +18,6 @@ use twinkeep_crypto::SoftwareBackend;
 use twinkeep_delivery::Delivery;
 use twinkeep_envelope::OpenKey;
 use twinkeep_gateway::Readiness;
-use twinkeep_grpc::arrival::Arrivals;
 use twinkeep_grpc::{health, reflection, routes};
 use twinkeep_jobs::Schedule;
 use twinkeep_outbound::Guard;
@@ -528,21 +526,19 @@ impl DataNode<'_> {
             .tcp_nodelay(true)
             .http2_keepalive_interval(Some(Duration::from_secs(10)))
             .max_concurrent_streams(Some(CONNECTION_CALLS_MAX))
-            .http2_max_header_list_size(METADATA_BYTES_MAX)
-            .layer(Arrivals)
-            .layer(option_layer(traced))
-            .add_routes(routes(operations))
-            .add_service(health);
-        let server = if config.api.reflection { reflection(server) } else { server };
+            .http2_max_header_list_size(METADATA_BYTES_MAX);
+        let routes = routes(operations).add_service(health);
+        let routes = if config.api.reflection { reflection(routes) } else { routes };
+        let routes = TraceCalls::apply(traced, routes);
         let threads = config.api.threads();
         tracing::info!(address = %config.node.client_address, threads, "serving callers");
         let serve = |lane: Lane| -> LaneServer {
-            let server = server.clone();
+            let (server, routes) = (server.clone(), routes.clone());
             let stop = shutdown.ending.clone();
             let https = https_lanes.pop().zip(https_router.clone());
             Box::new(move || {
-                let grpc = server
-                    .serve_with_incoming_shutdown(lane.incoming(), stop.clone().cancelled_owned());
+                let grpc =
+                    twinkeep_grpc::serve(server, routes, lane.incoming(), Some(stop.clone()));
                 let grpc =
                     grpc.map_err(|error| anyhow::Error::new(error).context("the endpoint failed"));
                 let https =

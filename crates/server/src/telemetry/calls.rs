@@ -19,6 +19,7 @@ use opentelemetry::Context as Otel;
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags, TraceId, TraceState};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use tonic::service::Routes;
 use tower::{Layer, Service};
 use tracing::instrument::Instrumented;
 use tracing::{Instrument as _, Span, debug_span};
@@ -53,6 +54,14 @@ impl TraceCalls {
         let tracing = &config.tracing;
         let (ratio, trust_callers) = (tracing.sample_ratio, tracing.trust_callers);
         tracing.otlp_endpoint.as_ref().map(|_| Self { start, ratio, trust_callers })
+    }
+
+    /// Gives each call of `routes` a span, if tracing is on.
+    pub(crate) fn apply(calls: Option<Self>, routes: Routes) -> Routes {
+        match calls {
+            Some(calls) => routes.into_axum_router().layer(calls).into(),
+            None => routes,
+        }
     }
 
     fn span<B>(self, request: &Request<B>) -> Span {

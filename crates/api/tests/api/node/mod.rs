@@ -286,8 +286,7 @@ async fn serve(operations: &Arc<Operations>) -> Channel {
     let server = Server::builder()
         .layer(Arrivals)
         .layer(InterceptorLayer::new(identify as fn(Request<()>) -> Result<Request<()>, Status>))
-        .add_routes(twinkeep_grpc::routes(operations));
-    let server = twinkeep_grpc::reflection(server);
+        .add_routes(twinkeep_grpc::reflection(twinkeep_grpc::routes(operations)));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }
