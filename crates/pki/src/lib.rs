@@ -32,7 +32,6 @@ mod node_list;
 pub mod order;
 pub mod pem;
 mod pinned;
-pub mod pkcs12;
 pub mod proxy;
 mod read_ahead;
 mod recovery_order;

@@ -13,11 +13,10 @@ use twinkeep_pipeline::error::{CallError, Invalid, IssueError};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::{AdmittedCall, ClientSigned, Handle, Principal, operation as op};
-use twinkeep_pki::pkcs12;
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{AccessPoints, find};
+use super::{AccessPoints, find, pkcs12};
 use crate::handlers::Operations;
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::holder_defaults;

@@ -2,6 +2,7 @@
 
 mod client_keys;
 mod entries;
+mod pkcs12;
 
 use twinkeep_core::access_point::{
     AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal, Catalog, Definition,

@@ -20,7 +20,7 @@ const ITERATIONS: u32 = 10_000;
 ///
 /// # Errors
 /// When the key is not valid PKCS#8, or a time is out of range.
-pub fn pack(
+pub(super) fn pack(
     name: &str,
     pkcs8: &[u8],
     [not_before_s, not_after_s]: [u64; 2],
