@@ -11,7 +11,7 @@ use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::ports::Vault;
+use twinkeep_pipeline::ports::KeyCustody;
 use zeroize::Zeroizing;
 
 const ACCESS_KEY_ID_BYTES_MAX: usize = 128;
@@ -89,7 +89,7 @@ pub(super) fn check_version(changes: &Changes, url: &BucketUrl) -> Result<(), Ca
 /// Returns a stored bucket with the secret that is sealed under `id`.
 pub fn stored(
     state: &dyn Read,
-    vault: &dyn Vault,
+    vault: &dyn KeyCustody,
     id: DestinationId,
     bucket: &Bucket,
 ) -> Result<Access, CallError> {

@@ -19,7 +19,7 @@ use twinkeep_core::record::{
 use twinkeep_core::root::{Cursor, Group, Progress, RootOrder, RootState, Wrapped};
 use twinkeep_core::state::Write as _;
 use twinkeep_envelope::SecretBytes;
-use twinkeep_pipeline::ports::{ControlPlane as _, Vault as _};
+use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
 use twinkeep_pki::{RootOrderFile, handout, root_order};
 use twinkeep_proto::v1::KeySpec;
 

@@ -3,7 +3,7 @@
 //! | file          | trait             | gives                                                     |
 //! |---------------|-------------------|-----------------------------------------------------------|
 //! | `control.rs`  | [`ControlPlane`]  | the replicated state, and changes to it                   |
-//! | `vault.rs`    | [`Vault`]         | sealing and opening records under the instances' keys     |
+//! | `custody.rs`  | [`KeyCustody`]    | sealing and opening records under the instances' keys     |
 //! | `cluster.rs`  | [`ClusterControl`]| this node, the other nodes, membership, sealing           |
 //! | `hsms.rs`     | [`Hsms`]          | the HSM clusters of hardware instances                    |
 //! | `databases.rs`| [`Databases`]     | the databases whose passwords secrets rotate              |
@@ -16,12 +16,12 @@
 mod backends;
 mod cluster;
 mod control;
+mod custody;
 mod databases;
 mod hsms;
 mod instance_table;
 mod issuer;
 mod proxies;
-mod vault;
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +40,7 @@ pub use cluster::{
 pub use control::{
     Committed, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
 };
+pub use custody::KeyCustody;
 pub use databases::driver;
 pub use databases::{DatabaseSession, Databases, SqlDatabases};
 pub use hsms::Hsms;
@@ -47,7 +48,6 @@ pub use instance_table::InstanceSet;
 pub use instance_table::InstanceTable;
 pub use issuer::{CallerIssuer, Issued};
 pub use proxies::Proxies;
-pub use vault::Vault;
 
 pub use crate::error::{ClusterError, ControlError, IssueError, VaultError};
 
@@ -59,7 +59,7 @@ pub struct Ports {
     /// Its instances, decoded.
     pub instances: Arc<InstanceTable>,
     /// Sealing and opening records.
-    pub vault: Arc<dyn Vault>,
+    pub vault: Arc<dyn KeyCustody>,
     /// Where keys live and are used.
     pub backends: Backends,
     /// This node and the others.

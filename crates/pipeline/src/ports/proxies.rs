@@ -12,7 +12,7 @@ use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::record::{InstanceRecord, Record as _};
 use twinkeep_xks::{Credential, InvalidSetting, Node, Store, metrics};
 
-use super::{ControlPlane, InstanceTable, Vault};
+use super::{ControlPlane, InstanceTable, KeyCustody};
 use crate::error::{CallError, VaultError};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_secs(1);
 pub struct Proxies {
     node: Node,
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn Vault>,
+    vault: Arc<dyn KeyCustody>,
     /// With the instance's connection revision.
     open: RwLock<HashMap<InstanceId, (Revision, Arc<Store>)>>,
 }
@@ -33,7 +33,11 @@ fn is_connected(instance: &InstanceRecord) -> bool {
 impl Proxies {
     /// Starts without connections.
     #[must_use]
-    pub fn new(node: Node, control: Arc<dyn ControlPlane>, vault: Arc<dyn Vault>) -> Arc<Self> {
+    pub fn new(
+        node: Node,
+        control: Arc<dyn ControlPlane>,
+        vault: Arc<dyn KeyCustody>,
+    ) -> Arc<Self> {
         Arc::new(Self { node, control, vault, open: RwLock::default() })
     }
 

@@ -18,7 +18,7 @@ use twinkeep_crypto::{
 };
 
 use crate::error::{CallError, VaultError};
-use crate::ports::{ControlPlane, Ports, Vault};
+use crate::ports::{ControlPlane, KeyCustody, Ports};
 use crate::state::budget::handle_bytes;
 use crate::state::cache::Bounded;
 use crate::state::keyed_locks::KeyedLocks;
@@ -40,7 +40,7 @@ pub struct Opened {
 /// The key versions that are open on this node.
 pub struct OpenKeys {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn Vault>,
+    vault: Arc<dyn KeyCustody>,
     open: Bounded<(KeyId, KeyVersionNumber), Opened>,
     /// Held by the call that opens a key; other calls wait for it.
     opening: KeyedLocks<(KeyId, KeyVersionNumber)>,

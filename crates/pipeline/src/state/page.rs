@@ -15,7 +15,7 @@ use twinkeep_envelope::Context;
 use crate::error::{CallError, VaultError};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::parse::{field, page_token};
-use crate::ports::Vault;
+use crate::ports::KeyCustody;
 
 /// Most rows that are read before other calls get to run.
 const CHUNK_ROWS: usize = 128;
@@ -42,7 +42,7 @@ pub enum Row<R> {
 /// The page tokens of one caller in a list that may hide entries.
 pub struct Tokens<'a> {
     /// Encrypts and decrypts page tokens.
-    pub vault: &'a dyn Vault,
+    pub vault: &'a dyn KeyCustody,
     /// Names the RPC, the instance and the caller. An encrypted token is valid only for them.
     pub list: String,
     /// Whether all nodes accept encrypted tokens. Until then, hidden rows never end a page.

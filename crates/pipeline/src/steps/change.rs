@@ -16,7 +16,7 @@ use twinkeep_proto::v1::PendingZone;
 
 use crate::error::{CallError, ControlError, Invalid};
 use crate::limits::TOKEN_BYTES;
-use crate::ports::{ControlPlane, Freshness, Ports, Reached, Vault};
+use crate::ports::{ControlPlane, Freshness, KeyCustody, Ports, Reached};
 use crate::steps::AdmittedCall;
 use crate::steps::message::Tokened;
 
@@ -53,7 +53,7 @@ const INDEXED: &[Permission] = &[
 #[derive(Clone)]
 pub struct Changes {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn Vault>,
+    vault: Arc<dyn KeyCustody>,
     pub(super) clock: Arc<dyn Clock>,
 }
 
@@ -107,7 +107,7 @@ impl Changes {
     }
 
     /// Returns the port to the keyring.
-    pub fn vault(&self) -> &dyn Vault {
+    pub fn vault(&self) -> &dyn KeyCustody {
         &*self.vault
     }
 

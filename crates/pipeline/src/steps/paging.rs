@@ -5,7 +5,7 @@ use twinkeep_core::record::ClusterVersion;
 
 use super::AdmittedCall;
 use crate::error::CallError;
-use crate::ports::Vault;
+use crate::ports::KeyCustody;
 use crate::state::orders::Orders;
 use crate::state::page::Tokens;
 
@@ -18,7 +18,7 @@ impl AdmittedCall {
     /// Returns the caller's page tokens for this RPC's list in an instance.
     pub fn page_tokens<'a>(
         &self,
-        vault: &'a dyn Vault,
+        vault: &'a dyn KeyCustody,
         instance: InstanceId,
     ) -> Result<Tokens<'a>, CallError> {
         Ok(Tokens {

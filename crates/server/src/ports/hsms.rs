@@ -25,7 +25,9 @@ use twinkeep_crypto::hsm::{EndpointStatus, Hsm};
 use twinkeep_crypto::{Call, Error as BackendError, SoftwareBackend, Unavailable};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::CallError;
-use twinkeep_pipeline::ports::{ControlPlane as _, Freshness, Hsms, InstanceTable, Vault as _};
+use twinkeep_pipeline::ports::{
+    ControlPlane as _, Freshness, Hsms, InstanceTable, KeyCustody as _,
+};
 use twinkeep_pkcs11::{AGENT, Credential, Installation, Pkcs11Backend, Target, metrics, survey};
 
 use super::control::Control;

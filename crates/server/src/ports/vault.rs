@@ -14,7 +14,7 @@ use twinkeep_core::record::{CommandKey, Digest, InstanceRecord, Record as _, Sea
 use twinkeep_core::state::Read;
 use twinkeep_envelope::{OpenKey, SecretBytes};
 use twinkeep_keyring::{Keyring, KeyringSlot, RecordError};
-use twinkeep_pipeline::ports::{Vault, VaultError};
+use twinkeep_pipeline::ports::{KeyCustody, VaultError};
 use twinkeep_raft::CommandSigner;
 
 /// Holds the node's keyring while the node is unsealed, and signs and encrypts with it.
@@ -156,7 +156,7 @@ impl twinkeep_audit::signed::Signer for NodeVault {
     }
 }
 
-impl Vault for NodeVault {
+impl KeyCustody for NodeVault {
     fn generation(&self) -> Option<u64> {
         (!self.is_sealed()).then(|| self.generation.load(Ordering::SeqCst))
     }

@@ -15,7 +15,7 @@ use twinkeep_core::record::{
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_delivery::{Access, Cluster, Settings};
-use twinkeep_pipeline::ports::{ControlPlane, Freshness, Ports, Vault};
+use twinkeep_pipeline::ports::{ControlPlane, Freshness, KeyCustody, Ports};
 use twinkeep_pipeline::state::records::Stamped;
 
 use crate::handlers::bucket;
@@ -28,7 +28,7 @@ type Destinations = Arc<[Destination]>;
 
 pub(crate) struct Source {
     control: Arc<dyn ControlPlane>,
-    vault: Arc<dyn Vault>,
+    vault: Arc<dyn KeyCustody>,
     me: NodeId,
     /// The settings, with the applied index and the time at which they were read.
     read: Mutex<Option<(u64, Instant, Option<Settings>)>>,

@@ -25,8 +25,8 @@ use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_core::state::{Read, RowMark};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
 use twinkeep_pipeline::ports::{
-    Committed, ControlError, ControlPlane, Freshness, Laggard, Leader, Reached, ReplicationStatus,
-    Vault as _,
+    Committed, ControlError, ControlPlane, Freshness, KeyCustody as _, Laggard, Leader, Reached,
+    ReplicationStatus,
 };
 use twinkeep_testkit::memory::Memory;
 

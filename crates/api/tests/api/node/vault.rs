@@ -16,7 +16,7 @@ use twinkeep_core::record::{
 use twinkeep_core::state::Read;
 use twinkeep_envelope::record::{RecordBinding, Wrap, WrapLevel};
 use twinkeep_envelope::{OpenKey, SecretBytes};
-use twinkeep_pipeline::ports::{Vault, VaultError};
+use twinkeep_pipeline::ports::{KeyCustody, VaultError};
 
 use super::CLUSTER;
 
@@ -140,7 +140,7 @@ impl Signer for TestVault {
     }
 }
 
-impl Vault for TestVault {
+impl KeyCustody for TestVault {
     fn seal_bucket_secret(
         &self,
         id: DestinationId,

@@ -17,7 +17,7 @@ use crate::error::VaultError;
 ///
 /// # What it may do
 /// - Open the instance's key from `state` when it is first needed, and keep it.
-pub trait Vault: Signer + Send + Sync {
+pub trait KeyCustody: Signer + Send + Sync {
     /// Returns a number that moves with each unsealing; `None` while the node is sealed. A key that
     /// was opened under another number is not used any more.
     fn generation(&self) -> Option<u64>;
