@@ -5,6 +5,6 @@
 mod handlers;
 
 pub use handlers::{
-    ClientKeyError, Crypto, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary, Namespace,
-    NamespaceError, Operations, Rpc, XksStatus, maintenance,
+    ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, ListSummary,
+    Namespace, NamespaceError, Operations, Rpc, XksStatus, maintenance,
 };

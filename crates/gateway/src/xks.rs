@@ -154,7 +154,7 @@ impl<'a> Target<'a> {
                 principal: Principal::Anonymous,
                 instance: Some(instance),
             };
-            Some(Self { peer, status: operations.xks_status(instance)?, action, key })
+            Some(Self { peer, status: operations.directory().xks_status(instance)?, action, key })
         };
         read().ok_or_else(|| {
             error(
@@ -172,9 +172,10 @@ impl<'a> Target<'a> {
     ) -> Result<Response, Error> {
         check_repeated_headers(&head.headers, &["authorization", "x-amz-date"])
             .map_err(|problem| error(ErrorName::Validation, problem))?;
-        self.peer.principal = match Claim::of(head, operations.unix_ms()) {
+        self.peer.principal = match Claim::of(head, operations.directory().unix_ms()) {
             Err(why) => Principal::Rejected(why),
             Ok(claim) => operations
+                .directory()
                 .authenticate(&claim.access_key_id, |secret| claim.is_signed_with(secret, body))
                 .ok_or_else(|| {
                     error(

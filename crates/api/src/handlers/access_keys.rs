@@ -14,7 +14,7 @@ use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::{AdmittedCall, Handle, Principal, Signed, operation as op};
 use twinkeep_proto::v1;
 
-use super::Operations;
+use super::Directory;
 use super::access::Access;
 use super::convert::durability;
 use super::credentials::holder_defaults;
@@ -113,7 +113,7 @@ impl Handle<op::ListAccessKeys> for Access {
     }
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Returns the principal of a request that claims to be signed with an AccessKey. `verify`
     /// checks the signature against the secret.
     ///

@@ -11,7 +11,7 @@ use twinkeep_core::record::{KeyRecord, Origin, Record as _};
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::{Peer, home_instance};
 
-use super::Operations;
+use super::Directory;
 
 /// Far more keys than share the first 48 bits of their random ids.
 const SAME_PREFIX_MAX: usize = 16;
@@ -27,7 +27,7 @@ pub struct Home {
     pub puts_policies: bool,
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Returns the instance of an authenticated caller, if it has exactly one.
     #[must_use]
     pub fn home_of(&self, peer: &Peer, caller: &CallerName) -> Option<Home> {

@@ -21,7 +21,7 @@ use twinkeep_pki::credential::tls_key_from_pem;
 use twinkeep_proto::v1;
 use twinkeep_xks::{Credential, EndpointReport};
 
-use super::{Operations, convert};
+use super::{Directory, convert};
 
 const PEM_BYTES_MAX: usize = 16 << 10;
 
@@ -341,7 +341,7 @@ pub enum XksStatus {
     Disabled,
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Returns `None` unless the XKS proxy is enabled for the instance.
     #[must_use]
     pub fn xks_status(&self, id: InstanceId) -> Option<XksStatus> {

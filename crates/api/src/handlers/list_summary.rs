@@ -15,7 +15,7 @@ use twinkeep_core::state::Fault;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::{Peer, Principal};
 
-use super::Operations;
+use super::Directory;
 
 /// The RPC of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct ListSummary {
     pub total: Option<usize>,
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Summarizes the list of an instance for the holder of an AccessKey; the list of instances has
     /// [`InstanceId::CLUSTER`]. Call this before reading the list. It leaves no audit record, so
     /// use the result only together with a call of the list's RPC.

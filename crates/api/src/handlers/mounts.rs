@@ -17,7 +17,7 @@ use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::state::records::{Cached, Records};
 use twinkeep_pipeline::{Peer, unreleased};
 
-use super::Operations;
+use super::Directory;
 
 /// The instance that serves a Vault request, as the request's sender may see it.
 pub struct Namespace {
@@ -73,7 +73,7 @@ impl fmt::Debug for Namespace {
     }
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Returns the instance for the holder of a bearer token: the `named` one, else the
     /// endpoint's, else the caller's only default instance or only accessible instance.
     ///

@@ -164,8 +164,9 @@ async fn client_key_works_only_in_its_period_and_not_if_deleted_during_the_call(
         not_after_ms: START_MS + 1_200_000,
     };
     apply(&node.control, AccessPointEdit::AddClientKey(key));
-    let check =
-        |message: &str| node.operations.authenticate_client_key(id, message.as_bytes(), &signature);
+    let check = |message: &str| {
+        node.operations.directory().authenticate_client_key(id, message.as_bytes(), &signature)
+    };
     assert_eq!(check("signed").unwrap_err(), ClientKeyError::NotValidNow);
     node.clock.advance(Duration::from_secs(600));
     assert_eq!(check("other").unwrap_err(), ClientKeyError::Mismatch);

@@ -48,14 +48,14 @@ impl KeyName {
         match (&self.target, self.account) {
             (Target::Id(id), _) => id.to_string(),
             (Target::Uuid(uuid), account) => {
-                let found = operations.key_of_uuid(*uuid).filter(|(instance, _)| {
+                let found = operations.directory().key_of_uuid(*uuid).filter(|(instance, _)| {
                     account.is_none_or(|account| account == Account::of(*instance))
                 });
                 found.map_or(NO_KEY, |(_, id)| id).to_string()
             }
             (Target::Alias(alias), None) => alias.to_string(),
             (Target::Alias(alias), Some(account)) => {
-                match operations.instance_of_account(account) {
+                match operations.directory().instance_of_account(account) {
                     Some(instance) => format!("{instance}/{alias}"),
                     None => NO_KEY.to_string(),
                 }

@@ -111,7 +111,8 @@ impl<'a> Session<'a> {
         }
         let home = self.signer.home().filter(|home| home.describes_keys).map(|home| home.instance);
         let is_missing = |name: &KeyName| {
-            let found = self.operations().locate_key(&name.to_native(self.operations()), home);
+            let found =
+                self.operations().directory().locate_key(&name.to_native(self.operations()), home);
             if error.code == Code::NOT_FOUND {
                 return found.is_none();
             }
@@ -169,7 +170,7 @@ impl<'a> Session<'a> {
 
     /// Returns the ARN of a key id in an RPC's response.
     pub(super) fn arn(&self, key_id: &str) -> Result<String, Error> {
-        let found = self.operations().locate_key(key_id, None);
+        let found = self.operations().directory().locate_key(key_id, None);
         let (instance, key) = found.ok_or_else(|| Code::INTERNAL.with("the key cannot be read"))?;
         Ok(Account::of(instance).key_arn(key))
     }

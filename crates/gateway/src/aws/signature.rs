@@ -30,7 +30,7 @@ pub(super) struct Signer<'a> {
 impl Signer<'_> {
     /// Returns the instance that is the caller's account.
     pub(super) fn home(&self) -> Option<Home> {
-        self.client.operations().home_of(self.client.peer(), &self.name)
+        self.client.operations().directory().home_of(self.client.peer(), &self.name)
     }
 }
 
@@ -75,7 +75,8 @@ fn authenticate(
     if !head.headers.contains_key(AUTHORIZATION) {
         return Err((Code::UNSIGNED, "sign the request with an AccessKey"));
     }
-    let claim = Claim::for_service(head, service, operations.unix_ms()).map_err(refusal)?;
+    let claim =
+        Claim::for_service(head, service, operations.directory().unix_ms()).map_err(refusal)?;
     if head.headers.contains_key(TARGET) && !claim.covers(TARGET) {
         return Err((Code::INCOMPLETE_SIGNATURE, "the signature must cover x-amz-target"));
     }
@@ -86,7 +87,7 @@ fn authenticate(
         ));
     }
     let mut exists = false;
-    let principal = operations.authenticate(&claim.access_key_id, |secret| {
+    let principal = operations.directory().authenticate(&claim.access_key_id, |secret| {
         exists = true;
         claim.is_signed_with(secret, body)
     });

@@ -45,7 +45,8 @@ pub(super) fn jwt(params: Params<'_>) -> Result<Zeroizing<String>, Error> {
 /// Returns the caller, and the seconds for which its token stays valid.
 async fn identify(call: &Call<'_>) -> Result<(v1::GetCallerIdentityResponse, u64), Error> {
     let identity = call.rpc(v1::GetCallerIdentityRequest::default()).await?;
-    let left_ms = identity.expires_unix_ms.saturating_sub(call.client.operations().unix_ms());
+    let left_ms =
+        identity.expires_unix_ms.saturating_sub(call.client.operations().directory().unix_ms());
     // Clients take 0 for a token that never expires.
     Ok((identity, (left_ms / 1000).max(1)))
 }

@@ -213,7 +213,7 @@ impl Incoming {
     async fn enter(&mut self, operations: &Operations) -> Result<Kind, Error> {
         let named =
             Some(header(&self.head, &NAMESPACE).trim_matches('/')).filter(|name| !name.is_empty());
-        self.namespace = operations.namespace(&self.peer, named).await.ok();
+        self.namespace = operations.directory().namespace(&self.peer, named).await.ok();
         if self.namespace.is_some()
             && self.locate().is_ok_and(|found| found.route.kind == Kind::Use)
         {
@@ -222,7 +222,7 @@ impl Incoming {
         if operations.accepts(&self.peer).await {
             operations.catch_up().await;
         }
-        match operations.namespace(&self.peer, named).await {
+        match operations.directory().namespace(&self.peer, named).await {
             Ok(namespace) => self.namespace = Some(namespace),
             Err(NamespaceError::Denied) => {
                 let instance_id = named.unwrap_or_default().to_owned();

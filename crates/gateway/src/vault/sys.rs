@@ -94,7 +94,8 @@ async fn containing(call: &Call<'_>) -> Outcome {
     mounts(call).await?;
     // A second attempt, after catching up, must see a mount that was just added.
     let (client, instance) = (&call.client, call.instance_id());
-    let current = client.operations().namespace(client.peer(), Some(&instance)).await.ok();
+    let current =
+        client.operations().directory().namespace(client.peer(), Some(&instance)).await.ok();
     let Some((path, engine, _)) = current.as_ref().and_then(|now| now.mounts().find(call.arg(0)))
     else {
         // Not 404, after which clients assume KV version 1.

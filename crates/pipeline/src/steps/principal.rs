@@ -24,10 +24,10 @@ pub enum Principal {
     /// A client certificate that TLS has verified.
     Certificate(Facts),
     /// The signature of an AccessKey; see
-    /// `Operations::authenticate`.
+    /// `Directory::authenticate`.
     AccessKey(Signed),
     /// The signature of a client key; see
-    /// `Operations::authenticate_client_key`.
+    /// `Directory::authenticate_client_key`.
     ClientKey(ClientSigned),
     /// A bearer token, which the pipeline checks.
     Bearer(Bearer),

@@ -35,7 +35,7 @@ pub(super) async fn serve_dns(
     let Some(address) = &config.dns.address else { return Ok(()) };
     let address = address.socket();
     let resolver = move |instance, source, rotation| {
-        operations.resolve(instance, source, rotation).unwrap_or(Some(Vec::new()))
+        operations.directory().resolve(instance, source, rotation).unwrap_or(Some(Vec::new()))
     };
     let zone = Zone::new(domain, Box::new(resolver))
         .context("the cluster's domain is not a DNS name; remove dns.address")?;
@@ -87,7 +87,7 @@ impl Certificates {
 impl InstanceCertificates for Certificates {
     fn of(&self, instance: InstanceId) -> Option<Arc<Credential>> {
         let mut issued = self.issued.lock();
-        if !self.operations.has_endpoint(instance) {
+        if !self.operations.directory().has_endpoint(instance) {
             issued.remove(&instance);
             return None;
         }

@@ -17,7 +17,7 @@ use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{AccessPoints, find, pkcs12};
-use crate::handlers::Operations;
+use crate::handlers::Directory;
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::holder_defaults;
 use crate::handlers::material::{new_template, random_id};
@@ -151,7 +151,7 @@ pub enum ClientKeyError {
     Unverifiable,
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Returns the principal of a request, given its RSASSA-PKCS1-v1_5 signature with SHA-256.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_proto::v1;
 
 use super::Instances;
-use crate::handlers::Operations;
+use crate::handlers::Directory;
 
 const TICK: Duration = Duration::from_millis(250);
 
@@ -136,7 +136,7 @@ fn prefer(nodes: &mut Vec<Node>, wanted: impl Fn(&Node) -> bool) {
     }
 }
 
-impl Operations {
+impl Directory<'_> {
     /// Tells whether an instance has a DNS name.
     #[must_use]
     pub fn has_endpoint(&self, instance: InstanceId) -> bool {
@@ -155,7 +155,7 @@ impl Operations {
         client: IpAddr,
         rotation: usize,
     ) -> Result<Option<Vec<IpAddr>>, Fault> {
-        let Instances { caches, ports, .. } = &self.instances;
+        let Instances { caches, ports, .. } = self.instances;
         let Some(instance) = self.instances.with_endpoint(instance)? else { return Ok(None) };
         let (stored, derived) = (caches.records.network()?, &mut None);
         let network = match &stored {

@@ -58,6 +58,15 @@ pub struct Operations {
     credentials: Credentials,
 }
 
+/// The lookups that a front end needs to authenticate or route a request. They are not audited.
+#[derive(Clone, Copy)]
+pub struct Directory<'a> {
+    pub(super) ports: &'a Ports,
+    pub(super) gate: &'a Gate,
+    pub(super) caches: &'a Caches,
+    pub(super) instances: &'a Instances,
+}
+
 impl Operations {
     /// Creates the operations of a node of a cluster.
     #[must_use]
@@ -98,6 +107,13 @@ impl Operations {
         request: R,
     ) -> impl Future<Output = Outcome<R::Response>> + Send {
         request.run(self, context)
+    }
+
+    /// Returns the lookups for front ends.
+    #[must_use]
+    pub fn directory(&self) -> Directory<'_> {
+        let Self { ports, gate, caches, instances, .. } = self;
+        Directory { ports, gate, caches, instances }
     }
 
     /// Returns the gate, for a front end that opens a stream of calls.

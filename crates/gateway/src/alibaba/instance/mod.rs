@@ -71,8 +71,8 @@ pub fn parse_all(bytes: &[u8]) {
 async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Response, Error> {
     check_repeated_headers(&head.headers, &["authorization", "content-", "date", "x-kms-"])
         .map_err(|problem| Code::InvalidParam.because(problem))?;
-    let signer =
-        Claim::of(&head.headers, operations.unix_ms()).and_then(|claim| claim.verify(operations));
+    let signer = Claim::of(&head.headers, operations.directory().unix_ms())
+        .and_then(|claim| claim.verify(operations));
     let body = match signer {
         Ok(_) => read(body, BODY_BYTES_MAX).await?,
         Err(_) => read(body, UNSIGNED_BODY_BYTES_MAX).await.unwrap_or_default(),

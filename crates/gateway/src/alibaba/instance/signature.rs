@@ -90,7 +90,7 @@ impl<'a> Claim<'a> {
             .key_id
             .parse()
             .map_err(|problem| Code::Unauthorized.because(format!("{KEY_ID}: {problem}")))?;
-        operations.authenticate_client_key(id, &self.message, &self.signature).map_err(|error| match error {
+        operations.directory().authenticate_client_key(id, &self.message, &self.signature).map_err(|error| match error {
             ClientKeyError::Unknown => Code::Unauthorized.because(format!("The AccessKey ID \"{id}\" does not exist in our records.")),
             ClientKeyError::NotValidNow => Code::Unauthorized.because(format!("client key {id} has expired or is not valid yet; see `twinkeep access-point list-client-keys`")),
             ClientKeyError::Mismatch => Code::SignatureNotMatch.because("Signature is not matched."),

@@ -154,7 +154,7 @@ impl OpenApi {
         claim: &Claim<'_>,
     ) -> Result<Principal, Refusal> {
         const UNKNOWN: Refusal = (Code::ACCESS_KEY, "the AccessKey does not exist or is revoked");
-        let now_s = operations.unix_ms() / 1000;
+        let now_s = operations.directory().unix_ms() / 1000;
         if now_s.abs_diff(claim.unix_s) > CLOCK_SKEW_MAX_S {
             return Err((
                 Code::TIMESTAMP,
@@ -163,7 +163,7 @@ impl OpenApi {
         }
         let id = claim.access_key_id.parse().map_err(|_| UNKNOWN)?;
         let mut exists = false;
-        let principal = operations.authenticate(&id, |secret| {
+        let principal = operations.directory().authenticate(&id, |secret| {
             exists = true;
             claim.is_signed_with(secret)
         });

@@ -86,7 +86,7 @@ pub(super) async fn fill<T: Entry>(
     // Policies may depend on the source address.
     let source = peer.remote.map(|address| address.ip());
     let description = format!("{:?}", (T::KIND, &selection.filter, source, peer.instance));
-    let now_ms = session.client.operations().unix_ms();
+    let now_ms = session.client.operations().directory().unix_ms();
     let known = session.cursors.list(signed.caller(), &description, now_ms);
     let is_filtered = selection.filter.is_some();
     let (mut denial, mut unread, mut is_allowed) = (None, None, false);
@@ -131,8 +131,9 @@ impl<F> Reader<'_, F> {
     {
         let client = &self.session.client;
         let id = self.instance_id::<T>().await?;
-        let summary =
-            id.and_then(|id| client.operations().list_summary(client.peer(), T::KIND, id));
+        let summary = id.and_then(|id| {
+            client.operations().directory().list_summary(client.peer(), T::KIND, id)
+        });
         // An instance's status changes with time, which no version reflects.
         let summary = summary.filter(|_| !(self.is_filtered && T::KIND == ListKind::Instances));
         let (Some(id), Some(summary)) = (id, summary) else {

@@ -58,7 +58,7 @@ impl Source {
     fn explain(&self, session: &Session<'_>, error: Error) -> Error {
         let named = || {
             let home = session.signer.home().map(|home| home.instance);
-            session.operations().locate_key(&self.key_id, home)
+            session.operations().directory().locate_key(&self.key_id, home)
         };
         let explained = match (error.code, Header::parse(&self.ciphertext)) {
             _ if self.algorithm != SYMMETRIC => return error,

@@ -39,7 +39,7 @@ pub(super) async fn parameters(session: &Session<'_>, params: &Params) -> Reply 
 }
 
 pub(super) async fn import(session: &Session<'_>, params: &Params) -> Reply {
-    let now_ms = session.operations().unix_ms();
+    let now_ms = session.operations().directory().unix_ms();
     let token = params.blob("ImportToken", CIPHERTEXT_BYTES_MAX)?;
     let wrapped_transport_key = params.blob("EncryptedKeyMaterial", CIPHERTEXT_BYTES_MAX)?;
     let material_expires_unix_ms = expiry(params, now_ms)?;

@@ -13,7 +13,7 @@ pub(super) async fn derive(session: &Session<'_>, params: &Params) -> Reply {
     let public_key_der = params.blob("PublicKey", PUBLIC_KEY_BYTES_MAX)?;
     let key_id = session.key_or_alias("KeyId")?;
     let out = rpc!(session, DeriveSharedSecretRequest { key_id, algorithm, public_key_der })?;
-    let is_imported = session.operations().is_imported(&out.key_id);
+    let is_imported = session.operations().directory().is_imported(&out.key_id);
     let reply = json!({
         "KeyId": session.arn(&out.key_id)?,
         "KeyAgreementAlgorithm": name_of(AGREEMENT, algorithm),

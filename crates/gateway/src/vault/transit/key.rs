@@ -42,7 +42,7 @@ impl<'a> Key<'a> {
         let (operations, namespace) = (self.call.client.operations(), self.call.namespace());
         let is_missing = error.is(ErrorReason::NotFound)
             || error.is(ErrorReason::PermissionDenied)
-                && operations.is_known_missing(namespace, &self.alias);
+                && operations.directory().is_known_missing(namespace, &self.alias);
         if !is_missing {
             return error;
         }

@@ -89,7 +89,10 @@ async fn create_if_missing(
     let call = key.call;
     // Applications create their keys at each start. That must not fail on a full quota.
     let operations = call.client.operations();
-    if operations.inspect_key(call.namespace(), &key.alias, Permission::CreateKey, |_| ()).is_some()
+    if operations
+        .directory()
+        .inspect_key(call.namespace(), &key.alias, Permission::CreateKey, |_| ())
+        .is_some()
     {
         return Ok(false);
     }

@@ -76,10 +76,12 @@ impl Scheme {
         let is_prehashed = params.flag("prehashed")?.unwrap_or(false);
         let plain =
             Self { is_jws, is_single: params.get("batch_input").is_none(), ..Self::default() };
-        let found =
-            call.client.operations().inspect_key(call.namespace(), &key.alias, permission, |key| {
-                (key.spec, key.lifecycle.transit.as_ref().map(|transit| transit.derived))
-            });
+        let found = call.client.operations().directory().inspect_key(
+            call.namespace(),
+            &key.alias,
+            permission,
+            |key| (key.spec, key.lifecycle.transit.as_ref().map(|transit| transit.derived)),
+        );
         // The RPC says why. No signing key takes this algorithm, even one created meanwhile.
         let Some((spec, derived)) = found else {
             return Ok(Self { algorithm: Algorithm::SymmetricDefault, ..plain });

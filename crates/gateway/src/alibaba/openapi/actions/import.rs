@@ -33,7 +33,7 @@ pub(super) async fn import(session: &Session<'_>, params: &Params<'_>) -> Reply 
         (params.base64("ImportToken")?, params.base64("EncryptedKeyMaterial")?);
     let material_expires_unix_ms =
         params.number("KeyMaterialExpireUnix", 0..=LATEST_S)?.unwrap_or(0) * 1000;
-    if (1..session.client.operations().unix_ms()).contains(&material_expires_unix_ms) {
+    if (1..session.client.operations().directory().unix_ms()).contains(&material_expires_unix_ms) {
         return Err(invalid("KeyMaterialExpireUnix", "in the future, or 0 for never"));
     }
     let key_id = load(session, params.key()?).await?.0.key_id;
