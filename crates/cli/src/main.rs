@@ -205,7 +205,12 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Recover(command) => return command.run(context).await,
         Command::Operator(command) => return command.run(context).await,
         Command::Dev(command) => Box::pin(command.run(context.format())).await?,
-        Command::Drill(command) => return Box::pin(command.run(context)).await,
+        Command::Drill(command) => {
+            let layout = context.development(command.home(), "drill zone-loss")?;
+            let drill =
+                command.run(layout, |client| Box::pin(cluster::problem(client)), context.format());
+            return Box::pin(drill).await;
+        }
         Command::Testbed(command) => command.run()?,
         Command::Completions(command) => command.run(&mut Arguments::command())?,
         Command::Man(command) => command.run(context.format(), Arguments::command())?,

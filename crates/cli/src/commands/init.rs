@@ -12,9 +12,7 @@ use twinkeep_core::ca;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::{PrivateKey, pem};
 use twinkeep_proto::local::v1::local_service_client::LocalServiceClient;
-use twinkeep_proto::local::v1::{
-    InitRequest, InitResponse, Operator, Passphrase, Shamir, init_request,
-};
+use twinkeep_proto::local::v1::{InitRequest, InitResponse, Operator, Shamir, init_request};
 
 use crate::system::admin_socket;
 use crate::system::interrupt::Interrupts;
@@ -267,11 +265,6 @@ async fn call(socket: &Path, request: InitRequest) -> Result<InitResponse, InitE
         }
         Err(status) => Err(InitError::Unknown(anyhow::anyhow!("{}", status.message()))),
     }
-}
-
-/// The seal of a development cluster.
-pub(crate) fn dev_seal(passphrase: String) -> init_request::Seal {
-    init_request::Seal::Passphrase(Passphrase { passphrase })
 }
 
 #[cfg(test)]

@@ -74,8 +74,8 @@ impl Socket {
         Ok(Self { listener, path })
     }
 
-    /// Returns when the console receives a stop request.
-    pub(super) async fn serve(self, console: &twinkeep_console::Console) {
+    /// Serves sign-in links from `link`, and returns on a stop request.
+    pub(super) async fn serve(self, link: impl Fn() -> String) {
         loop {
             let Some((mut stream, _)) =
                 self.listener.accept().await.ok().filter(|(stream, _)| is_own(stream))
@@ -84,7 +84,7 @@ impl Socket {
                 continue;
             };
             match timeout(TIME_MAX, stream.read_u8()).await {
-                Ok(Ok(LINK)) => drop(stream.write_all(console.link().as_bytes()).await),
+                Ok(Ok(LINK)) => drop(stream.write_all(link().as_bytes()).await),
                 // The file must be gone before `stop` returns.
                 Ok(Ok(STOP)) => return drop(self),
                 _ => {}

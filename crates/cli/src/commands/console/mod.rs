@@ -136,7 +136,7 @@ impl Console {
                 show(format, &Link { url: console.link() })?;
                 tokio::select! {
                     () = Arc::clone(&console).serve(listener, None) => {}
-                    () = control.serve(&console) => {}
+                    () = control.serve(|| console.link()) => {}
                     _ = signals.next() => {}
                 }
                 Ok(())

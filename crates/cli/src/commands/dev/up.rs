@@ -12,7 +12,7 @@ use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::{OrderFile, PrivateKey, pem};
-use twinkeep_proto::local::v1::{InitRequest, Operator};
+use twinkeep_proto::local::v1::{InitRequest, Operator, Passphrase, init_request};
 
 use super::{external, hsm, process, removed};
 use crate::commands::cluster::admission;
@@ -178,7 +178,7 @@ async fn initialize(layout: &Layout) -> anyhow::Result<()> {
         admin: ADMIN.to_owned(),
         operators,
         recovery_threshold: 2,
-        seal: Some(init::dev_seal(passphrase)),
+        seal: Some(init_request::Seal::Passphrase(Passphrase { passphrase })),
         dev: true,
         domain: "kms.internal".to_owned(),
         freshness_lease_ms: layout.freshness_lease_ms(),

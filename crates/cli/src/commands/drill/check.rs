@@ -3,12 +3,12 @@
 
 use anyhow::bail;
 
-use crate::commands::cluster;
+use super::HealthCheck;
 use crate::commands::dev::{loss, process, up};
 use crate::layout::{DevNode, Layout};
 
 /// Checks that every process runs and that the cluster is healthy; returns the leader.
-pub(super) async fn check_ready(layout: &Layout) -> anyhow::Result<&DevNode> {
+pub(super) async fn check_ready(layout: &Layout, problem: HealthCheck) -> anyhow::Result<&DevNode> {
     if let Some(zone) = layout.preferred_zone() {
         bail!(
             "this cluster has no third site, so writes stop without zone {zone} and a drill has \
@@ -28,7 +28,7 @@ pub(super) async fn check_ready(layout: &Layout) -> anyhow::Result<&DevNode> {
             Some(_) => {}
         }
     }
-    if let Some(problem) = cluster::problem(&up::client(layout, up::ADMIN)?).await? {
+    if let Some(problem) = problem(&up::client(layout, up::ADMIN)?).await? {
         bail!(
             "the cluster is not healthy, which would distort the drill: {problem}; run `twinkeep \
              doctor` for remedies, and `twinkeep cluster watch` to monitor recovery"

@@ -13,13 +13,11 @@ use twinkeep_core::timing::TimingProfile;
 use super::keys::{self, DESCRIPTION, Disabled};
 use super::timeline::Timeline;
 use super::watch::Watch;
-use super::{chart, check, figures};
-use crate::commands::cluster;
+use super::{HealthCheck, chart, check, figures};
 use crate::commands::dev::load::{self, Application, CreatedKey, Writer};
 use crate::commands::dev::loss::{self, LossMode, LostZone};
 use crate::commands::dev::up::{self, progress};
 use crate::commands::dev::{process, verify};
-use crate::context::Context;
 use crate::layout::{DevNode, Layout};
 use crate::service::status::from_leader;
 use crate::system::interrupt::{Interrupts, Stop};
@@ -51,7 +49,7 @@ const DISABLES: usize = 100;
 pub(crate) struct ZoneLoss {
     /// The cluster's directory. Default: `.dev`, unless another is in use.
     #[arg(long, env = "TWINKEEP_HOME", value_name = "FOLDER")]
-    home: Option<PathBuf>,
+    pub(super) home: Option<PathBuf>,
     /// The zone to fail.
     #[arg(long, value_enum, default_value_t = ZoneChoice::Leader)]
     zone: ZoneChoice,
@@ -97,16 +95,20 @@ impl ZoneChoice {
 
 impl ZoneLoss {
     /// Loses a zone and gets it back.
-    pub(super) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
-        let layout = context.development(self.home.as_deref(), "drill zone-loss")?;
+    pub(super) async fn run(
+        self,
+        layout: Layout,
+        problem: HealthCheck,
+        format: Format,
+    ) -> anyhow::Result<ExitCode> {
         let _lock = process::lock(&layout.path(""))?;
-        let leader = check::check_ready(&layout).await?;
+        let leader = check::check_ready(&layout, problem).await?;
         make_folder(&self.out)?;
         let mut signals = Interrupts::listen();
         let mut loaded = LoadedCluster::open(&layout, &self, leader).await?;
         let lost = signals.unless(loaded.lose()).await;
         // Whatever happened, the zone comes back before anything else is done.
-        let returned = loaded.restart_nodes(&mut signals).await;
+        let returned = loaded.restart_nodes(problem, &mut signals).await;
         let measured = match lost.and(returned) {
             Ok(()) => signals.unless(loaded.measure()).await,
             Err(stop) => Err(stop),
@@ -115,7 +117,7 @@ impl ZoneLoss {
         match measured {
             Ok(measured) => {
                 closed?;
-                self.publish(&measured, context.format())
+                self.publish(&measured, format)
             }
             Err(Stop::Signal(number)) => {
                 closed?;
@@ -284,7 +286,11 @@ impl<'l> LoadedCluster<'l> {
     }
 
     /// Gets the zone back, if it is lost, and waits until the cluster is healthy.
-    async fn restart_nodes(&mut self, signals: &mut Interrupts) -> Result<(), Stop> {
+    async fn restart_nodes(
+        &mut self,
+        problem: HealthCheck,
+        signals: &mut Interrupts,
+    ) -> Result<(), Stop> {
         let Some(lost) = self.lost.take() else { return Ok(()) };
         let zone = self.plan.zone;
         let back = lost.restore()?;
@@ -293,7 +299,7 @@ impl<'l> LoadedCluster<'l> {
             LossMode::Kill => "restarting the zone's processes",
             LossMode::Silent => "resuming the zone's processes",
         });
-        signals.unless(self.until_healthy()).await?;
+        signals.unless(self.until_healthy(problem)).await?;
         progress(&format!(
             "zone {zone} is back in sync (mode Sync) and all nodes are healthy, {:.2} s later",
             back.elapsed().as_secs_f64()
@@ -301,14 +307,14 @@ impl<'l> LoadedCluster<'l> {
         Ok(())
     }
 
-    async fn until_healthy(&self) -> anyhow::Result<()> {
+    async fn until_healthy(&self, problem: HealthCheck) -> anyhow::Result<()> {
         let began = Instant::now();
         for node in self.layout.zone(self.plan.zone)? {
             up::wait_until_serving(self.layout, node).await?;
         }
         let admin = up::client(self.layout, up::ADMIN)?;
         loop {
-            match cluster::problem(&admin).await {
+            match problem(&admin).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(problem)) if began.elapsed() > HEALTHY_MAX => {
                     bail!(
