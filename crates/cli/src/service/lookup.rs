@@ -12,6 +12,7 @@ const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The pause before a node is asked again about an instance that has just changed.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The error for a response that lacks its `key` field.
 pub(crate) const NO_KEY: &str = "the response has no key";
 
 /// Returns the id of an instance that is given by id or by name; empty for none.
@@ -57,6 +58,7 @@ pub(crate) async fn key_id(client: &Client, key: &str) -> anyhow::Result<String>
     Ok(describe_key(client, key).await?.key.context(NO_KEY)?.key_id)
 }
 
+/// Describes a key that is given by id or alias.
 pub(crate) async fn describe_key(
     client: &Client,
     key_id: &str,

@@ -56,6 +56,7 @@ pub(crate) fn named_address(place: &v1::Placement) -> Option<String> {
     (!place.peer_host.is_empty()).then(|| format!("{}:{port}", place.peer_host))
 }
 
+/// Whether a member was removed from the cluster.
 pub(crate) fn removed(member: &v1::Member) -> bool {
     member.standing == i32::from(v1::Standing::Removed)
 }

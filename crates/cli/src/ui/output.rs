@@ -185,6 +185,7 @@ pub(crate) fn shown(path: &Path) -> String {
     plain(&path.to_string_lossy())
 }
 
+/// Formats a byte count in binary units.
 pub(crate) fn size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
@@ -221,6 +222,7 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
+    /// Returns the output file; `None` for standard output.
     pub(crate) fn path(&self) -> Option<&Path> {
         named_file(self.path.as_deref())
     }

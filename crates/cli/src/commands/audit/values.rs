@@ -67,6 +67,7 @@ pub(super) fn warn_if_future(since: Option<u64>) {
     }
 }
 
+/// Formats seconds as `30d` or `1m 30s`.
 pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
         86_400.. if seconds.is_multiple_of(86_400) => format!("{}d", seconds / 86_400),

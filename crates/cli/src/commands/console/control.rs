@@ -41,10 +41,12 @@ async fn ask(path: &Path, request: u8) -> anyhow::Result<String> {
     Ok(response)
 }
 
+/// Requests a new sign-in link from the console at `path`.
 pub(crate) async fn link(path: &Path) -> anyhow::Result<Link> {
     Ok(Link { url: ask(path, LINK).await? })
 }
 
+/// Stops the console at `path`.
 pub(crate) async fn stop(path: &Path) -> anyhow::Result<()> {
     ask(path, STOP).await.map(drop)
 }
@@ -56,6 +58,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
+    /// Creates the socket with mode 0600, unless another console listens there.
     pub(super) async fn bind(path: PathBuf) -> anyhow::Result<Self> {
         ensure!(
             connect(&path).await.is_err(),

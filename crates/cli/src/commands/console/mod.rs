@@ -69,6 +69,7 @@ enum Command {
 /// Where to sign in.
 #[derive(Serialize)]
 pub(crate) struct Link {
+    /// The URL, with a one-time code for a personal console.
     pub(crate) url: String,
 }
 

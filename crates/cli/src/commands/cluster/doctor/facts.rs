@@ -7,20 +7,27 @@ use twinkeep_core::timing::TimingProfile;
 pub(super) struct Facts {
     /// The leader; `None` if no responding node knows one.
     pub(super) leader: Option<u64>,
+    /// All members.
     pub(super) nodes: Vec<Node>,
+    /// The replication mode.
     pub(super) mode: Mode,
     /// Since when the mode holds, in words; empty before the first change.
     pub(super) mode_since: String,
+    /// The zone that should have the leader.
     pub(super) preferred_zone: Option<String>,
+    /// The zone that must not have the leader.
     pub(super) drained_zone: Option<String>,
     /// Since when it is drained, in words.
     pub(super) drained_since: String,
     /// The zone that may hold a majority of the voters.
     pub(super) majority_zone: Option<String>,
+    /// The active cluster version.
     pub(super) cluster_version: u32,
+    /// `None` if no snapshots are scheduled.
     pub(super) snapshot_schedule: Option<crate::commands::cluster::snapshot::ScheduleView>,
     /// Whether rate limits were ever set, even to `unlimited`.
     pub(super) has_rate_limits: bool,
+    /// The profile in the replicated state.
     pub(super) timing_profile: TimingProfile,
     /// Operators of the cluster; `None` if no node said.
     pub(super) operators: Option<u32>,
@@ -64,9 +71,13 @@ impl Mode {
 /// A member.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
+    /// The node id.
     pub(super) id: u64,
+    /// The zone that the node is located in.
     pub(super) zone: String,
+    /// Whether the node is a witness.
     pub(super) is_witness: bool,
+    /// Whether the node is a voter rather than a learner.
     pub(super) is_voter: bool,
     /// Whether callers or the leader can reach the node; `None` if unknown.
     pub(super) is_up: Option<bool>,
@@ -79,12 +90,17 @@ pub(super) struct Node {
 /// What a node says of itself, and of its peers.
 #[derive(Debug, Clone)]
 pub(super) struct NodeReport {
+    /// Whether the node is sealed.
     pub(super) is_sealed: bool,
+    /// Why the node is sealed, and how it unseals.
     pub(super) seal: twinkeep_client::v1::SealStatus,
+    /// Whether a peer has confirmed that the node's disk was not rolled back.
     pub(super) is_disk_confirmed: bool,
+    /// Whether the node holds a freshness lease.
     pub(super) is_fresh: bool,
     /// Whether it votes and acknowledges: it has met whom it has to since it started.
     pub(super) takes_part: bool,
+    /// The software version.
     pub(super) version: String,
     /// The newest cluster version that it understands.
     pub(super) cluster_version_max: u32,
@@ -98,21 +114,31 @@ pub(super) struct NodeReport {
     pub(super) deletions_held: Option<String>,
     /// Keys that secrets use, and whose deletion is overdue or whose material expires soon.
     pub(super) secret_keys_due: Vec<twinkeep_client::v1::HeldKey>,
+    /// Instances that are near their expiry or a quota.
     pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
     /// Proxy endpoints that it has stopped using.
     pub(super) external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
+    /// Secrets whose rotation fails or is overdue.
     pub(super) rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
+    /// The number of audit segments that were deleted or truncated.
     pub(super) audit_segments_lost: u64,
+    /// The state of audit delivery to each bucket.
     pub(super) audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
     /// Whether nothing limits the size of its audit log.
     pub(super) audit_unlimited: bool,
+    /// Callers that need a default instance and have none.
     pub(super) callers_without_default_instance: Vec<String>,
+    /// The Raft heartbeat interval.
     pub(super) heartbeat_ms: u64,
+    /// The minimum Raft election timeout.
     pub(super) election_min_ms: u64,
     /// The profile that it started with.
     pub(super) timing_profile: TimingProfile,
+    /// The node's disk and certificates.
     pub(super) machine: Machine,
+    /// The node's measurements of its peers.
     pub(super) peers: Vec<Peer>,
+    /// The node's HSM connections.
     pub(super) hsms: Vec<Hsm>,
     /// Empty from a node before release 0.3.0.
     pub(super) settings: Vec<twinkeep_client::v1::NodeSetting>,
@@ -136,23 +162,28 @@ pub(super) struct Hsm {
 pub(super) struct Machine {
     /// How many syncs of the log `log_sync_p99_us` is about.
     pub(super) log_syncs: u64,
+    /// The p99 latency of a log sync.
     pub(super) log_sync_p99_us: u64,
     /// Size and free room of the disk under its data, bytes; zeros if it does not know.
     pub(super) disk: (u64, u64),
+    /// The certificates that the node presents.
     pub(super) certificates: Vec<Certificate>,
 }
 
 /// A node's most recent measurements of a peer.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
+    /// The peer's node id.
     pub(super) node: u64,
     /// The time since the last contact.
     pub(super) read_ago_ms: u64,
+    /// The round-trip time to the peer.
     pub(super) round_trip_us: u64,
     /// The profile that it started with.
     pub(super) timing_profile: TimingProfile,
     /// How far its clock is ahead.
     pub(super) clock_ahead_ms: i64,
+    /// The peer's software version.
     pub(super) version: String,
     /// What it said of its machine; a witness alone does.
     pub(super) machine: Option<Machine>,

@@ -53,11 +53,14 @@ impl Doctor {
 struct Report {
     /// Whether there is no warning.
     healthy: bool,
+    /// The effect of each possible loss.
     survives: Vec<Tolerance>,
+    /// All findings, warnings first.
     findings: Vec<Finding>,
 }
 
 impl Report {
+    /// Runs every check.
     fn of(facts: &facts::Facts) -> Self {
         let findings = findings(facts);
         let healthy = findings.iter().all(|finding| finding.level != Level::Warning);

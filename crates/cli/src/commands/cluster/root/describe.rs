@@ -39,6 +39,7 @@ pub(super) async fn latest(
     client.describe_root(v1::DescribeRootRequest::default()).await
 }
 
+/// The progress of the re-wrap after a root key rotation.
 #[derive(Debug, Serialize)]
 pub(crate) struct Rewrap {
     done: u64,

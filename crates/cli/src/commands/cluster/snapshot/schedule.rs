@@ -169,12 +169,15 @@ fn check_history(
 /// The schedule as `schedule show`, `cluster status` and `doctor` report it.
 #[derive(Clone, Debug, Serialize)]
 pub(in crate::commands::cluster) struct ScheduleView {
+    /// The bucket's URL.
     pub(in crate::commands::cluster) bucket: String,
     access_key_id: String,
     interval_s: u32,
     /// `None` keeps all.
     keep: Option<u32>,
+    /// Whether a restore has paused the schedule.
     pub(in crate::commands::cluster) paused: bool,
+    /// Whether the next snapshot is overdue.
     pub(in crate::commands::cluster) overdue: bool,
     next_due: Option<String>,
     last_success: Option<LastSuccess>,
@@ -209,6 +212,7 @@ impl LastError {
 }
 
 impl ScheduleView {
+    /// Converts the API's message.
     pub(in crate::commands::cluster) fn of(wire: v1::SnapshotSchedule) -> Self {
         Self {
             bucket: wire.bucket,
@@ -232,6 +236,7 @@ impl ScheduleView {
         }
     }
 
+    /// Whether the last attempt failed.
     pub(in crate::commands::cluster) fn is_failing(&self) -> bool {
         self.last_error.is_some()
     }
@@ -253,8 +258,10 @@ impl ScheduleView {
     }
 }
 
+/// The output of `schedule set` and `schedule show`.
 #[derive(Debug, Serialize)]
 struct Shown {
+    /// `None` if no snapshots are scheduled.
     schedule: Option<ScheduleView>,
 }
 

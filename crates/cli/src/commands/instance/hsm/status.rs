@@ -17,6 +17,7 @@ use crate::ui::output::{Show, columns, plain, time};
 const NODE_MAX: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_secs(10);
 
+/// A hardware instance's configuration and the state of its endpoints on every node.
 #[derive(Debug, Serialize)]
 pub(crate) struct Status {
     instance_id: String,
@@ -80,6 +81,7 @@ struct Endpoint {
 }
 
 impl Status {
+    /// Queries every data node.
     pub(super) async fn of(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
         let request =
             v1::DescribeHsmRequest { instance_id: instance_id.to_owned(), ..Default::default() };

@@ -41,6 +41,7 @@ const DAY_S: u64 = 24 * 3600;
 /// A problem, or a note about the setup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
+    /// The severity.
     pub(super) level: Level,
     /// Names the kind of finding, for programs.
     pub(super) code: &'static str,

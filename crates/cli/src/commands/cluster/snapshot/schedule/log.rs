@@ -12,10 +12,14 @@ use crate::ui::output::{plain, time};
 pub(in crate::commands::cluster) struct LogView {
     shipped_index: u64,
     complete_until: String,
+    /// How far the bucket is behind the cluster, in seconds.
     pub(in crate::commands::cluster) lag_s: u64,
+    /// Whether the lag is over its limit.
     pub(in crate::commands::cluster) lagging: bool,
+    /// Whether shipping waits for a snapshot to start from.
     pub(in crate::commands::cluster) awaits_snapshot: bool,
     last_error: Option<LastError>,
+    /// The most recent gap, if any.
     pub(in crate::commands::cluster) last_gap: Option<Gap>,
 }
 
@@ -24,11 +28,13 @@ pub(in crate::commands::cluster) struct LogView {
 pub(in crate::commands::cluster) struct Gap {
     from: String,
     until: String,
+    /// The end of the gap, in Unix seconds.
     #[serde(skip)]
     pub(in crate::commands::cluster) until_unix: u64,
 }
 
 impl Gap {
+    /// Returns `from START to END`.
     pub(in crate::commands::cluster) fn period(&self) -> String {
         format!("from {} to {}", self.from, self.until)
     }
@@ -54,6 +60,7 @@ impl LogView {
         }
     }
 
+    /// Whether the last upload failed.
     pub(in crate::commands::cluster) fn is_failing(&self) -> bool {
         self.last_error.is_some()
     }
