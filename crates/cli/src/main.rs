@@ -18,6 +18,8 @@
 //! | [`system`]   | private and atomic files, signals, the admin socket, sibling programs    |
 //! | [`ui`]       | argument parsers, prompts, output formats, error reports and exit codes  |
 //!
+//! `service`, `system` and `ui` re-export the modules that are in [`twinkeep_cli_base`].
+//!
 //! # Exit codes
 //!
 //! | exit code | meaning                                                                |
@@ -33,14 +35,8 @@
 //! | 126, 127  | the command of `secret exec` cannot be run, or was not found              |
 //! | 128 + n   | terminated by signal n, such as Ctrl-C; no partial file is left           |
 
-/// Replaces the standard macro, which panics when standard error is closed: the work and its exit code matter more than a message.
-macro_rules! eprintln {
-    () => { eprintln!("") };
-    ($($argument:tt)+) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), $($argument)+);
-    }};
-}
+#[macro_use(eprintln)]
+extern crate twinkeep_cli_base;
 
 mod commands;
 mod context;

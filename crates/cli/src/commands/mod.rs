@@ -2,7 +2,7 @@
 //!
 //! Most groups are independent. The exceptions import in one direction, from left to right:
 //!
-//! - `drill` → `dev` → `console`, `init`, `instance`, `cluster`
+//! - `drill` → `dev`
 //! - `console`, `heal`, `recover` → `cluster`
 //! - `cluster`, `instance` → `audit`
 //!

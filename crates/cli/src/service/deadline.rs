@@ -1,13 +1,9 @@
 //! The longer deadline of calls that an HSM may take long to serve.
 
-use std::time::Duration;
-
+pub(crate) use twinkeep_cli_base::service::SLOW_CALL;
 use twinkeep_client::Client;
 
 use crate::context::Context;
-
-/// Deadline of a call that may generate an RSA key in an HSM: the longest that a node allows.
-pub(crate) const SLOW_CALL: Duration = Duration::from_secs(60);
 
 /// Returns a client whose deadline is [`SLOW_CALL`], unless the user passed `--timeout`.
 pub(crate) fn slow_client(context: &Context, client: &Client) -> Client {

@@ -1,6 +1,5 @@
 //! RPC helpers that several commands share.
 
 pub(crate) mod deadline;
-pub(crate) mod idempotent;
-pub(crate) mod lookup;
-pub(crate) mod status;
+
+pub(crate) use twinkeep_cli_base::service::{idempotent, lookup, status};

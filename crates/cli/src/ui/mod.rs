@@ -3,10 +3,9 @@
 pub(crate) mod effect;
 pub(crate) mod exit;
 pub(crate) mod listing;
-pub(crate) mod names;
-pub(crate) mod output;
 pub(crate) mod parse;
 pub(crate) mod prompt;
 pub(crate) mod screen;
 pub(crate) mod stale;
-pub(crate) mod yaml;
+
+pub(crate) use twinkeep_cli_base::ui::{names, output, yaml};

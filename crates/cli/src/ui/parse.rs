@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine as _, alphabet};
+pub(crate) use twinkeep_cli_base::service::init::ca_lifetime_days;
 use twinkeep_client::v1;
 use twinkeep_core::clock::parse_time_or_utc;
 
@@ -91,12 +92,6 @@ pub(crate) fn decode(text: &[u8]) -> anyhow::Result<Vec<u8>> {
         c => *c,
     });
     ANY_PADDING.decode(digits.collect::<Vec<_>>()).context("omit `--base64` for binary input")
-}
-
-/// Parses the lifetime of new CAs.
-pub(crate) fn ca_lifetime_days(text: &str) -> Result<u32, &'static str> {
-    let days = text.parse().unwrap_or(u32::MAX);
-    twinkeep_core::ca::lifetime(days).map(|_| days)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Parsers and formatters for sizes, durations and times.
 
-use std::time::Duration;
-
 use twinkeep_core::clock::parse_time_or_utc;
 
+pub(crate) use crate::ui::output::duration;
 use crate::ui::output::time;
 use crate::ui::parse::{duration_ms, now_ms};
 
@@ -64,14 +63,6 @@ pub(super) fn warn_if_future(since: Option<u64>) {
             time(since),
             time(now_ms)
         );
-    }
-}
-
-/// Formats seconds as `30d` or `1m 30s`.
-pub(crate) fn duration(seconds: u64) -> String {
-    match seconds {
-        86_400.. if seconds.is_multiple_of(86_400) => format!("{}d", seconds / 86_400),
-        _ => humantime::format_duration(Duration::from_secs(seconds)).to_string(),
     }
 }
 

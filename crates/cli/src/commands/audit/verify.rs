@@ -53,7 +53,7 @@ impl Verify {
         let report = twinkeep_delivery::verify(&self.credential.open(url)?, &keys, range)
             .await
             .context("cannot read the bucket")?;
-        show(format, &report)?;
+        show(format, &Verified(&report))?;
         Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
@@ -68,9 +68,14 @@ pub(crate) fn read_keys(paths: &[PathBuf]) -> anyhow::Result<Vec<PublicKey>> {
     Ok(keys)
 }
 
-impl Show for Report {
+#[derive(serde::Serialize)]
+#[serde(transparent)]
+struct Verified<'a>(&'a Report);
+
+impl Show for Verified<'_> {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        for trail in &self.trails {
+        let report = self.0;
+        for trail in &report.trails {
             let nodes: Vec<_> = trail.nodes.iter().map(u64::to_string).collect();
             let restore = trail.restore.as_ref().map(|id| format!(", restore {id}"));
             writeln!(out, "{}, {}{}", trail.scope, trail.destination, restore.unwrap_or_default())?;
@@ -93,13 +98,14 @@ impl Show for Report {
                 .try_for_each(|disabled| writeln!(out, "  disabled {disabled}"))?;
             trail.gaps.iter().try_for_each(|gap| writeln!(out, "  signed gap: {}", plain(gap)))?;
         }
-        for name in &self.unverified {
+        for name in &report.unverified {
             writeln!(out, "unverified, not evidence: {}", plain(name))?;
         }
-        self.findings
+        report
+            .findings
             .iter()
             .try_for_each(|finding| writeln!(out, "finding: {}", plain(finding)))?;
-        match self.findings.len() {
+        match report.findings.len() {
             0 => writeln!(out, "intact"),
             findings => writeln!(out, "not intact: {findings} findings"),
         }

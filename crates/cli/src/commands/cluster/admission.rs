@@ -10,24 +10,20 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use serde::Serialize;
 use time::OffsetDateTime;
+pub(crate) use twinkeep_cli_base::service::admission::{LIFETIME_S, admit, order};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
-use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::Admission;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::OrderFile;
 use twinkeep_pki::input;
-use twinkeep_pki::order::requested_key;
 
-use crate::service::idempotent;
 use crate::ui::output::{Format, Sink, document, time};
 
 /// The maximum lifetime of an order, in seconds: a minute below the cluster's limit, to allow for
 /// clock skew.
 pub(crate) const LIFETIME_S_MAX: u64 = AdmissionOrder::TTL_MAX_MS / 1000 - 60;
-/// The default lifetime of an order, in seconds: a working day.
-pub(crate) const LIFETIME_S: u64 = 8 * 3600;
 
 /// How far clocks and the time of a call may shorten an admission before it is worth a word, in milliseconds.
 const EARLY_MS: u64 = 60_000;
@@ -156,59 +152,6 @@ struct Admitted {
     pass: Option<String>,
 }
 
-/// Writes an order for the connected cluster, and reports how many operators must approve it.
-pub(crate) async fn order(
-    client: &Client,
-    csr_pem: String,
-    role: NodeRole,
-    zone: ZoneName,
-    lifetime: Duration,
-) -> anyhow::Result<(OrderFile, u32)> {
-    let spki_sha256 = requested_key(&csr_pem)?.sha256();
-    let (cluster, incarnation, approvals_min) = identity_of(client).await?;
-    // Whole seconds, for readability.
-    let expires = OffsetDateTime::now_utc() + lifetime;
-    let expires_ms = u64::try_from(expires.unix_timestamp())? * 1000;
-    let order = AdmissionOrder { cluster, incarnation, spki_sha256, role, zone, expires_ms };
-    Ok((OrderFile::new(order, csr_pem)?, approvals_min))
-}
-
-/// Has the node of an approved order admitted.
-pub(crate) async fn admit(
-    client: &Client,
-    file: &OrderFile,
-    approvals: &[Approval],
-) -> anyhow::Result<v1::AdmitNodeResponse> {
-    let order = file.order();
-    let (cluster, incarnation, _) = identity_of(client).await?;
-    // The service would find the approvals wrong and could not say why.
-    if (order.cluster, order.incarnation) != (cluster, incarnation) {
-        bail!(
-            "the order is for {}, incarnation {}, but this is {cluster}, incarnation \
-             {incarnation}; create a new order with `twinkeep cluster order`",
-            order.cluster,
-            order.incarnation
-        );
-    }
-    let approvals = approvals.iter().map(|approval| v1::Approval {
-        operator: approval.operator.to_string(),
-        signature: approval.signature.to_vec().into(),
-    });
-    let role = match order.role {
-        NodeRole::Data => v1::NodeRole::Data,
-        NodeRole::Witness => v1::NodeRole::Witness,
-    };
-    let request = v1::AdmitNodeRequest {
-        csr_pem: file.csr_pem().to_owned(),
-        role: role.into(),
-        zone: order.zone.to_string(),
-        expires_unix_ms: order.expires_ms,
-        approvals: approvals.collect(),
-        ..Default::default()
-    };
-    Ok(idempotent::send(|| client.admit_node(request.clone())).await?)
-}
-
 /// Tells whether the cluster has a node in a zone.
 async fn has_node_in(client: &Client, zone: &ZoneName) -> anyhow::Result<bool> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
@@ -238,14 +181,6 @@ async fn early_expiry_reason(client: &Client) -> anyhow::Result<String> {
 
 pub(crate) fn now_ms() -> anyhow::Result<u64> {
     Ok(u64::try_from(OffsetDateTime::now_utc().unix_timestamp())? * 1000)
-}
-
-/// Asks the cluster who it is and how many approvals an admission needs.
-async fn identity_of(client: &Client) -> anyhow::Result<(ClusterId, Incarnation, u32)> {
-    let status = client.get_status(v1::GetStatusRequest::default()).await?;
-    let cluster =
-        status.cluster_id.parse().context("the service returned an invalid cluster identity")?;
-    Ok((cluster, Incarnation::new(status.incarnation)?, status.approvals_min))
 }
 
 /// Reads an argument: an approval itself, or a file with a line for each.

@@ -17,7 +17,6 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt as _;
 use twinkeep_client::{Answers, Client, Error, v1};
 
-pub(super) use self::schedule::ScheduleView;
 use crate::context::Context;
 use crate::system::draft::Draft;
 use crate::system::interrupt;

@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 
 use futures::future::join_all;
 use serde::Serialize;
+use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::timing::TimingProfile;
 
 use super::health::Health;
 use super::rate_limits::RateLimitsView;
 use super::replication::Replication;
-use super::snapshot::ScheduleView;
 use super::zones::Leadership;
 use crate::service::status::{NODE_LIMIT, from_leader, named_address, removed};
 use crate::ui::names::Named;

@@ -1,18 +1,16 @@
 //! `twinkeep console`.
 
-pub(crate) mod control;
 mod sso;
 
-use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
-use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio::signal::unix::SignalKind;
+use twinkeep_cli_base::system::console_socket::{self, Link};
 use twinkeep_client::{Builder, Client};
 use twinkeep_console::health::Health;
 use twinkeep_console::{Clusters, Mode, Origin};
@@ -22,7 +20,7 @@ use twinkeep_sysmem::signal::Signals;
 use crate::context::Context;
 use crate::context::selection::Selection;
 use crate::system::interrupt::Interrupts;
-use crate::ui::output::{Show, said, show};
+use crate::ui::output::{said, show};
 
 /// Serve the web console.
 ///
@@ -66,26 +64,6 @@ enum Command {
     Stop,
 }
 
-/// Where to sign in.
-#[derive(Serialize)]
-pub(crate) struct Link {
-    /// The URL, with a one-time code for a personal console.
-    pub(crate) url: String,
-}
-
-impl Show for Link {
-    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "Sign in to the console:\n\n  {}\n", self.url)?;
-        if self.url.contains('#') {
-            writeln!(
-                out,
-                "The link works once, within ten minutes. `twinkeep console link` prints another."
-            )?;
-        }
-        Ok(())
-    }
-}
-
 impl Clusters for Selection {
     fn contexts(&self) -> Vec<String> {
         self.names.clone()
@@ -116,9 +94,9 @@ impl Console {
             None => context.console_socket(),
         };
         match (&self.command, self.listen) {
-            (Some(Command::Link), _) => show(format, &control::link(&socket()?).await?),
+            (Some(Command::Link), _) => show(format, &console_socket::link(&socket()?).await?),
             (Some(Command::Stop), _) => {
-                control::stop(&socket()?).await?;
+                console_socket::stop(&socket()?).await?;
                 said(format, "the console has stopped")
             }
             (None, Some(address)) => self.serve_team(context, address).await,
@@ -126,7 +104,7 @@ impl Console {
                 // A credential that cannot work is reported here, not in the browser.
                 context.client()?;
                 let (mut signals, control) =
-                    (Interrupts::listen(), control::Socket::bind(socket()?).await?);
+                    (Interrupts::listen(), console_socket::Socket::bind(socket()?).await?);
                 let listener = listen((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)).into()).await?;
                 let origin = Origin::loopback(listener.local_addr()?.port());
                 let console = Arc::new(twinkeep_console::Console::new(

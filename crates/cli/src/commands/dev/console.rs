@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use twinkeep_cli_base::system::console_socket::{self, Link};
 use twinkeep_client::v1::{self, Role};
 
 use super::up::{ADMIN, allow_secrets, client, new_caller};
-use crate::commands::console::{Link, control};
 use crate::layout::{CONSOLE_SOCKET, Layout};
 use crate::ui::output::shown;
 
@@ -19,7 +19,7 @@ const START_MAX: Duration = Duration::from_secs(20);
 /// Starts the console unless it runs, and returns a new link.
 pub(super) async fn start(layout: &Layout) -> anyhow::Result<Link> {
     let (socket, log) = (layout.path(CONSOLE_SOCKET), layout.path("console.log"));
-    if let Ok(link) = control::link(&socket).await {
+    if let Ok(link) = console_socket::link(&socket).await {
         return Ok(link);
     }
     // Its certificate is missing or has expired.
@@ -48,7 +48,7 @@ pub(super) async fn start(layout: &Layout) -> anyhow::Result<Link> {
         .context("cannot start the console")?;
     let started = Instant::now();
     loop {
-        if let Ok(link) = control::link(&socket).await {
+        if let Ok(link) = console_socket::link(&socket).await {
             return Ok(link);
         }
         ensure!(
@@ -62,5 +62,5 @@ pub(super) async fn start(layout: &Layout) -> anyhow::Result<Link> {
 
 /// Stops the console if it runs.
 pub(super) async fn stop(layout: &Layout) {
-    control::stop(&layout.path(CONSOLE_SOCKET)).await.ok();
+    console_socket::stop(&layout.path(CONSOLE_SOCKET)).await.ok();
 }

@@ -15,10 +15,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use twinkeep_cli_base::view::hsm::Status;
 use twinkeep_client::{Client, v1};
 
 use super::up::{progress, random_hex};
-use crate::commands::instance::hsm::Status;
 use crate::layout::Layout;
 use crate::service::deadline::SLOW_CALL;
 use crate::service::lookup;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use tokio::time::sleep;
+use twinkeep_cli_base::service::{admission, init};
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::topology::NodeRole;
@@ -15,8 +16,6 @@ use twinkeep_pki::{OrderFile, PrivateKey, pem};
 use twinkeep_proto::local::v1::{InitRequest, Operator, Passphrase, init_request};
 
 use super::{external, hsm, process, removed};
-use crate::commands::cluster::admission;
-use crate::commands::init;
 use crate::layout::{Backend, DevNode, EXTERNAL_KEY_FILE, Layout, ReservedPorts, Settings};
 use crate::system::private::write_private;
 

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use twinkeep_cli_base::view::hsm::Status;
 use twinkeep_client::{Client, v1};
 use twinkeep_pki::input;
 
-use super::hsm::Status;
 use super::view::{Described, NO_INSTANCE};
 use crate::context::Context;
 use crate::service::deadline::slow_client;

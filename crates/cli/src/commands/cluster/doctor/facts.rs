@@ -1,5 +1,6 @@
 //! The input of the checks: the report of each reachable node, and the leader's view of the others.
 
+use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_core::timing::TimingProfile;
 
 /// The cluster as it was found.
@@ -24,7 +25,7 @@ pub(super) struct Facts {
     /// The active cluster version.
     pub(super) cluster_version: u32,
     /// `None` if no snapshots are scheduled.
-    pub(super) snapshot_schedule: Option<crate::commands::cluster::snapshot::ScheduleView>,
+    pub(super) snapshot_schedule: Option<ScheduleView>,
     /// Whether rate limits were ever set, even to `unlimited`.
     pub(super) has_rate_limits: bool,
     /// The profile in the replicated state.

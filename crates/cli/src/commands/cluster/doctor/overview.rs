@@ -1,9 +1,9 @@
 //! The doctor's report in the form that the console shows.
 
+use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::Client;
 use twinkeep_console::health::{Backup, Finding, Health, Loss, Lost, Node, Role, State, Zone};
 
-use super::super::snapshot::ScheduleView;
 use super::super::status::{self, Status};
 use super::{Level, Report, collect};
 use crate::commands::audit::values;

@@ -1,9 +1,9 @@
 //! `twinkeep cluster root-key`.
 
-use std::fmt;
 use std::io::{self, Write};
 
 use serde::Serialize;
+use twinkeep_cli_base::view::rewrap::Rewrap;
 use twinkeep_client::{Client, Error, v1};
 
 use super::exposure::Exposure;
@@ -37,28 +37,6 @@ pub(super) async fn latest(
     let status = from_leader(client, context.pinned().is_some()).await?;
     client.require_state_index(status.applied_index);
     client.describe_root(v1::DescribeRootRequest::default()).await
-}
-
-/// The progress of the re-wrap after a root key rotation.
-#[derive(Debug, Serialize)]
-pub(crate) struct Rewrap {
-    done: u64,
-    left: Option<u64>,
-}
-
-impl From<v1::RewrapProgress> for Rewrap {
-    fn from(progress: v1::RewrapProgress) -> Self {
-        Self { done: progress.done, left: progress.left }
-    }
-}
-
-impl fmt::Display for Rewrap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.left {
-            Some(left) => write!(f, "{} records done, {left} left", self.done),
-            None => f.write_str("counting the records"),
-        }
-    }
 }
 
 #[derive(Serialize)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
+use twinkeep_cli_base::view::rewrap::Rewrap;
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::root::{Group, Handout, RootLabel, RootOrder};
@@ -12,7 +13,7 @@ use twinkeep_pki::{RootOrderFile, handout, root_order};
 
 use super::CeremonyOptions;
 use super::compromised::Recovery;
-use super::describe::{Rewrap, latest};
+use super::describe::latest;
 use super::directory::{Directory, Signatures};
 use super::nodes::{Survey, data_node_keys};
 use super::order::{Wish, why_outdated};

@@ -21,7 +21,7 @@ use twinkeep_core::record::Operator;
 use twinkeep_core::root::RootOrder;
 
 use self::compromised::CompromiseOptions;
-pub(super) use self::describe::{Rewrap, ShowRootKey};
+pub(super) use self::describe::ShowRootKey;
 use self::directory::{Directory, Temporary};
 use self::driver::Ceremony;
 use self::order::{NamedKey, Wish};

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde::Serialize;
+use twinkeep_cli_base::view::rewrap::Rewrap;
 use twinkeep_core::record::Operator;
 use twinkeep_core::root::{Group, RootLabel, RootOrder};
 
-use super::describe::Rewrap;
 use super::directory::{Directory, recipients};
 use crate::context::shell_word;
 use crate::system::work_dir::EXIT_WAITING;

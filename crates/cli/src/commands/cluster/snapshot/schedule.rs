@@ -1,20 +1,16 @@
 //! `twinkeep cluster snapshot schedule …`.
 
-mod log;
-
-use std::io::{self, Write};
 use std::time::Duration;
 
-use serde::Serialize;
+use twinkeep_cli_base::view::schedule::{ScheduleView, Shown, history_s};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::backup::Plan;
 
-use self::log::LogView;
 use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
 use crate::context::Context;
 use crate::ui::exit::Usage;
-use crate::ui::output::{Show, plain, said, show, time};
+use crate::ui::output::{plain, said, show};
 
 /// How long a call that tests the bucket may take, unless `--timeout` says otherwise.
 const TEST_CALL: Duration = Duration::from_secs(15);
@@ -141,11 +137,6 @@ impl Set {
     }
 }
 
-/// Returns the time that the kept snapshots cover; `None` without a limit.
-fn history_s(interval_s: u32, keep: u32) -> Option<u64> {
-    (keep != 0).then(|| u64::from(interval_s) * u64::from(keep))
-}
-
 /// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an hour.
 fn check_history(
     current: &v1::SnapshotSchedule,
@@ -163,138 +154,5 @@ fn check_history(
             )))
         }
         _ => Ok(()),
-    }
-}
-
-/// The schedule as `schedule show`, `cluster status` and `doctor` report it.
-#[derive(Clone, Debug, Serialize)]
-pub(in crate::commands::cluster) struct ScheduleView {
-    /// The bucket's URL.
-    pub(in crate::commands::cluster) bucket: String,
-    access_key_id: String,
-    interval_s: u32,
-    /// `None` keeps all.
-    keep: Option<u32>,
-    /// Whether a restore has paused the schedule.
-    pub(in crate::commands::cluster) paused: bool,
-    /// Whether the next snapshot is overdue.
-    pub(in crate::commands::cluster) overdue: bool,
-    next_due: Option<String>,
-    last_success: Option<LastSuccess>,
-    last_error: Option<LastError>,
-    continuous: bool,
-    /// `None` unless the schedule is continuous and not paused.
-    pub(in crate::commands::cluster) log: Option<LogView>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct LastSuccess {
-    time: String,
-    name: String,
-    bytes: u64,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct LastError {
-    time: String,
-    message: String,
-}
-
-impl LastError {
-    fn row(&self) -> String {
-        format!("{}, {}", self.time, self.message)
-    }
-
-    /// Returns the end of a summary line.
-    fn suffix(&self) -> String {
-        format!("; last error at {}: {}", self.time, self.message)
-    }
-}
-
-impl ScheduleView {
-    /// Converts the API's message.
-    pub(in crate::commands::cluster) fn of(wire: v1::SnapshotSchedule) -> Self {
-        Self {
-            bucket: wire.bucket,
-            access_key_id: wire.access_key_id,
-            interval_s: wire.interval_s,
-            keep: Some(wire.keep).filter(|keep| *keep != 0),
-            paused: wire.paused,
-            overdue: wire.overdue,
-            continuous: wire.continuous,
-            log: wire.log.map(LogView::of),
-            next_due: (!wire.paused).then(|| time(wire.next_due_unix_ms)),
-            last_success: wire.last_success.map(|last| LastSuccess {
-                time: time(last.saved_unix_ms),
-                name: last.name,
-                bytes: last.bytes,
-            }),
-            last_error: (!wire.last_error.is_empty()).then(|| LastError {
-                time: time(wire.last_error_unix_ms),
-                message: wire.last_error,
-            }),
-        }
-    }
-
-    /// Whether the last attempt failed.
-    pub(in crate::commands::cluster) fn is_failing(&self) -> bool {
-        self.last_error.is_some()
-    }
-
-    fn state(&self) -> &'static str {
-        match self {
-            Self { paused: true, .. } => "paused by a restore",
-            Self { overdue: true, .. } => "overdue",
-            Self { last_error: Some(_), .. } => "failing",
-            _ => "enabled",
-        }
-    }
-
-    /// Returns the state, the last success and the last error in one line.
-    pub(in crate::commands::cluster) fn summary(&self) -> String {
-        let success = self.last_success.as_ref().map_or("none yet", |last| &last.time);
-        let error = self.last_error.as_ref().map(LastError::suffix);
-        plain(&format!("{}; last success: {success}{}", self.state(), error.unwrap_or_default()))
-    }
-}
-
-/// The output of `schedule set` and `schedule show`.
-#[derive(Debug, Serialize)]
-struct Shown {
-    /// `None` if no snapshots are scheduled.
-    schedule: Option<ScheduleView>,
-}
-
-impl Show for Shown {
-    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Some(view) = &self.schedule else {
-            return writeln!(
-                out,
-                "no snapshots are scheduled; use `twinkeep cluster snapshot schedule set --bucket URL`"
-            );
-        };
-        let success =
-            |last: &LastSuccess| format!("{}, {} ({} bytes)", last.time, last.name, last.bytes);
-        let history = history_s(view.interval_s, view.keep.unwrap_or(0));
-        let resume = "after `twinkeep cluster snapshot schedule set`";
-        let mut rows = vec![
-            ("state", view.state().to_owned()),
-            ("bucket", view.bucket.clone()),
-            ("interval", values::duration(view.interval_s.into())),
-            ("keep", view.keep.map_or("unlimited".to_owned(), |keep| keep.to_string())),
-            ("history", history.map_or("unlimited".to_owned(), values::duration)),
-            ("next due", view.next_due.as_deref().unwrap_or(resume).to_owned()),
-            ("last success", view.last_success.as_ref().map_or("none yet".to_owned(), success)),
-            ("last error", view.last_error.as_ref().map_or("none".to_owned(), LastError::row)),
-        ];
-        match &view.log {
-            Some(log) => rows.extend(log.rows()),
-            None if view.continuous => rows.push(("continuous", "paused".to_owned())),
-            None => rows.push(("continuous", "off".to_owned())),
-        }
-        for (label, value) in rows {
-            writeln!(out, "{label:<14}{}", plain(&value))?;
-        }
-        Ok(())
     }
 }

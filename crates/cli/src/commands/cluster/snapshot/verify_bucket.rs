@@ -33,7 +33,7 @@ pub(super) async fn run(
         }
         None => Report { findings: vec![NONE_FOUND.to_owned()], ..Report::default() },
     };
-    show(format, &report)?;
+    show(format, &Verified(&report))?;
     Ok(if report.intact { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -48,24 +48,30 @@ async fn only_cluster(bucket: &Bucket) -> anyhow::Result<Option<ClusterId>> {
     Ok(cluster)
 }
 
-impl Show for Report {
+#[derive(serde::Serialize)]
+#[serde(transparent)]
+struct Verified<'a>(&'a Report);
+
+impl Show for Verified<'_> {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        if let Some(snapshot) = &self.snapshot {
+        let report = self.0;
+        if let Some(snapshot) = &report.snapshot {
             writeln!(out, "snapshot {snapshot}")?;
-            writeln!(out, "  {} log objects, up to entry {}", self.objects, self.last_index)?;
-            if self.complete_until_unix_ms > 0 {
-                writeln!(out, "  complete until {}", time(self.complete_until_unix_ms))?;
+            writeln!(out, "  {} log objects, up to entry {}", report.objects, report.last_index)?;
+            if report.complete_until_unix_ms > 0 {
+                writeln!(out, "  complete until {}", time(report.complete_until_unix_ms))?;
             }
             writeln!(
                 out,
                 "  the snapshot itself was not read; `twinkeep cluster snapshot restore --rehearsal` checks its contents"
             )?;
         }
-        self.gaps.iter().try_for_each(|gap| writeln!(out, "declared gap: {}", plain(gap)))?;
-        self.findings
+        report.gaps.iter().try_for_each(|gap| writeln!(out, "declared gap: {}", plain(gap)))?;
+        report
+            .findings
             .iter()
             .try_for_each(|finding| writeln!(out, "finding: {}", plain(finding)))?;
-        match self.findings.len() {
+        match report.findings.len() {
             0 => writeln!(out, "intact"),
             findings => writeln!(out, "not intact: {findings} findings"),
         }

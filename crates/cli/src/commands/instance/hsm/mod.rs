@@ -1,16 +1,15 @@
 //! `twinkeep instance hsm …`.
 
 mod connect;
-mod status;
 
 use std::io::{self, Write};
 
 use clap::builder::NonEmptyStringValueParser;
 use serde::Serialize;
+use twinkeep_cli_base::view::hsm::Status;
 use twinkeep_client::{Client, v1};
 
 use self::connect::Connect;
-pub(crate) use self::status::Status;
 use crate::context::Context;
 use crate::service::deadline::slow_client;
 use crate::service::lookup;

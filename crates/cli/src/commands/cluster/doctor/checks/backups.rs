@@ -51,11 +51,11 @@ pub(super) fn log_findings(facts: &Facts) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_cli_base::view::schedule::ScheduleView;
     use twinkeep_client::v1::{LogBackupStatus, SnapshotSchedule};
 
     use super::super::tests::{facts, two_two_one};
     use super::*;
-    use crate::commands::cluster::snapshot::ScheduleView;
 
     #[test]
     fn most_serious_state_of_the_schedule_is_reported() {

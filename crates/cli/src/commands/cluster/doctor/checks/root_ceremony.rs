@@ -1,8 +1,9 @@
 //! Findings about a staged root key and the re-wrap after a switch.
 
+use twinkeep_cli_base::view::rewrap::Rewrap;
+
 use super::super::facts::Facts;
 use super::{Finding, note, warning};
-use crate::commands::cluster::root::Rewrap;
 use crate::ui::output::time;
 
 /// A re-wrap that has run for longer is reported as stalled.

@@ -4,38 +4,37 @@ use serde::Serialize;
 use twinkeep_client::v1;
 
 use super::LastError;
-use crate::commands::audit::values;
-use crate::ui::output::{plain, time};
+use crate::ui::output::{duration, plain, time};
 
 /// The continuous backup as `schedule show`, `cluster status`, `doctor` and the console report it.
 #[derive(Clone, Debug, Serialize)]
-pub(in crate::commands::cluster) struct LogView {
+pub struct LogView {
     shipped_index: u64,
     complete_until: String,
     /// How far the bucket is behind the cluster, in seconds.
-    pub(in crate::commands::cluster) lag_s: u64,
+    pub lag_s: u64,
     /// Whether the lag is over its limit.
-    pub(in crate::commands::cluster) lagging: bool,
+    pub lagging: bool,
     /// Whether shipping waits for a snapshot to start from.
-    pub(in crate::commands::cluster) awaits_snapshot: bool,
+    pub awaits_snapshot: bool,
     last_error: Option<LastError>,
     /// The most recent gap, if any.
-    pub(in crate::commands::cluster) last_gap: Option<Gap>,
+    pub last_gap: Option<Gap>,
 }
 
 /// A period whose log entries never reached the bucket.
 #[derive(Clone, Debug, Serialize)]
-pub(in crate::commands::cluster) struct Gap {
+pub struct Gap {
     from: String,
     until: String,
     /// The end of the gap, in Unix seconds.
     #[serde(skip)]
-    pub(in crate::commands::cluster) until_unix: u64,
+    pub until_unix: u64,
 }
 
 impl Gap {
     /// Returns `from START to END`.
-    pub(in crate::commands::cluster) fn period(&self) -> String {
+    pub fn period(&self) -> String {
         format!("from {} to {}", self.from, self.until)
     }
 }
@@ -61,7 +60,7 @@ impl LogView {
     }
 
     /// Whether the last upload failed.
-    pub(in crate::commands::cluster) fn is_failing(&self) -> bool {
+    pub fn is_failing(&self) -> bool {
         self.last_error.is_some()
     }
 
@@ -75,14 +74,14 @@ impl LogView {
     }
 
     /// Returns the state, the lag and the error in one line.
-    pub(in crate::commands::cluster) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let error = self.last_error.as_ref().map(LastError::suffix).unwrap_or_default();
-        plain(&format!("{}; lag: {}{error}", self.state(), values::duration(self.lag_s)))
+        plain(&format!("{}; lag: {}{error}", self.state(), duration(self.lag_s)))
     }
 
     /// Returns the labels and values for `schedule show`.
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
-        let lag = values::duration(self.lag_s);
+        let lag = duration(self.lag_s);
         let coverage = match self.awaits_snapshot {
             true => "new writes are not protected until the snapshot is uploaded".to_owned(),
             false => format!("backed up until {}", self.complete_until),

@@ -10,7 +10,7 @@ const WORDS: [&str; 12] =
     ["true", "false", "null", "yes", "no", "on", "off", "y", "n", "inf", "nan", "e"];
 
 /// Writes a value as one YAML document that ends with a line feed.
-pub(crate) fn document(value: &Value) -> String {
+pub fn document(value: &Value) -> String {
     let mut out = String::new();
     node(value, 0, Place::Top, &mut out);
     out + "\n"

@@ -4,19 +4,20 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde::Serialize;
 use twinkeep_core::clock::Utc;
 use twinkeep_pki::text::is_unsafe;
-pub(crate) use twinkeep_pki::text::plain;
+pub use twinkeep_pki::text::plain;
 use twinkeep_report::Report;
 
 use crate::ui::yaml;
 
 /// How to print.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// Human-readable text.
     #[default]
     Table,
@@ -28,13 +29,13 @@ pub(crate) enum Format {
 
 impl Format {
     /// Whether it is a document for programs, which tells everything and has bytes as base64.
-    pub(crate) fn is_document(self) -> bool {
+    pub fn is_document(self) -> bool {
         self != Self::Table
     }
 }
 
 /// Something that can be shown to people.
-pub(crate) trait Show: Serialize {
+pub trait Show: Serialize {
     /// Whether [`Self::table`] writes colours. It then has to escape what it shows by itself.
     const STYLED: bool = false;
 
@@ -43,7 +44,7 @@ pub(crate) trait Show: Serialize {
 }
 
 /// Prints a result. A closed pipe is not an error, so the command still returns its own exit code.
-pub(crate) fn show(format: Format, result: &impl Show) -> anyhow::Result<()> {
+pub fn show(format: Format, result: &impl Show) -> anyhow::Result<()> {
     match format {
         Format::Table => unless_closed(print(table(result)?.as_bytes())),
         _ => document(format, result),
@@ -51,7 +52,7 @@ pub(crate) fn show(format: Format, result: &impl Show) -> anyhow::Result<()> {
 }
 
 /// Prints a result for programs, where people get something else, such as a file's bytes.
-pub(crate) fn document(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
+pub fn document(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
     let text = match format {
         Format::Yaml => yaml::document(&serde_json::to_value(result)?),
         _ => safe_json(&serde_json::to_string_pretty(result)?) + "\n",
@@ -60,7 +61,7 @@ pub(crate) fn document(format: Format, result: &impl Serialize) -> anyhow::Resul
 }
 
 /// Prints one result of many, as they come. A closed pipe is an error, which ends the stream.
-pub(crate) fn show_next(format: Format, result: &impl Show) -> anyhow::Result<()> {
+pub fn show_next(format: Format, result: &impl Show) -> anyhow::Result<()> {
     let text = match format {
         Format::Table => table(result)?,
         _ => streamed(format, result)?,
@@ -70,7 +71,7 @@ pub(crate) fn show_next(format: Format, result: &impl Show) -> anyhow::Result<()
 
 /// Prints the document for one step of work that must continue even if the pipe is closed. Prints
 /// nothing in table format.
-pub(crate) fn step_done(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
+pub fn step_done(format: Format, result: &impl Serialize) -> anyhow::Result<()> {
     match format {
         Format::Table => Ok(()),
         _ => unless_closed(print(streamed(format, result)?.as_bytes())),
@@ -92,14 +93,14 @@ fn table<S: Show>(result: &S) -> anyhow::Result<String> {
 }
 
 /// Writes to standard output.
-pub(crate) fn print(bytes: &[u8]) -> io::Result<()> {
+pub fn print(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes)?;
     out.flush()
 }
 
 /// Ignores that the reader of standard output has gone.
-pub(crate) fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
+pub fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
     match printed {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => Ok(printed?),
@@ -107,7 +108,7 @@ pub(crate) fn unless_closed(printed: io::Result<()>) -> anyhow::Result<()> {
 }
 
 /// Escapes the characters that JSON allows in strings and a terminal would act on. The value stays the same.
-pub(crate) fn safe_json(json: &str) -> String {
+pub fn safe_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         match c != '\n' && is_unsafe(c) {
@@ -120,7 +121,7 @@ pub(crate) fn safe_json(json: &str) -> String {
 
 /// What a command did, in words, where there is nothing else to say.
 #[derive(Debug, Serialize)]
-pub(crate) struct Said {
+pub struct Said {
     message: String,
 }
 
@@ -138,19 +139,19 @@ impl Show for Report {
 }
 
 /// Prints what a command did.
-pub(crate) fn said(format: Format, message: impl Into<String>) -> anyhow::Result<()> {
+pub fn said(format: Format, message: impl Into<String>) -> anyhow::Result<()> {
     show(format, &Said { message: message.into() })
 }
 
 /// Prints one line of JSON, for streams.
-pub(crate) fn line(text: &str) -> anyhow::Result<()> {
+pub fn line(text: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{text}")?;
     Ok(out.flush()?)
 }
 
 /// Writes rows as columns, the last one without padding.
-pub(crate) fn columns<const N: usize>(
+pub fn columns<const N: usize>(
     out: &mut dyn Write,
     head: [&str; N],
     rows: &[[String; N]],
@@ -176,17 +177,17 @@ pub(crate) fn columns<const N: usize>(
 }
 
 /// Escapes a text as [`plain`] does, but keeps its line breaks.
-pub(crate) fn plain_lines(text: &str) -> String {
+pub fn plain_lines(text: &str) -> String {
     text.split('\n').map(plain).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a path with its control characters escaped.
-pub(crate) fn shown(path: &Path) -> String {
+pub fn shown(path: &Path) -> String {
     plain(&path.to_string_lossy())
 }
 
 /// Formats a byte count in binary units.
-pub(crate) fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = units[0];
@@ -204,18 +205,26 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Returns the file that an output option names; `None` for standard output, which `-` stands for.
-pub(crate) fn named_file(option: Option<&Path>) -> Option<&Path> {
+pub fn named_file(option: Option<&Path>) -> Option<&Path> {
     option.filter(|path| path.as_os_str() != "-")
 }
 
 /// Writes milliseconds since 1970 as RFC 3339 in UTC.
-pub(crate) fn time(unix_ms: u64) -> String {
+pub fn time(unix_ms: u64) -> String {
     Utc(unix_ms).to_string()
+}
+
+/// Formats seconds as `30d` or `1m 30s`.
+pub fn duration(seconds: u64) -> String {
+    match seconds {
+        86_400.. if seconds.is_multiple_of(86_400) => format!("{}d", seconds / 86_400),
+        _ => humantime::format_duration(Duration::from_secs(seconds)).to_string(),
+    }
 }
 
 /// Where bytes go.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Sink {
+pub struct Sink {
     /// Output file instead of standard output (`-`). An existing file is replaced.
     #[arg(short = 'o', long = "out", value_name = "FILE")]
     path: Option<std::path::PathBuf>,
@@ -223,17 +232,17 @@ pub(crate) struct Sink {
 
 impl Sink {
     /// Returns the output file; `None` for standard output.
-    pub(crate) fn path(&self) -> Option<&Path> {
+    pub fn path(&self) -> Option<&Path> {
         named_file(self.path.as_deref())
     }
 
     /// Whether bytes go to a file.
-    pub(crate) fn is_file(&self) -> bool {
+    pub fn is_file(&self) -> bool {
         self.path().is_some()
     }
 
     /// Refuses a file that is there; `why` it is not to be lost.
-    pub(crate) fn check_new(&self, why: &str) -> anyhow::Result<()> {
+    pub fn check_new(&self, why: &str) -> anyhow::Result<()> {
         match self.path() {
             Some(path) if path.is_file() => {
                 bail!("{} exists, and {why}: choose another file, or delete it", shown(path))
@@ -243,7 +252,7 @@ impl Sink {
     }
 
     /// Refuses a file in a folder that is not there, before there is anything to lose.
-    pub(crate) fn check_folder(&self) -> anyhow::Result<()> {
+    pub fn check_folder(&self) -> anyhow::Result<()> {
         let folder = self.path().and_then(Path::parent);
         match folder.filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
             Some(folder) => bail!("directory {} does not exist; create it first", folder.display()),
@@ -252,7 +261,7 @@ impl Sink {
     }
 
     /// Writes bytes; a new file can be read by its owner alone if it is `private`.
-    pub(crate) fn write(&self, bytes: &[u8], private: bool) -> anyhow::Result<()> {
+    pub fn write(&self, bytes: &[u8], private: bool) -> anyhow::Result<()> {
         match self.path() {
             Some(path) => replace(path, bytes, if private { 0o600 } else { 0o644 }),
             None => Ok(print(bytes)?),
@@ -261,12 +270,12 @@ impl Sink {
 }
 
 /// Tells whether a path is a device or a pipe: it is written to, and nothing takes its place.
-pub(crate) fn is_stream(path: &Path) -> bool {
+pub fn is_stream(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
 /// Writes a file beside its place and moves it there, so that nobody sees half of it.
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     if is_stream(path) {
         let written =
             OpenOptions::new().write(true).open(path).and_then(|mut to| to.write_all(bytes));

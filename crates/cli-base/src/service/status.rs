@@ -5,10 +5,10 @@ use std::time::Duration;
 use twinkeep_client::{Client, v1};
 
 /// How long each node has for saying how it is.
-pub(crate) const NODE_LIMIT: Duration = Duration::from_secs(1);
+pub const NODE_LIMIT: Duration = Duration::from_secs(1);
 
 /// Returns the leader's view of the status, or else that of the responding node.
-pub(crate) async fn from_leader(
+pub async fn from_leader(
     client: &Client,
     pinned: bool,
 ) -> Result<v1::GetStatusResponse, twinkeep_client::Error> {
@@ -51,12 +51,12 @@ async fn from_data_member(
 
 /// Returns a member's host name with its client port. A node that moved while sealed is reachable only by name, because its
 /// certificate lacks the new IP address.
-pub(crate) fn named_address(place: &v1::Placement) -> Option<String> {
+pub fn named_address(place: &v1::Placement) -> Option<String> {
     let (_, port) = place.client_address.rsplit_once(':')?;
     (!place.peer_host.is_empty()).then(|| format!("{}:{port}", place.peer_host))
 }
 
 /// Whether a member was removed from the cluster.
-pub(crate) fn removed(member: &v1::Member) -> bool {
+pub fn removed(member: &v1::Member) -> bool {
     member.standing == i32::from(v1::Standing::Removed)
 }

@@ -13,7 +13,7 @@ use crate::ui::output::{Format, document};
 
 /// Runs `twinkeepd` and hands on what it printed and how it ended. A document for programs has the text
 /// in a field of the name `what`.
-pub(crate) fn twinkeepd(
+pub fn twinkeepd(
     format: Format,
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
@@ -23,7 +23,7 @@ pub(crate) fn twinkeepd(
 }
 
 /// As [`twinkeepd`], with a standard input that `write` fills.
-pub(crate) fn twinkeepd_with_input(
+pub fn twinkeepd_with_input(
     format: Format,
     what: &'static str,
     arguments: impl IntoIterator<Item = OsString>,
@@ -60,7 +60,7 @@ fn run(
 }
 
 /// Returns the path of another Twinkeep program, in the same directory as this one.
-pub(crate) fn beside(name: &str) -> anyhow::Result<PathBuf> {
+pub fn beside(name: &str) -> anyhow::Result<PathBuf> {
     let own = env::current_exe().context("cannot find this program's own path")?;
     let program = own.with_file_name(name);
     if !program.exists() {

@@ -15,7 +15,7 @@ const ALIASES: [(&str, &str, &str); 8] = [
 ];
 
 /// An enum of the protocol with its prefix.
-pub(crate) trait Named: Sized + Copy + TryFrom<i32> + 'static {
+pub trait Named: Sized + Copy + TryFrom<i32> + 'static {
     /// What the protocol's names open with.
     const PREFIX: &'static str;
     /// What it is, for a person.

@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 use twinkeep_pki::socket_path::SocketPath;
 
 /// Opens a gRPC channel over the socket.
-pub(crate) async fn connect(socket: &Path) -> anyhow::Result<Channel> {
+pub async fn connect(socket: &Path) -> anyhow::Result<Channel> {
     let path = socket.to_owned();
     // The address is not used: the connector goes to the socket.
     Endpoint::from_static("http://local")

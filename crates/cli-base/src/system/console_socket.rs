@@ -1,29 +1,50 @@
 //! The Unix socket through which a personal console's owner gets links and stops it. A request is one byte.
 
 use std::fs::{self, Permissions};
+use std::io::{self, Write};
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 use twinkeep_pki::socket_path::SocketPath;
 
-use super::Link;
-use crate::ui::output::shown;
+use crate::ui::output::{Show, shown};
 
 const LINK: u8 = b'L';
 const STOP: u8 = b'S';
 const RESPONSE_BYTES_MAX: u64 = 1024;
 const TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Where to sign in.
+#[derive(Serialize)]
+pub struct Link {
+    /// The URL, with a one-time code for a personal console.
+    pub url: String,
+}
+
+impl Show for Link {
+    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "Sign in to the console:\n\n  {}\n", self.url)?;
+        if self.url.contains('#') {
+            writeln!(
+                out,
+                "The link works once, within ten minutes. `twinkeep console link` prints another."
+            )?;
+        }
+        Ok(())
+    }
+}
+
 fn is_own(stream: &UnixStream) -> bool {
     stream.peer_cred().is_ok_and(|peer| peer.uid() == rustix::process::geteuid().as_raw())
 }
 
-async fn connect(path: &Path) -> std::io::Result<UnixStream> {
+async fn connect(path: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(SocketPath::new(path)?.as_path()).await
 }
 
@@ -42,24 +63,24 @@ async fn ask(path: &Path, request: u8) -> anyhow::Result<String> {
 }
 
 /// Requests a new sign-in link from the console at `path`.
-pub(crate) async fn link(path: &Path) -> anyhow::Result<Link> {
+pub async fn link(path: &Path) -> anyhow::Result<Link> {
     Ok(Link { url: ask(path, LINK).await? })
 }
 
 /// Stops the console at `path`.
-pub(crate) async fn stop(path: &Path) -> anyhow::Result<()> {
+pub async fn stop(path: &Path) -> anyhow::Result<()> {
     ask(path, STOP).await.map(drop)
 }
 
 /// Removes its file when it is dropped.
-pub(super) struct Socket {
+pub struct Socket {
     listener: UnixListener,
     path: PathBuf,
 }
 
 impl Socket {
     /// Creates the socket with mode 0600, unless another console listens there.
-    pub(super) async fn bind(path: PathBuf) -> anyhow::Result<Self> {
+    pub async fn bind(path: PathBuf) -> anyhow::Result<Self> {
         ensure!(
             connect(&path).await.is_err(),
             "a console is already running; use `twinkeep console link` or `twinkeep console stop`, or give this one its own --socket"
@@ -78,7 +99,7 @@ impl Socket {
     }
 
     /// Serves sign-in links from `link`, and returns on a stop request.
-    pub(super) async fn serve(self, link: impl Fn() -> String) {
+    pub async fn serve(self, link: impl Fn() -> String) {
         loop {
             let Some((mut stream, _)) =
                 self.listener.accept().await.ok().filter(|(stream, _)| is_own(stream))

@@ -10,13 +10,13 @@ use twinkeep_core::id::InstanceId;
 /// through another node.
 const REPLICATION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The pause before a node is asked again about an instance that has just changed.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The error for a response that lacks its `key` field.
-pub(crate) const NO_KEY: &str = "the response has no key";
+pub const NO_KEY: &str = "the response has no key";
 
 /// Returns the id of an instance that is given by id or by name; empty for none.
-pub(crate) async fn instance_id(client: &Client, instance: &str) -> anyhow::Result<String> {
+pub async fn instance_id(client: &Client, instance: &str) -> anyhow::Result<String> {
     if instance.is_empty() || instance.parse::<InstanceId>().is_ok() {
         return Ok(instance.to_owned());
     }
@@ -37,7 +37,7 @@ pub(crate) async fn instance_id(client: &Client, instance: &str) -> anyhow::Resu
 }
 
 /// Lists every instance that is visible to the caller.
-pub(crate) async fn instances(client: &Client) -> anyhow::Result<Vec<v1::Instance>> {
+pub async fn instances(client: &Client) -> anyhow::Result<Vec<v1::Instance>> {
     let mut request = v1::ListInstancesRequest::default();
     let mut instances = Vec::new();
     loop {
@@ -51,7 +51,7 @@ pub(crate) async fn instances(client: &Client) -> anyhow::Result<Vec<v1::Instanc
 }
 
 /// Returns the id of a key that is given by id or alias.
-pub(crate) async fn key_id(client: &Client, key: &str) -> anyhow::Result<String> {
+pub async fn key_id(client: &Client, key: &str) -> anyhow::Result<String> {
     if !key.contains('/') {
         return Ok(key.to_owned());
     }
@@ -59,7 +59,7 @@ pub(crate) async fn key_id(client: &Client, key: &str) -> anyhow::Result<String>
 }
 
 /// Describes a key that is given by id or alias.
-pub(crate) async fn describe_key(
+pub async fn describe_key(
     client: &Client,
     key_id: &str,
 ) -> Result<v1::DescribeKeyResponse, twinkeep_client::Error> {

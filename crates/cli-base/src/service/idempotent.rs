@@ -11,7 +11,7 @@ const RETRY_WINDOW: Duration = Duration::from_secs(5);
 /// Sends an idempotent change, and retries it if its outcome is unknown, as after a leader change.
 ///
 /// If the retries fail too, returns the first error: the first attempt may still have been applied.
-pub(crate) async fn send<T, F>(mut call: impl FnMut() -> F) -> Result<T, Error>
+pub async fn send<T, F>(mut call: impl FnMut() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {

@@ -8,11 +8,11 @@ use twinkeep_sysmem::signal::Signals;
 
 /// Listens for signals; from then on they end the process no more.
 #[derive(Debug)]
-pub(crate) struct Interrupts(Signals);
+pub struct Interrupts(Signals);
 
 /// Why work was not done to its end.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub enum Stop {
     /// A signal came, with this number.
     Signal(i32),
     /// It failed.
@@ -27,19 +27,19 @@ impl From<anyhow::Error> for Stop {
 
 impl Interrupts {
     /// Starts listening for the signals that are not ignored, as SIGHUP is under `nohup`.
-    pub(crate) fn listen() -> Self {
+    pub fn listen() -> Self {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         Self(Signals::unless_ignored(&kinds))
     }
 
     /// Waits for the next signal and returns its number.
-    pub(crate) async fn next(&mut self) -> i32 {
+    pub async fn next(&mut self) -> i32 {
         self.0.next().await.as_raw_value()
     }
 
     /// Completes `work` despite signals, because a partial run could not be repaired. Prints `why`
     /// on a signal.
-    pub(crate) async fn hold<T>(&mut self, why: &str, work: impl Future<Output = T>) -> T {
+    pub async fn hold<T>(&mut self, why: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
@@ -51,7 +51,7 @@ impl Interrupts {
     }
 
     /// Does work to its end, unless a signal comes first; the work is dropped then.
-    pub(crate) async fn unless<T>(
+    pub async fn unless<T>(
         &mut self,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> Result<T, Stop> {
@@ -65,7 +65,7 @@ impl Interrupts {
 
 /// Runs work to its end. On SIGINT, SIGTERM or SIGHUP it is dropped, which removes unfinished files, and the
 /// process ends with 128 and the signal's number, as shells expect.
-pub(crate) async fn until<T>(work: impl Future<Output = T>) -> T {
+pub async fn until<T>(work: impl Future<Output = T>) -> T {
     let mut signals = Interrupts::listen();
     let number = tokio::select! {
         biased;

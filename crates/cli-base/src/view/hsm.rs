@@ -19,7 +19,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(10);
 
 /// A hardware instance's configuration and the state of its endpoints on every node.
 #[derive(Debug, Serialize)]
-pub(crate) struct Status {
+pub struct Status {
     instance_id: String,
     name: String,
     status: &'static str,
@@ -82,7 +82,7 @@ struct Endpoint {
 
 impl Status {
     /// Queries every data node.
-    pub(super) async fn of(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
+    pub async fn of(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
         let request =
             v1::DescribeHsmRequest { instance_id: instance_id.to_owned(), ..Default::default() };
         let described = client.describe_hsm(request.clone()).await?;
@@ -118,7 +118,7 @@ impl Status {
     }
 
     /// Returns the status once all nodes are served or the instance is not connected, or when that takes too long.
-    pub(crate) async fn settled(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
+    pub async fn settled(client: &Client, instance_id: &str) -> anyhow::Result<Self> {
         let began = Instant::now();
         loop {
             let status = Self::of(client, instance_id).await?;
@@ -130,7 +130,7 @@ impl Status {
     }
 
     /// Tells whether every endpoint of every node serves.
-    pub(crate) fn all_endpoints_serve(&self) -> bool {
+    pub fn all_endpoints_serve(&self) -> bool {
         !self.endpoints.is_empty() && self.endpoints.iter().all(|one| one.serving)
     }
 }
