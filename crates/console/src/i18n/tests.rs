@@ -95,7 +95,7 @@ fn code_uses_exactly_the_messages_of_the_catalog() {
 
 #[test]
 fn every_finding_of_the_doctor_has_a_title() {
-    let checks = source("../cli/src/commands/cluster/doctor/checks");
+    let checks = source("../doctor/src/checks");
     let codes: Vec<_> = calls(&checks, "warning(").chain(calls(&checks, "note(")).collect();
     assert!(codes.len() > 50);
     for (code, _) in codes {

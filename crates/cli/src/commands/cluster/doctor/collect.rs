@@ -7,11 +7,11 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
+use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
 use twinkeep_pki::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
-use super::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
 use crate::ui::exit::NEW_CERTIFICATE;
 
 /// The deadline for each node's response.

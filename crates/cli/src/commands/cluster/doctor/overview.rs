@@ -3,9 +3,10 @@
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::Client;
 use twinkeep_console::health::{Backup, Finding, Health, Loss, Lost, Node, Role, State, Zone};
+use twinkeep_doctor::{Level, Report};
 
 use super::super::status::{self, Status};
-use super::{Level, Report, collect};
+use super::collect;
 use crate::commands::audit::values;
 
 pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {

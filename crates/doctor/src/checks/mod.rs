@@ -13,11 +13,11 @@ mod settings;
 mod timing;
 
 use serde::Serialize;
+use twinkeep_cli_base::ui::output::{plain, time};
 use twinkeep_client::v1;
 
 use super::facts::{Certificate, Facts, Machine, Mode, Node, NodeReport};
 use super::tolerance::tolerances;
-use crate::ui::output::time;
 
 /// Clock skew above this is reported.
 const CLOCK_SKEW_WARNING_MS: u64 = 1_000;
@@ -40,22 +40,22 @@ const DAY_S: u64 = 24 * 3600;
 
 /// A problem, or a note about the setup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Finding {
+pub struct Finding {
     /// The severity.
-    pub(super) level: Level,
+    pub level: Level,
     /// Names the kind of finding, for programs.
-    pub(super) code: &'static str,
+    pub code: &'static str,
     /// What it is.
-    pub(super) text: String,
+    pub text: String,
     /// What to do. The JSON field keeps its released name.
     #[serde(rename = "way_out")]
-    pub(super) hint: String,
+    pub hint: String,
 }
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(super) enum Level {
+pub enum Level {
     /// Something has to be done.
     Warning,
     /// It is as it was set up, and has a price.
@@ -217,13 +217,12 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
         let text = format!("node {id} is sealed{cause}: it cannot use keys or become leader");
         let hint = match own.seal.needs.as_str() {
             "" => "`twinkeep unseal`".to_owned(),
-            needs => format!("`twinkeep unseal`, with {}", crate::ui::output::plain(needs)),
+            needs => format!("`twinkeep unseal`, with {}", plain(needs)),
         };
         found.push(warning("node-sealed", text, hint));
     }
     if !own.seal.problem.is_empty() {
-        let text =
-            format!("auto-unseal on node {id}: {}", crate::ui::output::plain(&own.seal.problem));
+        let text = format!("auto-unseal on node {id}: {}", plain(&own.seal.problem));
         found.push(warning("auto-unseal-failed", text, "see auto-unseal.md, troubleshooting"));
     }
     if !own.is_disk_confirmed {
@@ -519,7 +518,7 @@ fn secret_keys(facts: &Facts) -> Vec<Finding> {
     let own =
         facts.nodes.iter().filter_map(|node| node.own.as_ref()).max_by_key(|own| own.is_fresh);
     let finding = |key: &v1::HeldKey| {
-        let (id, due) = (&key.key_id, crate::ui::output::time(key.due_unix_ms));
+        let (id, due) = (&key.key_id, time(key.due_unix_ms));
         if key.expiry {
             let text = format!("secrets use {id}, whose material expires at {due}");
             let hint = format!(
@@ -539,7 +538,7 @@ fn instances(facts: &Facts) -> Vec<Finding> {
     let own =
         facts.nodes.iter().filter_map(|node| node.own.as_ref()).max_by_key(|own| own.is_fresh);
     let finding = |v1::InstanceWarning { name, expires_unix_ms, quota, used, limit }: &v1::InstanceWarning| {
-        let (end, renew) = (crate::ui::output::time(*expires_unix_ms), format!("run `twinkeep instance renew {name} --months N`"));
+        let (end, renew) = (time(*expires_unix_ms), format!("run `twinkeep instance renew {name} --months N`"));
         match quota.as_str() {
             "" if expires_unix_ms / 1000 <= facts.now_unix => warning("instance-expired", format!("instance {name} expired at {end} and refuses calls"), renew),
             "" => warning("instance-expires", format!("instance {name} expires at {end}"), renew),

@@ -5,50 +5,50 @@ use twinkeep_core::timing::TimingProfile;
 
 /// The cluster as it was found.
 #[derive(Debug, Clone)]
-pub(super) struct Facts {
+pub struct Facts {
     /// The leader; `None` if no responding node knows one.
-    pub(super) leader: Option<u64>,
+    pub leader: Option<u64>,
     /// All members.
-    pub(super) nodes: Vec<Node>,
+    pub nodes: Vec<Node>,
     /// The replication mode.
-    pub(super) mode: Mode,
+    pub mode: Mode,
     /// Since when the mode holds, in words; empty before the first change.
-    pub(super) mode_since: String,
+    pub mode_since: String,
     /// The zone that should have the leader.
-    pub(super) preferred_zone: Option<String>,
+    pub preferred_zone: Option<String>,
     /// The zone that must not have the leader.
-    pub(super) drained_zone: Option<String>,
+    pub drained_zone: Option<String>,
     /// Since when it is drained, in words.
-    pub(super) drained_since: String,
+    pub drained_since: String,
     /// The zone that may hold a majority of the voters.
-    pub(super) majority_zone: Option<String>,
+    pub majority_zone: Option<String>,
     /// The active cluster version.
-    pub(super) cluster_version: u32,
+    pub cluster_version: u32,
     /// `None` if no snapshots are scheduled.
-    pub(super) snapshot_schedule: Option<ScheduleView>,
+    pub snapshot_schedule: Option<ScheduleView>,
     /// Whether rate limits were ever set, even to `unlimited`.
-    pub(super) has_rate_limits: bool,
+    pub has_rate_limits: bool,
     /// The profile in the replicated state.
-    pub(super) timing_profile: TimingProfile,
+    pub timing_profile: TimingProfile,
     /// Operators of the cluster; `None` if no node said.
-    pub(super) operators: Option<u32>,
+    pub operators: Option<u32>,
     /// How many of them it takes to open the recovery bundle; 0 if no node said.
-    pub(super) approvals_min: u32,
+    pub approvals_min: u32,
     /// Whether it is a cluster for trying things out.
-    pub(super) dev: bool,
+    pub dev: bool,
     /// The certificates of CAs, admins and security domains, and the caller's own.
-    pub(super) certificates: Vec<Certificate>,
+    pub certificates: Vec<Certificate>,
     /// When the root key came into use, unix seconds; `None` if no node said.
-    pub(super) root_key_created_unix: Option<u64>,
+    pub root_key_created_unix: Option<u64>,
     /// The root key's ceremony and re-wrap; `None` if no node said.
-    pub(super) root: Option<twinkeep_client::v1::DescribeRootResponse>,
+    pub root: Option<twinkeep_client::v1::DescribeRootResponse>,
     /// The time, unix seconds.
-    pub(super) now_unix: u64,
+    pub now_unix: u64,
 }
 
 /// The replication mode, which determines the durability of writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Mode {
+pub enum Mode {
     /// The cluster is at a version without replication modes.
     None,
     /// Every zone holds them.
@@ -71,136 +71,136 @@ impl Mode {
 
 /// A member.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
+pub struct Node {
     /// The node id.
-    pub(super) id: u64,
+    pub id: u64,
     /// The zone that the node is located in.
-    pub(super) zone: String,
+    pub zone: String,
     /// Whether the node is a witness.
-    pub(super) is_witness: bool,
+    pub is_witness: bool,
     /// Whether the node is a voter rather than a learner.
-    pub(super) is_voter: bool,
+    pub is_voter: bool,
     /// Whether callers or the leader can reach the node; `None` if unknown.
-    pub(super) is_up: Option<bool>,
+    pub is_up: Option<bool>,
     /// Committed entries that it lacks, if that is known.
-    pub(super) behind: Option<u64>,
+    pub behind: Option<u64>,
     /// The node's own report; `None` for a witness and for an unreachable node.
-    pub(super) own: Option<NodeReport>,
+    pub own: Option<NodeReport>,
 }
 
 /// What a node says of itself, and of its peers.
 #[derive(Debug, Clone)]
-pub(super) struct NodeReport {
+pub struct NodeReport {
     /// Whether the node is sealed.
-    pub(super) is_sealed: bool,
+    pub is_sealed: bool,
     /// Why the node is sealed, and how it unseals.
-    pub(super) seal: twinkeep_client::v1::SealStatus,
+    pub seal: twinkeep_client::v1::SealStatus,
     /// Whether a peer has confirmed that the node's disk was not rolled back.
-    pub(super) is_disk_confirmed: bool,
+    pub is_disk_confirmed: bool,
     /// Whether the node holds a freshness lease.
-    pub(super) is_fresh: bool,
+    pub is_fresh: bool,
     /// Whether it votes and acknowledges: it has met whom it has to since it started.
-    pub(super) takes_part: bool,
+    pub takes_part: bool,
     /// The software version.
-    pub(super) version: String,
+    pub version: String,
     /// The newest cluster version that it understands.
-    pub(super) cluster_version_max: u32,
+    pub cluster_version_max: u32,
     /// Whether a hypervisor may pause it without its clocks knowing.
-    pub(super) may_be_paused: bool,
+    pub may_be_paused: bool,
     /// How far the replicated clock is ahead of its wall clock.
-    pub(super) cluster_clock_ahead_ms: u64,
+    pub cluster_clock_ahead_ms: u64,
     /// Why its audit log accepts no records; empty while it works.
-    pub(super) audit_problem: String,
+    pub audit_problem: String,
     /// Why the destruction of keys is paused, if it is.
-    pub(super) deletions_held: Option<String>,
+    pub deletions_held: Option<String>,
     /// Keys that secrets use, and whose deletion is overdue or whose material expires soon.
-    pub(super) secret_keys_due: Vec<twinkeep_client::v1::HeldKey>,
+    pub secret_keys_due: Vec<twinkeep_client::v1::HeldKey>,
     /// Instances that are near their expiry or a quota.
-    pub(super) instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
+    pub instance_warnings: Vec<twinkeep_client::v1::InstanceWarning>,
     /// Proxy endpoints that it has stopped using.
-    pub(super) external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
+    pub external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
     /// Secrets whose rotation fails or is overdue.
-    pub(super) rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
+    pub rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
     /// The number of audit segments that were deleted or truncated.
-    pub(super) audit_segments_lost: u64,
+    pub audit_segments_lost: u64,
     /// The state of audit delivery to each bucket.
-    pub(super) audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
+    pub audit_destinations: Vec<twinkeep_client::v1::AuditDestination>,
     /// Whether nothing limits the size of its audit log.
-    pub(super) audit_unlimited: bool,
+    pub audit_unlimited: bool,
     /// Callers that need a default instance and have none.
-    pub(super) callers_without_default_instance: Vec<String>,
+    pub callers_without_default_instance: Vec<String>,
     /// The Raft heartbeat interval.
-    pub(super) heartbeat_ms: u64,
+    pub heartbeat_ms: u64,
     /// The minimum Raft election timeout.
-    pub(super) election_min_ms: u64,
+    pub election_min_ms: u64,
     /// The profile that it started with.
-    pub(super) timing_profile: TimingProfile,
+    pub timing_profile: TimingProfile,
     /// The node's disk and certificates.
-    pub(super) machine: Machine,
+    pub machine: Machine,
     /// The node's measurements of its peers.
-    pub(super) peers: Vec<Peer>,
+    pub peers: Vec<Peer>,
     /// The node's HSM connections.
-    pub(super) hsms: Vec<Hsm>,
+    pub hsms: Vec<Hsm>,
     /// Empty from a node before release 0.3.0.
-    pub(super) settings: Vec<twinkeep_client::v1::NodeSetting>,
+    pub settings: Vec<twinkeep_client::v1::NodeSetting>,
 }
 
 /// How a node reaches the HSM of a hardware instance.
 #[derive(Debug, Clone)]
-pub(super) struct Hsm {
+pub struct Hsm {
     /// The instance's id.
-    pub(super) instance: String,
+    pub instance: String,
     /// Why the instance is not connected, if it is not.
-    pub(super) disconnected: Option<String>,
+    pub disconnected: Option<String>,
     /// Whether any endpoint serves.
-    pub(super) serves: bool,
+    pub serves: bool,
     /// Each endpoint that does not, with the reason.
-    pub(super) down: Vec<String>,
+    pub down: Vec<String>,
 }
 
 /// A node's disk and certificates.
 #[derive(Debug, Clone)]
-pub(super) struct Machine {
+pub struct Machine {
     /// How many syncs of the log `log_sync_p99_us` is about.
-    pub(super) log_syncs: u64,
+    pub log_syncs: u64,
     /// The p99 latency of a log sync.
-    pub(super) log_sync_p99_us: u64,
+    pub log_sync_p99_us: u64,
     /// Size and free room of the disk under its data, bytes; zeros if it does not know.
-    pub(super) disk: (u64, u64),
+    pub disk: (u64, u64),
     /// The certificates that the node presents.
-    pub(super) certificates: Vec<Certificate>,
+    pub certificates: Vec<Certificate>,
 }
 
 /// A node's most recent measurements of a peer.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
+pub struct Peer {
     /// The peer's node id.
-    pub(super) node: u64,
+    pub node: u64,
     /// The time since the last contact.
-    pub(super) read_ago_ms: u64,
+    pub read_ago_ms: u64,
     /// The round-trip time to the peer.
-    pub(super) round_trip_us: u64,
+    pub round_trip_us: u64,
     /// The profile that it started with.
-    pub(super) timing_profile: TimingProfile,
+    pub timing_profile: TimingProfile,
     /// How far its clock is ahead.
-    pub(super) clock_ahead_ms: i64,
+    pub clock_ahead_ms: i64,
     /// The peer's software version.
-    pub(super) version: String,
+    pub version: String,
     /// What it said of its machine; a witness alone does.
-    pub(super) machine: Option<Machine>,
+    pub machine: Option<Machine>,
 }
 
 /// A certificate and its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Certificate {
+pub struct Certificate {
     /// Whose, in words: `the node certificate`, `the authority of callers`.
-    pub(super) whose: String,
+    pub whose: String,
     /// Last second of its validity, unix seconds.
-    pub(super) not_after_unix: u64,
+    pub not_after_unix: u64,
     /// How long before its end something has to be done, in days.
-    pub(super) notice_days: u64,
+    pub notice_days: u64,
     /// What has to be done.
-    pub(super) hint: &'static str,
+    pub hint: &'static str,
 }
 
 impl Facts {
@@ -219,7 +219,7 @@ impl Facts {
 
     /// Whether the mode comes from a leader that a majority has confirmed within a freshness lease.
     /// A zone that was marked unavailable does not know that, and still reports itself as in sync.
-    pub(super) fn is_mode_known(&self) -> bool {
+    pub fn is_mode_known(&self) -> bool {
         let leader = self.nodes.iter().find(|node| Some(node.id) == self.leader);
         leader.and_then(|leader| leader.own.as_ref()).is_some_and(|own| own.is_fresh)
     }

@@ -1,10 +1,10 @@
 //! Findings about a staged root key and the re-wrap after a switch.
 
+use twinkeep_cli_base::ui::output::time;
 use twinkeep_cli_base::view::rewrap::Rewrap;
 
 use super::super::facts::Facts;
 use super::{Finding, note, warning};
-use crate::ui::output::time;
 
 /// A re-wrap that has run for longer is reported as stalled.
 const REWRAP_S_MAX: u64 = 3600;

@@ -9,21 +9,21 @@ use super::facts::{Facts, Mode, Node};
 
 /// A loss and what it means.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Tolerance {
+pub struct Tolerance {
     /// What is lost.
-    pub(super) loss: String,
+    pub loss: String,
     /// Whether writes continue without intervention.
-    pub(super) changes: bool,
+    pub changes: bool,
     /// Voters that may be lost on top before changes stop; 0 where they have.
-    pub(super) slack: usize,
+    pub slack: usize,
     /// Whether keys remain usable.
-    pub(super) keys: bool,
+    pub keys: bool,
     /// Connected hardware instances whose keys stop all the same, since no node that is left reaches their HSM.
-    pub(super) without_hsm: BTreeSet<String>,
+    pub without_hsm: BTreeSet<String>,
     /// Whether nothing is lost that was acknowledged.
-    pub(super) durable: bool,
+    pub durable: bool,
     /// All that in one sentence.
-    pub(super) sentence: String,
+    pub sentence: String,
 }
 
 /// Judges each loss: any node, each zone with data, the witness, each zone together with the witness.

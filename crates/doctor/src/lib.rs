@@ -1,0 +1,26 @@
+//! The checks of `twinkeep doctor` and of the console's overview: which failures a cluster
+//! tolerates now, and which problems need action.
+//!
+//! [`Report::of`] is a pure function of the [`facts`] that the CLI collects from the nodes.
+
+mod checks;
+pub mod facts;
+mod report;
+mod tolerance;
+
+pub use checks::{Finding, Level};
+pub use report::Report;
+pub use tolerance::Tolerance;
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_testkit::layers::assert_layered;
+
+    #[test]
+    fn imports_point_to_lower_layers() {
+        assert_layered(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
+            &[&["facts"], &["tolerance"], &["checks"], &["report"]],
+        );
+    }
+}
