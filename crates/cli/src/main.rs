@@ -14,7 +14,6 @@
 //! | [`commands`] | one module per command group: its arguments, RPCs and result types       |
 //! | [`service`]  | RPC helpers that several commands share: lookups, retries, deadlines     |
 //! | [`context`]  | selects the cluster and the caller, and builds the client                |
-//! | [`layout`]   | the directory, addresses and node configurations of a development cluster |
 //! | [`system`]   | private and atomic files, signals, the admin socket, sibling programs    |
 //! | [`ui`]       | argument parsers, prompts, output formats, error reports and exit codes  |
 //!
@@ -40,7 +39,6 @@ extern crate twinkeep_cli_base;
 
 mod commands;
 mod context;
-mod layout;
 mod manual;
 #[cfg(test)]
 mod reference;
@@ -58,8 +56,8 @@ use tracing::Level;
 use tracing_subscriber::EnvFilter;
 
 use crate::commands::{
-    access, agent, alias, audit, cluster, console, crypto, database, dev, drill, file, heal, init,
-    instance, key, migrate, network, offline, recover, seal, secret, testbed,
+    access, agent, alias, audit, cluster, console, crypto, database, file, heal, init, instance,
+    key, migrate, network, offline, recover, seal, secret, testbed,
 };
 use crate::context::Context;
 use crate::ui::exit;
@@ -144,10 +142,10 @@ enum Command {
     #[command(subcommand)]
     Operator(offline::Operator),
     /// Run a local five-process development cluster.
-    Dev(dev::Dev),
+    Dev(twinkeep_dev::Dev),
     /// Simulate failures in the development cluster and measure the impact on callers.
     #[command(subcommand)]
-    Drill(drill::Drill),
+    Drill(twinkeep_dev::Drill),
     Testbed(testbed::Testbed),
     /// Print a shell completion script.
     Completions(manual::Completions),

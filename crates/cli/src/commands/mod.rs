@@ -2,7 +2,6 @@
 //!
 //! Most groups are independent. The exceptions import in one direction, from left to right:
 //!
-//! - `drill` → `dev`
 //! - `console`, `heal`, `recover` → `cluster`
 //! - `cluster`, `instance` → `audit`
 //!
@@ -18,8 +17,6 @@ pub(crate) mod console;
 pub(crate) mod context;
 pub(crate) mod crypto;
 pub(crate) mod database;
-pub(crate) mod dev;
-pub(crate) mod drill;
 pub(crate) mod file;
 pub(crate) mod heal;
 pub(crate) mod init;

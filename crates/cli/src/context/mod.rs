@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use twinkeep_client::{BuildError, Client, Error};
+use twinkeep_dev::Layout;
 use twinkeep_pki::credential::CredentialError;
 
-use crate::layout::Layout;
 use crate::ui::exit::{Advice, NEW_CERTIFICATE};
 use crate::ui::output::{Format, time};
 pub(crate) use caller_files::CallerFiles;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use twinkeep_client::Builder;
+use twinkeep_dev::CONSOLE_SOCKET;
 
 use super::file::{Config, DEFAULT, DEV};
 use super::{Context, Source};
-use crate::layout::CONSOLE_SOCKET;
 
 /// The contexts as they were at the start: a later `twinkeep context use` must not redirect an open page.
 pub(crate) struct Selection {

@@ -9,7 +9,6 @@ fn imports_point_to_lower_layers() {
         &[
             &["ui"],
             &["system"],
-            &["layout"],
             &["context"],
             &["service"],
             &["commands"],

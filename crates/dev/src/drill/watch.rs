@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval};
 use twinkeep_client::{Client, v1};
 
-use crate::commands::dev::up;
+use crate::cluster::up;
 use crate::layout::{DevNode, Layout};
 
 /// The pause between two polls of a node.

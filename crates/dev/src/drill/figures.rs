@@ -7,7 +7,7 @@ use twinkeep_report::{Report, Target};
 
 use super::keys::Disabled;
 use super::timeline::Timeline;
-use crate::commands::dev::load::{ms, percentile_ms};
+use crate::cluster::load::{ms, percentile_ms};
 
 /// 99.9 % of the calls of the event, in milliseconds.
 const CALLS_P999_MS: f64 = 60.0;

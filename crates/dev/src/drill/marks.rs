@@ -3,8 +3,8 @@
 use twinkeep_client::v1::ReplicationMode;
 
 use super::timeline::Timeline;
-use crate::commands::dev::load::ms;
-use crate::commands::dev::loss::LossMode;
+use crate::cluster::load::ms;
+use crate::cluster::loss::LossMode;
 
 /// Width of a letter of a name, roughly, in pixels.
 const LETTER: f64 = 6.3;

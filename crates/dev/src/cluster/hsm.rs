@@ -15,14 +15,14 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use twinkeep_cli_base::service::SLOW_CALL;
+use twinkeep_cli_base::service::lookup;
+use twinkeep_cli_base::system::private::write_private;
 use twinkeep_cli_base::view::hsm::Status;
 use twinkeep_client::{Client, v1};
 
 use super::up::{progress, random_hex};
 use crate::layout::Layout;
-use crate::service::deadline::SLOW_CALL;
-use crate::service::lookup;
-use crate::system::private::write_private;
 
 /// The name of the hardware instance.
 pub(super) const INSTANCE: &str = "hardware";

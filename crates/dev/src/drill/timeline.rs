@@ -6,8 +6,8 @@ use twinkeep_client::v1::ReplicationMode;
 use twinkeep_core::timing::TimingProfile;
 
 use super::watch::Observation;
-use crate::commands::dev::load::{self, Call, Write};
-use crate::commands::dev::loss::LossMode;
+use crate::cluster::load::{self, Call, Write};
+use crate::cluster::loss::LossMode;
 
 /// Longer calls count as slow: by then the client library has tried a second node.
 pub(super) const SLOW: Duration = Duration::from_millis(10);
@@ -123,8 +123,8 @@ pub(super) mod tests {
     use twinkeep_client::v1::Durability;
 
     use super::*;
-    use crate::commands::dev::load::CreatedKey;
-    use crate::commands::drill::watch::NodeState;
+    use crate::cluster::load::CreatedKey;
+    use crate::drill::watch::NodeState;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -140,7 +140,7 @@ pub(super) mod tests {
     }
 
     /// The leader's zone a is silent for 5 s and comes back, as it goes.
-    pub(in crate::commands::drill) fn timeline() -> Timeline {
+    pub(in crate::drill) fn timeline() -> Timeline {
         use ReplicationMode::{Degraded, Recovering, Sync};
         let began = Instant::now();
         let lost = began + 3000 * MS;

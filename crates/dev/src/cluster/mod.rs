@@ -21,14 +21,14 @@ use std::time::Instant;
 
 use anyhow::Context;
 use rustix::process::Signal;
+use twinkeep_cli_base::ui::output::{Format, said, show};
 
 use crate::layout::{DevNode, Layout, Settings};
-use crate::ui::output::{Format, said, show};
 use view::{Processes, Ready};
 
 /// A cluster of five processes on this machine, for trying things out.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Dev {
+pub struct Dev {
     /// The cluster's directory.
     #[arg(long, env = "TWINKEEP_HOME", default_value = ".dev", global = true)]
     home: PathBuf,
@@ -86,7 +86,7 @@ enum Command {
 
 impl Dev {
     /// Runs the command.
-    pub(crate) async fn run(self, format: Format) -> anyhow::Result<()> {
+    pub async fn run(self, format: Format) -> anyhow::Result<()> {
         // Processes are identified by the paths on their command lines, which must not depend on
         // the working directory.
         let home = &std::path::absolute(&self.home)?;

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use rustix::process::Signal;
+use twinkeep_cli_base::service::lookup;
 use twinkeep_client::{Client, v1};
 
 use super::process;
 use super::up::{CALLER, progress, setup_client};
 use crate::layout::Layout;
-use crate::service::lookup;
 
 /// The name of the external instance.
 pub(super) const INSTANCE: &str = "external";
@@ -83,7 +83,7 @@ pub(super) async fn instance(layout: &Layout, admin: &Client) -> anyhow::Result<
             ..Default::default()
         })
         .await?;
-    crate::ui::output::replace(
+    twinkeep_cli_base::ui::output::replace(
         &layout.path("callers/xks.secret"),
         credential.secret_access_key.as_bytes(),
         0o600,

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use twinkeep_cli_base::system::console_socket::{self, Link};
+use twinkeep_cli_base::ui::output::shown;
 use twinkeep_client::v1::{self, Role};
 
 use super::up::{ADMIN, allow_secrets, client, new_caller};
 use crate::layout::{CONSOLE_SOCKET, Layout};
-use crate::ui::output::shown;
 
 const CALLER: &str = "console";
 const START_MAX: Duration = Duration::from_secs(20);

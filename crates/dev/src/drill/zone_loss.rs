@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use tokio::time::{sleep, sleep_until};
+use twinkeep_cli_base::service::status::from_leader;
+use twinkeep_cli_base::system::interrupt::{Interrupts, Stop};
+use twinkeep_cli_base::ui::output::{Format, replace, show};
 use twinkeep_client::Client;
 use twinkeep_core::timing::TimingProfile;
 
@@ -14,14 +17,11 @@ use super::keys::{self, DESCRIPTION, Disabled};
 use super::timeline::Timeline;
 use super::watch::Watch;
 use super::{HealthCheck, chart, check, figures};
-use crate::commands::dev::load::{self, Application, CreatedKey, Writer};
-use crate::commands::dev::loss::{self, LossMode, LostZone};
-use crate::commands::dev::up::{self, progress};
-use crate::commands::dev::{process, verify};
+use crate::cluster::load::{self, Application, CreatedKey, Writer};
+use crate::cluster::loss::{self, LossMode, LostZone};
+use crate::cluster::up::{self, progress};
+use crate::cluster::{process, verify};
 use crate::layout::{DevNode, Layout};
-use crate::service::status::from_leader;
-use crate::system::interrupt::{Interrupts, Stop};
-use crate::ui::output::{Format, replace, show};
 
 /// Load before the loss.
 const BEFORE: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ const DISABLES: usize = 100;
 ///
 /// Requires a healthy cluster that `twinkeep dev up` started on this machine.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ZoneLoss {
+pub struct ZoneLoss {
     /// The cluster's directory. Default: `.dev`, unless another is in use.
     #[arg(long, env = "TWINKEEP_HOME", value_name = "FOLDER")]
     pub(super) home: Option<PathBuf>,

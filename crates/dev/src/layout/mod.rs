@@ -13,17 +13,17 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use twinkeep_cli_base::system::backup::keep_copy;
+use twinkeep_cli_base::ui::output::replace;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_pki::text::from_toml;
 
 use self::topology::Topology;
-use crate::system::backup::keep_copy;
-use crate::ui::output::replace;
 
 /// The file that holds the id of the key in the external instance.
 pub(crate) const EXTERNAL_KEY_FILE: &str = "external-key";
 /// The control socket of the cluster's console.
-pub(crate) const CONSOLE_SOCKET: &str = "console.sock";
+pub const CONSOLE_SOCKET: &str = "console.sock";
 /// The ports that a cluster takes when they are free on all its addresses.
 const PORTS: [u16; 5] = [7100, 7101, 7102, 7103, 7104];
 /// The nodes' metrics, for deploy/observability/prometheus.yml.
@@ -35,7 +35,7 @@ const RESERVATION_ADDRESS: [u8; 4] = [127, 0, 4, 1];
 
 /// A development cluster's folder and nodes.
 #[derive(Debug, Clone)]
-pub(crate) struct Layout {
+pub struct Layout {
     home: PathBuf,
     settings: Settings,
     nodes: Vec<DevNode>,
@@ -77,7 +77,7 @@ pub(crate) struct Settings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timing_profile: Option<String>,
     /// Lifetime of the CAs, as in `init`. New clusters only.
-    #[arg(long, value_name = "DAYS", value_parser = crate::ui::parse::ca_lifetime_days)]
+    #[arg(long, value_name = "DAYS", value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_lifetime_days: Option<u32>,
     /// Cluster version, as in `init`. New clusters only.
@@ -159,15 +159,15 @@ pub(crate) struct ReservedPorts(
 /// One process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct DevNode {
+pub struct DevNode {
     /// `a1`, `a2`, `b1`, `b2` or `w`; further ones as they are added.
     pub(crate) name: String,
     /// The zone.
-    pub(crate) zone: String,
+    pub zone: String,
     /// Whether it is the witness.
-    pub(crate) witness: bool,
+    pub witness: bool,
     /// Where callers reach it.
-    pub(crate) client_address: SocketAddr,
+    pub client_address: SocketAddr,
     /// Where nodes reach it.
     pub(crate) peer_address: SocketAddr,
     /// The metrics address; absent in clusters that an older version created.
@@ -190,7 +190,7 @@ struct LayoutFile {
 
 impl Layout {
     /// Reads the layout of a folder; `None` when there is no cluster in it.
-    pub(crate) fn load(home: &Path) -> anyhow::Result<Option<Self>> {
+    pub fn load(home: &Path) -> anyhow::Result<Option<Self>> {
         let path = home.join("layout.toml");
         if !path.exists() {
             return Ok(None);
@@ -204,7 +204,7 @@ impl Layout {
     }
 
     /// Reads the layout of a directory that must contain a cluster.
-    pub(crate) fn open(home: &Path) -> anyhow::Result<Self> {
+    pub fn open(home: &Path) -> anyhow::Result<Self> {
         Self::load(home)?.with_context(|| {
             format!("there is no cluster in {}; create one with `twinkeep dev up`", home.display())
         })
@@ -324,12 +324,12 @@ impl Layout {
     }
 
     /// Returns a path in the cluster's folder.
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.home.join(name)
     }
 
     /// Returns all nodes.
-    pub(crate) fn nodes(&self) -> &[DevNode] {
+    pub fn nodes(&self) -> &[DevNode] {
         &self.nodes
     }
 

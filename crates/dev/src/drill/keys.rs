@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use twinkeep_client::{Client, v1};
 
-use crate::commands::dev::load::{self, CreatedKey};
-use crate::commands::dev::verify::each_node;
+use crate::cluster::load::{self, CreatedKey};
+use crate::cluster::verify::each_node;
 use crate::layout::Layout;
 
 /// The description of every key that a drill makes.

@@ -4,7 +4,7 @@
 use anyhow::bail;
 
 use super::HealthCheck;
-use crate::commands::dev::{loss, process, up};
+use crate::cluster::{loss, process, up};
 use crate::layout::{DevNode, Layout};
 
 /// Checks that every process runs and that the cluster is healthy; returns the leader.

@@ -3,12 +3,12 @@
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use twinkeep_cli_base::system::private::write_private;
 use twinkeep_client::{Client, v1};
 
 use super::up::{ADMIN, CALLER, client, progress, random_hex};
 use super::{env_file, process};
 use crate::layout::Layout;
-use crate::system::private::write_private;
 
 /// Shell variables for the programs in `examples/`. It is written last.
 pub(super) const ENV_FILE: &str = "alibaba/env";

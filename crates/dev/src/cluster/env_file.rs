@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
+use twinkeep_cli_base::system::private::write_private;
 
 use crate::layout::Layout;
-use crate::system::private::write_private;
 
 /// Returns the first data node's HTTPS address. A cluster that an early release created has none.
 pub(super) fn https_endpoint(layout: &Layout) -> Option<SocketAddr> {

@@ -13,30 +13,31 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use futures::future::BoxFuture;
+use twinkeep_cli_base::ui::output::Format;
 use twinkeep_client::{Client, Error};
 
 use crate::layout::Layout;
-use crate::ui::output::Format;
-use zone_loss::ZoneLoss;
+pub use zone_loss::ZoneLoss;
 
 /// Returns why a cluster is unhealthy, or `None` if it is healthy.
-pub(crate) type HealthCheck = fn(&Client) -> BoxFuture<'_, Result<Option<String>, Error>>;
+pub type HealthCheck = fn(&Client) -> BoxFuture<'_, Result<Option<String>, Error>>;
 
 /// Rehearses losses on a development cluster of this machine.
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum Drill {
+pub enum Drill {
+    #[expect(missing_docs, reason = "clap takes the help text from `ZoneLoss`")]
     ZoneLoss(ZoneLoss),
 }
 
 impl Drill {
     /// Returns the directory that `--home` names.
-    pub(crate) fn home(&self) -> Option<&Path> {
+    pub fn home(&self) -> Option<&Path> {
         let Self::ZoneLoss(drill) = self;
         drill.home.as_deref()
     }
 
     /// Runs the drill against the cluster in `layout`.
-    pub(crate) async fn run(
+    pub async fn run(
         self,
         layout: Layout,
         problem: HealthCheck,

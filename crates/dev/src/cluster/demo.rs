@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use tokio::time::{sleep, sleep_until};
+use twinkeep_cli_base::ui::output::{Format, show};
 use twinkeep_report::{Report, Target};
 
 use super::load::{self, Application, Call, Write, Writer};
 use super::loss::{self, LossMode, LostZone};
 use super::{up, verify};
 use crate::layout::{Layout, Settings};
-use crate::ui::output::{Format, show};
 
 /// Calls a second in each zone.
 const RATE: u32 = 250;

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Serialize;
+use twinkeep_cli_base::ui::output::Show;
 
 use super::process;
 use crate::layout::{EXTERNAL_KEY_FILE, Layout};
-use crate::ui::output::Show;
 
 /// The processes of a cluster.
 #[derive(Debug, Serialize)]

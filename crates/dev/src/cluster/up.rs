@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use tokio::time::sleep;
 use twinkeep_cli_base::service::{admission, init};
+use twinkeep_cli_base::system::private::write_private;
 use twinkeep_client::{Builder, Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::topology::NodeRole;
@@ -17,7 +18,6 @@ use twinkeep_proto::local::v1::{InitRequest, Operator, Passphrase, init_request}
 
 use super::{external, hsm, process, removed};
 use crate::layout::{Backend, DevNode, EXTERNAL_KEY_FILE, Layout, ReservedPorts, Settings};
-use crate::system::private::write_private;
 
 /// Longest wait for a cluster to form or to find a leader again, and for one call of its setup.
 const READY_MAX: Duration = Duration::from_secs(60);

@@ -14,8 +14,8 @@ use twinkeep_report::chart::{
 use super::figures::Objective;
 use super::marks::{self, Kind, Mark};
 use super::timeline::Timeline;
-use crate::commands::dev::load::{ms, percentile_ms};
-use crate::commands::dev::loss::LossMode;
+use crate::cluster::load::{ms, percentile_ms};
+use crate::cluster::loss::LossMode;
 
 /// Width of a column.
 const COLUMN: Duration = Duration::from_millis(100);
