@@ -1,17 +1,17 @@
 //! Replaces a file so that readers see the old or the new contents, also after a crash.
 
 use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use twinkeep_sysmem::file::Replacement;
 
 /// The next contents of a file. Dropping it before [`Self::commit`] leaves the file unchanged.
 pub(crate) struct AtomicFile {
-    file: File,
-    temporary: PathBuf,
+    replacement: Replacement,
     target: PathBuf,
 }
 
@@ -25,12 +25,10 @@ impl AtomicFile {
             let mut name = OsString::from(".");
             name.push(target.file_name().unwrap_or_default());
             name.push(".twinkeep-new");
-            let temporary = target.with_file_name(name);
-            let _ = fs::remove_file(&temporary);
-            let file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+            let replacement = Replacement::create(target, &target.with_file_name(name), mode)?;
             // Overrides the umask.
-            file.set_permissions(Permissions::from_mode(mode))?;
-            Ok(Self { file, temporary, target: target.to_owned() })
+            replacement.file().set_permissions(Permissions::from_mode(mode))?;
+            Ok(Self { replacement, target: target.to_owned() })
         };
         create().with_context(|| format!("cannot write {}", target.display()))
     }
@@ -41,19 +39,8 @@ impl AtomicFile {
         contents: impl AsRef<[u8]> + Send + 'static,
     ) -> anyhow::Result<()> {
         let failure = format!("cannot write {}", self.target.display());
-        tokio::task::spawn_blocking(move || self.write(contents.as_ref())).await?.context(failure)
-    }
-
-    fn write(mut self, contents: &[u8]) -> io::Result<()> {
-        self.file.write_all(contents)?;
-        self.file.sync_all()?;
-        fs::rename(&self.temporary, &self.target)?;
-        File::open(self.target.with_file_name("."))?.sync_all()
-    }
-}
-
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.temporary);
+        tokio::task::spawn_blocking(move || self.replacement.commit(contents.as_ref()))
+            .await?
+            .context(failure)
     }
 }

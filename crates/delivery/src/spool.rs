@@ -88,10 +88,7 @@ pub(crate) fn manifest_path(directory: &Path, number: u64) -> PathBuf {
 
 /// Replaces a file atomically and durably.
 pub(crate) fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let staging = directory.join("staging");
-    write_synced(&staging, bytes)?;
-    fs::rename(staging, directory.join(name))?;
-    File::open(directory)?.sync_all()
+    twinkeep_sysmem::file::replace(&directory.join(name), &directory.join("staging"), 0o666, bytes)
 }
 
 fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -107,8 +104,7 @@ impl Spool {
 
     /// Creates a spool for the records after `position`.
     pub(crate) fn create(directory: &Path, position: u64, start_ms: u64) -> io::Result<()> {
-        fs::create_dir_all(directory)?;
-        directory.parent().map(|parent| File::open(parent)?.sync_all()).transpose()?;
+        twinkeep_sysmem::file::create_dir_all(directory, 0o777)?;
         let state = State {
             format: STATE_FORMAT,
             position,

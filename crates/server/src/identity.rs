@@ -7,9 +7,8 @@
 //! `twinkeep cluster admit` to the node.
 
 use std::fs::{File, TryLockError};
-use std::io::Write;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -21,6 +20,7 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 use twinkeep_raft::Pin;
+use twinkeep_sysmem::file::{create_new, replace};
 use zeroize::Zeroizing;
 
 /// The contents of `identity.toml`.
@@ -312,19 +312,8 @@ impl DataDir {
     /// Writes a file atomically and durably, with mode 0600.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let (path, fresh) = (self.path(name), self.path(&format!("{name}.new")));
-        let write = || -> std::io::Result<()> {
-            let mut file = std::fs::OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&fresh)?;
-            file.write_all(bytes)?;
-            file.sync_all()?;
-            std::fs::rename(&fresh, &path)?;
-            File::open(path.parent().expect("the file is in the data folder"))?.sync_all()
-        };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        replace(&path, &fresh, 0o600, bytes)
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 }
 
@@ -363,14 +352,7 @@ pub(crate) fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
 
 /// Durably creates a file with mode 0600. Never overwrites an existing file.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let mut options = std::fs::OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let written = file
-        .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
-        .and_then(|()| File::open(folder.unwrap_or(Path::new("."))))
-        .and_then(|folder| folder.sync_all());
-    written.with_context(|| format!("cannot create {}", path.display()))
+    create_new(path, 0o600, content).with_context(|| format!("cannot create {}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Crash-safe file operations.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A failed file operation, with the path that `io::Error` omits.
@@ -40,25 +40,13 @@ pub(crate) fn sync_file(file: &Path) -> Result<(), DiskError> {
 
 /// Durably creates a directory and its missing parents. Succeeds if the directory exists.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), DiskError> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    let parent = match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    create_dir(parent)?;
-    fs::create_dir(dir).at("create", dir)?;
-    sync_dir(parent)
+    twinkeep_sysmem::file::create_dir_all(dir, 0o777).at("create", dir)
 }
 
 /// Replaces a file atomically: after a crash it has the old contents or the new, never a mixture.
 pub(crate) fn replace(path: &Path, contents: &[u8]) -> Result<(), DiskError> {
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary).at("create", &temporary)?;
-    file.write_all(contents).and_then(|()| file.sync_all()).at("write", &temporary)?;
-    fs::rename(&temporary, path).at("rename", &temporary)?;
-    sync_dir(path.parent().expect("a file has a directory"))
+    twinkeep_sysmem::file::replace(path, &path.with_extension("new"), 0o666, contents)
+        .at("write", path)
 }
 
 /// Copies a file and syncs the copy.

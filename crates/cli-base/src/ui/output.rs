@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use twinkeep_core::clock::Utc;
 use twinkeep_pki::text::is_unsafe;
 pub use twinkeep_pki::text::plain;
 use twinkeep_report::Report;
+use twinkeep_sysmem::file::Replacement;
 
 use crate::ui::yaml;
 
@@ -285,17 +285,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let mut draft_name = name.to_owned();
     draft_name.push(format!(".{}.tmp", std::process::id()));
     let draft = path.with_file_name(draft_name);
-    let written = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&draft)
-        .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&draft, path));
-    if written.is_err() {
-        // The draft may not exist; the first error is the one to report.
-        fs::remove_file(&draft).ok();
-    }
+    let written = Replacement::create(path, &draft, mode).and_then(|new| new.rename(bytes));
     written.with_context(|| format!("cannot write {}", shown(path)))
 }
 

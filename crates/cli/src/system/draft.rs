@@ -69,8 +69,7 @@ impl Draft {
             }
             Err(PersistError { error, .. }) => return Err(error).with_context(cannot),
         }
-        fs::File::open(folder_of(&target))
-            .and_then(|folder| folder.sync_all())
+        twinkeep_sysmem::file::sync_parent(&target)
             .with_context(|| format!("{} may not survive a power failure", shown(&target)))
     }
 }

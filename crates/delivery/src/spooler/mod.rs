@@ -5,7 +5,6 @@ mod trail;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -263,12 +262,7 @@ impl Spooler {
     }
 
     fn create_directory(&self) -> io::Result<()> {
-        let directory = &self.delivery.directory;
-        if !directory.exists() {
-            fs::DirBuilder::new().mode(0o700).create(directory)?;
-            directory.parent().map(|parent| fs::File::open(parent)?.sync_all()).transpose()?;
-        }
-        Ok(())
+        twinkeep_sysmem::file::create_dir_all(&self.delivery.directory, 0o700)
     }
 
     fn save_cursor(&mut self) -> io::Result<()> {

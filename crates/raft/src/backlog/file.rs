@@ -1,13 +1,13 @@
 //! One file of the backlog, named `FIRST-LAST-UNIXMS`: consecutive entries in the form of
 //! [`crate::codec::frame`], then the SHA-256 of those bytes.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use bytes::Bytes;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use twinkeep_sysmem::file::{create_dir_all, replace};
 
 use crate::codec::{frames, unframe};
 use crate::types::Entry;
@@ -64,22 +64,10 @@ impl File {
 
     /// Stores the file durably. Creates the folder if it is missing.
     pub(super) fn write(&self, folder: &Path, contents: &[u8]) -> io::Result<()> {
-        if !folder.try_exists()? {
-            DirBuilder::new().mode(0o700).create(folder)?;
-            sync(&folder.join(".."))?;
-        }
-        let temporary = folder.join(TEMPORARY);
-        let mut options = OpenOptions::new();
-        let mut out =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        let written = out
-            .write_all(contents)
-            .and_then(|()| out.sync_all())
-            .and_then(|()| fs::rename(&temporary, folder.join(self.name())))
-            .and_then(|()| sync(folder));
+        create_dir_all(folder, 0o700)?;
+        let written = replace(&folder.join(self.name()), &folder.join(TEMPORARY), 0o600, contents);
         if written.is_err() {
             // A file that the backlog does not list would never expire.
-            remove(&temporary)?;
             self.delete(folder)?;
         }
         written
@@ -114,8 +102,4 @@ fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    fs::File::open(folder)?.sync_all()
 }

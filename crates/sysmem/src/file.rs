@@ -1,0 +1,150 @@
+//! File operations that survive a power cut.
+//!
+//! A file is durable only after both its contents and its directory are synced. Each `mode` is
+//! subject to the umask.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+/// Replaces `target` atomically and durably; see [`Replacement::create`].
+pub fn replace(target: &Path, temporary: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
+    Replacement::create(target, temporary, mode)?.commit(contents)
+}
+
+/// The next contents of a file. Dropping it removes the temporary file and leaves the target
+/// unchanged.
+#[derive(Debug)]
+pub struct Replacement {
+    file: File,
+    target: PathBuf,
+    temporary: PathBuf,
+    is_renamed: bool,
+}
+
+impl Replacement {
+    /// Creates `temporary`, which must be in the target's directory and have no other writer. A
+    /// file that a crash left there is removed first.
+    pub fn create(target: &Path, temporary: &Path, mode: u32) -> io::Result<Self> {
+        // If something is still there, opening fails and reports it.
+        let _ = fs::remove_file(temporary);
+        let file = open_new(temporary, mode)?;
+        Ok(Self {
+            file,
+            target: target.to_owned(),
+            temporary: temporary.to_owned(),
+            is_renamed: false,
+        })
+    }
+
+    /// Returns the temporary file.
+    #[must_use]
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Replaces the target atomically and durably.
+    pub fn commit(self, contents: &[u8]) -> io::Result<()> {
+        let target = self.target.clone();
+        self.rename(contents)?;
+        sync_parent(&target)
+    }
+
+    /// Replaces the target atomically. A power cut can undo this until [`sync_parent`] returns.
+    pub fn rename(mut self, contents: &[u8]) -> io::Result<()> {
+        self.file.write_all(contents)?;
+        self.file.sync_all()?;
+        fs::rename(&self.temporary, &self.target)?;
+        self.is_renamed = true;
+        Ok(())
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            let _ = fs::remove_file(&self.temporary);
+        }
+    }
+}
+
+/// Durably creates a file. Fails if the path exists.
+pub fn create_new(path: &Path, mode: u32, contents: &[u8]) -> io::Result<()> {
+    let mut file = open_new(path, mode)?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    sync_parent(path)
+}
+
+/// Durably creates a directory and its missing parents. Succeeds if the directory exists.
+pub fn create_dir_all(path: &Path, mode: u32) -> io::Result<()> {
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
+    let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
+    DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    missing.into_iter().try_for_each(sync_parent)
+}
+
+/// Durably moves a file or directory.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)?;
+    sync_parent(from)
+}
+
+/// Syncs the directory that contains `path`, which makes its creation, rename or removal durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn open_new(path: &Path, mode: u32) -> io::Result<File> {
+    File::options().write(true).create_new(true).mode(mode).open(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        path.metadata().unwrap().permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn leftover_temporary_file_is_neither_followed_nor_reused() {
+        let dir = tempfile::tempdir().unwrap();
+        let [target, temporary, other] =
+            ["file", "file.new", "other"].map(|name| dir.path().join(name));
+        fs::write(&other, "other").unwrap();
+        symlink(&other, &temporary).unwrap();
+        replace(&target, &temporary, 0o600, b"new").unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"new");
+        assert_eq!(mode(&target), 0o600);
+        assert_eq!(fs::read(&other).unwrap(), b"other");
+        assert!(temporary.symlink_metadata().is_err());
+    }
+
+    #[test]
+    fn failed_replacement_removes_its_temporary_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let [target, temporary] = ["directory", "new"].map(|name| dir.path().join(name));
+        fs::create_dir(&target).unwrap();
+        replace(&target, &temporary, 0o600, b"secret").unwrap_err();
+        assert!(target.is_dir() && !temporary.exists());
+    }
+
+    #[test]
+    fn new_parents_get_the_mode_and_an_existing_file_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let (inner, file) = (dir.path().join("a/b"), dir.path().join("a/b/file"));
+        create_dir_all(&inner, 0o700).unwrap();
+        create_dir_all(&inner, 0o777).unwrap();
+        assert_eq!([mode(&dir.path().join("a")), mode(&inner)], [0o700; 2]);
+        create_new(&file, 0o600, b"first").unwrap();
+        create_new(&file, 0o600, b"second").unwrap_err();
+        create_dir_all(&file, 0o700).unwrap_err();
+        assert_eq!(fs::read(&file).unwrap(), b"first");
+    }
+}
