@@ -1,8 +1,10 @@
 //! Copies of files that a command is about to replace.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use twinkeep_sysmem::file::sync_parent;
 
 use crate::ui::output::shown;
 
@@ -21,7 +23,11 @@ pub fn keep_copy(path: &Path) -> anyhow::Result<()> {
     });
     let copy = copies.find(|copy| copy.symlink_metadata().is_err());
     let copy = copy.with_context(|| format!("{name} has {COPIES_MAX} copies; delete some"))?;
-    std::fs::copy(path, &copy).with_context(|| format!("cannot copy {name}"))?;
+    // The copy must be durable before the original is replaced.
+    fs::copy(path, &copy)
+        .and_then(|_| fs::File::open(&copy)?.sync_all())
+        .and_then(|()| sync_parent(&copy))
+        .with_context(|| format!("cannot copy {name}"))?;
     eprintln!("twinkeep: replacing {name}; the old file is kept as {}", shown(&copy));
     Ok(())
 }

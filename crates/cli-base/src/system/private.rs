@@ -1,19 +1,13 @@
 //! Files and directories that only their owner can read.
 
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
 use twinkeep_sysmem::file;
 
-/// Makes a folder that its owner alone can read.
+/// Durably creates a directory and its missing parents, with mode 0700.
 pub fn private_folder(path: &Path) -> anyhow::Result<()> {
-    let mut builder = std::fs::DirBuilder::new();
-    builder
-        .recursive(true)
-        .mode(0o700)
-        .create(path)
-        .with_context(|| format!("cannot create {}", path.display()))
+    file::create_dir_all(path, 0o700).with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file that its owner alone can read, durably; an existing one is not touched.

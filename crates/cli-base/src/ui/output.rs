@@ -11,7 +11,7 @@ use twinkeep_core::clock::Utc;
 use twinkeep_pki::text::is_unsafe;
 pub use twinkeep_pki::text::plain;
 use twinkeep_report::Report;
-use twinkeep_sysmem::file::Replacement;
+use twinkeep_sysmem::file::{Replacement, sync_parent};
 
 use crate::ui::yaml;
 
@@ -274,7 +274,7 @@ pub fn is_stream(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
 }
 
-/// Writes a file beside its place and moves it there, so that nobody sees half of it.
+/// Replaces a file atomically and durably. Writes directly to a device or pipe.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     if is_stream(path) {
         let written =
@@ -286,7 +286,27 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     draft_name.push(format!(".{}.tmp", std::process::id()));
     let draft = path.with_file_name(draft_name);
     let written = Replacement::create(path, &draft, mode).and_then(|new| new.rename(bytes));
-    written.with_context(|| format!("cannot write {}", shown(path)))
+    written.with_context(|| format!("cannot write {}", shown(path)))?;
+    match sync_parent(path) {
+        // A write-only directory cannot be opened, and some network file systems cannot sync one.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::PermissionDenied
+                    | io::ErrorKind::InvalidInput
+                    | io::ErrorKind::Unsupported
+            ) =>
+        {
+            eprintln!(
+                "twinkeep: warning: {} may not survive a power failure: {error}",
+                shown(path)
+            );
+            Ok(())
+        }
+        synced => {
+            synced.with_context(|| format!("{} may not survive a power failure", shown(path)))
+        }
+    }
 }
 
 #[cfg(test)]

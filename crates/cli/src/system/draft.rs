@@ -34,7 +34,7 @@ impl Draft {
             return Err(exists(target));
         }
         let folder = folder_of(target);
-        fs::create_dir_all(folder)
+        twinkeep_sysmem::file::create_dir_all(folder, 0o777)
             .with_context(|| format!("cannot create the directory {}", shown(folder)))?;
         let hidden = tempfile::Builder::new()
             .prefix(DRAFT_PREFIX)

@@ -57,9 +57,7 @@ impl WorkDir {
     pub(crate) fn write(&self, path: &Path, text: &str) -> anyhow::Result<()> {
         let folder = path.parent().context("the file has no directory")?;
         private_folder(folder)?;
-        replace(path, text.as_bytes(), 0o600)?;
-        File::open(folder)?.sync_all()?;
-        Ok(self.handle.sync_all()?)
+        replace(path, text.as_bytes(), 0o600)
     }
 }
 

@@ -9,9 +9,9 @@ fail() { printf '%s\n' "$*" >&2; exit 1; }
 # Returns standard input under a name.
 result() { printf '\ntwinkeep-result %s ' "$1"; base64 | tr -d '\n'; echo; }
 as_user() { if [ "$(id -un)" = "$user" ]; then "$@"; else runuser -u "$user" -- "$@"; fi; }
-commit() { sync "$1.new"; mv "$1.new" "$1"; }
+commit() { sync "$1.new"; mv "$1.new" "$1"; sync "$(dirname "$1")"; }
 # As commit, and keeps the old file as FILE.~N~.
-replace() { sync "$1.new"; mv --backup=numbered "$1.new" "$1"; }
+replace() { sync "$1.new"; mv --backup=numbered "$1.new" "$1"; sync "$(dirname "$1")"; }
 
 # Changes nothing. $1: the node's host name, if it has one.
 inspect() {
