@@ -8,7 +8,7 @@
 
 use std::fs::{File, TryLockError};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -20,7 +20,7 @@ use twinkeep_core::topology::NodeRole;
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 use twinkeep_raft::Pin;
-use twinkeep_sysmem::file::{create_new, replace};
+use twinkeep_sysmem::file::{create_dir_all, create_new, replace};
 use zeroize::Zeroizing;
 
 /// The contents of `identity.toml`.
@@ -205,10 +205,7 @@ pub(crate) struct DataDir(PathBuf);
 impl DataDir {
     /// Opens the folder, and creates it if it is missing.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
+        create_dir_all(path, 0o700)
             .with_context(|| format!("cannot create the data folder {}", path.display()))?;
         check_private(path).context("the data folder")?;
         let owner = std::fs::metadata(path).context("cannot inspect the data folder")?.uid();

@@ -171,7 +171,8 @@ impl RecoveryMarker {
     pub(crate) fn switch(&self, data: &DataDir) -> anyhow::Result<()> {
         crate::admin::seal_files::delete_enrollment(data)?;
         let (ended, next) = (self.folder(data), data.path(STAGING_DIR));
-        fs::create_dir_all(&ended).with_context(|| format!("cannot create {}", ended.display()))?;
+        twinkeep_sysmem::file::create_dir_all(&ended, 0o777)
+            .with_context(|| format!("cannot create {}", ended.display()))?;
         for name in INCARNATION_FILES {
             let (current, archived, new) = (data.path(name), ended.join(name), next.join(name));
             // If the archived file exists, the current file already belongs to the next
@@ -214,8 +215,9 @@ fn order_digest(order: &RecoveryOrder) -> String {
     hex::encode(digest(&SHA256, &order.message()))
 }
 
+/// Moves a file durably, so that a power cut cannot reorder two moves.
 fn rename(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
-    fs::rename(from, to)
+    twinkeep_sysmem::file::rename(from, to)
         .with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
 }
 

@@ -1,7 +1,6 @@
 //! A person's steps in a root key ceremony: approving or cancelling its order, and
 //! `twinkeepd operator-confirm`. They need no node.
 
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -88,7 +87,7 @@ fn confirm(
         "{name} confirms root key {label} of this order:\n{}\n",
         RootOrderFile::new(order.clone())?
     );
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(out);
+    let created = twinkeep_sysmem::file::create_dir_all(out, 0o700);
     created.with_context(|| format!("cannot create {}", out.display()))?;
     if let Some(share) = &received.share {
         let data = order.members.iter().filter(|member| member.role == NodeRole::Data);

@@ -91,7 +91,8 @@ fn switch(data: &DataDir, pass: &JoinPass) -> anyhow::Result<PathBuf> {
     // Sealing the successor would not delete copies that were set aside.
     delete_enrollment(data)?;
     let aside = set_aside(data)?;
-    fs::rename(&key, data.path("node.key")).context("cannot install the new key")?;
+    twinkeep_sysmem::file::rename(&key, &data.path("node.key"))
+        .context("cannot install the new key")?;
     fs::remove_dir_all(data.path(SUCCESSOR)).context("cannot remove the new key's folder")?;
     data.write(RECOVERY_PASS, pass.to_toml()?.as_bytes())?;
     Ok(aside)

@@ -213,7 +213,13 @@ impl RecoverApply {
         }
         for (node, pass) in passes {
             let path = pass_path(&self.out, node);
-            fs::write(&path, pass).with_context(|| format!("cannot write {}", path.display()))?;
+            twinkeep_sysmem::file::replace(
+                &path,
+                &path.with_added_extension("new"),
+                0o666,
+                pass.as_bytes(),
+            )
+            .with_context(|| format!("cannot write {}", path.display()))?;
         }
         drop(recovered);
         // The identity is written last: a folder without one is not complete.

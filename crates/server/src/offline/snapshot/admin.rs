@@ -2,8 +2,6 @@
 //! already, so this needs no further approval.
 
 use std::fmt;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +62,7 @@ impl<'a> Admin<'a> {
     /// Writes the files where `twinkeep cluster bootstrap --out` expects them.
     pub(super) fn write(&self, cluster: ClusterId) -> anyhow::Result<()> {
         let folder = self.out.join("admin");
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        let created = twinkeep_sysmem::file::create_dir_all(&folder, 0o700);
         created.with_context(|| format!("cannot create {}", folder.display()))?;
         let Issued { certificate_chain_pem, endpoint_trust_pem, .. } = &self.issued;
         write_private(&folder.join("admin.key"), pem::danger_private_key(&self.key).as_bytes())?;

@@ -2,7 +2,6 @@
 //! ([`twinkeep_core::recovery::restore`]) in `next/`, and moved into place once it is complete.
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -255,7 +254,7 @@ fn former_nodes(saved: &StateDb) -> anyhow::Result<Vec<NodeRecord>> {
 
 fn write_shares(out: &Path, resealed: &Resealed) -> anyhow::Result<()> {
     let cannot = || format!("cannot write shares into {}", out.display());
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(out).with_context(cannot)?;
+    twinkeep_sysmem::file::create_dir_all(out, 0o700).with_context(cannot)?;
     for (number, share) in (1..).zip(&resealed.shares) {
         let path = out.join(format!("share-{number}.txt"));
         write_private(&path, share.danger_expose().as_bytes())?;
