@@ -185,7 +185,7 @@ pub(crate) fn create_directory(url: &BucketUrl, guard: &Guard) -> Result<(), Buc
                 "the path contains an instance's or cluster's id, like the folders that nodes create; choose another",
             ));
         }
-        std::fs::create_dir_all(path).map_err(|error| {
+        twinkeep_sysmem::file::create_dir_all(path, 0o777).map_err(|error| {
             text(format!("cannot create {}: {error}{}", path.display(), read_only::hint(&error)))
         })?;
     }

@@ -1,7 +1,7 @@
 //! Writes a secret's value, or one of its fields, to a file.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, bail};
 use serde_json::{Map, Value};
@@ -16,7 +16,7 @@ impl SecretFile {
     /// Creates the file's directory if necessary, and fails if the file cannot be written.
     pub(super) fn create(&self) -> anyhow::Result<AtomicFile> {
         if let Some(dir) = self.path.parent() {
-            let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+            let created = twinkeep_sysmem::file::create_dir_all(dir, 0o700);
             created.with_context(|| format!("cannot create {}", dir.display()))?;
         }
         AtomicFile::create(&self.path, MODE)
