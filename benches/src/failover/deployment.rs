@@ -14,7 +14,7 @@ use twinkeep_tests::network::{Fault, Network};
 use twinkeep_tests::writes::Writer;
 use twinkeep_tests::{Cluster, Node};
 
-use super::load::crypto::encrypt;
+use super::load::encrypt;
 use super::load::writer::Write;
 use crate::servers::health::HealthMonitor;
 

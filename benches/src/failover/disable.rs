@@ -13,7 +13,7 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::create_fail_closed;
 
 use super::deployment::{Deployment, LossMode, other_than};
-use super::load::crypto::encrypt;
+use super::load::encrypt;
 use super::load::ms;
 use super::records::DisableRun;
 

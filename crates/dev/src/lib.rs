@@ -9,6 +9,7 @@ mod drill;
 mod layout;
 
 pub use cluster::Dev;
+pub use cluster::load::{Application, Call};
 pub use drill::{Drill, HealthCheck, ZoneLoss};
 pub use layout::{CONSOLE_SOCKET, DevNode, Layout};
 

@@ -1,15 +1,17 @@
 //! What is done to a cluster while it loses something: crypto calls and control writes, through the client library.
 
-pub(crate) mod crypto;
 pub(crate) mod kinds;
 pub(crate) mod latencies;
 pub(crate) mod writer;
 
 use std::time::Duration;
 
+use anyhow::Context as _;
+use bytes::Bytes;
 use tokio::time::Instant;
+use twinkeep_client::{Client, v1};
+use twinkeep_dev::{Application, Call};
 
-use crypto::{Application, Sent};
 use latencies::Latencies;
 use writer::{Write, Writer};
 
@@ -18,6 +20,10 @@ use super::records::{Calls, Failure, Writes};
 
 /// Calls that were sent within this time after a loss make up the event.
 pub(crate) const EVENT: Duration = Duration::from_secs(2);
+/// The zones that have an application.
+const ZONES: [&str; 2] = ["a", "b"];
+/// Calls per second of one application.
+const RATE: u32 = 500;
 /// Writes that took longer are told one by one.
 const SLOW_WRITE: Duration = Duration::from_millis(50);
 
@@ -34,9 +40,11 @@ impl Load {
         writer_zone: &str,
     ) -> anyhow::Result<Self> {
         let application = |zone| async move {
-            Application::start(deployment.client_in(zone)?, zone, deployment.first_key()?).await
+            Application::start(&deployment.client_in(zone)?, &deployment.first_key()?, RATE)
+                .await
+                .with_context(|| format!("cannot start the load in zone {zone}"))
         };
-        let (a, b) = tokio::try_join!(application("a"), application("b"))?;
+        let (a, b) = tokio::try_join!(application(ZONES[0]), application(ZONES[1]))?;
         let writer = Writer::start(&deployment.client_in(writer_zone)?, deployment.new_key()?);
         Ok(Self { applications: [a, b], writer })
     }
@@ -47,25 +55,38 @@ impl Load {
     }
 }
 
-/// Ends the applications and returns all their calls.
-pub(crate) async fn stop(applications: [Application; 2]) -> anyhow::Result<Vec<Sent>> {
+/// Encrypts once, to find out whether a key is usable.
+pub(crate) async fn encrypt(client: &Client, key_id: &str) -> anyhow::Result<Bytes> {
+    let request = v1::EncryptRequest {
+        key_id: key_id.to_owned(),
+        plaintext: Bytes::from_static(&[0x5a; 1024]),
+        ..Default::default()
+    };
+    Ok(client.encrypt(request).await?.ciphertext)
+}
+
+/// Stops the applications and returns all their calls, each with its zone.
+pub(crate) async fn stop(
+    applications: [Application; 2],
+) -> anyhow::Result<Vec<(&'static str, Call)>> {
     let [a, b] = applications;
-    let (mut calls, more) = tokio::try_join!(a.stop(), b.stop())?;
-    calls.extend(more);
-    Ok(calls)
+    let (a, b) = tokio::try_join!(a.stop(), b.stop())?;
+    let zones = ZONES.into_iter().zip([a, b]);
+    Ok(zones.flat_map(|(zone, calls)| calls.into_iter().map(move |call| (zone, call))).collect())
 }
 
 /// Sums up calls around an event that lasts for a while.
-pub(crate) fn calls(sent: &[Sent], event: Instant, lasts: Duration) -> Calls {
+pub(crate) fn calls(sent: &[(&str, Call)], event: Instant, lasts: Duration) -> Calls {
     let mut during = Latencies::default();
-    for call in sent.iter().filter(|call| call.due >= event && call.due < event + lasts) {
+    let period = event.into_std()..(event + lasts).into_std();
+    for (_, call) in sent.iter().filter(|(_, call)| period.contains(&call.due)) {
         during.add(call.took);
     }
-    let failures = sent.iter().filter_map(|call| {
+    let failures = sent.iter().filter_map(|(zone, call)| {
         Some(Failure {
-            at_ms: since(event, call.due),
+            at_ms: since(event, call.due.into()),
             took_ms: ms(call.took),
-            what: format!("{} in zone {}", call.operation, call.zone),
+            what: format!("a call in zone {zone}"),
             error: call.failed.clone()?,
         })
     });

@@ -34,18 +34,18 @@ const IN_FLIGHT_ACK_MAX: Duration = Duration::from_millis(100);
 
 /// One use of a key.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
+pub struct Call {
     /// When it was to be sent.
-    pub(crate) due: Instant,
+    pub due: Instant,
     /// Time from then to its end.
-    pub(crate) took: Duration,
-    /// Why it failed.
-    pub(crate) failed: Option<String>,
+    pub took: Duration,
+    /// The operation and its error, if the call failed.
+    pub failed: Option<String>,
 }
 
 /// An application at work.
 #[derive(Debug)]
-pub(crate) struct Application {
+pub struct Application {
     task: JoinHandle<Vec<Call>>,
     stop: StopOnDrop,
 }
@@ -108,7 +108,7 @@ impl Write {
 
 impl Application {
     /// Starts calling at a fixed rate per second, alternating Encrypt and Decrypt of 1 KiB.
-    pub(crate) async fn start(client: &Client, key_id: &str, rate: u32) -> anyhow::Result<Self> {
+    pub async fn start(client: &Client, key_id: &str, rate: u32) -> anyhow::Result<Self> {
         let ciphertext = encrypt(client, key_id, Bytes::from_static(&PLAINTEXT)).await;
         let ciphertext = ciphertext.context("the application cannot use its key")?;
         let work = Work { client: client.clone(), key_id: key_id.to_owned(), ciphertext };
@@ -118,7 +118,7 @@ impl Application {
     }
 
     /// Stops the load, waits for all responses, and returns the calls in scheduled order.
-    pub(crate) async fn stop(self) -> anyhow::Result<Vec<Call>> {
+    pub async fn stop(self) -> anyhow::Result<Vec<Call>> {
         drop(self.stop);
         let mut calls = self.task.await.context("an application exited unexpectedly")?;
         calls.sort_unstable_by_key(|call| call.due);
