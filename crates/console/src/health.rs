@@ -128,14 +128,22 @@ pub enum Lost {
 }
 
 /// A finding of `twinkeep doctor`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Finding {
     /// Its kind, as in the JSON output.
     pub code: &'static str,
     /// Whether it needs action.
     pub is_warning: bool,
+    /// The affected instances, by id or name.
+    pub instances: Vec<String>,
+    /// The node that is the grammatical subject of `statement`, if that has none.
+    pub subject: Option<u64>,
     /// What was found.
-    pub text: String,
-    /// What to do.
-    pub remedy: String,
+    pub statement: String,
+    /// A node's error, which continues `statement`; may be empty.
+    pub detail: String,
+    /// What to do; may be empty.
+    pub action: String,
+    /// The page and section of the documentation that say more.
+    pub reference: Option<(&'static str, &'static str)>,
 }

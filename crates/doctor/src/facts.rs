@@ -3,6 +3,8 @@
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_core::timing::TimingProfile;
 
+use crate::finding::Remedy;
+
 /// The cluster as it was found.
 #[derive(Debug, Clone)]
 pub struct Facts {
@@ -200,7 +202,9 @@ pub struct Certificate {
     /// How long before its end something has to be done, in days.
     pub notice_days: u64,
     /// What has to be done.
-    pub hint: &'static str,
+    pub hint: Remedy,
+    /// The id of the hardware instance, for a security domain's certificate.
+    pub instance: Option<String>,
 }
 
 impl Facts {

@@ -5,12 +5,13 @@
 
 mod checks;
 pub mod facts;
+mod finding;
 mod report;
 mod tolerance;
 
-pub use checks::{Finding, Level};
+pub use finding::{Finding, Level, Parts, Remedy};
 pub use report::Report;
-pub use tolerance::Tolerance;
+pub use tolerance::{Lost, Tolerance};
 
 #[cfg(test)]
 mod tests {
@@ -20,7 +21,7 @@ mod tests {
     fn imports_point_to_lower_layers() {
         assert_layered(
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
-            &[&["facts"], &["tolerance"], &["checks"], &["report"]],
+            &[&["finding"], &["facts"], &["tolerance"], &["checks"], &["report"]],
         );
     }
 }

@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use serde::Serialize;
 use twinkeep_cli_base::ui::output::{Show, columns, plain};
 
-use crate::checks::{Finding, Level, findings};
+use crate::checks::findings;
 use crate::facts::Facts;
+use crate::finding::{Finding, Level};
 use crate::tolerance::{Tolerance, tolerances};
 
 /// What the doctor says.

@@ -2,6 +2,7 @@
 //! and on acknowledged changes.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use serde::Serialize;
 
@@ -10,8 +11,11 @@ use super::facts::{Facts, Mode, Node};
 /// A loss and what it means.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Tolerance {
-    /// What is lost.
+    /// What is lost, in words.
     pub loss: String,
+    /// What is lost.
+    #[serde(skip)]
+    pub lost: Lost,
     /// Whether writes continue without intervention.
     pub changes: bool,
     /// Voters that may be lost on top before changes stop; 0 where they have.
@@ -26,19 +30,46 @@ pub struct Tolerance {
     pub sentence: String,
 }
 
+/// A part of the cluster that may fail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Lost {
+    /// Any single node.
+    AnyNode,
+    /// The node with this id.
+    Node(u64),
+    /// A data zone.
+    Zone(String),
+    /// The witness.
+    Witness,
+    /// A data zone together with the witness.
+    ZoneAndWitness(String),
+}
+
+impl fmt::Display for Lost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AnyNode => f.write_str("any one node"),
+            Self::Node(id) => write!(f, "node {id}"),
+            Self::Zone(zone) => write!(f, "zone {zone}"),
+            Self::Witness => f.write_str("the witness"),
+            Self::ZoneAndWitness(zone) => write!(f, "zone {zone} and the witness"),
+        }
+    }
+}
+
 /// Judges each loss: any node, each zone with data, the witness, each zone together with the witness.
 pub(super) fn tolerances(facts: &Facts) -> Vec<Tolerance> {
     let mut all = vec![any_node(facts)];
     let zones = facts.data_zones();
     let witness = facts.witness();
     for zone in &zones {
-        all.push(assess(facts, format!("zone {zone}"), |node| node.zone == **zone));
+        all.push(assess(facts, Lost::Zone((*zone).to_owned()), |node| node.zone == **zone));
     }
     if let Some(witness) = witness {
-        all.push(assess(facts, "the witness".to_owned(), |node| node.id == witness.id));
+        all.push(assess(facts, Lost::Witness, |node| node.id == witness.id));
         for zone in &zones {
-            let loss = format!("zone {zone} and the witness");
-            all.push(assess(facts, loss, |node| node.zone == **zone || node.is_witness));
+            let lost = Lost::ZoneAndWitness((*zone).to_owned());
+            all.push(assess(facts, lost, |node| node.zone == **zone || node.is_witness));
         }
     }
     all
@@ -50,7 +81,7 @@ fn any_node(facts: &Facts) -> Tolerance {
         .nodes
         .iter()
         .filter(|node| node.counts())
-        .map(|lost| assess(facts, format!("node {}", lost.id), |node| node.id == lost.id));
+        .map(|lost| assess(facts, Lost::Node(lost.id), |node| node.id == lost.id));
     let worst =
         worst.min_by_key(|s| (s.durable, s.changes, s.keys, s.without_hsm.is_empty(), s.slack));
     match worst {
@@ -58,21 +89,25 @@ fn any_node(facts: &Facts) -> Tolerance {
         Some(worst)
             if worst.changes && worst.keys && worst.durable && worst.without_hsm.is_empty() =>
         {
-            named(facts, Tolerance { loss: "any one node".to_owned(), ..worst })
+            named(
+                facts,
+                Tolerance { loss: Lost::AnyNode.to_string(), lost: Lost::AnyNode, ..worst },
+            )
         }
         Some(worst) => worst,
-        None => assess(facts, "any one node".to_owned(), |_| false),
+        None => assess(facts, Lost::AnyNode, |_| false),
     }
 }
 
-fn assess(facts: &Facts, loss: String, is_lost: impl Fn(&Node) -> bool) -> Tolerance {
+fn assess(facts: &Facts, lost: Lost, is_lost: impl Fn(&Node) -> bool) -> Tolerance {
     let left: Vec<_> = facts.nodes.iter().filter(|node| node.counts() && !is_lost(node)).collect();
     let votes = left.iter().filter(|node| node.votes()).count();
     let can_lead = left.iter().any(|node| node.votes() && !node.is_witness && node.serves());
     let majority = facts.majority();
     let changes = votes >= majority && can_lead;
     let tolerance = Tolerance {
-        loss,
+        loss: lost.to_string(),
+        lost,
         changes,
         slack: if changes { votes - majority } else { 0 },
         keys: left.iter().any(|node| node.serves()),

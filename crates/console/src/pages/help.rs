@@ -87,21 +87,9 @@ fn ends_paragraph(event: &Event<'_>) -> bool {
     )
 }
 
-pub(super) fn runbook(section: &str) -> Option<Action> {
-    Some(Section::find("runbook.md", section)?.link(t!("help")))
-}
-
-/// Turns the `see PAGE.md, SECTION` at the end of a remedy into a link.
-pub(super) fn split(remedy: &str) -> (&str, Option<Action>) {
-    let Some((start, reference)) =
-        remedy.rsplit_once("see ").filter(|(_, end)| end.contains(".md"))
-    else {
-        return (remedy, None);
-    };
-    let section = reference.split_once(", ").and_then(|(page, title)| Section::find(page, title));
-    // The reference's whole clause goes.
-    let start = start.rsplit_once("; ").map_or("", |(before, _)| before);
-    (start, section.map(|section| section.link(t!("help"))))
+/// Returns a link to a section, if the console embeds it.
+pub(super) fn link(page: &str, section: &str) -> Option<Action> {
+    Some(Section::find(page, section)?.link(t!("help")))
 }
 
 pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
@@ -122,14 +110,14 @@ mod tests {
 
     #[test]
     fn references_of_remedies_become_links() {
-        for (remedy, rest) in [
-            ("see auto-unseal.md, troubleshooting", ""),
-            ("`twinkeep unseal`, see incidents.md, the seal", ""),
-            ("start it; see incidents.md, loss of a zone and the witness", "start it"),
-            ("wait; if this takes minutes, see runbook.md, zone-not-counted-on", "wait"),
+        for (page, section, exists) in [
+            ("auto-unseal.md", "troubleshooting", true),
+            ("incidents.md", "the seal", true),
+            ("incidents.md", "loss of a zone and the witness", true),
+            ("runbook.md", "zone-not-counted-on", true),
+            ("backups.md", "", false),
         ] {
-            let (text, link) = split(remedy);
-            assert_eq!((text, link.is_some()), (rest, true), "{remedy}");
+            assert_eq!(link(page, section).is_some(), exists, "{page}, {section}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twinkeep_client::v1;
 
 use super::super::facts::Facts;
-use super::{Finding, note, warning};
+use super::{Finding, Remedy, note, warning};
 
 /// As the alert `audit-delivery-behind`.
 const LAG_MAX_S: u64 = 900;
@@ -38,8 +38,8 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn delivery((destination, nodes): FailingDestination<'_>) -> Finding {
-    let whose =
-        if destination.instance_id.is_empty() { "the cluster" } else { &destination.instance_id };
+    let instance = Some(&destination.instance_id).filter(|id| !id.is_empty());
+    let whose = instance.map_or("the cluster", String::as_str);
     let ids = nodes.iter().map(|(id, _)| id.to_string()).collect::<Vec<_>>().join(", ");
     let lag_s = nodes.iter().map(|(_, progress)| progress.lag_s).max().unwrap_or(0);
     let why = nodes
@@ -61,8 +61,10 @@ fn delivery((destination, nodes): FailingDestination<'_>) -> Finding {
         return warning(
             "audit-backlog-full",
             format!("{text}; the backlog is full, and {effect}"),
-            "see runbook.md, audit-backlog-high",
-        );
+            Remedy::page("runbook.md", "audit-backlog-high"),
+        )
+        .with_instances(instance);
     }
-    warning("audit-delivery-behind", text, "see runbook.md, audit-delivery-behind")
+    warning("audit-delivery-behind", text, Remedy::page("runbook.md", "audit-delivery-behind"))
+        .with_instances(instance)
 }

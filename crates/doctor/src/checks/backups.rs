@@ -3,7 +3,7 @@
 use twinkeep_core::record::ClusterVersion;
 
 use super::super::facts::Facts;
-use super::{Finding, note, warning};
+use super::{Finding, Remedy, note, warning};
 
 /// How long a gap is reported.
 const GAP_REPORTED_S: u64 = 7 * 86_400;
@@ -15,7 +15,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
             .then(|| note("backup-unscheduled", "no snapshots are scheduled", remedy));
     };
     let text = format!("scheduled snapshots to {} are {}", schedule.bucket, schedule.summary());
-    let runbook = "see runbook.md, backup-overdue";
+    let runbook = Remedy::page("runbook.md", "backup-overdue");
     Some(if schedule.paused {
         let remedy =
             "unless this is a rehearsal, resume them with `twinkeep cluster snapshot schedule set`";
@@ -25,7 +25,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     } else if schedule.is_failing() {
         warning("backup-failing", text, runbook)
     } else {
-        note("backup-scheduled", text, "verify one regularly; see backups.md")
+        note("backup-scheduled", text, Remedy::from("verify one regularly").see("backups.md", ""))
     })
 }
 
@@ -35,7 +35,7 @@ pub(super) fn log_findings(facts: &Facts) -> Vec<Finding> {
     let Some(log) = log else { return found };
     if log.lagging || log.is_failing() {
         let text = format!("continuous backup is {}", log.summary());
-        found.push(warning("backup-lagging", text, "see runbook.md, backup-lagging"));
+        found.push(warning("backup-lagging", text, Remedy::page("runbook.md", "backup-lagging")));
     }
     if let Some(gap) = &log.last_gap
         && facts.now_unix.saturating_sub(gap.until_unix) < GAP_REPORTED_S
@@ -44,7 +44,7 @@ pub(super) fn log_findings(facts: &Facts) -> Vec<Finding> {
             "continuous backup has a gap {}, so a restore cannot stop in that period",
             gap.period()
         );
-        found.push(warning("backup-gap", text, "see runbook.md, backup-gap"));
+        found.push(warning("backup-gap", text, Remedy::page("runbook.md", "backup-gap")));
     }
     found
 }

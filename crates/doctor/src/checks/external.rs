@@ -3,7 +3,7 @@
 use twinkeep_client::v1::ExternalProblem;
 
 use super::super::facts::Facts;
-use super::{Finding, warning};
+use super::{Finding, Remedy, warning};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::new();
@@ -11,9 +11,17 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         for ExternalProblem { instance_id, problem } in
             node.own.iter().flat_map(|own| &own.external_problems)
         {
-            let text =
-                format!("node {} cannot use an endpoint of {instance_id}: {problem}", node.id);
-            all.push(warning("external-proxy-down", text, "see runbook.md, external-proxy-down"));
+            let text = format!("cannot use an endpoint of {instance_id}");
+            all.push(
+                warning(
+                    "external-proxy-down",
+                    text,
+                    Remedy::page("runbook.md", "external-proxy-down"),
+                )
+                .with_detail(format!(": {problem}"))
+                .with_subject(node.id)
+                .with_instances([instance_id]),
+            );
         }
     }
     all

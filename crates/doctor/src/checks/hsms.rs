@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::facts::{Facts, Hsm, Node};
-use super::{Finding, warning};
+use super::{Finding, Remedy, warning};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let all = facts.nodes.iter().flat_map(Node::hsms);
@@ -15,16 +15,22 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     reasons.into_iter().map(|(instance, why)| disconnected(instance, why)).chain(down).collect()
 }
 
-fn disconnected(instance: &str, why: &str) -> Finding {
+fn disconnected(instance: &String, why: &str) -> Finding {
     let why = if why.is_empty() { "the connection is in progress" } else { why };
     let hint = format!(
         "an admin must supply the password with `twinkeep instance hsm reconnect {instance}`"
     );
-    warning("hsm-disconnected", format!("no key of {instance} can be used: {why}"), hint)
+    warning("hsm-disconnected", format!("no key of {instance} can be used"), hint)
+        .with_detail(format!(": {why}"))
+        .with_instances([instance])
 }
 
 fn down(node: u64, Hsm { instance, down, .. }: &Hsm) -> Option<Finding> {
-    let text =
-        format!("node {node} cannot reach the HSM of {instance} through {}", down.join("; "));
-    (!down.is_empty()).then(|| warning("hsm-down", text, "see runbook.md, hsm-down"))
+    (!down.is_empty()).then(|| {
+        let text = format!("cannot reach the HSM of {instance}");
+        warning("hsm-down", text, Remedy::page("runbook.md", "hsm-down"))
+            .with_detail(format!(" through {}", down.join("; ")))
+            .with_subject(node)
+            .with_instances([instance])
+    })
 }

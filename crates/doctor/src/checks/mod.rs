@@ -12,12 +12,12 @@ mod rotation;
 mod settings;
 mod timing;
 
-use serde::Serialize;
 use twinkeep_cli_base::ui::output::{plain, time};
 use twinkeep_client::v1;
 
 use super::facts::{Certificate, Facts, Machine, Mode, Node, NodeReport};
-use super::tolerance::tolerances;
+use super::finding::{Finding, Level, Remedy, note, warning};
+use super::tolerance::{Lost, tolerances};
 
 /// Clock skew above this is reported.
 const CLOCK_SKEW_WARNING_MS: u64 = 1_000;
@@ -37,38 +37,6 @@ const OPERATORS_MIN: u32 = 2;
 const PEER_SAMPLE_AGE_MAX_MS: u64 = 5_000;
 
 const DAY_S: u64 = 24 * 3600;
-
-/// A problem, or a note about the setup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// The severity.
-    pub level: Level,
-    /// Names the kind of finding, for programs.
-    pub code: &'static str,
-    /// What it is.
-    pub text: String,
-    /// What to do. The JSON field keeps its released name.
-    #[serde(rename = "way_out")]
-    pub hint: String,
-}
-
-/// How bad it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum Level {
-    /// Something has to be done.
-    Warning,
-    /// It is as it was set up, and has a price.
-    Note,
-}
-
-fn warning(code: &'static str, text: impl Into<String>, hint: impl Into<String>) -> Finding {
-    Finding { level: Level::Warning, code, text: text.into(), hint: hint.into() }
-}
-
-fn note(code: &'static str, text: impl Into<String>, hint: impl Into<String>) -> Finding {
-    Finding { level: Level::Note, code, text: text.into(), hint: hint.into() }
-}
 
 /// Returns all findings, warnings first.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -118,11 +86,15 @@ fn leader(facts: &Facts) -> Option<Finding> {
     if facts.nodes.iter().filter_map(|node| node.own.as_ref()).all(|own| own.is_sealed) {
         let text =
             "all reachable data nodes are sealed: no key can be used and writes are unavailable";
-        return Some(warning("all-sealed", text, "`twinkeep unseal`, see incidents.md, the seal"));
+        return Some(warning(
+            "all-sealed",
+            text,
+            Remedy::from("`twinkeep unseal`").see("incidents.md", "the seal"),
+        ));
     }
     let is_missing = facts.leader.is_none();
     is_missing.then(|| {
-        let hint = "check which nodes are unreachable; see runbook.md, no-leader";
+        let hint = Remedy::from("check which nodes are unreachable").see("runbook.md", "no-leader");
         warning("no-leader", format!("no leader: {keys}, writes are blocked"), hint)
     })
 }
@@ -131,8 +103,11 @@ fn node_findings(facts: &Facts, node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     found.extend(unreachable_node(facts, node));
     if let Some(behind) = node.behind.filter(|behind| *behind > LAG_ENTRIES_MAX) {
-        let text = format!("node {} is {behind} committed entries behind", node.id);
-        found.push(warning("node-behind", text, "see runbook.md, node-behind"));
+        let text = format!("is {behind} committed entries behind");
+        found.push(
+            warning("node-behind", text, Remedy::page("runbook.md", "node-behind"))
+                .with_subject(node.id),
+        );
     }
     found.extend(node.own.iter().flat_map(|own| state_findings(node.id, own)));
     if let Some((machine, teller)) = machine_of(facts, node) {
@@ -162,18 +137,18 @@ fn unreachable_node(facts: &Facts, node: &Node) -> Option<Finding> {
     if node.is_up.is_none() {
         let text = format!("no reachable node knows the status of node {id}");
         let hint = "check that the node is running on its host, and start it if not";
-        return Some(warning("node-unknown", text, hint));
+        return Some(warning("node-unknown", text, hint).with_node(id));
     }
     if node.is_up == Some(true) {
         let is_deaf = !node.is_witness && node.own.is_none();
         return is_deaf.then(|| {
-            let text =
-                format!("node {id} is reachable by its peers but does not respond to callers");
+            let text = "is reachable by its peers but does not respond to callers";
             warning(
                 "node-deaf",
                 text,
                 format!("check the logs: `journalctl -u twinkeepd` on node {id}"),
             )
+            .with_subject(id)
         });
     }
     let heard = facts.nodes.iter().filter_map(|other| other.own.as_ref());
@@ -181,80 +156,79 @@ fn unreachable_node(facts: &Facts, node: &Node) -> Option<Finding> {
     let since = reading.map(|peer| peer.read_ago_ms / 1000).min();
     let since = since.map(|s| format!(", last seen {s} s ago")).unwrap_or_default();
     let (all, voters_up) = (facts.voters().count(), facts.voters_up());
-    let for_good = match voters_up < facts.majority() {
-        // Nothing can be changed, members neither.
-        true => {
-            "if a majority is permanently lost, recover the cluster from the remaining nodes with \
-             `twinkeep recover plan`; see incidents.md, loss of a zone and the witness"
-                .to_owned()
-        }
-        false => format!(
-            "if it is permanently lost, run `twinkeep cluster remove {id} --yes` and admit a \
-             replacement"
-        ),
+    let remedy = match voters_up < facts.majority() {
+        // Without a majority, the membership cannot change.
+        true => Remedy::from(
+            "restart the node; if a majority is permanently lost, recover the cluster from the \
+             remaining nodes with `twinkeep recover plan`",
+        )
+        .see("incidents.md", "loss of a zone and the witness"),
+        false => Remedy::from(format!(
+            "restart the node; if it is permanently lost, run `twinkeep cluster remove {id} --yes` \
+             and admit a replacement"
+        )),
     };
-    Some(match node.is_voter {
-        true => warning(
-            "dead-voter",
-            format!(
-                "node {id} is unreachable{since}, and is still a voter: {voters_up} of {all} voters \
-                 are up"
-            ),
-            format!("restart the node; {for_good}"),
-        ),
-        false => warning(
-            "node-silent",
-            format!("node {id}, a serving learner, is unreachable{since}"),
-            format!("restart the node; {for_good}"),
-        ),
-    })
+    if !node.is_voter {
+        let text = format!("node {id}, a serving learner, is unreachable{since}");
+        return Some(warning("node-silent", text, remedy).with_node(id));
+    }
+    let text =
+        format!("is unreachable{since}, and is still a voter: {voters_up} of {all} voters are up");
+    Some(warning("dead-voter", text, remedy).with_subject(id))
 }
 
 fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
     let mut found = Vec::new();
     if own.is_sealed {
         let cause = if own.seal.sealed_by_operator { " by an operator" } else { "" };
-        let text = format!("node {id} is sealed{cause}: it cannot use keys or become leader");
+        let text = format!("is sealed{cause}: it cannot use keys or become leader");
         let hint = match own.seal.needs.as_str() {
             "" => "`twinkeep unseal`".to_owned(),
             needs => format!("`twinkeep unseal`, with {}", plain(needs)),
         };
-        found.push(warning("node-sealed", text, hint));
+        found.push(warning("node-sealed", text, hint).with_subject(id));
     }
     if !own.seal.problem.is_empty() {
-        let text = format!("auto-unseal on node {id}: {}", plain(&own.seal.problem));
-        found.push(warning("auto-unseal-failed", text, "see auto-unseal.md, troubleshooting"));
+        let text = format!("auto-unseal on node {id}");
+        found.push(
+            warning("auto-unseal-failed", text, Remedy::page("auto-unseal.md", "troubleshooting"))
+                .with_detail(format!(": {}", plain(&own.seal.problem)))
+                .with_node(id),
+        );
     }
     if !own.is_disk_confirmed {
-        let text = format!(
-            "node {id} cannot use keys: since it started, no peer has confirmed that its disk was \
-             not rolled back"
-        );
-        let hint = "start other nodes; if they are lost and the disk was not restored from a copy, run \
-             `twinkeep recover override` on the node's host; see incidents.md, loss of a zone \
-             and the witness";
-        found.push(warning("disk-unconfirmed", text, hint));
+        let text = "cannot use keys: since it started, no peer has confirmed that its disk was \
+             not rolled back";
+        let hint = Remedy::from(
+            "start other nodes; if they are lost and the disk was not restored from a copy, \
+             run `twinkeep recover override` on the node's host",
+        )
+        .see("incidents.md", "loss of a zone and the witness");
+        found.push(warning("disk-unconfirmed", text, hint).with_subject(id));
     }
     if !own.takes_part {
-        let text = format!(
-            "node {id} does not vote: since it started, it has not reached enough peers, or none \
-             that stayed up throughout"
-        );
-        let hint = "start the other zone; if that zone is lost and the cluster was not recovered without \
-             this node, run `twinkeep recover override` on the node's host; see incidents.md, \
-             loss of a zone and the witness";
-        found.push(warning("takes-no-part", text, hint));
+        let text = "does not vote: since it started, it has not reached enough peers, or none \
+             that stayed up throughout";
+        let hint = Remedy::from(
+            "start the other zone; if that zone is lost and the cluster was not recovered \
+             without this node, run `twinkeep recover override` on the node's host",
+        )
+        .see("incidents.md", "loss of a zone and the witness");
+        found.push(warning("takes-no-part", text, hint).with_subject(id));
     }
     if !own.audit_problem.is_empty() {
         let text = format!(
-            "node {id} refuses calls because its audit log accepts no records: {}",
+            "refuses calls because its audit log accepts no records: {}",
             own.audit_problem
         );
-        found.push(warning(
-            "audit-out",
-            text,
-            "free or repair the node's disk, and restart the node if it does not resume",
-        ));
+        found.push(
+            warning(
+                "audit-out",
+                text,
+                "free or repair the node's disk, and restart the node if it does not resume",
+            )
+            .with_subject(id),
+        );
     }
     if own.audit_segments_lost > 0 {
         let text = format!(
@@ -262,14 +236,14 @@ fn state_findings(id: u64, own: &NodeReport) -> Vec<Finding> {
         );
         let remedy = "find out who did it; `twinkeep audit verify` on the node shows the gap. To clear this \
              warning, delete audit.gaps in the node's data directory and restart the node";
-        found.push(warning("audit-gap", text, remedy));
+        found.push(warning("audit-gap", text, remedy).with_node(id));
     }
     if !own.is_fresh {
-        let text = format!(
-            "node {id} has had no leader contact for longer than the freshness lease, so it does \
-             not see newly disabled keys"
+        let text = "has had no leader contact for longer than the freshness lease, so it does \
+             not see newly disabled keys";
+        found.push(
+            warning("state-old", text, Remedy::page("runbook.md", "state-old")).with_subject(id),
         );
-        found.push(warning("state-old", text, "see runbook.md, state-old"));
     }
     found
 }
@@ -286,11 +260,15 @@ fn disk_findings(id: u64, machine: &Machine, timers: &NodeReport) -> Vec<Finding
             "the disk of node {id} is too slow for the Raft timeouts: p99 log sync latency is \
              {p99} ms or more, over the limit of {max} ms; the election timeout is {election} ms"
         );
-        found.push(warning(
-            "slow-disk",
-            text,
-            "put the Raft log on a dedicated disk; see runbook.md, log-sync-slow",
-        ));
+        found.push(
+            warning(
+                "slow-disk",
+                text,
+                Remedy::from("put the Raft log on a dedicated disk")
+                    .see("runbook.md", "log-sync-slow"),
+            )
+            .with_node(id),
+        );
     }
     let (size, free) = machine.disk;
     if size > 0 && free < size / 100 * FREE_PERCENT_MIN {
@@ -299,7 +277,9 @@ fn disk_findings(id: u64, machine: &Machine, timers: &NodeReport) -> Vec<Finding
             free >> 20,
             size >> 20
         );
-        found.push(warning("disk-fills", text, "see runbook.md, disk-fills"));
+        found.push(
+            warning("disk-fills", text, Remedy::page("runbook.md", "disk-fills")).with_node(id),
+        );
     }
     found
 }
@@ -324,18 +304,14 @@ fn slack(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     let zones = facts.data_zones();
     for tolerance in tolerances(facts) {
-        let is_zone = zones.iter().any(|zone| tolerance.loss == format!("zone {zone}"));
-        let is_meant = facts
-            .majority_zone
-            .as_ref()
-            .is_some_and(|zone| tolerance.loss == format!("zone {zone}"));
-        if is_zone && !tolerance.changes && !is_meant && zones.len() > 1 {
+        let Lost::Zone(zone) = &tolerance.lost else { continue };
+        let is_meant = facts.majority_zone.as_ref() == Some(zone);
+        if !tolerance.changes && !is_meant && zones.len() > 1 {
             let text = format!(
                 "the loss of {} cannot be tolerated now: {}",
                 tolerance.loss, tolerance.sentence
             );
-            let serves_outside =
-                |node: &Node| node.serves() && tolerance.loss != format!("zone {}", node.zone);
+            let serves_outside = |node: &Node| node.serves() && node.zone != *zone;
             let hint = match facts.voters().all(Node::votes) {
                 true if !facts.voters().any(serves_outside) => {
                     "unseal or restore the data nodes outside this zone"
@@ -344,7 +320,7 @@ fn slack(facts: &Facts) -> Vec<Finding> {
                 false => "restore the missing nodes outside this zone",
             };
             found.push(warning("zone-needed", text, hint));
-        } else if is_zone && tolerance.changes && tolerance.slack == 0 {
+        } else if tolerance.changes && tolerance.slack == 0 {
             let text = format!(
                 "without {}, no further failure can be tolerated: writes then need every \
                  remaining node",
@@ -376,12 +352,13 @@ fn replication(facts: &Facts) -> Option<Finding> {
                 "writes are committed without zone {zone}{since}: new writes are stored in only \
                  one zone"
             ),
-            "restore the zone; see runbook.md, zone-not-counted-on",
+            Remedy::from("restore the zone").see("runbook.md", "zone-not-counted-on"),
         )),
         Mode::Recovering(zone) => Some(warning(
             "recovering",
             format!("zone {zone} is catching up{since}, and is not in sync yet"),
-            "wait; if this takes minutes, see runbook.md, zone-not-counted-on",
+            Remedy::from("wait, and investigate if this takes minutes")
+                .see("runbook.md", "zone-not-counted-on"),
         )),
     }
 }
@@ -446,7 +423,9 @@ fn topology(facts: &Facts) -> Vec<Finding> {
                 "zone {zone} has one voter, node {}: restarting it takes the zone out of sync",
                 only.id
             );
-            found.push(note("lone-voter", text, "add a second data node to the zone"));
+            found.push(
+                note("lone-voter", text, "add a second data node to the zone").with_node(only.id),
+            );
         }
     }
     found
@@ -527,8 +506,8 @@ fn secret_keys(facts: &Facts) -> Vec<Finding> {
             return warning("secret-key-expires", text, hint);
         }
         let text = format!("{id} was due for destruction at {due}, but secrets still use it");
-        let hint =
-            format!("`twinkeep key describe {id}` names them; see runbook.md, key-held-by-secrets");
+        let hint = Remedy::from(format!("`twinkeep key describe {id}` names them"))
+            .see("runbook.md", "key-held-by-secrets");
         warning("key-held-by-secrets", text, hint)
     };
     own.iter().flat_map(|own| &own.secret_keys_due).map(finding).collect()
@@ -537,19 +516,25 @@ fn secret_keys(facts: &Facts) -> Vec<Finding> {
 fn instances(facts: &Facts) -> Vec<Finding> {
     let own =
         facts.nodes.iter().filter_map(|node| node.own.as_ref()).max_by_key(|own| own.is_fresh);
-    let finding = |v1::InstanceWarning { name, expires_unix_ms, quota, used, limit }: &v1::InstanceWarning| {
-        let (end, renew) = (time(*expires_unix_ms), format!("run `twinkeep instance renew {name} --months N`"));
-        match quota.as_str() {
-            "" if expires_unix_ms / 1000 <= facts.now_unix => warning("instance-expired", format!("instance {name} expired at {end} and refuses calls"), renew),
-            "" => warning("instance-expires", format!("instance {name} expires at {end}"), renew),
-            _ => {
-                let level = if used * 10 >= limit * 9 { warning } else { note };
-                let text = format!("instance {name} uses {used} of its quota of {limit} {quota}");
-                level("quota-high", text, format!("raise it with `twinkeep instance upgrade {name} --{quota} N`"))
-            }
-        }
-    };
-    own.iter().flat_map(|own| &own.instance_warnings).map(finding).collect()
+    let warnings = own.iter().flat_map(|own| &own.instance_warnings);
+    warnings.map(|found| instance(found, facts.now_unix).with_instances([&found.name])).collect()
+}
+
+fn instance(found: &v1::InstanceWarning, now_unix: u64) -> Finding {
+    let v1::InstanceWarning { name, expires_unix_ms, quota, used, limit } = found;
+    if !quota.is_empty() {
+        let level = if used * 10 >= limit * 9 { warning } else { note };
+        let text = format!("instance {name} uses {used} of its quota of {limit} {quota}");
+        let raise = format!("raise it with `twinkeep instance upgrade {name} --{quota} N`");
+        return level("quota-high", text, raise);
+    }
+    let end = time(*expires_unix_ms);
+    let renew = format!("run `twinkeep instance renew {name} --months N`");
+    if expires_unix_ms / 1000 <= now_unix {
+        let text = format!("instance {name} expired at {end} and refuses calls");
+        return warning("instance-expired", text, renew);
+    }
+    warning("instance-expires", format!("instance {name} expires at {end}"), renew)
 }
 
 /// Returns for each pair of nodes the smallest of what either read of the other: one reading may have met a pause.
@@ -604,7 +589,7 @@ fn versions(facts: &Facts) -> Vec<Finding> {
 }
 
 fn certificate(certificate: &Certificate, node: Option<u64>, now_unix: u64) -> Option<Finding> {
-    let Certificate { whose, not_after_unix, notice_days, hint } = certificate;
+    let Certificate { whose, not_after_unix, notice_days, hint, instance } = certificate;
     let left = not_after_unix.saturating_sub(now_unix);
     if left >= notice_days * DAY_S {
         return None;
@@ -615,7 +600,7 @@ fn certificate(certificate: &Certificate, node: Option<u64>, now_unix: u64) -> O
         0 => format!("{whose}{of} has expired: {end}"),
         left => format!("{whose}{of} expires in {} days: {end}", left / DAY_S),
     };
-    Some(warning("certificate-ends", text, *hint))
+    Some(warning("certificate-ends", text, hint.clone()).with_node(node).with_instances(instance))
 }
 
 fn operators(facts: &Facts) -> Option<Finding> {

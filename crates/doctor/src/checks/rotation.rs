@@ -3,7 +3,7 @@
 use twinkeep_client::v1::RotationProblem;
 
 use super::super::facts::Facts;
-use super::{Finding, warning};
+use super::{Finding, Remedy, warning};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let reports = facts.nodes.iter().filter_map(|node| node.own.as_ref());
@@ -25,6 +25,10 @@ fn finding(problem: &RotationProblem) -> Option<Finding> {
         named if named < *count => format!(", including {}", secrets.join(", ")),
         _ => format!(": {}", secrets.join(", ")),
     };
-    let hint = format!("`twinkeep secret describe NAME` shows the cause; see runbook.md, {code}");
-    Some(warning(code, format!("rotation is {kind} for {count} {noun}{which}"), hint))
+    let hint =
+        Remedy::from("`twinkeep secret describe NAME` shows the cause").see("runbook.md", code);
+    Some(
+        warning(code, format!("rotation is {kind} for {count} {noun}{which}"), hint)
+            .with_instances(instance_ids),
+    )
 }

@@ -41,14 +41,11 @@ fn finding(key: &str, reports: &[Report<'_>], has_dns: bool) -> Option<Finding> 
         _ => (Level::Note, ""),
     };
     let reload = if key.starts_with("outbound.") { "send SIGHUP to" } else { "restart" };
-    Some(Finding {
-        level,
-        code: "config-differs",
-        text: format!("the data nodes differ in {key} ({difference}){effect}"),
-        hint: format!(
-            "to make them agree, edit twinkeepd.toml and the cluster file, then {reload} each changed node"
-        ),
-    })
+    let text = format!("the data nodes differ in {key} ({difference}){effect}");
+    let remedy = format!(
+        "to make them agree, edit twinkeepd.toml and the cluster file, then {reload} each changed node"
+    );
+    Some(Finding::new(level, "config-differs", text, remedy.into()))
 }
 
 /// Describes the values that only some nodes have.

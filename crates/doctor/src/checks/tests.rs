@@ -63,7 +63,13 @@ fn own() -> NodeReport {
 
 fn end(whose: &str, days: u64, notice_days: u64) -> Certificate {
     let not_after_unix = NOW + days * DAY_S;
-    Certificate { whose: whose.to_owned(), not_after_unix, notice_days, hint: "renew it" }
+    Certificate {
+        whose: whose.to_owned(),
+        not_after_unix,
+        notice_days,
+        hint: "renew it".into(),
+        instance: None,
+    }
 }
 
 fn data(id: u64, zone: &str) -> Node {
@@ -648,4 +654,24 @@ fn callers_without_a_default_instance_are_named_in_a_note() {
     own.callers_without_default_instance = vec!["billing".to_owned(), "shop".to_owned()];
     let found = findings(&facts).into_iter().find(|one| one.code == "no-default-instance").unwrap();
     assert!(found.level == Level::Note && found.text.ends_with(": billing, shop"), "{found:?}");
+}
+
+#[test]
+fn findings_name_their_node_and_instance_in_fields() {
+    let mut nodes = two_two_one();
+    let own = nodes[0].own.as_mut().unwrap();
+    let (instance_id, problem) = ("kst-1".to_owned(), "timeout".to_owned());
+    own.external_problems.push(v1::ExternalProblem { instance_id, problem });
+    nodes[1].own.as_mut().unwrap().is_sealed = true;
+    nodes[3].is_up = Some(false);
+    nodes[3].own = None;
+    let all = findings(&facts(nodes));
+    let find = |code| all.iter().find(|finding| finding.code == code).unwrap();
+
+    let external = find("external-proxy-down");
+    assert_eq!(external.text, "node 1 cannot use an endpoint of kst-1: timeout");
+    assert_eq!(external.instances, ["kst-1"]);
+    assert_eq!(external.parts.remedy.reference, Some(("runbook.md", "external-proxy-down")));
+    let nodes = ["external-proxy-down", "node-sealed", "dead-voter"].map(|code| find(code).node);
+    assert_eq!(nodes, [Some(1), Some(2), Some(4)]);
 }

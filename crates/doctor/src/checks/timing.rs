@@ -22,9 +22,9 @@ fn pending_restart(facts: &Facts, node: &Node) -> Option<Finding> {
     let running = running_profile(facts, node).filter(|running| *running != wanted)?;
     Some(warning(
         "timing-restart",
-        format!("node {id} still runs the {running} timing profile, but the cluster's is {wanted}"),
+        format!("still runs the {running} timing profile, but the cluster's is {wanted}"),
         "restart the node; with several, wait until each is unsealed before restarting the next",
-    ))
+    ).with_subject(id))
 }
 
 /// Returns the profile that a node runs. A witness is known only by its peers' reports.
@@ -57,7 +57,7 @@ fn slow_links(facts: &Facts) -> Vec<Finding> {
             us / 1000,
             limit.as_millis()
         );
-        warning("slow-link", text, &remedy)
+        warning("slow-link", text, remedy.as_str())
     })
     .collect()
 }

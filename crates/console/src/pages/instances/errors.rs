@@ -5,15 +5,20 @@ use twinkeep_client::v1::ErrorReason;
 use crate::problem::Problem;
 use crate::view::sentence;
 
-/// Spells out the PKCS#11 codes of a login, and drops advice to run `twinkeep instance`.
-pub(crate) fn plain(error: &str) -> String {
+/// Explains the PKCS#11 return code of a refused login, if `error` has one.
+pub(crate) fn login_problem(error: &str) -> Option<&'static str> {
     let logins = [
         ("CKR_PIN_LOCKED", t!("hsm-locked")),
         ("CKR_PIN_EXPIRED", t!("hsm-expired")),
         ("CKR_PIN_", t!("hsm-wrong-password")),
     ];
-    if let Some((_, message)) = logins.iter().find(|(code, _)| error.contains(code)) {
-        return (*message).to_owned();
+    logins.into_iter().find(|(code, _)| error.contains(code)).map(|(_, message)| message)
+}
+
+/// Spells out the PKCS#11 codes of a login, and drops advice to run `twinkeep instance`.
+pub(crate) fn plain(error: &str) -> String {
+    if let Some(message) = login_problem(error) {
+        return message.to_owned();
     }
     let mut clauses = error.split("; ");
     let cause = clauses.next().into_iter();

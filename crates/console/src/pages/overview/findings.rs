@@ -4,11 +4,14 @@ use twinkeep_client::v1::{self, InstanceState, InstanceType};
 
 use crate::health::{Backup, Finding, Health};
 use crate::pages::help;
-use crate::pages::instances::errors::plain;
+use crate::pages::instances::errors::{login_problem, plain};
 use crate::view::{Action, Advice, Block, Card, Tone, sentence, url, words};
 
 /// Findings that only follow from `all-sealed`.
 const EFFECTS_OF_SEALING: [&str; 2] = ["node-sealed", "state-old"];
+/// Findings whose remedy is a form on the instance's page.
+const FIXED_AT_INSTANCE: [&str; 4] =
+    ["hsm-disconnected", "instance-expired", "instance-expires", "quota-high"];
 /// Links to instances in one entry.
 const LINKS_MAX: usize = 5;
 
@@ -30,17 +33,17 @@ pub(super) fn cards(health: &Health, instances: &[v1::Instance]) -> (Card, Optio
 
 /// Adds the warnings that `doctor` leaves out, because they would change its exit code.
 fn collected(health: &Health, instances: &[v1::Instance]) -> Vec<Finding> {
-    let warning = |code, text| Finding { code, is_warning: true, text, remedy: String::new() };
+    let warning =
+        |code, statement| Finding { code, is_warning: true, statement, ..Finding::default() };
     let mut all = health.findings.clone();
     if all.iter().any(|one| one.code == "all-sealed") {
         all.retain(|one| !EFFECTS_OF_SEALING.contains(&one.code));
     }
     for one in instances {
         if one.r#type() == InstanceType::External && one.state() == InstanceState::Disabled {
-            all.push(warning(
-                "external-disconnected",
-                t!("findings-unusable", name = one.instance_id),
-            ));
+            let statement = t!("findings-unusable", name = one.instance_id);
+            let instances = vec![one.instance_id.clone()];
+            all.push(Finding { instances, ..warning("external-disconnected", statement) });
         }
     }
     if matches!(health.backup, Backup::Unscheduled) {
@@ -64,11 +67,10 @@ fn grouped<K: PartialEq, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<
 
 /// Describes findings that have the same code.
 fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
-    let Finding { code, is_warning, remedy, .. } = kind[0];
+    let Finding { code, is_warning, reference, .. } = kind[0];
     let is_named = |one: &&v1::Instance| {
-        let start = format!("instance {} ", one.name);
-        kind.iter()
-            .any(|found| found.text.contains(&one.instance_id) || found.text.starts_with(&start))
+        let mut affected = kind.iter().flat_map(|found| &found.instances);
+        affected.any(|given| *given == one.instance_id || *given == one.name)
     };
     let named: Vec<_> = instances.iter().filter(is_named).collect();
     let open = |one: &&v1::Instance| {
@@ -76,27 +78,19 @@ fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
         Action::link(t!("findings-open", name = one.name), href)
     };
     let mut actions: Vec<_> = named.iter().take(LINKS_MAX).map(open).chain(page(code)).collect();
-    let explained = |text: &String| match text.split_once(": ") {
-        Some((subject, cause)) if cause.contains("CKR_PIN_") => {
-            format!("{} {}", sentence(subject), plain(cause))
-        }
-        _ => plain(text),
-    };
-    let mut lines: Vec<_> = merged(kind).iter().map(explained).collect();
-    let has_form = |remedy: &str| {
-        code.ends_with("-sealed") || (!named.is_empty() && remedy.contains("`twinkeep instance "))
-    };
-    let remedies = grouped(kind.iter().map(|one| (help::split(&one.remedy).0, ())));
-    lines.extend(remedies.iter().filter(|one| !has_form(one.0)).map(|one| sentence(one.0)));
-    actions.extend(help::split(remedy).1.or_else(|| help::runbook(topic(code))));
+    let mut lines = merged(kind);
+    let has_form = matches!(*code, "all-sealed" | "node-sealed")
+        || (!named.is_empty() && FIXED_AT_INSTANCE.contains(code));
+    if !has_form {
+        let distinct = grouped(kind.iter().map(|one| (one.action.as_str(), ())));
+        lines.extend(distinct.iter().map(|(action, _)| sentence(action)));
+    }
+    let referenced = reference.and_then(|(page, section)| help::link(page, section));
+    actions.extend(referenced.or_else(|| help::link("runbook.md", topic(code))));
     let readable = |line: &String| {
-        let line = line
-            .replace(" voters ", " voting nodes ")
-            .replace("a voter", "a voting node")
-            .replace("one voter", "one voting node");
-        named
-            .iter()
-            .fold(line, |line, one| line.replace(&one.instance_id, &format!("`{}`", one.name)))
+        named.iter().fold(line.clone(), |line, one| {
+            line.replace(&one.instance_id, &format!("`{}`", one.name))
+        })
     };
     Advice {
         is_warning: *is_warning,
@@ -106,20 +100,20 @@ fn advice(kind: &[&Finding], instances: &[v1::Instance]) -> Advice {
     }
 }
 
-/// Joins texts that differ only in their leading `node N`. The doctor's texts are English.
+/// Returns one line for the findings that differ only in their node. The doctor's texts are English.
 fn merged(kind: &[&Finding]) -> Vec<String> {
-    let parts = kind.iter().map(|one| {
-        match one.text.strip_prefix("node ").and_then(|rest| rest.split_once(' ')) {
-            Some((id, rest)) if id.parse::<u64>().is_ok() => (rest, id),
-            _ => (one.text.as_str(), ""),
-        }
-    });
-    let line = |(rest, mut ids): (&str, Vec<&str>)| {
+    let parts = kind.iter().map(|one| ((&one.statement, &one.detail), one.subject));
+    let line = |((statement, detail), nodes): ((&String, &String), Vec<Option<u64>>)| {
+        let mut ids: Vec<_> = nodes.iter().flatten().map(u64::to_string).collect();
         ids.dedup();
-        match ids[..] {
-            [""] => rest.to_owned(),
-            [id] => format!("node {id} {rest}"),
-            _ => format!("each of nodes {} {rest}", ids.join(", ")),
+        let start = match &ids[..] {
+            [] => statement.clone(),
+            [id] => format!("node {id} {statement}"),
+            _ => format!("each of nodes {} {statement}", ids.join(", ")),
+        };
+        match login_problem(detail) {
+            Some(problem) => format!("{} {problem}", sentence(&start)),
+            None => plain(&(start + detail)),
         }
     };
     grouped(parts).into_iter().map(line).collect()
@@ -161,8 +155,11 @@ mod tests {
         let [one, two] = [1, 2].map(|node| Finding {
             code: "hsm-down",
             is_warning: true,
-            text: format!("node {node} cannot reach the HSM of kst-1"),
-            remedy: "see runbook.md, hsm-down".to_owned(),
+            instances: vec!["kst-1".to_owned()],
+            subject: Some(node),
+            statement: "cannot reach the HSM of kst-1".to_owned(),
+            reference: Some(("runbook.md", "hsm-down")),
+            ..Finding::default()
         });
         let instance =
             v1::Instance { instance_id: "kst-1".into(), name: "pay".into(), ..Default::default() };
@@ -174,5 +171,33 @@ mod tests {
             links,
             ["instances/view?instance=kst-1", "help?page=runbook.md&section=hsm-down"]
         );
+    }
+
+    #[test]
+    fn links_and_remedies_follow_the_fields_and_not_the_wording() {
+        let instances = [v1::Instance {
+            instance_id: "kst-1".into(),
+            name: "pay".into(),
+            ..Default::default()
+        }];
+        let finding = |instances: &[&str], statement: &str| Finding {
+            code: "hsm-disconnected",
+            instances: instances.iter().map(|one| (*one).to_owned()).collect(),
+            statement: statement.to_owned(),
+            action: "reconnect it".to_owned(),
+            ..Finding::default()
+        };
+        let has_link = |advice: &Advice| {
+            advice.actions.iter().any(|one| one.href == "instances/view?instance=kst-1")
+        };
+
+        let detail = ": C_Login CKR_PIN_LOCKED".to_owned();
+        let by_name = advice(&[&Finding { detail, ..finding(&["pay"], "reworded") }], &instances);
+        assert!(has_link(&by_name));
+        assert_eq!(by_name.lines, [format!("Reworded. {}", t!("hsm-locked"))]);
+
+        let mentioned = advice(&[&finding(&[], "instance pay is kst-1")], &instances);
+        assert!(!has_link(&mentioned));
+        assert_eq!(mentioned.lines, ["Instance pay is kst-1.", "Reconnect it."]);
     }
 }

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
+use twinkeep_doctor::Remedy;
 use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
 use twinkeep_pki::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
@@ -192,7 +193,9 @@ fn security_domain(said: &v1::DescribeHsmResponse) -> Option<Certificate> {
         not_after_unix: said.cluster.as_ref()?.security_domain.as_ref()?.not_after_unix_ms / 1000,
         notice_days: DOMAIN_NOTICE_DAYS,
         hint: "renew it following the HSM vendor's instructions, then run `twinkeep instance hsm \
-             reconnect --security-domain`",
+             reconnect --security-domain`"
+            .into(),
+        instance: said.instance.as_ref().map(|instance| instance.instance_id.clone()),
     })
 }
 
@@ -226,14 +229,17 @@ fn renewed_certificate(certificate: &v1::CertificateEnd) -> Certificate {
         whose: format!("the {} certificate", certificate.kind),
         not_after_unix: certificate.not_after_unix_s,
         notice_days: RENEWED_NOTICE_DAYS,
+        instance: None,
         hint: match certificate.kind.as_str() {
             "https" => {
                 "replace https.certificate-file and https.key-file, then send the node SIGHUP"
+                    .into()
             }
-            _ => {
+            _ => Remedy::from(
                 "nodes renew this certificate automatically; check the node's logs for the \
-                 failure, and see runbook.md, certificate-ends"
-            }
+             failure",
+            )
+            .see("runbook.md", "certificate-ends"),
         },
     }
 }
@@ -243,8 +249,12 @@ fn ca_certificate(certificate: &v1::CertificateEnd) -> Certificate {
         whose: format!("the CA for {} certificates", certificate.kind),
         not_after_unix: certificate.not_after_unix_s,
         notice_days: CA_NOTICE_DAYS,
-        hint: "all certificates that this CA signed expire with it; replace the CAs with `twinkeep \
-             cluster rotate-ca start`, see runbook.md, ca-ends",
+        instance: None,
+        hint: Remedy::from(
+            "all certificates that this CA signed expire with it; replace the CAs with \
+             `twinkeep cluster rotate-ca start`",
+        )
+        .see("runbook.md", "ca-ends"),
     }
 }
 
@@ -256,8 +266,9 @@ fn admin_certificate(certificate: &v1::AdminCertificateEnd) -> Certificate {
         },
         not_after_unix: certificate.not_after_unix_s,
         notice_days: CALLER_NOTICE_DAYS,
-        hint: "its holder can run `twinkeep access renew-certificate`; see runbook.md, \
-             admin-certificate-ends",
+        instance: None,
+        hint: Remedy::from("its holder can run `twinkeep access renew-certificate`")
+            .see("runbook.md", "admin-certificate-ends"),
     }
 }
 
@@ -275,6 +286,7 @@ fn callers(path: &Path) -> anyhow::Result<Certificate> {
         whose: format!("the caller's certificate {}", path.display()),
         not_after_unix: facts.not_after_unix,
         notice_days: CALLER_NOTICE_DAYS,
-        hint: NEW_CERTIFICATE,
+        instance: None,
+        hint: NEW_CERTIFICATE.into(),
     })
 }

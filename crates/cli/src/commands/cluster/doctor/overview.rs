@@ -21,7 +21,7 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
         nodes: zone.nodes.iter().map(node).collect(),
     });
     let losses = survives.into_iter().map(|one| Loss {
-        what: lost(&one.loss),
+        what: lost(one.lost),
         keys: one.keys && one.without_hsm.is_empty(),
         writes: one.changes,
         durable: one.durable,
@@ -29,8 +29,12 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     let findings = findings.into_iter().map(|one| Finding {
         code: one.code,
         is_warning: one.level == Level::Warning,
-        text: one.text,
-        remedy: one.hint,
+        instances: one.instances,
+        subject: one.parts.subject,
+        statement: one.parts.statement,
+        detail: one.parts.detail,
+        action: one.parts.remedy.action,
+        reference: one.parts.remedy.reference,
     });
     Ok(Health {
         takes_writes,
@@ -51,14 +55,14 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
     })
 }
 
-/// Reads the `loss` of the doctor's JSON output.
-fn lost(loss: &str) -> Lost {
-    match loss.split(' ').collect::<Vec<_>>()[..] {
-        ["node", id] => Lost::Node(id.to_owned()),
-        ["zone", zone] => Lost::Zone(zone.to_owned()),
-        ["zone", zone, ..] => Lost::ZoneAndWitness(zone.to_owned()),
-        [.., "witness"] => Lost::Witness,
-        _ => Lost::AnyNode,
+fn lost(lost: twinkeep_doctor::Lost) -> Lost {
+    use twinkeep_doctor::Lost as Found;
+    match lost {
+        Found::AnyNode => Lost::AnyNode,
+        Found::Node(id) => Lost::Node(id.to_string()),
+        Found::Zone(zone) => Lost::Zone(zone),
+        Found::Witness => Lost::Witness,
+        Found::ZoneAndWitness(zone) => Lost::ZoneAndWitness(zone),
     }
 }
 
