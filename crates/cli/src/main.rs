@@ -163,9 +163,13 @@ async fn main() -> ExitCode {
         .with_env_filter(filter.with_env_var("TWINKEEP_LOG").from_env_lossy())
         .with_writer(std::io::stderr)
         .init();
+    // The errors of these groups name their own list commands.
+    let has_own_lists =
+        matches!(command, Command::Access(_) | Command::AccessPoint(_) | Command::Zone(_));
+    let not_found = (!has_own_lists).then_some(exit::LIST_RESOURCES);
     match run(&context.with_environment(), command).await {
         Ok(code) => code,
-        Err(error) => exit::report(&error),
+        Err(error) => exit::report(&error, not_found),
     }
 }
 

@@ -7,10 +7,12 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use twinkeep_cli_base::service::init::{initialize, save_output};
+use twinkeep_client::{Error, Outcome};
 use twinkeep_core::ca;
 use twinkeep_core::timing::TimingProfile;
 use twinkeep_proto::local::v1::{InitRequest, Operator, Shamir, init_request};
 
+use crate::system::admin_socket;
 use crate::system::interrupt::Interrupts;
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, show};
@@ -61,6 +63,9 @@ pub(crate) struct Init {
     /// version.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     cluster_version: u32,
+    /// Exit with 5 instead of 1 if nothing listens on the socket. For `cluster bootstrap`.
+    #[arg(long, hide = true)]
+    retryable: bool,
 }
 
 fn operator(text: &str) -> Result<Operator, String> {
@@ -97,6 +102,14 @@ impl Init {
                  for each"
             ))
             .into());
+        }
+        if self.retryable
+            && let Err(error) = admin_socket::connect(&self.socket).await
+        {
+            let message = format!("{error:#}");
+            return Err(
+                Error::Unavailable { message, attempts: 1, outcome: Outcome::NotDone }.into()
+            );
         }
         let request = InitRequest {
             admin: self.admin.clone(),

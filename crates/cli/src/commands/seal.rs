@@ -104,7 +104,7 @@ impl Unseal {
         };
         let unsealed = report(context, each(&client, &nodes, call).await?);
         let unsealed = advise(unsealed, is_not_pinned, NOT_PINNED);
-        advise(unsealed, is_connection_refused, CONNECTION_REFUSED)
+        advise(unsealed, is_not_connected, NOT_CONNECTED)
     }
 }
 
@@ -134,18 +134,22 @@ fn is_unpinned_endpoint(error: &twinkeep_client::Error) -> bool {
     matches!(error, CertificateRefused { refusal, .. } if refusal.fault == Fault::NotPinned)
 }
 
-/// What to do about a node that opens no endpoint.
-const CONNECTION_REFUSED: Advice = Advice {
-    what: "nothing is listening at this address",
-    hint: "if the node just started, retry in a few seconds. Otherwise it is not running, or it is \
-         sealed and has no valid endpoint certificate; in that case run `twinkeep unseal --socket \
-         <data directory>/admin.sock` on its host, as its user",
+/// The advice for a node that accepts no connection.
+const NOT_CONNECTED: Advice = Advice {
+    what: "no node accepts connections at this address",
+    hint: "check the address. If the node just started, retry in a few seconds. Otherwise it is not \
+         running, or it is sealed and has no valid endpoint certificate; in that case run `twinkeep \
+         unseal --socket <data directory>/admin.sock` on its host, as its user",
 };
 
-/// Whether a node was not there to be called. A sealed node may open no endpoint and wait on its socket.
-fn is_connection_refused(error: &anyhow::Error) -> bool {
-    let called = error.chain().find_map(|cause| cause.downcast_ref::<twinkeep_client::Error>());
-    matches!(called, Some(twinkeep_client::Error::Unavailable { message, .. }) if message.contains("refused"))
+/// Whether the call never reached a node. A node that responds gives a reason.
+fn is_not_connected(error: &anyhow::Error) -> bool {
+    use twinkeep_client::{Error, Outcome};
+    let called = error.chain().find_map(|cause| cause.downcast_ref::<Error>());
+    called.is_some_and(|error| {
+        matches!(error, Error::Unavailable { outcome: Outcome::NotDone, .. })
+            && error.reason().is_none()
+    })
 }
 
 /// Gives the secret to the node behind a socket.
@@ -347,7 +351,21 @@ fn read_secret(path: Option<PathBuf>) -> anyhow::Result<Secret> {
 
 #[cfg(test)]
 mod tests {
+    use twinkeep_client::{Error, Outcome};
+
     use super::*;
+
+    #[test]
+    fn socket_is_suggested_only_if_no_node_was_reached() {
+        let suggests = |message: &str, outcome| {
+            is_not_connected(
+                &Error::Unavailable { message: message.to_owned(), attempts: 1, outcome }.into(),
+            )
+        };
+        assert!(suggests("any wording of the operating system", Outcome::NotDone));
+        assert!(!suggests("the HSM refused the login [HSM_UNAVAILABLE]", Outcome::NotDone));
+        assert!(!suggests("the stream was refused", Outcome::Unknown));
+    }
 
     #[test]
     fn each_node_is_listed_once_and_no_unsealed_node_is_hidden() {
@@ -384,15 +402,6 @@ mod tests {
     fn unreachable_node_is_distinguished_from_a_refusal() {
         assert!(is_unreachable(&refused("nobody answers").context("not every node did it")));
         assert!(!is_unreachable(&twinkeep_client::Error::Denied("no role".to_owned()).into()));
-    }
-
-    #[test]
-    fn refused_connection_leads_to_the_socket() {
-        assert!(is_connection_refused(
-            &refused("tcp connect error: Connection refused").context("x")
-        ));
-        assert!(!is_connection_refused(&refused("the node is sealed")));
-        assert!(!is_connection_refused(&anyhow::anyhow!("refused")));
     }
 
     #[test]

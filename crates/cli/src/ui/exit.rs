@@ -12,6 +12,11 @@ pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate w
      development cluster add `--as admin`. If no admin is left, see `twinkeep recover admin-order \
      --help`";
 
+/// The hint for a resource that was not found.
+pub(crate) const LIST_RESOURCES: &str = "list resources with `twinkeep key list`, `twinkeep secret list`, `twinkeep instance list`, \
+     `twinkeep network vswitch list`, `twinkeep database list`, `twinkeep cluster members` or \
+     `twinkeep zone list`";
+
 /// An error context: what failed, and a hint that only the call site knows.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Advice {
@@ -50,14 +55,15 @@ impl fmt::Display for NotStarted {
 }
 
 /// Prints an error, what to do about it, and returns the exit code; see the table in `main.rs`.
-pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
+/// `not_found` is the command's hint for a missing resource.
+pub(crate) fn report(error: &anyhow::Error, not_found: Option<&'static str>) -> ExitCode {
     // The reader of a stream has seen enough. Results that decide the exit code ignore a closed pipe instead (`output::show`).
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
     eprintln!("twinkeep: {}", crate::ui::output::plain_lines(&format!("{error:#}")));
-    if let Some(advice) = advice(error) {
-        eprintln!("{advice}");
+    if let Some(hint) = hint(error, not_found) {
+        eprintln!("{hint}");
     }
     ExitCode::from(code(error))
 }
@@ -94,6 +100,13 @@ fn code(error: &anyhow::Error) -> u8 {
         Error::Other { outcome: Outcome::Unknown, .. } => 6,
         _ => 1,
     }
+}
+
+fn hint(error: &anyhow::Error, not_found: Option<&'static str>) -> Option<&'static str> {
+    let is_not_found = |cause: &(dyn std::error::Error + 'static)| {
+        matches!(cause.downcast_ref::<Error>(), Some(Error::NotFound(_)))
+    };
+    advice(error).or(not_found.filter(|_| error.chain().any(is_not_found)))
 }
 
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
@@ -150,12 +163,6 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::RotationState) => {
             "`twinkeep secret describe` shows a secret's rotation, and `twinkeep secret set-rotation` sets it up or removes it"
-        }
-        // The message names its own command.
-        (Some(Error::NotFound(message)), _) if message.contains("see `twinkeep ") => return None,
-        (Some(Error::NotFound(_)), _) => {
-            "list resources with `twinkeep key list`, `twinkeep secret list`, `twinkeep instance list`, `twinkeep network vswitch list`, \
-             `twinkeep database list`, `twinkeep cluster members` or `twinkeep zone list`"
         }
         (Some(error), _) if error.reason() == Some(ErrorReason::InvalidCiphertext) => {
             "pass the complete, unmodified ciphertext, with the key, algorithm and encryption \
@@ -249,6 +256,16 @@ mod tests {
         assert_eq!(advice(&error), Some("use the socket"));
         assert_eq!(format!("{error:#}"), "not unsealed: gone");
         assert_eq!(code(&error), 4);
+    }
+
+    #[test]
+    fn hint_for_a_missing_resource_depends_on_the_command_and_not_on_the_message() {
+        for message in ["gone", "gone; see `twinkeep key list`"] {
+            let error = anyhow::Error::from(Error::NotFound(message.to_owned()));
+            assert_eq!(hint(&error, Some(LIST_RESOURCES)), Some(LIST_RESOURCES));
+            assert_eq!(hint(&error, None), None);
+        }
+        assert_eq!(hint(&anyhow::anyhow!("not found"), Some(LIST_RESOURCES)), None);
     }
 
     #[test]

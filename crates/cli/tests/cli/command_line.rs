@@ -31,6 +31,17 @@ fn without_a_cluster_the_message_says_how_to_get_one() {
 }
 
 #[test]
+fn init_tells_bootstrap_by_its_exit_code_that_the_node_is_not_listening() {
+    let folder = tempfile::tempdir().unwrap();
+    let init = "init --socket admin.sock --out out --operator ann=key --operator bob=key";
+    for (flag, code) in [(" --retryable", 5), ("", 1)] {
+        let line = format!("{init}{flag}");
+        let output = twinkeep(folder.path(), &line.split(' ').collect::<Vec<_>>());
+        assert_eq!(output.status.code(), Some(code), "{}", said(&output));
+    }
+}
+
+#[test]
 fn usage_error_lists_valid_values_and_exits_with_2() {
     let folder = tempfile::tempdir().unwrap();
     let output = twinkeep(folder.path(), &["key", "create", "--spec", "DES"]);

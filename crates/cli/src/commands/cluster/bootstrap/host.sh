@@ -76,7 +76,12 @@ initialize() {
     flock 9
     if [ ! -e "$data/identity.toml" ]; then
         as_user rm -rf "$staging/out"
-        as_user twinkeep init --socket "$data/admin.sock" --out "$staging/out" "$@" >/dev/null
+        as_user twinkeep init --retryable --socket "$data/admin.sock" --out "$staging/out" "$@" >/dev/null || {
+            status=$?
+            [ "$status" = 5 ] || exit "$status"
+            result not-listening </dev/null
+            return
+        }
     fi
     for file in "$data/identity.toml" "$staging"/out/*; do
         [ ! -f "$file" ] || as_user cat "$file" | result "${file##*/}"

@@ -41,7 +41,7 @@ pub(super) async fn initialize(
         let arguments: Vec<_> =
             [&staging].into_iter().chain(&options).map(String::as_str).collect();
         let attempt = async || match host.run("initialize", &arguments).await {
-            Err(error) if format!("{error:#}").contains("cannot reach the node") => {
+            Ok(results) if results.get("not-listening").is_some() => {
                 anyhow::bail!("it is not listening on admin.sock")
             }
             finished => Ok(finished),
