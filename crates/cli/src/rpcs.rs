@@ -7,7 +7,7 @@ use twinkeep_proto::v1::method;
 enum Invocation {
     /// By this command.
     Command(&'static str),
-    /// Not at all, for this reason.
+    /// No command makes this call, for the given reason.
     #[expect(dead_code, reason = "the reason is for who reads the table")]
     Exempt(&'static str),
 }

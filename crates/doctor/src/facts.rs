@@ -14,13 +14,13 @@ pub struct Facts {
     pub nodes: Vec<Node>,
     /// The replication mode.
     pub mode: Mode,
-    /// Since when the mode holds, in words; empty before the first change.
+    /// When the mode began; empty before the first change.
     pub mode_since: String,
     /// The zone that should have the leader.
     pub preferred_zone: Option<String>,
     /// The zone that must not have the leader.
     pub drained_zone: Option<String>,
-    /// Since when it is drained, in words.
+    /// When the zone was drained.
     pub drained_since: String,
     /// The zone that may hold a majority of the voters.
     pub majority_zone: Option<String>,
@@ -90,7 +90,7 @@ pub struct Node {
     pub own: Option<NodeReport>,
 }
 
-/// What a node says of itself, and of its peers.
+/// A node's report on itself and its peers.
 #[derive(Debug, Clone)]
 pub struct NodeReport {
     /// Whether the node is sealed.
@@ -188,20 +188,20 @@ pub struct Peer {
     pub clock_ahead_ms: i64,
     /// The peer's software version.
     pub version: String,
-    /// What it said of its machine; a witness alone does.
+    /// The peer's disk and certificate. Only a witness reports them this way.
     pub machine: Option<Machine>,
 }
 
 /// A certificate and its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// Whose, in words: `the node certificate`, `the authority of callers`.
+    /// Names the certificate, such as `the node certificate`.
     pub whose: String,
     /// Last second of its validity, unix seconds.
     pub not_after_unix: u64,
     /// How long before its end something has to be done, in days.
     pub notice_days: u64,
-    /// What has to be done.
+    /// The remedy.
     pub hint: Remedy,
     /// The id of the hardware instance, for a security domain's certificate.
     pub instance: Option<String>,

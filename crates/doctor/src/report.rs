@@ -10,7 +10,7 @@ use crate::facts::Facts;
 use crate::finding::{Finding, Level};
 use crate::tolerance::{Tolerance, tolerances};
 
-/// What the doctor says.
+/// The findings and the fault tolerance of a cluster.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// Whether there is no warning.

@@ -26,7 +26,7 @@ pub struct Tolerance {
     pub without_hsm: BTreeSet<String>,
     /// Whether nothing is lost that was acknowledged.
     pub durable: bool,
-    /// All that in one sentence.
+    /// A one-sentence summary.
     pub sentence: String,
 }
 

@@ -34,7 +34,7 @@ pub async fn order(
     Ok((OrderFile::new(order, csr_pem)?, approvals_min))
 }
 
-/// Has the node of an approved order admitted.
+/// Submits an approved order, which admits its node.
 pub async fn admit(
     client: &Client,
     file: &OrderFile,
@@ -70,7 +70,7 @@ pub async fn admit(
     Ok(idempotent::send(|| client.admit_node(request.clone())).await?)
 }
 
-/// Asks the cluster who it is and how many approvals an admission needs.
+/// Returns the cluster's id, its incarnation and its approval threshold.
 async fn identity_of(client: &Client) -> anyhow::Result<(ClusterId, Incarnation, u32)> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
     let cluster =

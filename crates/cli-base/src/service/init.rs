@@ -108,9 +108,9 @@ pub fn save_output(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 
 /// Why initialization was not confirmed.
 enum InitError {
-    /// It has not.
+    /// The cluster was not initialized.
     Refused(String),
-    /// It may have.
+    /// The cluster may have been initialized.
     Unknown(anyhow::Error),
 }
 

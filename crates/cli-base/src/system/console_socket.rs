@@ -20,7 +20,7 @@ const STOP: u8 = b'S';
 const RESPONSE_BYTES_MAX: u64 = 1024;
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Where to sign in.
+/// A sign-in link.
 #[derive(Serialize)]
 pub struct Link {
     /// The URL, with a one-time code for a personal console.

@@ -15,7 +15,7 @@ pub struct Interrupts(Signals);
 pub enum Stop {
     /// A signal came, with this number.
     Signal(i32),
-    /// It failed.
+    /// The work failed.
     Failed(anyhow::Error),
 }
 
@@ -50,7 +50,7 @@ impl Interrupts {
         }
     }
 
-    /// Does work to its end, unless a signal comes first; the work is dropped then.
+    /// Runs `work`, and cancels it on a signal.
     pub async fn unless<T>(
         &mut self,
         work: impl Future<Output = anyhow::Result<T>>,

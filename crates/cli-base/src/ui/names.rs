@@ -16,9 +16,9 @@ const ALIASES: [(&str, &str, &str); 8] = [
 
 /// An enum of the protocol with its prefix.
 pub trait Named: Sized + Copy + TryFrom<i32> + 'static {
-    /// What the protocol's names open with.
+    /// The prefix of the protobuf names.
     const PREFIX: &'static str;
-    /// What it is, for a person.
+    /// The enum's name in error messages.
     const WHAT: &'static str;
 
     /// Returns the value of a protocol name.

@@ -34,7 +34,7 @@ impl Format {
     }
 }
 
-/// Something that can be shown to people.
+/// A command's result, which has a table form.
 pub trait Show: Serialize {
     /// Whether [`Self::table`] writes colours. It then has to escape what it shows by itself.
     const STYLED: bool = false;
@@ -119,7 +119,7 @@ pub fn safe_json(json: &str) -> String {
     out
 }
 
-/// What a command did, in words, where there is nothing else to say.
+/// A result that is only a message.
 #[derive(Debug, Serialize)]
 pub struct Said {
     message: String,
@@ -222,7 +222,7 @@ pub fn duration(seconds: u64) -> String {
     }
 }
 
-/// Where bytes go.
+/// The `--out` option.
 #[derive(Debug, clap::Args)]
 pub struct Sink {
     /// Output file instead of standard output (`-`). An existing file is replaced.

@@ -74,7 +74,7 @@ enum Standing {
     Learner,
 }
 
-/// What `twinkeepd heal-prepare` says.
+/// The output of `twinkeepd heal-prepare`.
 #[derive(Debug, Deserialize)]
 struct Prepared {
     /// Absent where the files do not tell any more.
@@ -127,7 +127,7 @@ impl Heal {
         said(context.format(), format!("healed: node {node_id} replaced the old node and {does}"))
     }
 
-    /// Has a new node admitted and the old one removed, and starts the new one. Returns its id.
+    /// Admits a new node, removes the old one, and starts the new one. Returns its id.
     async fn replace(
         &self,
         client: &Client,
@@ -196,7 +196,7 @@ impl Heal {
         }
     }
 
-    /// Has `twinkeepd` work on the node's files, and returns what it printed.
+    /// Runs an offline command of `twinkeepd`, and returns its output.
     fn twinkeepd(&self, command: &str, input: &str) -> anyhow::Result<String> {
         let mut child = Command::new(beside("twinkeepd")?)
             .args([command, "--config"])

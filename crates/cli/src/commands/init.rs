@@ -142,7 +142,7 @@ impl Init {
 #[derive(Debug, Serialize)]
 struct Initialized {
     cluster_id: String,
-    /// Where everything is that only this command shows.
+    /// The directory with the one-time output.
     folder: PathBuf,
 }
 

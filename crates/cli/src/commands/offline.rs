@@ -35,7 +35,7 @@ impl Recovery {
     }
 }
 
-/// Makes operators' keys and approves orders with them.
+/// Generates operator keys and approves orders with them.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Operator {
     /// Generate or read an operator key, and print its public key.

@@ -74,7 +74,7 @@ fn node_key(text: &str) -> Result<SpkiSha256, &'static str> {
 }
 
 impl Unseal {
-    /// Gives each node the secret.
+    /// Sends the share or passphrase to each node.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
         if let Some(socket) = &self.socket {
             return unseal_at(context, socket, read_secret(self.from)?).await;
@@ -108,7 +108,7 @@ impl Unseal {
     }
 }
 
-/// Says what to do about a failure of one kind.
+/// Adds `advice` to an error that matches `is_of_kind`.
 fn advise(
     done: anyhow::Result<()>,
     is_of_kind: fn(&anyhow::Error) -> bool,
@@ -117,7 +117,7 @@ fn advise(
     done.map_err(|error| if is_of_kind(&error) { error.context(advice) } else { error })
 }
 
-/// What to do about an endpoint whose key is not pinned.
+/// The advice for an endpoint whose key is not pinned.
 const NOT_PINNED: Advice = Advice {
     what: "nothing was sent to an endpoint whose key is not pinned",
     hint: "if the node joined after the share was issued, get its key on its host with `openssl \
@@ -152,7 +152,7 @@ fn is_not_connected(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Gives the secret to the node behind a socket.
+/// Sends the share or passphrase over a node's admin socket.
 async fn unseal_at(context: &Context, socket: &Path, given: Secret) -> anyhow::Result<()> {
     let secret = match given.share() {
         Some(share) => unseal_request::Secret::Share(share.to_owned()),

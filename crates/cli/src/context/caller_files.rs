@@ -46,7 +46,7 @@ impl CallerFiles<'_> {
         built.map_err(|error| super::not_built(error, &self.path("pem")))
     }
 
-    /// Makes a client that accepts only nodes with one of these keys.
+    /// Creates a client that accepts only nodes with one of these keys.
     pub(crate) fn pinned_client(
         &self,
         endpoints: Vec<Endpoint>,

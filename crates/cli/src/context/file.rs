@@ -33,9 +33,9 @@ use twinkeep_client::{Builder, Client};
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
-/// What the one cluster of a file without names is called.
+/// The context name of a file that has no named contexts.
 pub(crate) const DEFAULT: &str = "default";
-/// What the development cluster is called; no context of a file may be.
+/// The context name of the development cluster, which a file must not use.
 pub(crate) const DEV: &str = "dev";
 /// Longest name of a context, in bytes.
 const NAME_LEN_MAX: usize = 64;

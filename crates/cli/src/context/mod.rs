@@ -33,10 +33,10 @@ pub(crate) use caller_files::CallerFiles;
 pub(crate) use file::Endpoint;
 use file::{Config, DEV, File};
 
-/// Who calls in a development cluster unless `--as` says otherwise.
+/// The default caller in a development cluster; `--as` overrides it.
 const DEV_CALLER: &str = "app";
 
-/// Where the cluster is, who calls, and how to print.
+/// The global options: the cluster, the caller and the output format.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster and output")]
 pub(crate) struct Context {
@@ -82,7 +82,7 @@ pub(crate) struct Context {
     output: Format,
 }
 
-/// Where a configuration comes from.
+/// The source of a configuration.
 #[derive(Debug)]
 pub(crate) enum Source {
     /// A context of the file.
@@ -134,12 +134,12 @@ impl Context {
         chosen.into_iter().flatten().chain(endpoints).collect()
     }
 
-    /// Makes the client.
+    /// Creates the client.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(self.connect()?.0)
     }
 
-    /// Makes the client, and returns the addresses that were configured.
+    /// Creates the client, and returns the configured addresses.
     pub(crate) fn connect(&self) -> anyhow::Result<(Client, Vec<String>)> {
         self.connect_with(None)
     }
@@ -363,7 +363,7 @@ impl Context {
         })
     }
 
-    /// What the command line says of the cluster.
+    /// The connection settings from the command line.
     pub(crate) fn given(&self) -> Config {
         Config {
             endpoints: self.endpoints.clone(),
@@ -397,7 +397,7 @@ impl Context {
     }
 }
 
-/// Says that a cluster is none that `twinkeep dev up` started here.
+/// Returns the error for a cluster that `twinkeep dev up` did not start here.
 fn not_development(named_by: &str, to_do: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "this command stops processes and works only on a local development cluster, not on the \

@@ -59,7 +59,7 @@ impl Draft {
     pub(crate) async fn finish(self, writer: File) -> anyhow::Result<()> {
         let Self { hidden, target, force } = self;
         let cannot = || format!("cannot write {}", shown(&target));
-        // Not on a thread of its own together with the rest: a call that is dropped here removes the file.
+        // Sync separately from the rename, so that cancellation here still removes the draft.
         writer.sync_all().await.with_context(cannot)?;
         let moved = if force { hidden.persist(&target) } else { hidden.persist_noclobber(&target) };
         match moved {

@@ -7,7 +7,7 @@ use twinkeep_client::v1;
 
 use crate::ui::output::time;
 
-/// What a disable or a revocation has come to.
+/// How far a disable or a revocation has propagated.
 #[derive(Debug, Serialize)]
 pub(crate) struct Effect {
     effective_everywhere: bool,

@@ -30,7 +30,7 @@ impl fmt::Display for Advice {
     }
 }
 
-/// What is wrong with the command itself, where the parser cannot see it.
+/// A usage error that the argument parser cannot detect.
 #[derive(Debug)]
 pub(crate) struct Usage(pub(crate) String);
 

@@ -28,16 +28,16 @@ pub(crate) struct Screen {
     pub(crate) colour: bool,
 }
 
-/// What a piece of text says by its colour. Every one of them is said in words or by a sign as well.
+/// The meaning of a colour. The text or a symbol always conveys it too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Paint {
-    /// As the terminal has it.
+    /// The terminal's default colour.
     Plain,
     /// In the background: frames, addresses.
     Dim,
     /// A heading.
     Bold,
-    /// As it has to be.
+    /// Healthy.
     Good,
     /// The leader.
     Leads,
@@ -65,7 +65,7 @@ impl Screen {
         }
     }
 
-    /// Dresses text in a colour, if the screen has any.
+    /// Colours text, if the screen supports colours.
     pub(crate) fn paint(self, paint: Paint, text: &str) -> String {
         let code = match paint {
             Paint::Plain => return text.to_owned(),

@@ -28,7 +28,7 @@ impl WhenStale {
     }
 }
 
-/// Says a choice in words, or what holds without one.
+/// Describes a choice, or the default without one.
 pub(crate) fn words(when_stale: Option<&v1::WhenStale>, without: &str) -> String {
     match when_stale.and_then(|when_stale| when_stale.choice.as_ref()) {
         Some(Choice::FailClosed(_)) => "not used".to_owned(),

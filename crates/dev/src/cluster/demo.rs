@@ -26,7 +26,7 @@ const PHASE: Duration = Duration::from_secs(10);
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 /// Pause between two keys that are created while the zone is dead.
 const KEY_INTERVAL: Duration = Duration::from_millis(50);
-/// What tells the keys that are created from others.
+/// The description that marks the demo's keys.
 const DESCRIPTION: &str = "a demonstration of a zone loss";
 /// The file that goes through the cluster.
 const FILE_BYTES: usize = 48 * 1024;

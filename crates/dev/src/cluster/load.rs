@@ -16,9 +16,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{self, MissedTickBehavior, interval, sleep, timeout};
 use twinkeep_client::{Client, v1};
 
-/// What applications encrypt.
+/// The applications' payload.
 const PLAINTEXT: [u8; 1024] = [0x5a; 1024];
-/// What is encrypted with a new key, once.
+/// The payload for a new key's first use.
 const FIRST_USE: &[u8] = b"the first use of a key";
 /// Time of one control write, from beginning to end.
 const WRITE_MAX: Duration = Duration::from_secs(5);
@@ -63,15 +63,15 @@ pub(crate) struct Write {
 #[derive(Debug, Clone)]
 pub(crate) struct CreatedKey {
     pub(crate) key_id: String,
-    /// Where it was on disk then.
+    /// The durability when it was acknowledged.
     pub(crate) durability: v1::Durability,
     /// The state that holds it.
     pub(crate) state_index: u64,
-    /// What was encrypted with it at once, or why nothing was.
+    /// The result of the first Encrypt call.
     pub(crate) ciphertext: Result<Bytes, String>,
 }
 
-/// A writer at work.
+/// A running writer.
 #[derive(Debug)]
 pub(crate) struct Writer {
     task: JoinHandle<Vec<Write>>,
@@ -144,7 +144,7 @@ impl Work {
             encrypts = !encrypts;
             let (work, done) = (Arc::clone(&work), done.clone());
             tokio::spawn(async move {
-                // Nobody waits for it after the end.
+                // The receiver is gone if the task was aborted.
                 let _ = done.send(work.call(encrypts, due).await);
             });
         }
@@ -197,7 +197,7 @@ impl Writer {
         matches!(timeout(within, self.last.wait_for(is_after)).await, Ok(Ok(_)))
     }
 
-    /// Ends it after the write that is open.
+    /// Stops the writer after its current write.
     pub(crate) async fn stop(self) -> anyhow::Result<Vec<Write>> {
         drop(self.stop);
         self.task.await.context("the writer exited unexpectedly")

@@ -29,7 +29,7 @@ pub(crate) struct LostZone<'l> {
 }
 
 impl<'l> LostZone<'l> {
-    /// Loses a zone.
+    /// Fails a zone.
     pub(crate) fn inject(layout: &'l Layout, zone: &str, how: LossMode) -> anyhow::Result<Self> {
         let nodes = layout.zone(zone)?;
         let initialized = Instant::now();

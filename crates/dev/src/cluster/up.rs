@@ -86,7 +86,7 @@ pub(crate) async fn up(home: &std::path::Path, settings: Settings) -> anyhow::Re
     Ok(layout)
 }
 
-/// Lets a caller use secrets, which no role does.
+/// Attaches a policy for secrets to a caller, because no role allows them.
 pub(super) async fn allow_secrets(admin: &Client, caller: &str) -> anyhow::Result<()> {
     let target = Some(v1::PolicyTarget { caller: caller.to_owned(), ..Default::default() });
     match admin
@@ -192,7 +192,7 @@ async fn initialize(layout: &Layout) -> anyhow::Result<()> {
         .context("cannot write the cluster's id")
 }
 
-/// Makes the key of an operator.
+/// Generates an operator's key.
 fn operator(layout: &Layout, name: &str) -> anyhow::Result<Operator> {
     let path = layout.path(&format!("{name}.age")).display().to_string();
     let public_key = process::offline(&["operator-key", "--out", &path])?;
@@ -206,7 +206,7 @@ pub(super) fn random_hex() -> anyhow::Result<String> {
     Ok(hex::encode(bytes))
 }
 
-/// Lets a node join and starts it.
+/// Admits a node and starts it.
 pub(crate) async fn join(layout: &Layout, admin: &Client, node: &DevNode) -> anyhow::Result<u64> {
     layout.write_config(node)?;
     let config = layout.folder(node).join("twinkeepd.toml").display().to_string();
@@ -225,7 +225,7 @@ pub(crate) async fn join(layout: &Layout, admin: &Client, node: &DevNode) -> any
     Ok(admitted.node_id)
 }
 
-/// Has each operator approve an order, as people do: with a key file, in a process of its own.
+/// Collects each operator's approval, with a key file and a separate process as in production.
 fn approvals(layout: &Layout, node: &DevNode, order: &OrderFile) -> anyhow::Result<Vec<Approval>> {
     let order_path = layout.folder(node).join("order.toml");
     std::fs::write(&order_path, order.to_text()).context("cannot write an order")?;
@@ -238,7 +238,7 @@ fn approvals(layout: &Layout, node: &DevNode, order: &OrderFile) -> anyhow::Resu
     OPERATORS.into_iter().map(approve).collect()
 }
 
-/// Makes learners voters, as soon as they have caught up.
+/// Promotes learners as soon as they have caught up.
 pub(crate) async fn promote(admin: &Client, node_ids: Vec<u64>) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
@@ -275,7 +275,7 @@ async fn software_instance(admin: &Client) -> anyhow::Result<String> {
     Ok(instance.instance.context("the response has no instance")?.instance_id)
 }
 
-/// Makes the first instance and the first key.
+/// Creates the first instance and the first key.
 async fn seed(layout: &Layout, admin: &Client, backend: Backend) -> anyhow::Result<Seeded> {
     let (instance_id, external_key_id) = match backend {
         Backend::Software => (software_instance(admin).await?, String::new()),
@@ -343,7 +343,7 @@ pub(super) async fn grant_roles(
     Ok(())
 }
 
-/// Makes a caller: a key, a certificate for it, and roles.
+/// Creates a caller with a key, a certificate and roles.
 pub(crate) async fn new_caller(
     layout: &Layout,
     admin: &Client,
@@ -366,7 +366,7 @@ pub(crate) async fn new_caller(
     grant_roles(admin, name, grants).await
 }
 
-/// Makes a client of the cluster for a caller, zone a's nodes first.
+/// Creates a client for a caller in zone a.
 pub(crate) fn client(layout: &Layout, caller: &str) -> anyhow::Result<Client> {
     client_in(layout, caller, "a")
 }
@@ -382,7 +382,7 @@ pub(crate) fn client_in(layout: &Layout, caller: &str, zone: &str) -> anyhow::Re
     Ok(builder_of(layout, caller, data_nodes, zone).build()?)
 }
 
-/// Makes a client that knows some nodes and stays with them, and prefers a zone.
+/// Creates a client that uses only `nodes`, and prefers a zone.
 pub(crate) fn client_of<'a>(
     layout: &Layout,
     caller: &str,

@@ -14,7 +14,7 @@ use crate::layout::Layout;
 /// The description of every key that a drill makes.
 pub(super) const DESCRIPTION: &str = "made by twinkeep drill";
 
-/// What disabling keys one after the other came to.
+/// The result of disabling keys one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Disabled {
     /// The time until the response confirmed that the disable is effective everywhere; `None` if it

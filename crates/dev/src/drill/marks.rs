@@ -21,14 +21,14 @@ pub(super) struct Mark {
     pub(super) kind: Kind,
 }
 
-/// What a mark says by its colour.
+/// The kind of a mark, which sets its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Something was lost, or failed.
+    /// A loss or failure.
     Bad,
-    /// Something works again.
+    /// A recovery.
     Good,
-    /// Something is otherwise than before.
+    /// Any other change.
     Change,
 }
 

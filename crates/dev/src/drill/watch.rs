@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The deadline of one poll.
 const RESPONSE_MAX: Duration = Duration::from_millis(250);
 
-/// What a node says from a moment on.
+/// A node's reported state, and when it began.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) at: Instant,
@@ -27,7 +27,7 @@ pub(super) struct Observation {
     pub(super) state: Option<NodeState>,
 }
 
-/// What a node says.
+/// A node's reported state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct NodeState {
     /// Whether it takes itself for the leader.

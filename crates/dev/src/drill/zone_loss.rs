@@ -67,7 +67,7 @@ pub struct ZoneLoss {
     out: PathBuf,
 }
 
-/// Which zone to lose.
+/// The zone to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum ZoneChoice {
     /// Zone a.
@@ -94,7 +94,7 @@ impl ZoneChoice {
 }
 
 impl ZoneLoss {
-    /// Loses a zone and gets it back.
+    /// Fails a zone and restores it.
     pub(super) async fn run(
         self,
         layout: Layout,
@@ -124,7 +124,7 @@ impl ZoneLoss {
                 progress("interrupted before the measurement finished; nothing was written");
                 Ok(ExitCode::from(u8::try_from(128 + number).unwrap_or(1)))
             }
-            // What came first counts.
+            // Report the first error.
             Err(Stop::Failed(error)) => Err(error),
         }
     }
@@ -161,7 +161,7 @@ fn make_folder(out: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
 }
 
-/// What a drill came to.
+/// The measurements of a drill.
 struct Measured {
     timeline: Timeline,
     /// Keys that were acknowledged and do not work, each with the reason.
@@ -184,7 +184,7 @@ struct LoadedCluster<'l> {
     back: Option<Instant>,
 }
 
-/// What is to be lost.
+/// The planned failure.
 struct Plan {
     zone: &'static str,
     how: LossMode,
@@ -248,7 +248,7 @@ impl<'l> LoadedCluster<'l> {
         })
     }
 
-    /// Loses the zone for its time.
+    /// Fails the zone for the planned time.
     async fn lose(&mut self) -> anyhow::Result<()> {
         sleep(BEFORE).await;
         let Plan { zone, how, lasts, ref leader, .. } = self.plan;
@@ -285,7 +285,7 @@ impl<'l> LoadedCluster<'l> {
         Ok(())
     }
 
-    /// Gets the zone back, if it is lost, and waits until the cluster is healthy.
+    /// Restores the zone if it has failed, and waits until the cluster is healthy.
     async fn restart_nodes(
         &mut self,
         problem: HealthCheck,
@@ -371,7 +371,7 @@ impl<'l> LoadedCluster<'l> {
         Ok(Measured { timeline, lost, disabled })
     }
 
-    /// Ends what still runs and disables the drill's keys.
+    /// Stops the remaining load and disables the drill's keys.
     async fn close(mut self) -> anyhow::Result<()> {
         // The others end by themselves; this one may be making a key.
         if let Some(writer) = self.writer.take() {

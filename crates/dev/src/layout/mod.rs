@@ -166,15 +166,15 @@ pub struct DevNode {
     pub zone: String,
     /// Whether it is the witness.
     pub witness: bool,
-    /// Where callers reach it.
+    /// The gRPC address for callers.
     pub client_address: SocketAddr,
-    /// Where nodes reach it.
+    /// The address for peers.
     pub(crate) peer_address: SocketAddr,
     /// The metrics address; absent in clusters that an older version created.
     pub(crate) metrics_address: Option<SocketAddr>,
     /// Where it serves HTTPS; unused by the witness, and absent in clusters that an older version created.
     pub(crate) https_address: Option<SocketAddr>,
-    /// The same for DNS.
+    /// The DNS address; absent in clusters that an older version created.
     pub(crate) dns_address: Option<SocketAddr>,
 }
 
@@ -227,7 +227,7 @@ impl Layout {
         home: &Path,
         mut settings: Settings,
     ) -> anyhow::Result<(Self, ReservedPorts)> {
-        // It keeps what it is, whatever a later version makes without being asked.
+        // Save the topology explicitly, because a later version may have another default.
         settings.topology = Some(settings.topology());
         let (ports, held) = settings.ports()?;
         let nodes = settings.topology().nodes().into_iter();

@@ -7,7 +7,7 @@ use twinkeep_client::v1;
 use super::super::facts::Facts;
 use super::{Finding, Remedy, note, warning};
 
-/// As the alert `audit-delivery-behind`.
+/// Matches the alert `audit-delivery-behind`.
 const LAG_MAX_S: u64 = 900;
 
 /// A destination, and the nodes at which it has trouble.

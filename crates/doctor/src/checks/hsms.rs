@@ -9,7 +9,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let all = facts.nodes.iter().flat_map(Node::hsms);
     let reasons: BTreeMap<_, _> =
         all.filter_map(|hsm| Some((&hsm.instance, hsm.disconnected.as_ref()?))).collect();
-    // Of a sealed node that is said, and not what follows from it.
+    // A sealed node is reported as sealed, not for its unreachable HSM.
     let serving = facts.nodes.iter().filter(|node| node.serves());
     let down = serving.flat_map(|node| node.hsms().filter_map(|hsm| down(node.id, hsm)));
     reasons.into_iter().map(|(instance, why)| disconnected(instance, why)).chain(down).collect()

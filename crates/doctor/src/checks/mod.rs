@@ -284,7 +284,7 @@ fn disk_findings(id: u64, machine: &Machine, timers: &NodeReport) -> Vec<Finding
     found
 }
 
-/// Says what could be survived and is not, and where nothing may be lost on top.
+/// Reports zones whose loss would stop writes, and states that tolerate no further failure.
 fn slack(facts: &Facts) -> Vec<Finding> {
     let (all, voters_up, majority) = (facts.voters().count(), facts.voters_up(), facts.majority());
     if facts.leader.is_none() || voters_up < majority || !facts.nodes.iter().any(Node::serves) {

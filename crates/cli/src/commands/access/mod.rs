@@ -50,7 +50,7 @@ pub(crate) enum Access {
     Keys(access_keys::Command),
 }
 
-/// Whom to certify.
+/// The arguments for issuing a certificate.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Issue {
     /// The caller's name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.
@@ -68,7 +68,7 @@ pub(crate) struct Issue {
     days: u64,
 }
 
-/// Which role, for whom and where.
+/// The role to grant, its caller and its scope.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Change {
     /// The caller's name.
@@ -80,7 +80,7 @@ pub(crate) struct Change {
     scope: Scope,
 }
 
-/// Which roles to revoke, from whom and where.
+/// The roles to revoke, their caller and their scope.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Revoke {
     /// The caller's name.
@@ -96,7 +96,7 @@ pub(crate) struct Revoke {
     all: bool,
 }
 
-/// Where roles apply; the whole cluster without an option.
+/// The scope of roles; by default the whole cluster.
 #[derive(Debug, clap::Args)]
 struct Scope {
     /// Limit the roles to an instance, by id or name.
@@ -383,14 +383,14 @@ async fn all(client: &Client) -> anyhow::Result<Vec<v1::RoleBinding>> {
 #[derive(Debug, Serialize)]
 struct Bindings {
     bindings: Vec<Binding>,
-    /// Where a change was on disk when it was acknowledged.
+    /// The durability of the change when it was acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     durability: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     revoked: Option<Revoked>,
 }
 
-/// What a revocation has come to.
+/// The result of a revocation.
 #[derive(Debug, Serialize)]
 struct Revoked {
     /// Whether anything was taken; `null` if that is not known.

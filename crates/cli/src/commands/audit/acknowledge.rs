@@ -137,7 +137,7 @@ fn describe(lost: &LostNode) -> String {
     }
 }
 
-/// Has the cluster sign, and checks that verification will accept the document.
+/// Requests the cluster's signature, and checks that verification will accept the document.
 async fn sign(
     client: &Client,
     lost: &LostNode,

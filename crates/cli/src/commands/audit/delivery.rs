@@ -16,11 +16,11 @@ use crate::ui::output::{plain, said, show};
 /// How long a test write or a flush may take, unless `--timeout` says otherwise.
 const BUCKET_CALL: Duration = Duration::from_secs(60);
 
-/// Whose destinations a command means.
+/// The scope whose destinations a command applies to.
 pub(super) enum Scope {
     Instance(String),
     Cluster,
-    /// All that the caller may see.
+    /// Every destination that is visible to the caller.
     All,
 }
 
@@ -166,7 +166,7 @@ pub(super) async fn flush(context: &Context, client: &Client, scope: &Scope) -> 
     Ok(())
 }
 
-/// Has a node deliver its records before it is removed. Fails if it responds and cannot deliver them.
+/// Flushes a node's audit records before its removal. Fails if the node responds but cannot deliver them.
 pub(crate) async fn flush_before_removal(
     context: &Context,
     client: &Client,

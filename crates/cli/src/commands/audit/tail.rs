@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::ui::output::{Format, line, plain, safe_json, time};
 use crate::ui::yaml;
 
-/// Which records.
+/// The filters of `audit tail`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Tail {
     /// The node, as `address:port`. Default: the first configured node.

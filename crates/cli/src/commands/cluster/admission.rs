@@ -28,7 +28,7 @@ pub(crate) const LIFETIME_S_MAX: u64 = AdmissionOrder::TTL_MAX_MS / 1000 - 60;
 /// How far clocks and the time of a call may shorten an admission before it is worth a word, in milliseconds.
 const EARLY_MS: u64 = 60_000;
 
-/// Whom to admit.
+/// The arguments of `cluster order`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Order {
     /// The node's certificate signing request, from `twinkeepd identity`.
@@ -85,7 +85,7 @@ impl Order {
     }
 }
 
-/// Which order, and who approved it.
+/// The arguments of `cluster admit`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Admit {
     /// The order file from `twinkeep cluster order`.
@@ -99,7 +99,7 @@ pub(crate) struct Admit {
 }
 
 impl Admit {
-    /// Has the node admitted and prints its pass.
+    /// Admits the node and prints its join pass.
     pub(crate) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         // The time limit for joining starts with the admission.
         self.sink.check_folder()?;

@@ -10,19 +10,19 @@ use crate::ui::screen::Paint;
 /// How the cluster is as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Health {
-    /// How bad it is.
+    /// The severity.
     pub(super) level: Level,
     /// What is wrong, or what is not known.
     pub(super) summary: String,
 }
 
-/// How bad it is.
+/// The severity of the cluster's faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub(super) enum Level {
     /// Every node is up, and any one zone may be lost that the cluster was set up to lose.
     Healthy,
-    /// It works, and something should be looked at.
+    /// The cluster works, but needs attention.
     Degraded,
     /// No changes are possible, or no data node can use keys.
     Down,
@@ -114,7 +114,7 @@ impl Health {
     }
 }
 
-/// Says that changes have stopped, when so many voters are silent that the others are no majority.
+/// Describes the loss of quorum, if too many voters are unreachable.
 fn minority(zones: &[Zone]) -> Option<String> {
     let voters = || zones.iter().flat_map(|zone| &zone.nodes).filter(|n| n.standing == "VOTER");
     let (all, silent) = (voters().count(), voters().filter(|n| n.is_up() == Some(false)).count());

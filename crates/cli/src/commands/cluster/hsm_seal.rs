@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::service::deadline::slow_client;
 use crate::ui::output::said;
 
-/// Lets an HSM unseal nodes when they start, or ends that.
+/// Enables or disables auto-unseal with an HSM.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Seal {
     /// Wrap the root key with a new key in the HSM set in the nodes' `hsm.seal-endpoint`. Unseal

@@ -90,7 +90,7 @@ impl Member {
     }
 
     fn row(&self) -> [String; 7] {
-        // Its record has an address for callers, and nothing listens there.
+        // A witness's record has a client address, but nothing listens there.
         let is_witness = self.role == v1::NodeRole::name(i32::from(v1::NodeRole::Witness));
         [
             self.node_id.to_string(),

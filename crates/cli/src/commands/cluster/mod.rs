@@ -49,7 +49,7 @@ pub(crate) enum Cluster {
     Snapshot(snapshot::Snapshot),
 }
 
-/// What one call, or a few, to a running cluster do.
+/// The commands that make a few calls to a running cluster.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Online {
     /// Show zones, nodes, the leader, reachability and replication lag, as seen by the leader.
@@ -172,7 +172,7 @@ pub(crate) async fn problem(client: &Client) -> Result<Option<String>, twinkeep_
     })
 }
 
-/// Says which zones cannot be lost any more after a change of members.
+/// Warns about zones whose loss would stop writes after a membership change.
 fn warn_of_zones_with_half_the_votes(members: &[v1::Member]) {
     for zone in zones_with_half_of_the_votes(members) {
         eprintln!(
@@ -182,7 +182,7 @@ fn warn_of_zones_with_half_the_votes(members: &[v1::Member]) {
     }
 }
 
-/// What is left to do when a node is out: it depends on what it has seen.
+/// Returns the next steps after a removal, which depend on whether the node held keys.
 fn removal_advice(node_id: u64, members: &[v1::Member]) -> String {
     const DATA_NODE_ADVICE: &str = "If the node may still be running, stop it: while partitioned, it uses keys based on its \
          last known state. The cluster cannot confirm that it has stopped, so disables stay \

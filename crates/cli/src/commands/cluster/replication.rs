@@ -13,7 +13,7 @@ pub(super) struct Replication {
     /// The zone that is lost or catches up.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) zone: String,
-    /// Since when; absent in a cluster that never lost a zone.
+    /// When the mode began; absent if the cluster never lost a zone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) since: Option<String>,
 }
@@ -27,7 +27,7 @@ impl Replication {
         }
     }
 
-    /// What is wrong; `None` while every zone holds what is acknowledged.
+    /// Describes the problem; `None` while every zone has all acknowledged writes.
     pub(super) fn problem(&self) -> Option<String> {
         let Self { mode, zone, since } = self;
         let since = since.as_ref().map(|since| format!(" since {since}")).unwrap_or_default();

@@ -105,7 +105,7 @@ async fn copy(client: &Client, nodes: &[String], out: &mut File) -> anyhow::Resu
             client.at(address).with_context(|| format!("`{address}` is not a valid address"))?;
         match node.save_snapshot(v1::SaveSnapshotRequest::default()).await {
             Ok(responses) => return receive(address, responses, out).await,
-            // Its disk may be full, or it saves for somebody else.
+            // The node's disk may be full, or it may be saving another caller's snapshot.
             Err(error @ (Error::Unavailable { .. } | Error::Exhausted { .. })) => {
                 last = Some(error);
             }
@@ -151,7 +151,7 @@ async fn receive(
     })
 }
 
-/// What was saved.
+/// The result of `snapshot save`.
 #[derive(Debug, Serialize)]
 struct Saved {
     file: PathBuf,

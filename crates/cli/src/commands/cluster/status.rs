@@ -34,7 +34,7 @@ pub(super) struct Status {
     /// The replication mode; absent if the cluster version has no replication modes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) replication: Option<Replication>,
-    /// Which zone shall lead, and which shall not.
+    /// The preferred and the drained zone.
     pub(super) leadership: Leadership,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) snapshot_schedule: Option<ScheduleView>,
@@ -81,7 +81,7 @@ pub(super) struct Node {
     pub(super) own: Option<NodeReport>,
 }
 
-/// What a node says of itself.
+/// A node's own status report.
 #[derive(Debug, Serialize)]
 pub(super) struct NodeReport {
     /// The address at which the node responded.
@@ -99,7 +99,7 @@ pub(super) struct NodeReport {
 }
 
 impl Status {
-    /// Asks the cluster; a client that is bound to one node shows what that node knows.
+    /// Queries the cluster. With `pinned`, shows the view of that one node.
     pub(super) async fn of(client: &Client, pinned: bool) -> Result<Self, twinkeep_client::Error> {
         Self::with_endpoints(client, pinned, &[]).await
     }

@@ -70,14 +70,14 @@ impl Zones {
     }
 }
 
-/// Which zone shall lead, and which shall not.
+/// The preferred and the drained zone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Leadership {
     /// The zone that keeps leadership while it is healthy.
     pub(super) preferred_zone: Option<String>,
     /// The zone whose nodes are not to lead.
     pub(super) drained_zone: Option<String>,
-    /// Since when it is drained.
+    /// When the zone was drained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) drained_since: Option<String>,
 }
@@ -91,7 +91,7 @@ impl Leadership {
         Self { preferred_zone: some(wire.preferred_zone), drained_zone, drained_since }
     }
 
-    /// Says it in one line; `None` while nothing is wished.
+    /// Returns a one-line summary; `None` if no zone is preferred or drained.
     pub(super) fn line(&self) -> Option<String> {
         let preferred =
             self.preferred_zone.as_ref().map(|zone| format!("zone {zone} is preferred"));
@@ -111,7 +111,7 @@ impl Show for Leadership {
     }
 }
 
-/// What came of a drain.
+/// The result of `zone drain`.
 #[derive(Debug, Serialize)]
 struct Drained {
     zone: String,

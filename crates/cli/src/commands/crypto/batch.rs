@@ -41,7 +41,7 @@ pub(super) async fn each<I: Batchable>(
         match responses {
             Ok(responses) => results.extend(responses),
             Err(error) => {
-                // What stopped this batch would stop the next ones too.
+                // The same error would fail the remaining batches.
                 let left = count - results.len();
                 results.extend((0..left).map(|_| Err(error.clone())));
             }

@@ -91,12 +91,12 @@ pub(crate) struct ReEncrypt {
     derivation: Derivation,
 }
 
-/// What comes of encryption.
+/// The output kind of encryption.
 pub(super) const fn ciphertexts(base64: bool) -> Kind {
     Kind { what: "ciphertext", extension: "enc", secret: false, text: false, base64 }
 }
 
-/// What comes of decryption. Plaintext may go to a screen: it may well be text.
+/// The output kind of decryption. Plaintext may be text, so a terminal is allowed.
 const PLAINTEXTS: Kind =
     Kind { what: "plaintext", extension: "plain", secret: true, text: true, base64: false };
 
@@ -138,7 +138,7 @@ impl Decrypt {
 }
 
 impl ReEncrypt {
-    /// Has ciphertexts moved and writes the new ones.
+    /// Re-encrypts the ciphertexts and writes the results.
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let kind = ciphertexts(self.base64);
         let read = |files| input::ciphertexts(files, self.base64);

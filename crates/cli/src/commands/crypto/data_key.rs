@@ -17,7 +17,7 @@ use crate::ui::parse::pair;
 /// Most data keys of one command.
 const COUNT_MAX: u16 = 1000;
 
-/// Makes data keys.
+/// Generates data keys.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DataKey {
     /// The AES_256 key that encrypts the data keys.
@@ -48,7 +48,7 @@ pub(crate) struct DataKey {
 }
 
 impl DataKey {
-    /// Makes data keys and writes them.
+    /// Generates data keys and writes them.
     pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
         let names: Vec<_> =
             (1..=self.count).map(|number| PathBuf::from(format!("data-key-{number}"))).collect();

@@ -18,7 +18,7 @@ use crate::ui::exit::is_broken_pipe;
 use crate::ui::names::Named;
 use crate::ui::output::{Show, columns, is_stream, named_file, plain, print, replace, show, shown};
 
-/// Where bytes go.
+/// The output options.
 #[derive(Debug, clap::Args)]
 pub(super) struct Out {
     /// Output file instead of standard output (`-`); a directory for several results.
@@ -29,7 +29,7 @@ pub(super) struct Out {
     pub(super) force: bool,
 }
 
-/// What one call brought: what is known of it, and its bytes.
+/// The result of one call: its metadata and its bytes.
 #[derive(Debug)]
 pub(super) struct Output {
     pub(super) details: Details,
@@ -67,10 +67,10 @@ impl fmt::Debug for PlaintextKey {
     }
 }
 
-/// What all results of a command have in common.
+/// The properties that all results of a command share.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Kind {
-    /// What the bytes are: `signature`.
+    /// The name of the bytes, such as `signature`.
     pub(super) what: &'static str,
     /// The ending of a file with them: `sig`.
     pub(super) extension: &'static str,
@@ -82,7 +82,7 @@ pub(super) struct Kind {
     pub(super) base64: bool,
 }
 
-/// What is known of a result.
+/// A result's metadata.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Details {
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -48,7 +48,7 @@ pub(crate) enum Database {
     Delete(Which),
 }
 
-/// Which connection.
+/// Identifies a database connection.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
     /// The connection's name: 1 to 64 characters from a-z, 0-9, `-`, `.` and `_`.

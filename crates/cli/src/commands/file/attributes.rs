@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime};
 
 use twinkeep_client::file::{FileName, Metadata, Modified};
 
-/// What is given back: no set-user-id, set-group-id or sticky bit, since the file may come from somebody else.
+/// The mode bits that are restored. Set-user-id, set-group-id and sticky are not, because the file may be untrusted.
 const RESTORED_BITS: u32 = 0o777;
 
-/// What an encrypted file gets of the mode of its plaintext: nobody executes it.
+/// The mode bits that an encrypted file inherits from its plaintext: no execute bits.
 const ENCRYPTED_BITS: u32 = 0o666;
 
 /// Captures a file's name, mode and modification time, which are encrypted with its content.
@@ -33,7 +33,7 @@ pub(super) fn set_encrypted_mode(file: &File, metadata: Option<&FsMetadata>) -> 
     file.set_permissions(Permissions::from_mode(mode))
 }
 
-/// Gives a file its mode and time back, as far as they are stored and can be had here.
+/// Restores a file's mode and time, if they were stored and can be set here.
 pub(super) fn restore(file: &File, stored: &Metadata) -> io::Result<()> {
     // The time first: a mode without write permission would not stop it, but an order that is safe costs nothing.
     if let Some(time) = stored.modified.and_then(system_time) {

@@ -36,7 +36,7 @@ pub(crate) use paths::FilePaths;
 use paths::{Source, Target};
 use walk::{Found, Walk};
 
-/// What was done with one file.
+/// The result for one file.
 #[derive(Debug, Serialize)]
 struct Done {
     input: String,
@@ -101,7 +101,7 @@ pub(crate) async fn rewrap(
     interrupt::until(all(&FilePaths::in_place(files), Direction::Rewrap, one, report)).await
 }
 
-/// Does the same with each file; removes what is unfinished when it is interrupted.
+/// Processes each file, and removes partial output on a signal.
 async fn each(
     context: &Context,
     paths: FilePaths,

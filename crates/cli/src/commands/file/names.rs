@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use crate::system::draft::{DRAFT_PREFIX, DRAFT_SUFFIX};
 pub(super) use crate::ui::output::shown;
 
-/// What an encrypted file's name ends in.
+/// The suffix of an encrypted file's name.
 const SUFFIX: &[u8] = b".twinkeep";
 
-/// Which way it goes.
+/// The operation on a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     /// From `report.pdf` to `report.pdf.twinkeep`.
@@ -65,7 +65,7 @@ impl Direction {
     }
 }
 
-/// What is left of a name must be one: not nothing, and neither `.` nor `..`.
+/// The name without its suffix must not be empty, `.` or `..`.
 fn is_name(rest: &[u8]) -> bool {
     !rest.is_empty() && rest != b"." && rest != b".."
 }

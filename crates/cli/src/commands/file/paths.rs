@@ -26,7 +26,7 @@ pub(crate) struct FilePaths {
     force: bool,
 }
 
-/// Where bytes come from.
+/// The input of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Source {
     /// Standard input.
@@ -40,7 +40,7 @@ pub(super) enum Source {
     },
 }
 
-/// Where bytes go.
+/// The output of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
     /// Standard output.

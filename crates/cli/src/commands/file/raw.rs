@@ -38,14 +38,14 @@ struct Decrypted {
     key_version_id: String,
 }
 
-/// Which key opened a ciphertext, and how many bytes came out.
+/// The key that decrypted a ciphertext, and the plaintext's size.
 pub(super) struct DecryptResult {
     pub(super) bytes: u64,
     pub(super) key_id: String,
     pub(super) key_version_id: String,
 }
 
-/// Has the service encrypt, and writes the ciphertext, as text where asked.
+/// Encrypts through the service and writes the ciphertext, as text if requested.
 pub(crate) async fn encrypt(
     context: &Context,
     key_id: String,
@@ -135,7 +135,7 @@ async fn encrypted(
     client.encrypt(request).await
 }
 
-/// Has the service decrypt, and writes the plaintext.
+/// Decrypts through the service and writes the plaintext.
 pub(super) async fn open(
     client: &Client,
     key_id: &str,

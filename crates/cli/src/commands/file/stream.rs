@@ -54,7 +54,7 @@ impl Input {
 }
 
 fn open(path: &Path, followed: bool) -> io::Result<fs::File> {
-    // Where a pipe was put in the place of a file that was found, opening it must not wait for a writer.
+    // If a pipe has replaced the file since the directory walk, opening it must not wait for a writer.
     let found = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let flags = if followed { OFlags::empty() } else { found };
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
@@ -64,7 +64,7 @@ fn open(path: &Path, followed: bool) -> io::Result<fs::File> {
 /// An open output.
 pub(super) struct Output {
     pub(super) file: File,
-    /// What becomes the file when it is whole; not for standard output.
+    /// The temporary file that is renamed when complete; absent for standard output.
     pub(super) draft: Option<Draft>,
 }
 
@@ -84,7 +84,7 @@ impl Output {
     }
 }
 
-/// The same pipe or file under another number. Tokio's own standard streams cut what they carry at line ends.
+/// Duplicate the descriptor: Tokio's standard streams split their data at line ends.
 fn duplicate(stream: impl AsFd) -> io::Result<File> {
     let stream = stream.as_fd().try_clone_to_owned()?;
     Ok(File::from_std(fs::File::from(stream)))

@@ -14,18 +14,18 @@ use anyhow::{Context as _, anyhow};
 use super::names::{Direction, shown};
 use super::paths::FilePaths;
 
-/// Something that was come across.
+/// An entry that the walk found.
 #[derive(Debug)]
 pub(super) enum Found {
     /// A file to take.
     File { path: PathBuf, followed: bool, target: PathBuf },
-    /// Something that is left alone, and why.
+    /// A skipped entry, and the reason.
     Left(String),
-    /// Something that cannot be taken.
+    /// An entry that cannot be processed.
     Failed(anyhow::Error),
 }
 
-/// What is still to be looked at; the last one first.
+/// The stack of entries to visit.
 struct Pending {
     path: PathBuf,
     /// The output path if the name were unchanged.
@@ -220,7 +220,7 @@ mod tests {
             ]
         );
         assert_eq!(found.len(), left.len() + 3);
-        // Who names a link means what it leads to.
+        // A symlink that is named explicitly is followed.
         let named = walk(folder.path(), Direction::Encrypt, &["@/docs/link", "@/docs/socket"]);
         assert_eq!(named[0], "docs/link > docs/link.twinkeep");
         assert!(named[1].starts_with("! docs/socket is a socket"), "{named:?}");

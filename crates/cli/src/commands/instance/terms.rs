@@ -4,7 +4,7 @@ use twinkeep_client::v1;
 
 use crate::ui::parse::expiry_ms;
 
-/// What the API takes for no limit.
+/// The API's value for no limit.
 const UNLIMITED: i32 = -1;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]

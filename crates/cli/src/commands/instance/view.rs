@@ -17,7 +17,7 @@ pub(super) const NO_INSTANCE: &str = "the response has no instance";
 #[derive(Debug, Serialize)]
 pub(super) struct Instances {
     instances: Vec<View>,
-    /// Where a new one was on disk when it was acknowledged.
+    /// The durability of a new instance when it was acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     durability: Option<&'static str>,
 }

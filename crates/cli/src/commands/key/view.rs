@@ -121,10 +121,10 @@ pub(super) struct Described {
     last_used_unix_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     secrets: Option<Secrets>,
-    /// Where a change was on disk when it was acknowledged.
+    /// The durability of the change when it was acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     durability: Option<&'static str>,
-    /// Where what was taken away may still be used.
+    /// The zones where the revoked access may still work.
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     effect: Option<Effect>,
 }

@@ -25,7 +25,7 @@ use crate::system::private::{private_folder, write_private};
 use crate::ui::exit::Advice;
 use crate::ui::output::{Format, Show, replace, show, shown, time};
 
-/// Who is to become an administrator.
+/// The arguments of `recover admin-order`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Order {
     /// The administrator's name. An existing name keeps its other roles, and its other certificates gain the admin role too.
@@ -41,7 +41,7 @@ pub(crate) struct Order {
     csr: Option<PathBuf>,
 }
 
-/// Which order, and who approved it.
+/// An order for a new administrator, and its approvals.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Apply {
     /// The order from `twinkeep recover admin-order`. NAME.pem and endpoint-root.pem are written beside it.

@@ -72,7 +72,7 @@ pub(crate) struct Apply {
     out: PathBuf,
 }
 
-/// Which node, by which order, and that it is meant.
+/// The node's configuration, the recovery order, and the confirmation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undo {
     /// The node's configuration file.
@@ -86,7 +86,7 @@ pub(crate) struct Undo {
     yes: bool,
 }
 
-/// Which node, and that it is meant.
+/// The node and the confirmation.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Override {
     /// The node's socket: `admin.sock` in its data directory.

@@ -79,7 +79,7 @@ impl Plan {
     }
 }
 
-/// What is planned.
+/// The planned recovery.
 #[derive(Debug, Serialize)]
 struct Planned {
     statement: Statement,

@@ -87,7 +87,7 @@ pub(crate) enum Secret {
     Exec(exec::Exec),
 }
 
-/// Which secret.
+/// Identifies a secret.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Which {
     /// The secret's name: 1 to 192 letters, digits and `_ / + = . @ -`.
@@ -97,7 +97,7 @@ pub(crate) struct Which {
     instance: Option<String>,
 }
 
-/// Which versions of a secret.
+/// Identifies versions of a secret.
 #[derive(Debug, clap::Args)]
 pub(crate) struct WhichVersions {
     #[command(flatten)]

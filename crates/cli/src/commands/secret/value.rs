@@ -39,7 +39,7 @@ pub(crate) struct Source {
     version_id: Option<String>,
 }
 
-/// What a random password looks like.
+/// The rules for a random password.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Password {
     /// The random password's length, 8 to 128. Default: 32.

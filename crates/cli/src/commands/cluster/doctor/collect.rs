@@ -18,19 +18,18 @@ use crate::ui::exit::NEW_CERTIFICATE;
 /// The deadline for each node's response.
 const NODE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Days before the end of a certificate that something is to be done: as the alert `certificate-ends`, for those that
-/// nodes renew by themselves.
+/// The notice period for certificates that nodes renew. Matches the alert `certificate-ends`.
 const RENEWED_NOTICE_DAYS: u64 = 14;
-/// The same for the caller's own and the admins', which nobody renews. It is less than half of
-/// their default lifetime.
+/// The notice period for the caller's and the admins' certificates, which are not renewed
+/// automatically. It is less than half of their default lifetime.
 const CALLER_NOTICE_DAYS: u64 = 14;
-/// The same for CAs, as the alert `ca-ends`: soon afterwards, they cannot issue a certificate for
-/// 397 days.
+/// The notice period for CAs, which soon afterwards cannot issue a certificate for 397 days. Matches
+/// the alert `ca-ends`.
 const CA_NOTICE_DAYS: u64 = 400;
-/// The same for an HSM's security domain.
+/// The notice period for an HSM's security domain certificate.
 const DOMAIN_NOTICE_DAYS: u64 = 180;
 
-/// Asks every data node of a status, and reads the caller's certificate.
+/// Queries every data node in `status`, and reads the caller's certificate.
 pub(super) async fn facts(
     client: &Client,
     status: &Status,

@@ -27,7 +27,7 @@ pub(crate) use overview::overview;
 pub(crate) struct Doctor {}
 
 impl Doctor {
-    /// Asks, judges, prints, and says how it is by the exit code.
+    /// Prints the report. The exit code is 1 if it has a warning.
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         if context.pinned().is_some() {
             bail!("`doctor` queries every node; omit `--endpoint`, or pass several");

@@ -62,7 +62,7 @@ impl Verify {
     }
 }
 
-/// What is restored, where, and as what.
+/// The source and the target of a restore.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
     /// The saved snapshot.
