@@ -110,26 +110,31 @@ impl Error {
 
     pub(super) fn of(failure: Failure, rpc: &str) -> Self {
         let code = Code::of(failure.reason, rpc);
-        // AWS documents the words for each key state.
-        let message = match failure.reason {
-            ErrorReason::KeyPendingDeletion => Self::PENDING_DELETION.to_owned(),
-            _ if code == Code::STATE && rpc == "CancelKeyDeletion" => {
-                format!("the key is not pending deletion: {}", failure.message)
-            }
-            ErrorReason::KeyDisabled => failure.message.replace("DISABLED", "disabled"),
-            ErrorReason::KeyPendingImport => {
-                failure.message.replace("PENDING_IMPORT", "pending import")
-            }
-            ErrorReason::AmbiguousName => "the caller has several accounts; give an ARN, connect to \
-                the instance's DNS name, or have an admin run `twinkeep access set-default-instances`".to_owned(),
-            _ => failure.message,
-        };
+        let message = message(failure.reason, rpc, failure.message);
         Self { code, message, request: Some(failure.request) }
     }
 
     pub(super) fn into_response(self) -> Response {
         let body = json!({"__type": self.code.1, "message": self.message});
         response(self.code.0, JSON, self.request, body.to_string().into_bytes())
+    }
+}
+
+/// Adds the words that AWS documents for each key state to the node's message.
+fn message(reason: ErrorReason, rpc: &str, message: String) -> String {
+    match reason {
+        ErrorReason::KeyPendingDeletion => Error::PENDING_DELETION.to_owned(),
+        _ if rpc == "CancelKeyDeletion" && Code::of(reason, rpc) == Code::STATE => {
+            format!("the key is not pending deletion: {message}")
+        }
+        ErrorReason::KeyDisabled => format!("the key is disabled: {message}"),
+        ErrorReason::KeyPendingImport => format!("the key is pending import: {message}"),
+        ErrorReason::AmbiguousName => {
+            "the caller has several accounts; give an ARN, connect to the \
+             instance's DNS name, or have an admin run `twinkeep access set-default-instances`"
+                .to_owned()
+        }
+        _ => message,
     }
 }
 
@@ -147,4 +152,21 @@ pub(super) fn response(
         headers.insert("x-amzn-requestid", id.to_string().try_into().expect("an id is ASCII"));
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_for_a_key_state_come_from_the_reason() {
+        for (reason, rpc, words) in [
+            (ErrorReason::KeyDisabled, "Encrypt", "is disabled"),
+            (ErrorReason::KeyPendingImport, "Encrypt", "is pending import"),
+            (ErrorReason::KeyDisabled, "CancelKeyDeletion", "is not pending deletion"),
+        ] {
+            let text = message(reason, rpc, "any wording".to_owned());
+            assert_eq!(text, format!("the key {words}: any wording"));
+        }
+    }
 }

@@ -93,7 +93,7 @@ impl From<Failure> for Error {
             _ if Failure::code_of(reason) == Code::Unauthenticated => {
                 format!("permission denied: invalid token: {message}")
             }
-            StatusCode::FORBIDDEN if !message.starts_with("permission denied") => {
+            StatusCode::FORBIDDEN => {
                 format!("permission denied: {message}")
             }
             _ => message,
