@@ -123,6 +123,8 @@ pub struct NodeReport {
     pub external_problems: Vec<twinkeep_client::v1::ExternalProblem>,
     /// Secrets whose rotation fails or is overdue.
     pub rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
+    /// Its background jobs that have panicked or are stalled.
+    pub job_problems: Vec<twinkeep_client::v1::JobProblem>,
     /// The number of audit segments that were deleted or truncated.
     pub audit_segments_lost: u64,
     /// The state of audit delivery to each bucket.

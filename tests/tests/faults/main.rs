@@ -5,6 +5,7 @@ mod clean_stop;
 mod crash;
 mod distant_witness;
 mod exactly_once;
+mod jobs;
 mod recovery;
 mod revocation;
 mod rollback;

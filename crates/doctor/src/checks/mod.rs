@@ -5,6 +5,7 @@ mod backups;
 mod callers;
 mod external;
 mod hsms;
+mod jobs;
 mod rate_limits;
 mod root_age;
 mod root_ceremony;
@@ -59,6 +60,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
     all.extend(rotation::findings(facts));
+    all.extend(jobs::findings(facts));
     all.extend(rate_limits::finding(facts));
     all.extend(timing::findings(facts));
     all.extend(settings::findings(facts));

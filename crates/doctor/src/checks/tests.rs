@@ -46,6 +46,7 @@ fn own() -> NodeReport {
         secret_keys_due: Vec::new(),
         instance_warnings: Vec::new(),
         external_problems: Vec::new(),
+        job_problems: Vec::new(),
         rotation_problems: Vec::new(),
         audit_segments_lost: 0,
         audit_destinations: Vec::new(),
@@ -674,4 +675,26 @@ fn findings_name_their_node_and_instance_in_fields() {
     assert_eq!(external.parts.remedy.reference, Some(("runbook.md", "external-proxy-down")));
     let nodes = ["external-proxy-down", "node-sealed", "dead-voter"].map(|code| find(code).node);
     assert_eq!(nodes, [Some(1), Some(2), Some(4)]);
+}
+
+#[test]
+fn panicked_and_stalled_jobs_are_named_with_their_node() {
+    let mut nodes = two_two_one();
+    let job = |(name, panics, stalled_seconds): (&str, u64, u64)| v1::JobProblem {
+        name: name.to_owned(),
+        panics,
+        stalled_seconds,
+    };
+    nodes[1].own.as_mut().unwrap().job_problems =
+        [("clock", 3, 0), ("rewrap", 1, 0), ("snapshots", 0, 950)].map(job).into();
+    let all = findings(&facts(nodes));
+    let text = |code| &all.iter().find(|finding| finding.code == code).unwrap().text;
+    assert_eq!(
+        text("job-panicked"),
+        "node 2 has restarted background jobs after a panic: clock, rewrap"
+    );
+    assert_eq!(
+        text("job-stalled"),
+        "node 2 has background jobs that have not run for 15 minutes: snapshots"
+    );
 }

@@ -148,6 +148,7 @@ fn own(response: &v1::DiagnoseResponse) -> NodeReport {
         cluster_clock_ahead_ms: response.cluster_time_unix_ms.saturating_sub(response.unix_ms),
         deletions_held: response.deletion_hold.as_ref().map(|hold| hold.cause.clone()),
         secret_keys_due: response.secret_keys_due.clone(),
+        job_problems: response.job_problems.clone(),
         external_problems: response.external_problems.clone(),
         rotation_problems: response.rotation_problems.clone(),
         instance_warnings: response.instance_warnings.clone(),
