@@ -82,7 +82,20 @@ pub fn create_dir_all(path: &Path, mode: u32) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.is_dir();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     DirBuilder::new().recursive(true).mode(mode).create(path)?;
-    missing.into_iter().try_for_each(sync_parent)
+    missing.into_iter().try_for_each(sync_parent_if_possible)
+}
+
+/// As [`sync_parent`], but succeeds where [`cannot_sync`] holds.
+pub fn sync_parent_if_possible(path: &Path) -> io::Result<()> {
+    sync_parent(path).or_else(|error| if cannot_sync(&error) { Ok(()) } else { Err(error) })
+}
+
+/// Tells whether an error of [`sync_parent`] means that no attempt can succeed. A write-only
+/// directory cannot be opened, and some network file systems cannot sync one.
+#[must_use]
+pub fn cannot_sync(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported)
 }
 
 /// Durably moves a file or directory.
@@ -146,5 +159,14 @@ mod tests {
         create_new(&file, 0o600, b"second").unwrap_err();
         create_dir_all(&file, 0o700).unwrap_err();
         assert_eq!(fs::read(&file).unwrap(), b"first");
+    }
+
+    #[test]
+    fn directory_that_cannot_be_synced_is_told_from_a_missing_one() {
+        // procfs has no fsync, like some network file systems.
+        let unsyncable = Path::new("/proc/version");
+        assert!(cannot_sync(&sync_parent(unsyncable).unwrap_err()));
+        sync_parent_if_possible(unsyncable).unwrap();
+        sync_parent_if_possible(Path::new("/proc/missing/file")).unwrap_err();
     }
 }

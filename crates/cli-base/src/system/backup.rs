@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use twinkeep_sysmem::file::sync_parent;
+use twinkeep_sysmem::file::sync_parent_if_possible;
 
 use crate::ui::output::shown;
 
@@ -26,7 +26,7 @@ pub fn keep_copy(path: &Path) -> anyhow::Result<()> {
     // The copy must be durable before the original is replaced.
     fs::copy(path, &copy)
         .and_then(|_| fs::File::open(&copy)?.sync_all())
-        .and_then(|()| sync_parent(&copy))
+        .and_then(|()| sync_parent_if_possible(&copy))
         .with_context(|| format!("cannot copy {name}"))?;
     eprintln!("twinkeep: replacing {name}; the old file is kept as {}", shown(&copy));
     Ok(())

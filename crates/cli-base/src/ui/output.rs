@@ -288,15 +288,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let written = Replacement::create(path, &draft, mode).and_then(|new| new.rename(bytes));
     written.with_context(|| format!("cannot write {}", shown(path)))?;
     match sync_parent(path) {
-        // A write-only directory cannot be opened, and some network file systems cannot sync one.
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::PermissionDenied
-                    | io::ErrorKind::InvalidInput
-                    | io::ErrorKind::Unsupported
-            ) =>
-        {
+        Err(error) if twinkeep_sysmem::file::cannot_sync(&error) => {
             eprintln!(
                 "twinkeep: warning: {} may not survive a power failure: {error}",
                 shown(path)
