@@ -17,7 +17,7 @@ use crate::config::{LogConfig, LogFormat};
 /// Sets up logging. Panics are logged with only their location, because a panic message may contain
 /// the values that an assertion compared.
 pub(super) fn start(config: &LogConfig, traces: Option<&SdkTracerProvider>) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(&config.filter)
+    let filter = EnvFilter::try_new(with_api_crates(&config.filter))
         .with_context(|| format!("log.filter `{}` is not a valid filter", config.filter))?;
     match traces {
         // With one global filter, disabled events cost nothing.
@@ -45,5 +45,34 @@ where
     match config.format {
         LogFormat::Text => log_layer.with_ansi(false).boxed(),
         LogFormat::Json => log_layer.json().boxed(),
+    }
+}
+
+/// Applies a level for `twinkeep_api` to all crates that serve calls. They shared that target up to
+/// release 0.3.0. The additions come first, so that a directive for one of them wins.
+fn with_api_crates(filter: &str) -> String {
+    let levels = filter.split(',').filter_map(|directive| directive.strip_prefix("twinkeep_api"));
+    let added =
+        levels.filter(|level| level.is_empty() || level.starts_with('=')).flat_map(|level| {
+            ["pipeline", "grpc", "jobs"].map(|name| format!("twinkeep_{name}{level},"))
+        });
+    added.chain([filter.to_owned()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+
+    use super::*;
+
+    #[test]
+    fn level_of_the_api_also_selects_calls_and_jobs() {
+        let filter = with_api_crates("info,twinkeep_api=debug,twinkeep_jobs=warn");
+        let subscriber = tracing_subscriber::registry().with(EnvFilter::new(filter));
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(enabled!(target: "twinkeep_pipeline::steps::audit", Level::DEBUG));
+            assert!(!enabled!(target: "twinkeep_jobs::scheduler", Level::INFO));
+            assert!(!enabled!(target: "twinkeep_raft", Level::DEBUG));
+        });
     }
 }
