@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
 
-from interfaces import REQUIRES, Skipped, json_api, python_client, terraform
+from interfaces import REQUIRES, Skipped, agent, helm, json_api, python_client, terraform
 
 ROOT = Path(__file__).resolve().parent.parent
 # The protocol between a node and its HSM agent is not stored, and both ship together.
@@ -123,7 +123,9 @@ def interface(source: Path, programs: Path) -> set[str]:
     facts = {*config_facts(source), *make_facts(source), *stored_facts(source)}
     for program in ("twinkeep", "twinkeepd"):
         facts.update(command_facts(programs, [program]))
-    facts.update(metric_facts(programs), json_api.facts(programs), python_client.facts(source))
+    facts.update(metric_facts(programs), helm.facts(source), python_client.facts(source))
+    with json_api.running_node(programs) as node:
+        facts.update(json_api.facts(node), agent.facts(programs, node))
     return facts
 
 

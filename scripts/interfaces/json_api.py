@@ -28,8 +28,11 @@ class Node:
     """The first node of a development cluster."""
 
     def __init__(self, home: Path) -> None:
+        layout = tomllib.loads((home / "layout.toml").read_text())["node"][0]
+        self.home = home
         self.callers = home / "callers"
-        self.address = tomllib.loads((home / "layout.toml").read_text())["node"][0]["https-address"]
+        self.address = layout["https-address"]
+        self.grpc_address = layout["client-address"]
 
     def request(self, caller: str | None, method: str, path: str, body: str = "") -> tuple[int, bytes]:
         """Return the status and the body of the response."""
@@ -71,19 +74,18 @@ def type_name(schema: dict[str, Any]) -> str:
     return f"{schema['type']}/{schema['format']}" if "format" in schema else str(schema["type"])
 
 
-def facts(programs: Path) -> Iterator[str]:
+def facts(node: Node) -> Iterator[str]:
     """Yield what the OpenAPI document describes. A route counts only if the node serves it."""
-    with running_node(programs) as node:
-        document = json.loads(node.request(None, "GET", "/openapi.json")[1])
-        for path, operations in document["paths"].items():
-            for method in map(str.upper, operations):
-                # A malformed body reaches the route and changes nothing.
-                status, _ = node.request("admin", method, path, "{" if method == "POST" else "")
-                if status not in (404, 405):
-                    yield f"json route {method} {path}"
-        for case, (caller, rpc, body) in ERRORS.items():
-            status, error = node.request(caller, "POST", f"/v1/{rpc}", body)
-            yield f"json error {case}: {status} {json.loads(error)['reason']}"
+    document = json.loads(node.request(None, "GET", "/openapi.json")[1])
+    for path, operations in document["paths"].items():
+        for method in map(str.upper, operations):
+            # A malformed body reaches the route and changes nothing.
+            status, _ = node.request("admin", method, path, "{" if method == "POST" else "")
+            if status not in (404, 405):
+                yield f"json route {method} {path}"
+    for case, (caller, rpc, body) in ERRORS.items():
+        status, error = node.request(caller, "POST", f"/v1/{rpc}", body)
+        yield f"json error {case}: {status} {json.loads(error)['reason']}"
     for name, schema in document["components"]["schemas"].items():
         for field, inner in schema.get("properties", {}).items():
             yield f"json field {name}.{field}: {type_name(inner)}"
