@@ -157,6 +157,13 @@ impl Fixture {
         Ok(())
     }
 
+    /// Runs the lines of bash that succeeded with the release.
+    fn check_scripts(&self) -> anyhow::Result<()> {
+        let scripts = self.sample("scripts")?;
+        ensure!(scripts.lines().count() > 20, "too few samples");
+        scripts.lines().try_for_each(|script| self.shell(script).map(drop))
+    }
+
     /// Checks that callers' unqualified names mean the same after the cluster version is raised.
     fn check_names(&self) -> anyhow::Result<()> {
         self.twinkeep("--as admin access grant reader --role KEY_USER --instance hardware")?;
@@ -186,16 +193,42 @@ impl Fixture {
         Ok(())
     }
 
-    /// Starts the stored cluster and uses every sample.
+    /// Checks that new manifests continue the chains that the release began.
+    fn check_audit_delivery(&self) -> anyhow::Result<()> {
+        let manifests = "find buckets/cluster -path '*manifests*' -type f | wc -l";
+        let before = self.shell(manifests)?;
+        self.shell("twinkeep audit flush; twinkeep instance audit flush main")?;
+        ensure!(self.shell(manifests)? != before, "no manifest was added");
+        self.check_audit_buckets()
+    }
+
+    /// Unseals the restored node over the network, where the CLI checks the pins in the share files.
+    fn check_pinned_shares(&self) -> anyhow::Result<()> {
+        let _node = self.start("restored")?;
+        for share in ["share-2.txt", "share-3.txt"] {
+            eventually(|| self.twinkeep(&format!("unseal 127.0.1.1:7100 --from shares/{share}")))?;
+        }
+        self.check_restored("restored")
+    }
+
+    /// Starts the stored cluster, uses every sample and adds a node.
     fn check_cluster(&self) -> anyhow::Result<()> {
+        self.check_start()?;
+        self.check_new_node()
+    }
+
+    fn check_start(&self) -> anyhow::Result<()> {
         let snapshots = fs::read_dir(path("a1/data/snapshots"))?.count();
         ensure!(snapshots > 0, "the fixture has no Raft snapshot");
         self.check_audit_logs()?;
         self.twinkeep("dev up")?;
         self.check_lists()?;
         self.check_samples()?;
-        self.twinkeep("key create --instance main")?;
-        // A new node receives the Raft snapshot that the release wrote.
+        self.twinkeep("key create --instance main").map(drop)
+    }
+
+    /// A new node receives the Raft snapshot that the release wrote.
+    fn check_new_node(&self) -> anyhow::Result<()> {
         self.twinkeep("dev add-node a2 --zone a").map(drop)
     }
 
@@ -208,22 +241,22 @@ impl Fixture {
             let unseal = format!("unseal --socket restored/data/admin.sock --from shares/{share}");
             eventually(|| self.twinkeep(&unseal))?;
         }
-        self.check_restored().context("the node that the release restored")?;
+        self.check_restored("restored").context("the node that the release restored")?;
         drop(node);
-        self.check_snapshot("saved.snapshot")
+        self.check_snapshot("saved.snapshot", "restored")
     }
 
-    fn check_snapshot(&self, file: &str) -> anyhow::Result<()> {
+    fn check_snapshot(&self, source: &str, sample: &str) -> anyhow::Result<()> {
         fs::remove_dir_all(path("a1/data"))?;
-        let restore = format!("cluster snapshot restore {file} --config a1/twinkeepd.toml");
+        let restore = format!("cluster snapshot restore {source} --config a1/twinkeepd.toml");
         self.twinkeep(&format!("{restore} {OPERATORS}"))?;
         let _node = self.start("a1")?;
-        self.check_restored().with_context(|| format!("the node restored from {file}"))
+        self.check_restored(sample).with_context(|| format!("the node restored from {source}"))
     }
 
-    /// Waits until a restored node decrypts.
-    fn check_restored(&self) -> anyhow::Result<()> {
-        let plaintext = eventually(|| self.twinkeep("crypto decrypt samples/restored"))?;
+    /// Waits until a restored node decrypts a sample.
+    fn check_restored(&self, sample: &str) -> anyhow::Result<()> {
+        let plaintext = eventually(|| self.twinkeep(&format!("crypto decrypt samples/{sample}")))?;
         ensure!(plaintext == self.sample("message")?);
         Ok(())
     }
@@ -292,12 +325,7 @@ fn data_of_release_0_2_0_opens_whole() -> anyhow::Result<()> {
 
     fixture.check_cluster()?;
     fixture.check_refusals()?;
-    // New manifests continue the chains that the release began.
-    let manifests = "find buckets/cluster -path '*manifests*' -type f | wc -l";
-    let before = fixture.shell(manifests)?;
-    fixture.shell("twinkeep audit flush; twinkeep instance audit flush main")?;
-    ensure!(fixture.shell(manifests)? != before, "no manifest was added");
-    fixture.check_audit_buckets()?;
+    fixture.check_audit_delivery()?;
     let access_points = "for list in list list-policies list-network-rules list-client-keys; do
             twinkeep --as admin access-point $list --output json
         done";
@@ -309,7 +337,53 @@ fn data_of_release_0_2_0_opens_whole() -> anyhow::Result<()> {
     fixture.twinkeep("--as admin access-point update-network-rule local --source 127.0.0.0/9")?;
 
     fixture.check_restores()?;
-    fixture.check_snapshot("scheduled.snapshot")
+    fixture.check_snapshot("scheduled.snapshot", "restored")
+}
+
+#[test]
+fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack("0.3.0", &["curl", "jq"])? else { return Ok(()) };
+    fixture.check_audit_buckets()?;
+    // The running cluster adds to the original.
+    fixture.shell("cp -a buckets/backups released-backups")?;
+
+    fixture.check_start()?;
+    // The restart lost the staged key. Staging another needs the release's order and approvals.
+    let ceremony = Ceremony::rotate_root(&fixture, "pending");
+    ceremony.restage()?;
+    fixture.shell(&format!("{} --cancel", ceremony.command()))?;
+    fixture.check_new_node()?;
+    // Callers keep their access, and gain none, at the release's cluster version and at the newest.
+    fixture.check_scripts()?;
+    fixture.check_refusals()?;
+    eventually(|| fixture.twinkeep("cluster raise-version --yes"))?;
+    fixture.check_scripts()?;
+    fixture.check_refusals()?;
+    fixture.check_audit_delivery()?;
+    let verify = format!("cluster snapshot verify --bucket file://{HOME}/buckets/backups");
+    eventually(|| fixture.twinkeep(&format!("{verify} --public-key audit.pem --all")))?;
+
+    fixture.check_restores()?;
+    fixture.check_pinned_shares()?;
+    // This sample's key is in the backup's log, and not in its snapshot.
+    fixture.check_snapshot(&format!("--bucket file://{HOME}/released-backups"), "replayed")
+}
+
+#[test]
+fn slow_ceremony_that_release_0_3_0_staged_completes_and_keeps_the_data() -> anyhow::Result<()> {
+    let Some(fixture) = Fixture::unpack("0.3.0", &["curl", "jq"])? else { return Ok(()) };
+    fixture.twinkeep("dev up")?;
+    let ceremony = Ceremony::rotate_root(&fixture, "pending");
+    ceremony.restage()?;
+    ceremony.confirm()?;
+    ceremony.switch()?;
+    // A restart empties the caches, so that every record is decrypted with the new keys.
+    fixture.twinkeep("dev down")?;
+    fixture.twinkeep("dev up")?;
+    eventually(|| fixture.twinkeep("crypto decrypt samples/external"))?;
+    fixture.check_samples()?;
+    fixture.check_scripts()?;
+    fixture.check_refusals()
 }
 
 #[test]
@@ -343,10 +417,9 @@ fn slow_rotation_keeps_the_data_of_release_0_2_0() -> anyhow::Result<()> {
     fixture.check_audit_buckets()
 }
 
-#[test]
-fn terraform_state_of_release_0_2_0_plans_no_change() -> anyhow::Result<()> {
+fn check_terraform_state(version: &str) -> anyhow::Result<()> {
     let tofu = tools()?.join("bin/tofu").display().to_string();
-    let Some(fixture) = Fixture::unpack("0.2.0", &[&tofu])? else { return Ok(()) };
+    let Some(fixture) = Fixture::unpack(version, &[&tofu])? else { return Ok(()) };
     fixture.twinkeep("dev up")?;
     // An instance reports its HSM or proxy as down until the nodes have reached it.
     let plan = eventually(|| fixture.shell("bash terraform/run plan -detailed-exitcode"))?;
@@ -355,9 +428,18 @@ fn terraform_state_of_release_0_2_0_plans_no_change() -> anyhow::Result<()> {
 }
 
 #[test]
-fn access_key_and_client_key_of_release_0_2_0_authenticate() -> anyhow::Result<()> {
+fn terraform_state_of_release_0_2_0_plans_no_change() -> anyhow::Result<()> {
+    check_terraform_state("0.2.0")
+}
+
+#[test]
+fn terraform_state_of_release_0_3_0_plans_no_change() -> anyhow::Result<()> {
+    check_terraform_state("0.3.0")
+}
+
+fn check_alibaba_credentials(version: &str) -> anyhow::Result<()> {
     let python = tools()?.join("alibaba/bin/python").display().to_string();
-    let Some(fixture) = Fixture::unpack("0.2.0", &[&python])? else { return Ok(()) };
+    let Some(fixture) = Fixture::unpack(version, &[&python])? else { return Ok(()) };
     fixture.twinkeep("dev up")?;
     for example in ["alibaba_openapi.py", "alibaba_instance_api.py"] {
         let printed = fixture.shell(&format!(
@@ -367,5 +449,26 @@ fn access_key_and_client_key_of_release_0_2_0_authenticate() -> anyhow::Result<(
         ))?;
         ensure!(printed == "attack at dawn\n", "{example}: {printed}");
     }
+    Ok(())
+}
+
+#[test]
+fn access_key_and_client_key_of_release_0_2_0_authenticate() -> anyhow::Result<()> {
+    check_alibaba_credentials("0.2.0")
+}
+
+#[test]
+fn access_key_and_client_key_of_release_0_3_0_authenticate() -> anyhow::Result<()> {
+    check_alibaba_credentials("0.3.0")
+}
+
+#[test]
+fn encryption_sdk_message_of_release_0_3_0_decrypts() -> anyhow::Result<()> {
+    let python = tools()?.join("aws/bin/python").display().to_string();
+    let Some(fixture) = Fixture::unpack("0.3.0", &[&python])? else { return Ok(()) };
+    fixture.twinkeep("dev up")?;
+    eventually(|| fixture.twinkeep("cluster raise-version --yes"))?;
+    let decrypt = format!(". aws/env; no_proxy='*' '{python}' aws/sdk.py decrypt <aws/message");
+    ensure!(fixture.shell(&decrypt)? == fixture.sample("message")?);
     Ok(())
 }
