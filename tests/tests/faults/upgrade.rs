@@ -10,8 +10,11 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_tests::{Cluster, Node, program};
 
+/// The cluster version of the release that `scripts/test-upgrade` names. It may still be the newest.
+const PREVIOUS_VERSION: u32 = 21;
 const PLAINTEXT: Bytes = Bytes::from_static(b"survives the upgrade");
 /// Longest wait for a node to exit, or for the others to learn its version.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -102,7 +105,8 @@ async fn rolling_upgrade_and_rollback_fail_no_call_and_lose_no_key() -> anyhow::
         block_in_place(|| cluster.twinkeep(&["audit", "verify", &audit]))?;
     }
     roll(&mut cluster, current).await.context("second upgrade")?;
-    block_in_place(|| cluster.twinkeep(&["cluster", "raise-version", "--yes"]))?;
+    let raised = app.raise_cluster_version(v1::RaiseClusterVersionRequest::default()).await?;
+    ensure!((raised.from, raised.to) == (PREVIOUS_VERSION, ClusterVersion::NEWEST.0), "{raised:?}");
     sleep(Duration::from_secs(1)).await;
     drop(running);
 
