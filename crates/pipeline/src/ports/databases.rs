@@ -1,10 +1,7 @@
 //! The databases whose passwords secrets rotate.
 
-use std::sync::Arc;
-
 use twinkeep_core::secret::{Database, DatabaseEngine};
-use twinkeep_database::{Engine, Error, Login, Server, Session};
-use twinkeep_outbound::Guard;
+use twinkeep_database::{Engine, Error, Login};
 
 /// Connects to databases. Every call has a deadline, and no error contains a password.
 #[async_trait::async_trait]
@@ -43,64 +40,10 @@ pub trait DatabaseSession: Send {
     async fn close(self: Box<Self>);
 }
 
-/// The PostgreSQL and MariaDB servers that an allow-list permits.
-pub struct SqlDatabases(pub Arc<Guard>);
-
-impl SqlDatabases {
-    fn server(
-        &self,
-        Database { engine, address, name, ca_pem, .. }: &Database,
-    ) -> Result<Server, Error> {
-        Server::new(Arc::clone(&self.0), driver(*engine), address, name, ca_pem)
-    }
-}
-
 /// Returns the driver of a stored engine type.
 pub const fn driver(engine: DatabaseEngine) -> Engine {
     match engine {
         DatabaseEngine::Postgres => Engine::Postgres,
         DatabaseEngine::MariaDb => Engine::MariaDb,
-    }
-}
-
-#[async_trait::async_trait]
-impl Databases for SqlDatabases {
-    async fn probe(&self, database: &Database) -> Result<(), Error> {
-        self.server(database)?.probe().await
-    }
-
-    async fn test_login(&self, database: &Database, login: Login<'_>) -> Result<(), Error> {
-        self.server(database)?.test_login(login).await
-    }
-
-    async fn connect(
-        &self,
-        database: &Database,
-        login: Login<'_>,
-    ) -> Result<Box<dyn DatabaseSession>, Error> {
-        Ok(Box::new(self.server(database)?.connect(login).await?))
-    }
-}
-
-#[async_trait::async_trait]
-impl DatabaseSession for Session {
-    async fn check_administrator(&mut self) -> Result<(), Error> {
-        Self::check_administrator(self).await
-    }
-
-    async fn lock(&mut self, name: &str) -> Result<(), Error> {
-        Self::lock(self, name).await
-    }
-
-    async fn create_account(&mut self, new: Login<'_>, like: &str) -> Result<(), Error> {
-        Self::create_account(self, new, like).await
-    }
-
-    async fn set_password(&mut self, login: Login<'_>) -> Result<(), Error> {
-        Self::set_password(self, login).await
-    }
-
-    async fn close(self: Box<Self>) {
-        Self::close(*self).await;
     }
 }

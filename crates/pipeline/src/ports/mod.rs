@@ -42,7 +42,7 @@ pub use control::{
 };
 pub use custody::KeyCustody;
 pub use databases::driver;
-pub use databases::{DatabaseSession, Databases, SqlDatabases};
+pub use databases::{DatabaseSession, Databases};
 pub use hsms::Hsms;
 pub use instance_table::InstanceSet;
 pub use instance_table::InstanceTable;

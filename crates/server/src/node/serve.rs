@@ -42,6 +42,7 @@ use crate::config::{Config, Role};
 use crate::host::LaneServer;
 use crate::identity::DataDir;
 use crate::ports::cluster::{Cluster, watch_topology};
+use crate::ports::databases::SqlDatabases;
 use crate::ports::diagnosis::{Diagnostics, comparable_settings, report_machine_stats};
 use crate::ports::hsms::{NodeHsms, installation};
 use crate::ports::log_reader::LogReader;
@@ -337,7 +338,7 @@ impl DataNode<'_> {
             audit: Arc::clone(&audit),
             delivery: Arc::clone(&delivery),
             issuer: Arc::clone(&assembly.issuer) as _,
-            databases: Arc::new(twinkeep_pipeline::ports::SqlDatabases(Arc::clone(&guard))),
+            databases: Arc::new(SqlDatabases(Arc::clone(&guard))),
             outbound: guard,
             https_port: config.https.address.as_ref().map(|address| address.socket().port()),
             key_cache_bytes: usize::from(config.api.key_cache_mib.get()) << 20,

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod control;
+pub(crate) mod databases;
 pub(crate) mod diagnosis;
 pub(crate) mod hsms;
 pub(crate) mod issuer;
