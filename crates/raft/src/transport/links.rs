@@ -200,7 +200,7 @@ impl PeerLinks {
         grants: impl Fn(u64, &LastResponse) -> Option<Grant> + Send + Sync + 'static,
     ) {
         let is_first = self.grants.set(Box::new(grants)).is_ok();
-        debug_assert!(is_first, "a node is assembled once");
+        assert!(is_first, "a node is assembled once");
     }
 
     /// Sends further messages over new connections, which present this node's newest certificate.
