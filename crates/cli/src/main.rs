@@ -153,6 +153,19 @@ enum Command {
     Man(manual::Man),
 }
 
+/// Returns the hint for a resource that a command does not find.
+const fn not_found_hint(command: &Command) -> Option<&'static str> {
+    match command {
+        // The errors of these groups name their own list commands.
+        Command::Access(_) | Command::AccessPoint(_) | Command::Zone(_) => None,
+        Command::Secret(_) => Some(
+            "list secrets with `twinkeep secret list`, their versions and stages with `twinkeep secret \
+             versions NAME`, and instances with `twinkeep instance list`",
+        ),
+        _ => Some(exit::LIST_RESOURCES),
+    }
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     let Arguments { context, command } = Arguments::parse();
@@ -163,10 +176,7 @@ async fn main() -> ExitCode {
         .with_env_filter(filter.with_env_var("TWINKEEP_LOG").from_env_lossy())
         .with_writer(std::io::stderr)
         .init();
-    // The errors of these groups name their own list commands.
-    let has_own_lists =
-        matches!(command, Command::Access(_) | Command::AccessPoint(_) | Command::Zone(_));
-    let not_found = (!has_own_lists).then_some(exit::LIST_RESOURCES);
+    let not_found = not_found_hint(&command);
     match run(&context.with_environment(), command).await {
         Ok(code) => code,
         Err(error) => exit::report(&error, not_found),
@@ -223,6 +233,12 @@ mod tests {
     #[test]
     fn arguments_are_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn missing_version_of_a_secret_leads_to_its_versions() {
+        let arguments = Arguments::parse_from(["twinkeep", "secret", "get", "db", "--stage", "x"]);
+        assert!(not_found_hint(&arguments.command).unwrap().contains("secret versions"));
     }
 
     #[test]
