@@ -156,8 +156,11 @@ enum Command {
 /// Returns the hint for a resource that a command does not find.
 const fn not_found_hint(command: &Command) -> Option<&'static str> {
     match command {
-        // The errors of these groups name their own list commands.
-        Command::Access(_) | Command::AccessPoint(_) | Command::Zone(_) => None,
+        // The errors about these groups' own resources name their list commands.
+        Command::Zone(_) => None,
+        Command::Access(_) | Command::AccessPoint(_) => {
+            Some("for an instance or a key, see `twinkeep instance list` or `twinkeep key list`")
+        }
         Command::Secret(_) => Some(
             "list secrets with `twinkeep secret list`, their versions and stages with `twinkeep secret \
              versions NAME`, and instances with `twinkeep instance list`",
