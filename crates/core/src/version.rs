@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::SECRET_ROTATION;
+    pub const NEWEST: Self = Self::ACCESS_RULES;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -75,6 +75,8 @@ impl ClusterVersion {
     pub const VAULT_API: Self = Self(20);
     /// Adds database connections and the rotation of secrets.
     pub const SECRET_ROTATION: Self = Self(21);
+    /// Makes a Deny follow a name, and keeps data and callers' names in their instance (ADR 87).
+    pub const ACCESS_RULES: Self = Self(22);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
