@@ -53,7 +53,7 @@ impl Glob {
 }
 
 /// The resources of a statement: `[INSTANCE_ID/]` and one of `*`, `key/*`, `key/KEY_ID`,
-/// `alias/PATTERN` and `secret/PATTERN`.
+/// `alias/PATTERN`, `transit/PATTERN` and `secret/PATTERN`.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct ResourcePattern {
     /// Limits it to one instance.
@@ -82,6 +82,10 @@ pub enum ResourceKind {
     /// The secrets with a matching name.
     #[n(5)]
     Secret(#[n(0)] Glob),
+    /// The transit keys that have, or are created with, a matching alias. The pattern includes
+    /// `alias/`. Needs cluster version 22.
+    #[n(6)]
+    Transit(#[n(0)] Glob),
 }
 
 impl ResourcePattern {
@@ -93,7 +97,7 @@ impl FromStr for ResourcePattern {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "write `*`, `key/*`, `key/KEY_ID`, `alias/PATTERN` or `secret/PATTERN`, optionally after `INSTANCE_ID/`";
+        const EXPECTED: &str = "write `*`, `key/*`, `key/KEY_ID`, `alias/PATTERN`, `transit/PATTERN` or `secret/PATTERN`, optionally after `INSTANCE_ID/`";
         let in_instance =
             text.split_once('/').and_then(|(id, rest)| Some((Some(id.parse().ok()?), rest)));
         let (instance, rest) = in_instance.unwrap_or((None, text));
@@ -107,6 +111,9 @@ impl FromStr for ResourcePattern {
             Some(("key", id)) => ResourceKind::Key(id.parse().map_err(|_| EXPECTED)?),
             Some(("alias", pattern)) if is_pattern(pattern, "*-_./") => {
                 ResourceKind::Alias(Glob::new(rest))
+            }
+            Some(("transit", pattern)) if is_pattern(pattern, "*-_./") => {
+                ResourceKind::Transit(Glob::new(format!("alias/{pattern}")))
             }
             Some(("secret", pattern)) if is_pattern(pattern, "*_/+=.@-") => {
                 ResourceKind::Secret(Glob::new(pattern))
@@ -127,6 +134,9 @@ impl fmt::Display for ResourcePattern {
             ResourceKind::Keys => f.write_str("key/*"),
             ResourceKind::Key(id) => write!(f, "key/{id}"),
             ResourceKind::Alias(pattern) => f.write_str(pattern.as_str()),
+            ResourceKind::Transit(pattern) => {
+                f.write_str(&pattern.as_str().replacen("alias/", "transit/", 1))
+            }
             ResourceKind::Secret(pattern) => write!(f, "secret/{}", pattern.as_str()),
         }
     }

@@ -735,6 +735,7 @@ fn lifecycle_commands_and_records_keep_their_encoding() {
         external_key_id: None,
         deletion_held: false,
         transit: None,
+        former_aliases: Vec::new(),
     };
     let key_record = KeyRecord {
         id: key,
@@ -1842,4 +1843,17 @@ fn secret_rotation_keeps_its_encoding() {
         "secret-rotation-records",
         &(secret, applied, uses, due, variants, refusals.map(Refusal::from)),
     );
+}
+
+#[test]
+fn access_rules() {
+    use twinkeep_core::lifecycle::{AliasName, Lifecycle, LifecycleEdit, LifecycleRefusal};
+    use twinkeep_core::policy::{ResourcePattern, Test};
+
+    let name: AliasName = "alias/a".parse().unwrap();
+    let lifecycle = Lifecycle { former_aliases: vec![name.clone()], ..Default::default() };
+    let resource: ResourcePattern = "transit/a*".parse().unwrap();
+    let test = Test::Destination(vec![InstanceId::from_bytes([0x20; 16])]);
+    let refusal = LifecycleRefusal::NoFormerAlias(name.clone());
+    check("access-rules", &(LifecycleEdit::ForgetAlias(name), refusal, lifecycle, resource, test));
 }

@@ -44,6 +44,8 @@ pub struct Facts {
     pub root_key_created_unix: Option<u64>,
     /// The root key's ceremony and re-wrap; `None` if no node said.
     pub root: Option<twinkeep_client::v1::DescribeRootResponse>,
+    /// What `raise-version` would change for callers, or why that is unknown.
+    pub access_changes: Result<Vec<twinkeep_client::v1::AccessChange>, String>,
     /// The time, unix seconds.
     pub now_unix: u64,
 }

@@ -9,6 +9,7 @@ mod finding;
 mod report;
 mod tolerance;
 
+pub use checks::access_changes::access_change;
 pub use finding::{Finding, Level, Parts, Remedy};
 pub use report::Report;
 pub use tolerance::{Lost, Tolerance};

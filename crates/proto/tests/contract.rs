@@ -119,10 +119,11 @@ fn outside_batches_no_two_calls_share_a_permission() {
     let single = v1::method::ALL.iter().filter(|method| !method.name.ends_with("Batch"));
     let mut seen = std::collections::BTreeMap::new();
     // ReEncryptSecret has the permission of UpdateSecret, which existing policies name (ADR 47).
-    // The calls on a secret's versions share permissions for the same reason (ADR 73).
-    let shares = |name: &str| name == "ReEncryptSecret" || name.ends_with("SecretVersions");
-    // ValidatePolicy is the ExplainAccess of a draft (ADR 82).
-    let single = single.filter(|method| method.name != "ValidatePolicy");
+    // ForgetAlias completes DeleteAlias, and ListAccessChanges is a paged part of Diagnose.
+    let shares =
+        |name: &str| ["ReEncryptSecret", "ForgetAlias", "ListAccessChanges"].contains(&name);
+    // ValidatePolicy is the ExplainAccess of a draft (ADR 82), and ListResourceAccess of all callers.
+    let single = single.filter(|one| !["ValidatePolicy", "ListResourceAccess"].contains(&one.name));
     for method in single.filter(|method| !shares(method.name)) {
         assert_eq!(seen.insert(method.permission as i32, method.name), None, "{}", method.name);
     }

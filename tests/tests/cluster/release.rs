@@ -164,6 +164,32 @@ impl Fixture {
         scripts.lines().try_for_each(|script| self.shell(script).map(drop))
     }
 
+    /// Raises the version, and checks that the only caller that is listed first is the one that loses access.
+    fn check_listed_losses(&self) -> anyhow::Result<()> {
+        let doctor = || anyhow::Ok(self.run_script("twinkeep doctor --output json")?.out);
+        ensure!(!doctor()?.contains("from cluster version 22"));
+        self.twinkeep("--as admin access grant rewrapper --role KEY_USER --instance hardware")?;
+        let export = "--token-file rewrapper.token crypto re-encrypt --to hardware/alias/hardware-rotated samples/main-v1 --output json";
+        eventually(|| self.twinkeep(export))?;
+        let listed = "rewrapper can no longer re-encrypt into another instance";
+        eventually(|| {
+            let report = doctor()?;
+            ensure!(
+                report.contains(listed) && report.contains("kms:DestinationInstance"),
+                "{report}"
+            );
+            Ok(())
+        })?;
+        let Ran { code, err, .. } = self.run_script("twinkeep cluster raise-version")?;
+        ensure!(code == 2 && err.contains(listed) && err.matches("warning").count() == 1, "{err}");
+        eventually(|| self.twinkeep("cluster raise-version --yes"))?;
+        eventually(|| {
+            ensure!(self.try_twinkeep(export)?.status.code() == Some(3));
+            ensure!(!doctor()?.contains(listed));
+            Ok(())
+        })
+    }
+
     /// Checks that callers' unqualified names mean the same after the cluster version is raised.
     fn check_names(&self) -> anyhow::Result<()> {
         self.twinkeep("--as admin access grant reader --role KEY_USER --instance hardware")?;
@@ -356,7 +382,7 @@ fn data_of_release_0_3_0_opens_whole() -> anyhow::Result<()> {
     // Callers keep their access, and gain none, at the release's cluster version and at the newest.
     fixture.check_scripts()?;
     fixture.check_refusals()?;
-    eventually(|| fixture.twinkeep("cluster raise-version --yes"))?;
+    fixture.check_listed_losses()?;
     fixture.check_scripts()?;
     fixture.check_refusals()?;
     fixture.check_audit_delivery()?;

@@ -47,6 +47,7 @@ pub(crate) fn key(key: &KeyRecord, primary: &KeyVersionRecord) -> v1::Key {
         algorithms: algorithms(key),
         when_stale: key.when_stale.map(when_stale),
         aliases: key.lifecycle.aliases.keys().map(ToString::to_string).collect(),
+        former_aliases: key.lifecycle.former_aliases.iter().map(ToString::to_string).collect(),
         tags: tags(&key.lifecycle.tags),
         rotation_period_days: key.lifecycle.rotation.map_or(0, |rotation| rotation.period_days),
         next_rotation_unix_ms: Task::Rotate.due_ms(key).unwrap_or(0),

@@ -125,7 +125,7 @@ pub(super) fn is_allowed_on_all(
                 ResourceKind::Secret(glob) => {
                     permission == Permission::ListSecrets && glob.as_str() == "*"
                 }
-                ResourceKind::Key(_) | ResourceKind::Alias(_) => false,
+                ResourceKind::Key(_) | ResourceKind::Alias(_) | ResourceKind::Transit(_) => false,
             }
     };
     let statements: Vec<&Statement> = policies_in(caller, instance)

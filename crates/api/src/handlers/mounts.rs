@@ -104,11 +104,14 @@ impl Directory<'_> {
         Ok(Namespace { instance: records.instance(id)?.ok_or(Denied)?, caller, source })
     }
 
-    /// Tells whether an alias does not exist, if the caller may describe all keys of the instance.
+    /// Tells whether an alias does not exist, if the caller could describe a new key of that name.
     /// RPCs report a missing key as denied to all but cluster-wide callers.
     #[must_use]
     pub fn is_known_missing(&self, namespace: &Namespace, alias: &AliasName) -> bool {
-        namespace.allows(Permission::DescribeKey, Subject::Instance(namespace.id()))
+        let instance = namespace.id();
+        let subjects =
+            [Subject::Instance(instance), Subject::KeyName { instance, alias, is_transit: true }];
+        subjects.into_iter().any(|subject| namespace.allows(Permission::DescribeKey, subject))
             && matches!(self.key_of(namespace, alias), Ok(None))
     }
 

@@ -45,6 +45,7 @@ const READS: &[&str] = &[
     "GetStatus",
     "Diagnose",
     "DescribeCas",
+    "ListAccessChanges",
     "ListMembers",
     "DescribeRoot",
     "WatchTopology",
@@ -137,6 +138,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "DeleteSecretVersions" DeleteSecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
         "UndeleteSecretVersions" UndeleteSecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
         "DestroySecretVersions" DestroySecretVersionsRequest { name: "db", numbers: vec![2_u64, 9] } => "secret/db secret-version/v2";
+        "PatchSecretValue" PatchSecretValueRequest { name: "db", instance_id: main.clone(), patch: r#"{"canary":1}"# } => format!("secret/db {main} {key}/1 secret-version/v3");
         "DeleteSecret" DeleteSecretRequest { name: "db", recovery_window_days: 7_u32 } => "secret/db window-days/7";
         "RestoreSecret" RestoreSecretRequest { name: "db" } => "secret/db";
         "PutDatabaseConnection" PutDatabaseConnectionRequest { instance_id: main.clone(), name: "pg", engine: v1::DatabaseEngine::Postgresql, address: "db.invalid:5432", accounts: vec!["app".to_owned()] }
@@ -187,6 +189,7 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
             => format!("key-alias/alias/db window-days/7 {key}");
         "CancelKeyDeletion" CancelKeyDeletionRequest { key_id: key.clone() } => key;
         "DeleteAlias" DeleteAliasRequest { alias: "alias/db" } => format!("key-alias/alias/db {key}");
+        "ForgetAlias" ForgetAliasRequest { key_id: key.clone(), alias: "alias/db" } => format!("{key} former-alias/alias/db");
         "SetDeletionProtection" SetDeletionProtectionRequest { key_id: key.clone(), enabled: true } => format!("{key} protection/on");
         "SetMinKeyVersions" SetMinKeyVersionsRequest { key_id: key.clone(), min_decryption_version: Some(2_u32) } => format!("{key} min-decryption-version/2");
         "DeleteKeyMaterial" DeleteKeyMaterialRequest { key_id: key.clone() } => key;

@@ -12,6 +12,7 @@ macro_rules! call {
 
 mod access;
 mod access_points;
+mod access_rules;
 mod aliases;
 mod alibaba_lists;
 mod audit;

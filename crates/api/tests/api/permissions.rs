@@ -40,6 +40,7 @@ fn denied(method: &Method) -> String {
         assert!(v1::Role::from_str_name(&format!("ROLE_{name}")).is_some(), "{name}");
     });
     let remedy = match names.collect::<Vec<_>>().join(", ").as_str() {
+        _ if permission == Permission::Rewrap => "allow kms:Rewrap to re-encrypt under the same key and context, or kms:ReEncrypt on both keys; KEY_USER has both".to_owned(),
         "" => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
             .to_owned(),
         names => format!("grant a role with this permission: {names}"),

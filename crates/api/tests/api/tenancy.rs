@@ -71,6 +71,7 @@ fn request(method: Method, fields: &Value) -> Value {
         }
         "ExplainAccess" => body.remove("instanceId").map(|_| json!({})),
         "BeginImport" | "ImportKey" => body.remove("keyId").map(|_| json!({})),
+        "PatchSecretValue" => Some(json!({"patch": base64("{}")})),
         "SetMinKeyVersions" => Some(json!({"minDecryptionVersion": 1})),
         "CreateInstance" => Some(json!({"type": "INSTANCE_TYPE_SOFTWARE"})),
         "ConnectHsm" => Some(
@@ -183,7 +184,9 @@ async fn each_rpc_on_a_key_or_secret_is_allowed_by_its_own_action_and_no_other()
             continue;
         };
         let fields = fields(&node, number, &recipient).await;
-        for other in permissions.iter().filter(|other| *other != own) {
+        for other in
+            permissions.iter().filter(|other| *other != own && Some(***other) != own.broader())
+        {
             assert_eq!(
                 reason(&node, &holder(other), method, &fields).await.0,
                 "PERMISSION_DENIED",

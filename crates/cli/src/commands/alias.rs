@@ -18,11 +18,13 @@ pub(crate) enum Alias {
     Create(Target),
     /// Point an alias at another key of the same instance.
     Update(Target),
-    /// Delete an alias. Its key is not affected.
+    /// Delete an alias. Its key keeps working, and a Deny on the alias still applies to the key.
     Delete {
         /// `alias/NAME`, or `INSTANCE/alias/NAME` if several instances have the name.
         alias: String,
     },
+    /// Remove a key's former alias, so that a Deny on that name no longer applies to the key.
+    Forget(Target),
     /// List the aliases of an instance or key.
     List {
         /// The instance's id or name; default: your default instance.
@@ -69,6 +71,13 @@ impl Alias {
                     })
                     .await?;
                 let message = format!("deleted {alias}, which pointed at {}", response.key_id);
+                return show(format, &Deleted { message, effect: effect!(response) });
+            }
+            Self::Forget(Target { alias, key: key_id }) => {
+                let request =
+                    v1::ForgetAliasRequest { alias: alias.clone(), key_id, ..Default::default() };
+                let response = client.forget_alias(request).await?;
+                let message = format!("{alias} is no longer a former alias of {}", response.key_id);
                 return show(format, &Deleted { message, effect: effect!(response) });
             }
             Self::List { instance: instance_id, key: key_id } => {

@@ -125,6 +125,7 @@ FINDING_JOB_PANICKED = A background job has panicked
 FINDING_JOB_STALLED = A background job is stalled
 FINDING_KEY_HELD_BY_SECRETS = Secrets block a key's deletion
 FINDING_LONE_VOTER = A zone has only one data node
+FINDING_ACCESS_CHANGES = Raising the cluster version changes the access of some callers
 FINDING_NO_DEFAULT_INSTANCE = Some callers have no default instance
 FINDING_NO_LEADER = The cluster has no leader
 FINDING_NO_MAJORITY = Too few nodes are up for a quorum

@@ -43,6 +43,10 @@ impl Class {
 }
 
 impl Permission {
+    /// The uses that need a key's secret material, and that whoever knows it can do offline.
+    pub const PRIVATE_USES: [Self; 5] =
+        [Self::Decrypt, Self::Sign, Self::GenerateMac, Self::DeriveSharedSecret, Self::Decapsulate];
+
     /// Returns the permission's kind, the roles that have it, and its [`Self::min_version`].
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     const fn row(self) -> (Kind, &'static [Role], ClusterVersion) {
@@ -67,6 +71,7 @@ impl Permission {
             Self::Encrypt => (UseKey, &[KeyUser], UNGATED),
             Self::Decrypt => (UseKey, &[KeyUser], UNGATED),
             Self::ReEncrypt => (UseKey, &[KeyUser], UNGATED),
+            Self::Rewrap => (UseKey, &[KeyUser], ClusterVersion::ACCESS_RULES),
             Self::GenerateDataKey => (UseKey, &[KeyUser], UNGATED),
             Self::GenerateDataKeyWithoutPlaintext => (UseKey, &[KeyUser], UNGATED),
             Self::Sign => (UseKey, &[KeyUser], UNGATED),
@@ -177,6 +182,10 @@ impl Permission {
             Self::UpdateSecretVersionStage => (Secret, &[], UNGATED),
             Self::DeleteSecret => (Secret, &[], UNGATED),
             Self::RestoreSecret => (Secret, &[], UNGATED),
+            Self::PatchSecretValue
+            | Self::DeleteSecretVersions
+            | Self::UndeleteSecretVersions
+            | Self::DestroySecretVersions => (Secret, &[], ClusterVersion::ACCESS_RULES),
             Self::RotateSecret | Self::UpdateSecretRotationPolicy => {
                 (Secret, &[], ClusterVersion::SECRET_ROTATION)
             }
@@ -226,6 +235,21 @@ impl Permission {
             Kind::Secret => Class::Secret,
             Kind::Basic => Class::Basic,
             Kind::Administer => Class::Administrative,
+        }
+    }
+
+    /// Returns the permission that includes this one, and that replaces it before cluster version
+    /// 22. PutSecretValue allows a patch only together with GetSecretValue.
+    #[must_use]
+    pub const fn broader(self) -> Option<Self> {
+        match self {
+            Self::Rewrap => Some(Self::ReEncrypt),
+            Self::PatchSecretValue => Some(Self::PutSecretValue),
+            Self::DeleteSecretVersions | Self::UndeleteSecretVersions => {
+                Some(Self::UpdateSecretVersionStage)
+            }
+            Self::DestroySecretVersions => Some(Self::DeleteSecret),
+            _ => None,
         }
     }
 

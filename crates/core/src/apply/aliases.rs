@@ -6,7 +6,7 @@ use crate::lifecycle::{
     ALIASES_MAX, AliasName, AliasTargets, AliasTimes, InstanceAlias, LifecycleRefusal,
 };
 use crate::outcome::Refusal;
-use crate::record::{KeyRecord, Record, shared_name};
+use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, Record, shared_name};
 use crate::state::Fault;
 
 impl Apply<'_> {
@@ -17,6 +17,7 @@ impl Apply<'_> {
         check_room(key)?;
         let now = now_ms(self.state)?;
         self.index_alias(key.instance, &name, Some(key.id))?;
+        key.lifecycle.former_aliases.retain(|former| *former != name);
         key.lifecycle.aliases.insert(name, AliasTimes { created_ms: now, updated_ms: now });
         Ok(())
     }
@@ -34,9 +35,11 @@ impl Apply<'_> {
             return Err(LifecycleRefusal::AliasKind(name).into());
         }
         check_room(key)?;
+        self.remember_alias(&mut old, &name)?;
         self.touch(&mut old)?;
         self.save_key(&old)?;
         self.index_alias(key.instance, &name, Some(key.id))?;
+        key.lifecycle.former_aliases.retain(|former| *former != name);
         key.lifecycle.aliases.insert(name, AliasTimes { updated_ms: old.updated_ms, ..times });
         Ok(())
     }
@@ -49,7 +52,23 @@ impl Apply<'_> {
         if key.lifecycle.aliases.remove(&name).is_none() {
             return Err(LifecycleRefusal::NoAlias(name).into());
         }
+        self.remember_alias(key, &name)?;
         Ok(self.index_alias(key.instance, &name, None)?)
+    }
+
+    /// Records an alias that a key has lost, and drops the oldest one beyond the limit.
+    pub(super) fn remember_alias(
+        &self,
+        key: &mut KeyRecord,
+        name: &AliasName,
+    ) -> Result<(), Fault> {
+        let cluster = ClusterRecord::load(self.state, &())?;
+        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES) {
+            let former = &mut key.lifecycle.former_aliases;
+            former.push(name.clone());
+            former.drain(..former.len().saturating_sub(ALIASES_MAX));
+        }
+        Ok(())
     }
 
     /// Points both indexes at a key, or removes the alias from them.

@@ -38,6 +38,7 @@ const fn allowed_states(edit: &LifecycleEdit, key: &KeyRecord) -> &'static [KeyS
         | LifecycleEdit::MoveAlias(_) => &[Enabled, Disabled, PendingImport],
         LifecycleEdit::DeleteMaterial
         | LifecycleEdit::ExpireMaterial
+        | LifecycleEdit::ForgetAlias(_)
         | LifecycleEdit::RemoveAlias(_) => &[Enabled, Disabled, PendingImport, PendingDeletion],
         LifecycleEdit::CancelDeletion
         | LifecycleEdit::CancelDeletionAndDisable
@@ -165,6 +166,11 @@ impl Apply<'_> {
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,
             LifecycleEdit::MoveAlias(name) => self.move_alias(&mut key, name)?,
             LifecycleEdit::RemoveAlias(name) => self.remove_alias(&mut key, name)?,
+            LifecycleEdit::ForgetAlias(name) => {
+                let former = &mut key.lifecycle.former_aliases;
+                let position = former.iter().position(|former| *former == name);
+                former.remove(position.ok_or(LifecycleRefusal::NoFormerAlias(name))?);
+            }
         }
         self.touch(&mut key)?;
         self.save_key(&key)?;
@@ -195,7 +201,18 @@ impl Apply<'_> {
             LifecycleEdit::Untag(names) => {
                 after.lifecycle.tags.retain(|name, _| !names.contains(name))
             }
-            LifecycleEdit::RemoveAlias(name) => drop(after.lifecycle.aliases.remove(name)),
+            LifecycleEdit::RemoveAlias(name) => {
+                // Each removal brings the former aliases closer to being dropped, so it is checked
+                // as if their Denies ended now. A deleted key's own name can still be freed.
+                after.lifecycle.aliases.remove(name);
+                after.lifecycle.former_aliases.clear();
+                if key.state == PendingDeletion {
+                    self.remember_alias(&mut after, name)?;
+                }
+            }
+            LifecycleEdit::ForgetAlias(name) => {
+                after.lifecycle.former_aliases.retain(|former| former != name)
+            }
             LifecycleEdit::AddAlias(name) | LifecycleEdit::MoveAlias(name) => {
                 let current = InstanceAlias::load(self.state, &(key.instance, name.clone()))?
                     .filter(|current| current.key != key.id);

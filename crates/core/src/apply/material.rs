@@ -165,6 +165,7 @@ impl Apply<'_> {
         for name in std::mem::take(&mut key.lifecycle.aliases).keys() {
             self.index_alias(key.instance, name, None)?;
         }
+        key.lifecycle.former_aliases.clear();
         self.state.delete(Fingerprint::TABLE, &Fingerprint::row(&key.id));
         if let Some(external) = key.lifecycle.external_key_id.clone() {
             self.state.delete(KeyLink::TABLE, &KeyLink::row(&(key.instance, external)));

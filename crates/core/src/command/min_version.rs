@@ -124,7 +124,8 @@ by_variant! {
     Effect { Allow | Deny => SECRETS, }
     Target { Caller | Key | Secret => SECRETS, }
     Values { Equals | Like => SECRETS, }
-    ResourceKind { All | Keys | Key | Alias | Secret => SECRETS, }
+    ResourceKind { All | Keys | Key | Alias | Secret => SECRETS,
+        Transit => ACCESS_RULES, }
     CredentialId { Certificate | Token => SECRETS, }
     KeySource { Static | Url | Discovery => SECRETS, }
     Template { KeyUser | SecretUser => ACCESS_POINTS, }
@@ -315,6 +316,7 @@ impl MinVersion for LifecycleEdit {
             Self::ForceDeletion(_) => V::TENANTS,
             Self::Reimport { sealed, .. } => highest!(V::LIFECYCLE, sealed),
             Self::SetMinVersions(_) => V::VAULT_API,
+            Self::ForgetAlias(_) => V::ACCESS_RULES,
             Self::FirstImport { sealed, fingerprint, .. } => {
                 highest!(V::ACCESS_POINTS, sealed, fingerprint.sealed)
             }
@@ -446,7 +448,12 @@ impl MinVersion for Policy {
 impl MinVersion for Statement {
     fn min_version(&self) -> V {
         let Self { sid: _, effect, principals: _, actions: _, resources, conditions } = self;
-        highest!(effect, resources, conditions)
+        highest!(
+            effect,
+            resources,
+            conditions,
+            self.names_narrow_action().then_some(V::ACCESS_RULES)
+        )
     }
 }
 
@@ -461,6 +468,7 @@ impl MinVersion for Condition {
         match &self.test {
             Test::Tag(_, values) | Test::Context(_, values) => highest!(V::SECRETS, values),
             Test::Source(_) => V::SECRETS,
+            Test::Destination(_) => V::ACCESS_RULES,
         }
     }
 }

@@ -124,6 +124,7 @@ fn of_lifecycle_edit(edit: &LifecycleEdit) -> Vec<&SealedRecord> {
         | LifecycleEdit::AddAlias(_)
         | LifecycleEdit::MoveAlias(_)
         | LifecycleEdit::RemoveAlias(_)
+        | LifecycleEdit::ForgetAlias(_)
         | LifecycleEdit::ForceDeletion(_) => Vec::new(),
     }
 }

@@ -139,6 +139,9 @@ pub enum LifecycleEdit {
     /// Sets the oldest usable versions of a transit key. Needs cluster version 20.
     #[n(20)]
     SetMinVersions(#[n(0)] MinVersions),
+    /// Removes a former alias of the key. Needs cluster version 22.
+    #[n(21)]
+    ForgetAlias(#[n(0)] AliasName),
 }
 
 impl LifecycleChange {
@@ -171,6 +174,7 @@ impl LifecycleEdit {
             Self::AddAlias(_) => "create an alias",
             Self::MoveAlias(_) => "update an alias",
             Self::RemoveAlias(_) => "delete an alias",
+            Self::ForgetAlias(_) => "forget a former alias",
         }
     }
 }
@@ -227,4 +231,8 @@ pub enum LifecycleRefusal {
     )]
     #[n(21)]
     MinVersions(#[n(0)] KeyVersionNumber),
+    /// The key has no such former alias.
+    #[error("alias: {0} is not a former alias of this key; `twinkeep key describe` lists them")]
+    #[n(22)]
+    NoFormerAlias(#[n(0)] AliasName),
 }

@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 
 use super::{
-    CallerPolicy, Class, Condition, Effect, Policy, ResourceKind, ResourcePattern, Statement, Test,
-    Values,
+    CallerPolicy, Class, Condition, Effect, Glob, Policy, ResourceKind, ResourcePattern, Statement,
+    Test, Values,
 };
 use crate::access::{Permission, PermissionSet, Resource, Rights};
 use crate::id::InstanceId;
+use crate::name::alias::AliasName;
 use crate::record::{Binding, KeyRecord};
 use crate::secret::{Secret, SecretName};
 use crate::tag::Tags;
@@ -22,6 +23,15 @@ pub enum Subject<'a> {
     Instance(InstanceId),
     /// A key.
     Key(&'a KeyRecord),
+    /// A key's name apart from any key, as when a key is created with it.
+    KeyName {
+        /// Its instance.
+        instance: InstanceId,
+        /// The name.
+        alias: &'a AliasName,
+        /// Whether it is for a transit key.
+        is_transit: bool,
+    },
     /// A secret.
     Secret(&'a Secret),
     /// A secret that does not exist, with the tags that it would get.
@@ -34,9 +44,9 @@ impl<'a> Subject<'a> {
     pub const fn resource(self) -> Resource {
         match self {
             Self::Cluster => Resource::Cluster,
-            Self::Instance(instance) | Self::NewSecret(instance, ..) => {
-                Resource::Instance(instance)
-            }
+            Self::Instance(instance)
+            | Self::NewSecret(instance, ..)
+            | Self::KeyName { instance, .. } => Resource::Instance(instance),
             Self::Key(key) => Resource::Key(key.instance, key.id),
             Self::Secret(secret) => Resource::Instance(secret.instance),
         }
@@ -59,12 +69,33 @@ impl<'a> Subject<'a> {
         }
     }
 
+    const fn is_transit(self) -> bool {
+        match self {
+            Self::Key(key) => key.lifecycle.transit.is_some(),
+            Self::KeyName { is_transit, .. } => is_transit,
+            _ => false,
+        }
+    }
+
+    /// Tells whether it has a matching alias. For a Deny, a key's former aliases count too.
+    fn is_named(self, glob: &Glob, effect: Effect) -> bool {
+        let matches = |alias: &AliasName| glob.matches(alias.as_str());
+        match self {
+            Self::Key(KeyRecord { lifecycle, .. }) => {
+                lifecycle.aliases.keys().any(matches)
+                    || effect == Effect::Deny && lifecycle.former_aliases.iter().any(matches)
+            }
+            Self::KeyName { alias, .. } => matches(alias),
+            _ => false,
+        }
+    }
+
     fn tag(self, name: &str) -> Option<&'a str> {
         let tags = match self {
             Self::Key(key) => &key.lifecycle.tags,
             Self::Secret(secret) => &secret.tags,
             Self::NewSecret(.., tags) => tags,
-            Self::Cluster | Self::Instance(_) => return None,
+            Self::Cluster | Self::Instance(_) | Self::KeyName { .. } => return None,
         };
         tags.get(name).map(|value| value.as_str())
     }
@@ -83,6 +114,11 @@ pub struct Request<'a> {
     pub context: &'a [(&'a [u8], &'a [u8])],
     /// Its source address.
     pub source: Option<IpAddr>,
+    /// For ReEncrypt, the instance of the destination key.
+    pub destination: Option<InstanceId>,
+    /// `None` for a real call. Otherwise conditions on the call are assumed to hold in statements
+    /// with this effect, and to fail in the others.
+    pub favors: Option<Effect>,
 }
 
 /// What a policy is attached to.
@@ -136,12 +172,50 @@ impl<'a> Request<'a> {
     /// Describes a call without encryption context.
     #[must_use]
     pub fn new(permission: Permission, subject: Subject<'a>, source: Option<IpAddr>) -> Self {
-        Self { permission, subject, decrypts: false, context: &[], source }
+        Self {
+            permission,
+            subject,
+            decrypts: false,
+            context: &[],
+            source,
+            destination: None,
+            favors: None,
+        }
     }
 
     /// Decides the call of a caller. `rights` are those of the binding's grants.
     #[must_use]
     pub fn decide(&self, binding: &'a Binding, rights: &Rights) -> Decision<'a> {
+        let other = |permission| {
+            Self { permission, destination: None, ..*self }.evaluate(binding, rights, |_| true)
+        };
+        let leaves_instance =
+            self.destination.is_some_and(|id| Some(id) != self.subject.instance());
+        if leaves_instance && !other(Permission::Decrypt).is_allowed() {
+            let names_destination =
+                |one: &Condition| matches!(one.test, Test::Destination(_)) && !one.negated;
+            let counts = |one: &Statement| {
+                one.effect == Effect::Deny || one.conditions.iter().any(names_destination)
+            };
+            return Decision { by_role: false, ..self.evaluate(binding, rights, counts) };
+        }
+        let mut decision = self.evaluate(binding, rights, |_| true);
+        if self.permission == Permission::PatchSecretValue
+            && !decision.has_allow()
+            && other(Permission::GetSecretValue).is_allowed()
+        {
+            decision.allowed_by = other(Permission::PutSecretValue).allowed_by;
+        }
+        decision
+    }
+
+    /// Decides by the roles, and by the statements that `counts` selects.
+    fn evaluate(
+        &self,
+        binding: &'a Binding,
+        rights: &Rights,
+        counts: impl Fn(&Statement) -> bool + Copy,
+    ) -> Decision<'a> {
         let subject = self.subject;
         let mut decision = Decision {
             by_role: rights.allow(self.permission, subject.resource()),
@@ -157,12 +231,13 @@ impl<'a> Request<'a> {
             if attached.scope == InstanceId::CLUSTER
                 || Some(attached.scope) == request.subject.instance()
             {
-                request.apply(Holder::Caller(attached), &attached.policy, |_| true, &mut decision);
+                request.apply(Holder::Caller(attached), &attached.policy, counts, &mut decision);
             }
         }
         if let Some((holder, policy)) = subject.policy().filter(|_| has_resource) {
             let names_caller = |statement: &Statement| {
-                statement.principals.iter().any(|name| name.matches(binding.caller.as_str()))
+                counts(statement)
+                    && statement.principals.iter().any(|name| name.matches(binding.caller.as_str()))
             };
             request.apply(holder, policy, names_caller, &mut decision);
         }
@@ -186,22 +261,33 @@ impl<'a> Request<'a> {
             };
             if first.is_none()
                 && (is_implied || permissions.contains(self.permission))
-                && statement.resources.iter().any(|resource| self.is_on(resource))
+                && statement.resources.iter().any(|resource| self.is_on(resource, statement.effect))
                 && names_caller(statement)
-                && statement.conditions.iter().all(|condition| self.meets(condition))
+                && statement.conditions.iter().all(|one| {
+                    self.assumes(one, statement.effect).unwrap_or_else(|| self.meets(one))
+                })
             {
                 *first = Some(Matched { holder, number: index + 1, statement });
             }
         }
     }
 
-    fn is_on(&self, pattern: &ResourcePattern) -> bool {
+    fn is_on(&self, pattern: &ResourcePattern, effect: Effect) -> bool {
         let is_kind = match (&pattern.kind, self.subject) {
-            (ResourceKind::All, _) | (ResourceKind::Keys, Subject::Key(_)) => true,
+            (ResourceKind::All, _)
+            | (ResourceKind::Keys, Subject::Key(_) | Subject::KeyName { .. }) => true,
             (ResourceKind::Keys, Subject::Instance(_)) => self.permission.class() == Class::Key,
             (ResourceKind::Key(id), Subject::Key(key)) => *id == key.id,
-            (ResourceKind::Alias(glob), Subject::Key(key)) => {
-                key.lifecycle.aliases.keys().any(|alias| glob.matches(alias.as_str()))
+            // An Allow on aliases is for existing keys, and lets nobody take a name.
+            (ResourceKind::Alias(_), Subject::KeyName { .. }) if effect == Effect::Allow => false,
+            (ResourceKind::Alias(glob), subject) => subject.is_named(glob, effect),
+            // The list then shows only the matching keys.
+            (ResourceKind::Transit(_), Subject::Instance(_)) => {
+                effect == Effect::Allow && self.permission == Permission::ListAliases
+            }
+            // Vault's paths also reach other keys, so a Deny covers the name on any key.
+            (ResourceKind::Transit(glob), subject) => {
+                (effect == Effect::Deny || subject.is_transit()) && subject.is_named(glob, effect)
             }
             (
                 ResourceKind::Secret(glob),
@@ -226,6 +312,7 @@ impl<'a> Request<'a> {
                     let pair = self.context.iter().find(|(key, _)| *key == name.as_bytes());
                     is_among(pair.and_then(|(_, value)| std::str::from_utf8(value).ok()), values)
                 }
+                Test::Destination(ids) => self.destination.is_some_and(|id| ids.contains(&id)),
                 Test::Source(ranges) => self
                     .source
                     .is_some_and(|address| ranges.iter().any(|range| range.contains(address))),
@@ -305,9 +392,9 @@ fn is_guarded(permission: Permission, version: ClusterVersion) -> bool {
 
 /// Tells whether a statement's resources and tag conditions match. Conditions on the call are
 /// assumed to hold.
-fn may_match(statement: &Statement, subject: Subject<'_>) -> bool {
+pub(super) fn may_match(statement: &Statement, subject: Subject<'_>) -> bool {
     let request = Request::new(Permission::Decrypt, subject, None);
-    statement.resources.iter().any(|pattern| request.is_on(pattern))
+    statement.resources.iter().any(|pattern| request.is_on(pattern, statement.effect))
         && statement
             .conditions
             .iter()
@@ -365,6 +452,33 @@ impl Binding {
                         && gains(resource, statement, set)
                 })
             })
+    }
+
+    /// Returns a Deny on one of a key's names that knowing the key's material would defeat.
+    /// One on all keys counts only if it has no condition.
+    #[must_use]
+    pub fn denies_use_of_name(&self, subject: Subject<'_>) -> Option<Matched<'_>> {
+        let request = Request::new(Permission::Decrypt, subject, None);
+        let is_on_name = |statement: &Statement| {
+            statement.resources.iter().any(|pattern| {
+                let is_name =
+                    matches!(pattern.kind, ResourceKind::Alias(_) | ResourceKind::Transit(_));
+                (is_name || statement.conditions.is_empty()) && request.is_on(pattern, Effect::Deny)
+            })
+        };
+        let denies = |(statement, set): (&Statement, &PermissionSet)| {
+            statement.effect == Effect::Deny
+                && Permission::PRIVATE_USES.iter().any(|one| set.contains(*one))
+                && is_on_name(statement)
+        };
+        let applies = |one: &&CallerPolicy| {
+            one.scope == InstanceId::CLUSTER || Some(one.scope) == subject.instance()
+        };
+        self.attached.policies.iter().filter(applies).find_map(|attached| {
+            let (index, (statement, _)) =
+                attached.policy.compiled().enumerate().find(|(_, one)| denies(*one))?;
+            Some(Matched { holder: Holder::Caller(attached), number: index + 1, statement })
+        })
     }
 
     /// Tells whether a role allows PutPolicy on a resource, and no policy may deny it.

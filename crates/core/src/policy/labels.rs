@@ -71,8 +71,9 @@ pub(crate) fn index_all_labels(state: &mut dyn Write) -> Result<(), Fault> {
 
 fn depends_on_labels(policy: &Policy) -> bool {
     policy.statements().iter().any(|statement| {
-        statement.resources.iter().any(|pattern| matches!(pattern.kind, ResourceKind::Alias(_)))
-            || statement.conditions.iter().any(|condition| matches!(condition.test, Test::Tag(..)))
+        statement.resources.iter().any(|pattern| {
+            matches!(pattern.kind, ResourceKind::Alias(_) | ResourceKind::Transit(_))
+        }) || statement.conditions.iter().any(|condition| matches!(condition.test, Test::Tag(..)))
     })
 }
 

@@ -8,6 +8,7 @@ mod change;
 mod decide;
 mod labels;
 mod location;
+mod possible;
 
 pub use self::change::{PolicyChange, PolicyRefusal};
 pub use self::decide::{Decision, Holder, Matched, Request, Subject};

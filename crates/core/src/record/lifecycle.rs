@@ -53,6 +53,10 @@ pub struct Lifecycle {
     /// Present if it is a transit key. Needs cluster version 20.
     #[n(12)]
     pub transit: Option<Transit>,
+    /// The aliases that it has lost, oldest first. Denies still match them. Needs cluster version
+    /// 22.
+    #[cbor(n(13), with = "crate::cbor::omit_default", has_nil)]
+    pub former_aliases: Vec<AliasName>,
 }
 
 impl Lifecycle {

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use crate::access::{Class, Permission, PermissionSet};
 use crate::cidr::Cidr;
 use crate::closed_set::closed_set;
+use crate::id::InstanceId;
 use crate::name::CallerName;
 use crate::pattern::{Glob, ResourcePattern};
 
@@ -122,7 +123,27 @@ impl Statement {
             (self.effect == Effect::Deny || permission.class() != Class::Administrative)
                 && patterns.iter().any(|pattern| pattern.matches(&name) && !is_for_secrets(pattern))
         };
-        Permission::ALL.iter().copied().filter(applies).collect()
+        let is_included = |permission: &Permission| match permission {
+            Permission::PatchSecretValue => {
+                self.effect == Effect::Deny
+                    && [Permission::GetSecretValue, Permission::PutSecretValue].iter().any(applies)
+            }
+            _ => permission.broader().as_ref().is_some_and(applies),
+        };
+        Permission::ALL.iter().copied().filter(|one| applies(one) || is_included(one)).collect()
+    }
+
+    /// Tells whether it has an action that nodes before cluster version 22 would ignore.
+    pub(crate) fn names_narrow_action(&self) -> bool {
+        self.actions.iter().map(Glob::to_lowercase).any(|pattern| {
+            let matches_any = |is_narrow: bool| {
+                Permission::ALL.iter().any(|one| {
+                    one.broader().is_some() == is_narrow
+                        && pattern.matches(&one.action().to_ascii_lowercase())
+                })
+            };
+            matches_any(true) && !matches_any(false)
+        })
     }
 }
 
@@ -149,6 +170,9 @@ pub enum Test {
     /// The source address.
     #[n(3)]
     Source(#[n(0)] Vec<Cidr>),
+    /// The instance of ReEncrypt's destination key. Needs cluster version 22.
+    #[n(4)]
+    Destination(#[n(0)] Vec<InstanceId>),
 }
 
 /// The values that a text is compared with.

@@ -62,7 +62,9 @@ impl SecretSettings {
         }
     }
 
-    pub(crate) fn versions_kept(self) -> usize {
+    /// Returns how many versions a write keeps.
+    #[must_use]
+    pub fn versions_kept(self) -> usize {
         self.max_versions.map_or(VERSIONS_DEFAULT, |max| (max.get() as usize).min(VERSIONS_MAX))
     }
 

@@ -361,7 +361,11 @@ pub enum SecretRefusal {
 }
 
 impl Secret {
-    pub(crate) fn check(&self, precondition: &Precondition) -> Result<(), SecretRefusal> {
+    /// Checks a precondition.
+    ///
+    /// # Errors
+    /// The current version and revision, if it does not hold.
+    pub fn check(&self, precondition: &Precondition) -> Result<(), SecretRefusal> {
         let current = self.current().ok();
         let number = || current.map_or(0, |current| self.number_of(current));
         if precondition.current.as_ref().is_none_or(|id| current.is_some_and(|one| one.id == *id))

@@ -1,5 +1,6 @@
 //! Derives findings from the collected [`Facts`]. No I/O.
 
+pub(crate) mod access_changes;
 mod audit;
 mod backups;
 mod callers;
@@ -59,6 +60,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     all.extend(secret_keys(facts));
     all.extend(instances(facts));
     all.extend(callers::finding(facts));
+    all.extend(access_changes::findings(facts));
     all.extend(rotation::findings(facts));
     all.extend(jobs::findings(facts));
     all.extend(rate_limits::finding(facts));

@@ -91,6 +91,7 @@ pub(in super::super) fn two_two_one() -> Vec<Node> {
 
 pub(in super::super) fn facts(nodes: Vec<Node>) -> Facts {
     Facts {
+        access_changes: Ok(Vec::new()),
         leader: Some(1),
         nodes,
         mode: Mode::Sync,

@@ -31,6 +31,9 @@ use crate::limits::{
 fn roles_with(permission: Permission) -> String {
     let roles = Role::ALL.iter().filter(|role| role.permits(permission));
     let names: Vec<_> = roles.map(|role| role.as_str().to_uppercase().replace('-', "_")).collect();
+    if matches!(permission, Permission::Rewrap | Permission::ReEncrypt) {
+        return "allow kms:Rewrap to re-encrypt under the same key and context, or kms:ReEncrypt on both keys; KEY_USER has both".to_owned();
+    }
     match names.is_empty() {
         true => "allow it with a policy, such as secret-reader or secret-admin; no role has it"
             .to_owned(),
@@ -54,6 +57,9 @@ pub enum CallError {
     /// A role or policy allows the call, and a statement denies it.
     #[error("a policy denies kms:{} for this call; an admin can find the statement with `twinkeep access explain`", .0.action())]
     DeniedByPolicy(Permission),
+    /// The caller has the action, but what it asks for needs more access.
+    #[error("{0}")]
+    NeedsMoreAccess(&'static str),
     /// The change would remove the caller's own ability to manage access.
     #[error("this would lock you out: {0}")]
     OwnLockout(&'static str),
@@ -217,10 +223,10 @@ pub enum CallError {
     /// A database refused a step, or was not reached.
     #[error("{0} failed: {1}")]
     Database(&'static str, Box<twinkeep_database::Error>),
-    /// Another instance lists the account for the same database.
+    /// Another instance rotates the account in the same database.
     #[error(
-        "instance {1} lists the account `{0}` for the same address, and two rotations would lock \
-         each other out; remove it there first"
+        "instance {1} rotates the account `{0}` at the same address, and two rotations would lock \
+         each other out; remove that rotation first"
     )]
     DatabaseAccountShared(AccountName, InstanceId),
     /// The value of a secret that a rotation needs has the wrong shape.

@@ -131,9 +131,10 @@ impl Coded for CallError {
         match self {
             Self::Unauthenticated(error) => error.reason(),
             Self::Jwks(_) => R::JwksUnavailable,
-            Self::Denied(_) | Self::DeniedByPolicy(_) | Self::InstanceEndpoint => {
-                R::PermissionDenied
-            }
+            Self::Denied(_)
+            | Self::DeniedByPolicy(_)
+            | Self::NeedsMoreAccess(_)
+            | Self::InstanceEndpoint => R::PermissionDenied,
             Self::Invalid(_) => R::InvalidField,
             Self::InvalidPageToken => R::InvalidPageToken,
             Self::WrongUsage { .. } => R::WrongKeyUsage,
@@ -346,7 +347,7 @@ impl Coded for LifecycleRefusal {
             Self::MinVersions(_) => R::InvalidField,
             Self::NotDue => R::InvalidKeyState,
             Self::AliasExists(_) => R::AlreadyExists,
-            Self::NoAlias(_) => R::NotFound,
+            Self::NoAlias(_) | Self::NoFormerAlias(_) => R::NotFound,
             Self::NoImport(_) => R::ImportFailed,
             Self::OtherHold(_) => R::RevisionMismatch,
         }

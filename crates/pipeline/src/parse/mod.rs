@@ -10,5 +10,6 @@ pub mod page_token;
 pub mod policy_document;
 pub mod policy_line;
 pub mod reference;
+pub mod secret_json;
 pub mod secret_metadata;
 pub mod wire;

@@ -35,9 +35,12 @@ const VALUE_BYTES_MAX: usize = 300;
 pub(super) const TAG: &str = "kms:tag/";
 pub(super) const CONTEXT: &str = "kms:EncryptionContext:";
 pub(super) const SOURCE: &str = "acs:SourceIp";
+const DESTINATION: &str = "kms:DestinationInstance";
+/// The template whose resources must be transit keys.
+const TRANSIT_ADMIN: &str = "transit-admin";
 
 /// The ready-made policies and their actions.
-pub const TEMPLATES: [(&str, &[Permission]); 6] = {
+pub const TEMPLATES: [(&str, &[Permission]); 9] = {
     use Permission as P;
     [
         (
@@ -53,6 +56,24 @@ pub const TEMPLATES: [(&str, &[Permission]); 6] = {
         ("decrypt-only", &[P::Decrypt, P::DescribeKey]),
         ("sign-only", &[P::Sign, P::GenerateMac, P::GetPublicKey, P::DescribeKey]),
         ("verify-only", &[P::Verify, P::VerifyMac, P::GetPublicKey, P::DescribeKey]),
+        ("rewrap-only", &[P::Rewrap]),
+        (
+            TRANSIT_ADMIN,
+            &[
+                P::CreateKey,
+                P::CreateAlias,
+                P::DescribeKey,
+                P::GetPublicKey,
+                P::ListAliases,
+                P::RotateKey,
+                P::UpdateRotationPolicy,
+                P::SetMinKeyVersions,
+                P::SetDeletionProtection,
+                P::ScheduleKeyDeletion,
+                P::DeleteAlias,
+            ],
+        ),
+        ("secret-writer", &[P::CreateSecret, P::PutSecretValue]),
         ("secret-reader", &[P::GetSecretValue, P::DescribeSecret, P::ListSecrets]),
         (
             "secret-admin",
@@ -215,6 +236,18 @@ pub fn template(
         .iter()
         .find(|(known, _)| known.eq_ignore_ascii_case(name))
         .ok_or_else(|| format!("choose one of {}", names()))?;
+    let is_transit = |text: &String| {
+        matches!(text.parse(), Ok(ResourcePattern { kind: ResourceKind::Transit(_), .. }))
+    };
+    let all = match (*name, kind) {
+        (TRANSIT_ADMIN, Kind::Caller(_)) if resources.iter().all(is_transit) => "transit/*",
+        (TRANSIT_ADMIN, _) => {
+            return Err(format!(
+                "attach {name} to a caller, with resources of the form `transit/PATTERN`"
+            ));
+        }
+        _ => "*",
+    };
     let statement = Written {
         sid: (*name).to_owned(),
         effect: Effect::Allow.to_string(),
@@ -223,7 +256,7 @@ pub fn template(
             actions.iter().map(|permission| format!("kms:{}", permission.action())).collect(),
         ),
         resource: List(if resources.is_empty() {
-            vec!["*".to_owned()]
+            vec![all.to_owned()]
         } else {
             resources.to_vec()
         }),
@@ -325,7 +358,10 @@ fn statement(written: Written, kind: Kind) -> Result<Statement, String> {
     let fits = |resource: &ResourcePattern| match resource.kind {
         ResourceKind::All => true,
         ResourceKind::Secret(_) => has(Class::Secret),
-        ResourceKind::Keys | ResourceKind::Key(_) | ResourceKind::Alias(_) => has(Class::Key),
+        ResourceKind::Keys
+        | ResourceKind::Key(_)
+        | ResourceKind::Alias(_)
+        | ResourceKind::Transit(_) => has(Class::Key),
     };
     if !statement.resources.iter().any(fits) {
         return Err("Resource: the statement could never match; actions on secrets take `secret/`, and those on keys `key/` or `alias/`".to_owned());
@@ -400,6 +436,15 @@ fn action(text: &str, effect: Effect, kind: Kind, is_global: bool) -> Result<Glo
 }
 
 fn condition(operator: &str, key: &str, texts: Vec<String>) -> Result<Condition, String> {
+    if key == DESTINATION {
+        if !matches!(operator, "StringEquals" | "StringNotEquals") {
+            return Err("this key takes StringEquals or StringNotEquals".to_owned());
+        }
+        let ids: Result<_, _> = texts.iter().map(|text| text.parse()).collect();
+        let ids =
+            ids.map_err(|_| "give instance ids, because a name can move to another tenant")?;
+        return Ok(Condition { test: Test::Destination(ids), negated: operator.contains("Not") });
+    }
     let values = match operator {
         "StringEquals" | "StringNotEquals" => Values::Equals(texts),
         "StringLike" | "StringNotLike" => Values::Like(texts.into_iter().map(Glob::new).collect()),
@@ -418,7 +463,11 @@ fn condition(operator: &str, key: &str, texts: Vec<String>) -> Result<Condition,
         (_, Some(name)) if (1..=VALUE_BYTES_MAX).contains(&name.len()) => {
             Test::Context(name.to_owned(), values)
         }
-        _ => return Err(format!("this operator takes the keys {TAG}NAME and {CONTEXT}NAME")),
+        _ => {
+            return Err(format!(
+                "this operator takes the keys {TAG}NAME, {CONTEXT}NAME and {DESTINATION}"
+            ));
+        }
     };
     Ok(Condition { test, negated: operator.contains("Not") })
 }
@@ -451,6 +500,10 @@ pub fn render_statement(statement: &Statement) -> Value {
         let (operator, key, values) = match test {
             Test::Tag(name, values) => of(format!("{TAG}{name}"), values),
             Test::Context(name, values) => of(format!("{CONTEXT}{name}"), values),
+            Test::Destination(ids) => of(
+                DESTINATION.to_owned(),
+                &Values::Equals(ids.iter().map(ToString::to_string).collect()),
+            ),
             Test::Source(ranges) => (
                 format!("{not}IpAddress"),
                 SOURCE.to_owned(),

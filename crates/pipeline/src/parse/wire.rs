@@ -199,7 +199,10 @@ mod tests {
             let declared = v1::Permission::try_from(*permission as i32).unwrap();
             assert_eq!(declared.as_str_name(), format!("PERMISSION_{}", permission.as_str()));
             assert_eq!(super::permission(declared), *permission);
-            let used = v1::method::ALL.iter().any(|method| method.permission == declared);
+            let used = v1::method::ALL
+                .iter()
+                .map(|method| super::permission(method.permission))
+                .any(|own| own == *permission || own.broader() == Some(*permission));
             assert!(used, "no method demands {permission}");
         }
     }

@@ -40,7 +40,8 @@ impl Budget {
 pub(super) fn key_bytes(key: &KeyRecord) -> usize {
     let lifecycle = &key.lifecycle;
     let tags = lifecycle.tags.iter().flat_map(|(key, value)| [key.as_str(), value.as_str()]);
-    let aliases = lifecycle.aliases.keys().map(|alias| alias.as_str());
+    let aliases =
+        lifecycle.aliases.keys().chain(&lifecycle.former_aliases).map(|alias| alias.as_str());
     let texts =
         [key.description.as_str(), key.created_by.as_str()].into_iter().chain(tags).chain(aliases);
     // A B-tree node has 11 slots, and is at least half full unless it is the only one.
@@ -49,6 +50,7 @@ pub(super) fn key_bytes(key: &KeyRecord) -> usize {
         + size_of::<KeyRecord>()
         + texts.map(|text| BLOCK + text.len()).sum::<usize>()
         + 550 * tree_nodes
+        + lifecycle.former_aliases.capacity() * size_of::<String>()
         + lifecycle.policy.as_deref().map_or(0, policy_bytes)
 }
 

@@ -12,7 +12,7 @@ use twinkeep_core::clock::UnixMs;
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{Class, Request, Subject};
-use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord};
+use twinkeep_core::record::{Binding, ClusterVersion, InstanceRecord, KeyRecord};
 use twinkeep_core::secret::Secret;
 use twinkeep_envelope::{Context, Randomness};
 use twinkeep_proto::v1::method::ENCRYPT;
@@ -118,22 +118,22 @@ impl AdmittedCall {
         &self,
         instance: impl Into<InstanceRef>,
     ) -> Result<Authorized<'_, Cached<InstanceRecord>>, CallError> {
-        let id = self.instance_id(instance.into())?;
+        self.on_instance_as(instance.into(), Subject::Instance)
+    }
+
+    /// As [`Self::on_instance`], for a subject in the instance.
+    pub(super) fn on_instance_as<'s>(
+        &self,
+        instance: InstanceRef,
+        subject: impl FnOnce(InstanceId) -> Subject<'s>,
+    ) -> Result<Authorized<'_, Cached<InstanceRecord>>, CallError> {
+        let id = self.instance_id(instance)?;
         let Some(instance) = self.records().instance(id)? else {
             return Err(self.missing("instance", id.to_string(), Permission::ListInstances));
         };
-        self.reach(id, &self.request(Subject::Instance(id)))?;
+        self.reach(id, &self.request(subject(id)))?;
         self.audit_record.works_on(instance.kind);
         Ok(Authorized { call: self, resource: instance })
-    }
-
-    /// Authorizes a further permission on an instance, for a call that does another RPC's work too.
-    pub fn also_requires(
-        &self,
-        permission: Permission,
-        instance: InstanceId,
-    ) -> Result<(), CallError> {
-        self.require(&Request { permission, ..self.request(Subject::Instance(instance)) })
     }
 
     pub(super) fn instance_id(&self, instance: InstanceRef) -> Result<InstanceId, CallError> {
@@ -165,22 +165,27 @@ impl AdmittedCall {
         context: &Context<'_>,
         decrypts: bool,
     ) -> Result<Authorized<'_, Cached<KeyRecord>>, CallError> {
-        let id = match key.into() {
-            KeyRef::Id(id) => id,
-            KeyRef::Alias(alias) => self.resolve(&alias)?,
-        };
-        let Some(key) = self.records().key(id)? else {
-            return Err(self.missing("key", id.to_string(), Permission::ListKeys));
-        };
+        let key = self.find_key(key.into())?;
         self.reach(
             key.instance,
             &Request { context: context.pairs(), decrypts, ..self.request(Subject::Key(&key)) },
         )?;
         if self.operation.permission.class() == Class::Key && !self.operation.permission.uses_key()
         {
-            self.managed_keys.lock().push(id);
+            self.managed_keys.lock().push(key.id);
         }
         Ok(Authorized { call: self, resource: key })
+    }
+
+    /// Finds a key without authorizing it.
+    pub(super) fn find_key(&self, key: KeyRef) -> Result<Cached<KeyRecord>, CallError> {
+        let id = match key {
+            KeyRef::Id(id) => id,
+            KeyRef::Alias(alias) => self.resolve(&alias)?,
+        };
+        self.records()
+            .key(id)?
+            .ok_or_else(|| self.missing("key", id.to_string(), Permission::ListKeys))
     }
 
     /// Tells whether a role allows the operation on a resource. Lists check each entry with this.
@@ -217,7 +222,7 @@ impl AdmittedCall {
     }
 
     pub(super) fn request<'a>(&self, subject: Subject<'a>) -> Request<'a> {
-        Request::new(self.operation.permission, subject, self.audit_record.source())
+        Request::new(self.permission(), subject, self.audit_record.source())
     }
 
     pub(super) const fn authorized<R>(&self, resource: R) -> Authorized<'_, R> {
@@ -241,7 +246,7 @@ impl AdmittedCall {
         verdict.and_then(|()| self.count_for_instance(instance))
     }
 
-    fn require(&self, request: &Request<'_>) -> Result<(), CallError> {
+    pub(super) fn require(&self, request: &Request<'_>) -> Result<(), CallError> {
         match request.subject.resource() {
             resource if self.is_reached(resource) => {}
             // Only for the cluster: elsewhere, a distinct error would distinguish a missing key
@@ -263,6 +268,13 @@ impl AdmittedCall {
                 Ok(())
             }
         }
+    }
+
+    /// Fails if a statement denies a request, which needs no Allow.
+    pub(super) fn require_not_denied(&self, request: &Request<'_>) -> Result<(), CallError> {
+        let Some(statement) = self.caller.decide(request).denied_by else { return Ok(()) };
+        self.audit_record.annotate(|fields| fields.denied_by(statement));
+        Err(CallError::DeniedByPolicy(request.permission))
     }
 
     /// Authorizes the managed keys again, by their policies and tags as they are now.
@@ -288,13 +300,23 @@ impl AdmittedCall {
         if may_know {
             CallError::NotFound { what, id }
         } else {
-            CallError::Denied(self.operation.permission)
+            CallError::Denied(self.permission())
         }
     }
 
-    /// Returns the permission that the call's RPC declares.
-    pub const fn permission(&self) -> Permission {
-        self.operation.permission
+    /// Returns the permission that the call's RPC declares, or before cluster version 22 the one
+    /// that includes it.
+    pub fn permission(&self) -> Permission {
+        let declared = self.operation.permission;
+        declared.broader().filter(|_| !self.has_access_rules()).unwrap_or(declared)
+    }
+
+    /// Tells whether the rules of cluster version 22 apply. They do if the version cannot be read.
+    pub fn has_access_rules(&self) -> bool {
+        !self
+            .records()
+            .cluster_version()
+            .is_ok_and(|version| version < ClusterVersion::ACCESS_RULES)
     }
 
     /// Returns the audit record that is written when the call ends.

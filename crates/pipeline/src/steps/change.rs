@@ -267,7 +267,9 @@ impl Changes {
             range: "send 16 random bytes, or none",
         })?;
         let digest: Digest = self.vault.request_digest(&*self.control.view(), request)?;
-        Ok(Token { token: exact, operation: call.permission(), digest })
+        // The same before and after `raise-version`, so that a retry finds its first attempt.
+        let operation = call.permission().broader().unwrap_or(call.permission());
+        Ok(Token { token: exact, operation, digest })
     }
 
     /// Returns the outcome of an earlier request with the same token, if this node has applied it.

@@ -52,7 +52,7 @@ impl AdmittedCall {
         Err(if may_know {
             SecretRefusal::Missing(name.clone()).into()
         } else {
-            CallError::Denied(self.operation.permission)
+            CallError::Denied(self.permission())
         })
     }
 
@@ -122,7 +122,7 @@ impl AdmittedCall {
             && self.caller.reaches_secrets_of(id);
         self.audit_record.annotate(|fields| fields.reach(id, is_reached));
         if !is_reached {
-            return Err(CallError::Denied(self.operation.permission));
+            return Err(CallError::Denied(self.permission()));
         }
         // Other calls are counted when their secret is authorized.
         if self.operation.permission == Permission::ListSecrets {
@@ -223,6 +223,12 @@ impl<'a> Authorized<'a, Cached<Secret>> {
         let (call, secret) = (self.call(), self.resource());
         let request = call.request(Subject::Secret(secret));
         call.reach(secret.instance, &Request { permission, ..request })
+    }
+
+    /// Fails if a statement denies a permission whose effect the call has by other means.
+    pub fn require_not_denied(&self, permission: Permission) -> Result<(), CallError> {
+        let request = self.call().request(Subject::Secret(self.resource()));
+        self.call().require_not_denied(&Request { permission, ..request })
     }
 
     /// Returns the secret's instance, for its default key. Only CreateSecret includes the choice of

@@ -84,6 +84,7 @@ pub(crate) const CASES: &[Case] = &[
     one("alias update", "alias/{n} --key {spare-key}").refuses("alias/none --key {key}", 4, "alias/none"),
     one("alias list", "--key {spare-key}").refuses("--key {no-key}", 4, KEYS),
     one("alias delete", "alias/{n}").refuses("alias/none", 4, "alias/none"),
+    one("alias forget", "alias/{n} --key {key}").refuses("alias/none --key {key}", 4, "twinkeep key describe"),
     one("crypto data-key-pair", "--key {key} --spec ED25519 -o {folder}/pair-{n} --public-out {folder}/public-{n}")
         .refuses("--key {key} --spec AES_256 -o {folder}/x --public-out {folder}/y", 2, "key_pair_spec"),
     // It needs an RSA key: cluster/import.rs.
@@ -123,6 +124,7 @@ pub(crate) const CASES: &[Case] = &[
     one("instance xks-proxy disable", "main --as admin").refuses("main", 3, "--as admin"),
     one("secret create", "db/{n} --instance {instance} --random --tag team=a").refuses("db/empty", 2, "--file"),
     one("secret put", "db/{n} --instance {instance} --file {message} --if-version v1").refuses("none --instance {instance} --random", 4, "twinkeep secret list"),
+    one("secret patch", "db/{n} --instance {instance} --file {message}.json").refuses("none --file {message}", 2, "JSON object"),
     one("secret get", "db/{n}").refuses("a:b", 2, "1 to 192"),
     one("secret list", "--instance {instance} --prefix db/").refuses("--as admin --instance none", 4, "twinkeep instance list"),
     one("secret describe", "db/{n}").refuses("none", 4, "twinkeep secret list"),

@@ -93,6 +93,7 @@ impl Fixture {
         let file = |name: &str| self.folder.path().join(name);
         let (message, ciphertext) = (file("message"), file("ciphertext"));
         std::fs::write(&message, "attack at dawn")?;
+        std::fs::write(file("message.json"), "\u{feff}{\"port\": 5432}\r\n")?;
         let address = self.cluster.node("a1")?.client_address.to_string();
         let paths = [
             ("message", message),

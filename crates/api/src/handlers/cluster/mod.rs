@@ -1,5 +1,6 @@
 //! The cluster: `twinkeep.v1.ClusterService`.
 
+mod access_changes;
 mod cas;
 mod clock;
 mod deletions;

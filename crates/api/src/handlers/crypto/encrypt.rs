@@ -10,9 +10,11 @@ use twinkeep_envelope::{Context, text};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CIPHERTEXT_BYTES_MAX, PLAINTEXT_BYTES_MAX, Work, check};
 use twinkeep_pipeline::parse::field::ContextFields;
+use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::parse::{checksum, field};
-use twinkeep_pipeline::{AdmittedCall, EncryptMode, Handle, operation as op};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{AdmittedCall, Authorized, EncryptMode, Handle, operation as op};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
@@ -35,6 +37,13 @@ pub(super) struct Sealed<'a> {
 }
 
 impl<'a> Sealed<'a> {
+    fn key(&self) -> Result<KeyRef, CallError> {
+        Ok(match self.key_id {
+            "" => header(self.ciphertext)?.key().into(),
+            named => field::key(self.field, named)?,
+        })
+    }
+
     /// Returns the ciphertext's version, and whether it must be in Vault's symmetric format.
     fn version_of(&self, key: &KeyRecord) -> Result<(Version<'a>, bool), CallError> {
         let named = KeyVersionNumber::new(self.version).ok();
@@ -151,13 +160,7 @@ impl Handle<op::ReEncrypt> for Crypto {
         )?;
         let verified =
             checksum::verify("ciphertext", &request.ciphertext, request.ciphertext_crc32c)?;
-        // Authorized before anything is decrypted: a caller who may not use the destination learns
-        // nothing about the source.
-        call.on_key_with(
-            field::key("destination_key_id", &request.destination_key_id)?,
-            &new_context,
-            false,
-        )?;
+        let destination = field::key("destination_key_id", &request.destination_key_id)?;
         let sealed = Sealed {
             field: "source_key_id",
             key_id: &request.source_key_id,
@@ -168,7 +171,18 @@ impl Handle<op::ReEncrypt> for Crypto {
             context,
             algorithm: request.source_algorithm,
         };
-        let (plaintext, source) = self.open(call, sealed).await?;
+        // An older version may have been replaced because its material is known.
+        let is_not_older = request.destination_key_version == 0
+            || (1..=request.destination_key_version).contains(&request.source_key_version);
+        let keeps_parameters = is_not_older
+            && request.source_algorithm == request.destination_algorithm
+            && request.source_derivation_context == request.destination_derivation_context;
+        let [from, to] = call.on_re_encryption(
+            (sealed.key(), &sealed.context),
+            (destination, &new_context),
+            keeps_parameters,
+        )?;
+        let (plaintext, source) = self.open_with(&from, sealed).await?;
         let target = Target::new(
             &request.destination_key_id,
             request.destination_key_version,
@@ -179,7 +193,7 @@ impl Handle<op::ReEncrypt> for Crypto {
             && text::has_flag(&request.ciphertext)
             && header(&request.ciphertext).is_ok_and(|header| header.key() == source.version.key);
         let (ciphertext, destination) =
-            self.seal(call, target, algorithm, &plaintext, &new_context, is_text).await?;
+            self.seal_with(&to, target, algorithm, &plaintext, &new_context, is_text).await?;
         Ok(v1::ReEncryptResponse {
             ciphertext_crc32c: checksum::of(&ciphertext),
             ciphertext: ciphertext.into(),
@@ -207,6 +221,18 @@ impl Crypto {
         is_text: bool,
     ) -> Result<(Vec<u8>, PreparedKey<'_>), CallError> {
         let key = call.on_key_with(field::key("key_id", target.key_id)?, context, false)?;
+        self.seal_with(&key, target, algorithm, plaintext, context, is_text).await
+    }
+
+    async fn seal_with(
+        &self,
+        key: &Authorized<'_, Cached<KeyRecord>>,
+        target: Target<'_>,
+        algorithm: i32,
+        plaintext: &[u8],
+        context: &Context<'_>,
+        is_text: bool,
+    ) -> Result<(Vec<u8>, PreparedKey<'_>), CallError> {
         let usage = KeyUsage::EncryptDecrypt;
         let key_request = KeyRequest {
             usage,
@@ -214,13 +240,12 @@ impl Crypto {
             algorithm,
             work: Work::Light,
         };
-        let ready =
-            self.ready(&key, key_request).await?.select(usage, target.derivation_context)?;
+        let ready = self.ready(key, key_request).await?.select(usage, target.derivation_context)?;
         let text_context =
             (is_text && ready.algorithm == Algorithm::SymmetricDefault).then(|| context.for_text());
         let context = text_context.as_ref().unwrap_or(context);
         let (backend, handle, algorithm) = (&ready.backend, ready.handle(), ready.algorithm);
-        let sealing = match call.take_randomness() {
+        let sealing = match key.call().take_randomness() {
             Some(randomness) => {
                 backend.encrypt_with(ready.call, handle, algorithm, plaintext, context, randomness)
             }
@@ -239,16 +264,20 @@ impl Crypto {
         call: &AdmittedCall,
         sealed: Sealed<'_>,
     ) -> Result<(Zeroizing<Vec<u8>>, PreparedKey<'_>), CallError> {
-        let key = match sealed.key_id {
-            "" => call.on_key_with(header(sealed.ciphertext)?.key(), &sealed.context, true)?,
-            named => call.on_key_with(field::key(sealed.field, named)?, &sealed.context, true)?,
-        };
+        let key = call.on_key_with(sealed.key()?, &sealed.context, true)?;
+        self.open_with(&key, sealed).await
+    }
+
+    async fn open_with(
+        &self,
+        key: &Authorized<'_, Cached<KeyRecord>>,
+        sealed: Sealed<'_>,
+    ) -> Result<(Zeroizing<Vec<u8>>, PreparedKey<'_>), CallError> {
         let (version, is_vaults) = sealed.version_of(key.resource())?;
         let usage = KeyUsage::EncryptDecrypt;
         let key_request =
             KeyRequest { usage, version, algorithm: sealed.algorithm, work: Work::Private };
-        let ready =
-            self.ready(&key, key_request).await?.select(usage, sealed.derivation_context)?;
+        let ready = self.ready(key, key_request).await?.select(usage, sealed.derivation_context)?;
         if !sealed.version_id.is_empty() && sealed.version_id != ready.version_id() {
             return Err(CallError::InvalidCiphertext);
         }

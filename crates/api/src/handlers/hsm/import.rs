@@ -136,7 +136,8 @@ impl Hardware {
             request.setup.as_ref(),
         )?;
         let (template, import) = (new_key.template, field::parse("import_id", &request.import_id)?);
-        let instance = call.on_instance(named_or_only(call, &request.instance_id)?)?;
+        let instance =
+            call.on_new_key(named_or_only(call, &request.instance_id)?, &new_key.setup)?;
         instance.check_accepts_keys()?;
         refuse_external(instance.resource().kind)?;
         self.keys.check_setup(&instance, &new_key, request.history.is_none())?;

@@ -1,4 +1,4 @@
-//! CreateAlias, UpdateAlias, DeleteAlias, ListAliases.
+//! CreateAlias, UpdateAlias, DeleteAlias, ForgetAlias, ListAliases.
 //!
 //! Changing an alias needs the permission on the instance. With one key's scope, a caller could
 //! take over a name that others use.
@@ -49,17 +49,22 @@ impl Keys {
         edit: LifecycleEdit,
         token: Option<Token>,
     ) -> Result<(Box<KeyRecord>, Reached), CallError> {
+        let authorize = |key: &KeyRecord| match &edit {
+            LifecycleEdit::RemoveAlias(name) => call.on_removed_alias(key, name),
+            _ => call.on_instance(key.instance).map(drop),
+        };
         // Before the key is looked up: the first attempt may have deleted the alias that names it.
         if let Some(earlier) = self.changes.earlier(call, token.as_ref()).await? {
             let (applied, reached) = earlier.applied()?;
             let key = create::key(applied)?;
-            call.on_instance(key.instance)?;
+            authorize(&key)?;
             return Ok((key, reached));
         }
         let key = call.on_key(key)?;
-        let own = call.on_instance(key.resource().instance)?;
+        authorize(key.resource())?;
+        let own = key.resource().instance;
         if let Some(named) = instance
-            && call.on_instance(named)?.resource().id != own.resource().id
+            && call.on_instance(named)?.resource().id != own
         {
             return Err(Invalid::Text {
                 field: "key_id",
@@ -67,12 +72,12 @@ impl Keys {
             }
             .into());
         }
+        if let LifecycleEdit::AddAlias(name) | LifecycleEdit::MoveAlias(name) = &edit {
+            key.may_get_alias(name)?;
+        }
         if let LifecycleEdit::MoveAlias(name) = &edit {
             // It also changes the key that loses the alias.
-            let current = InstanceAlias::load(
-                &*self.ports.control.view(),
-                &(own.resource().id, name.clone()),
-            )?;
+            let current = InstanceAlias::load(&*self.ports.control.view(), &(own, name.clone()))?;
             current.map(|current| call.on_key(current.key)).transpose()?;
         }
         self.edit(call, key.resource().id, edit, None, token).await
@@ -118,6 +123,28 @@ impl Handle<op::DeleteAlias> for Keys {
         let (key, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.edit_alias(call, KeyRef::Alias(alias), None, edit, token).await?;
         Ok(v1::DeleteAliasResponse {
+            key_id: key.id.to_string(),
+            pending_node_ids,
+            effective_everywhere,
+            pending_in,
+            durability: convert::durability(reached),
+            state_index: reached.index,
+        })
+    }
+}
+
+impl Handle<op::ForgetAlias> for Keys {
+    async fn handle(
+        &self,
+        call: &AdmittedCall,
+        request: &v1::ForgetAliasRequest,
+    ) -> Result<v1::ForgetAliasResponse, CallError> {
+        let AliasRef { instance, name } = field::parse("alias", &request.alias)?;
+        let (key, token) =
+            (field::key("key_id", &request.key_id)?, self.changes.token(call, request)?);
+        let (key, Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
+            self.edit_alias(call, key, instance, LifecycleEdit::ForgetAlias(name), token).await?;
+        Ok(v1::ForgetAliasResponse {
             key_id: key.id.to_string(),
             pending_node_ids,
             effective_everywhere,

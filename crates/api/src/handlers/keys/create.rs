@@ -36,7 +36,7 @@ pub(crate) struct NewKey {
     pub(crate) template: KeyTemplate,
     description: Description,
     when_stale: Option<WhenStale>,
-    pub(super) setup: KeySetup,
+    pub(crate) setup: KeySetup,
 }
 
 /// Where the material of a new key comes from.
@@ -72,11 +72,11 @@ impl Handle<op::CreateKey> for Keys {
         if let Some(earlier) = self.changes.earlier(call, token.as_ref()).await? {
             let (applied, reached) = earlier.applied()?;
             let key = key(applied)?;
-            call.on_instance(key.instance)?;
+            call.on_new_key(key.instance, &new_key.setup)?;
             return Ok(response(shown(call, &key)?, reached));
         }
         let instance = instances::named_or_only(call, &request.instance_id)?;
-        let instance = call.on_instance(instance)?;
+        let instance = call.on_new_key(instance, &new_key.setup)?;
         instance.check_accepts_keys()?;
         self.check_setup(&instance, &new_key, request.await_import)?;
         if request.await_import

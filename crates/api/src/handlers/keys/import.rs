@@ -144,7 +144,12 @@ impl Keys {
             Some(first) => {
                 Some(self.ports.vault.open_material(&*self.ports.control.view(), &first.sealed)?)
             }
-            None if key.state == KeyState::PendingImport => None,
+            None if key.state == KeyState::PendingImport => {
+                for alias in key.lifecycle.aliases.keys() {
+                    call.may_name_known_material(key.instance, alias)?;
+                }
+                None
+            }
             None => return Err(LifecycleRefusal::NotImported(key.id).into()),
         };
         let (instance, template) =

@@ -17,7 +17,7 @@ use twinkeep_proto::v1;
 use super::{Keys, NewKey};
 
 impl Keys {
-    /// Checks a setup against the caller's permissions and the instance, before any material exists.
+    /// Checks a setup against the instance and the source of its material, before any material exists.
     /// `is_plain_import` is for imported material other than the versions of a transit key.
     pub(crate) fn check_setup(
         &self,
@@ -28,17 +28,13 @@ impl Keys {
         if *setup == KeySetup::default() {
             return Ok(());
         }
-        for (is_set, permission) in [
-            (setup.alias.is_some(), Permission::CreateAlias),
-            (setup.protected, Permission::SetDeletionProtection),
-            (setup.rotation_days.is_some(), Permission::UpdateRotationPolicy),
-        ] {
-            if is_set {
-                instance.call().also_requires(permission, instance.resource().id)?;
-            }
-        }
         self.changes.cluster_from(ClusterVersion::VAULT_API)?;
-        let kind = instance.resource().kind;
+        let (call, kind) = (instance.call(), instance.resource().kind);
+        if let Some(alias) = &setup.alias
+            && (call.permission() == Permission::ImportKey || kind == InstanceKind::External)
+        {
+            call.may_name_known_material(instance.resource().id, alias)?;
+        }
         let rotates =
             template.spec.makes_envelopes() && !is_plain_import && kind != InstanceKind::External;
         match setup.transit {

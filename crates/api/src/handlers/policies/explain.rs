@@ -97,7 +97,7 @@ impl Handle<op::ExplainAccess> for Policies {
             permission,
             Permission::Decrypt | Permission::ReEncrypt | Permission::ExportDataKey
         );
-        let asked = Request { permission, subject, decrypts, context: context.pairs(), source };
+        let asked = Request { permission, subject, decrypts, context: context.pairs(), ..Request::new(permission, subject, source) };
         Ok(explain(&*call.records().caller(&name)?, &asked, call.sees(Resource::Cluster)))
     }
 }

@@ -22,9 +22,13 @@ fn affects(
 ) -> bool {
     match (&place.target, &resource.kind) {
         (Target::Key(_), _)
-        | (_, ResourceKind::Keys | ResourceKind::Key(_) | ResourceKind::Alias(_)) => {
-            class == Class::Key
-        }
+        | (
+            _,
+            ResourceKind::Keys
+            | ResourceKind::Key(_)
+            | ResourceKind::Alias(_)
+            | ResourceKind::Transit(_),
+        ) => class == Class::Key,
         (Target::Secret(_), _) | (_, ResourceKind::Secret(_)) => class == Class::Secret,
         (Target::Caller(..), ResourceKind::All) => {
             let is_global = place.scope == InstanceId::CLUSTER && resource.instance.is_none();

@@ -1,6 +1,7 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
 mod password;
+mod patch;
 mod problems;
 mod put;
 mod re_encrypt;

@@ -17,7 +17,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::rotation_policy::RotationPolicy;
-use super::write::{Write, chosen_key, precondition};
+use super::write::{Write, check_reader, chosen_key, precondition};
 use super::{Named, Secrets, shown};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
@@ -106,6 +106,11 @@ impl Handle<op::CreateSecret> for Secrets {
                 Some(key) => chosen_key(call, instance, key)?,
                 None => owner.default_key(self.keys.default_for_secrets(&owner).await?)?,
             };
+            if call.has_access_rules() {
+                check_reader(&authorized, |permission| {
+                    owner.also_require_on_new_secret(permission, &name, &tags)
+                })?;
+            }
             let key = authorized.resource().id;
             let (origin, version) = if request.without_value {
                 (ValueId::from_bytes(random_id()?), None)

@@ -1,10 +1,9 @@
 //! ReEncryptSecret. Every version gets a new data key, and one command replaces as many values as
 //! fit into it.
 
-use twinkeep_core::access::Permission;
 use twinkeep_core::command::Batch;
 use twinkeep_core::key::KeyState;
-use twinkeep_core::record::{ClusterVersion, Origin};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::secret::{Precondition, SecretEdit, VALUE_BYTES_MAX, VERSIONS_DEFAULT, Value};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
@@ -13,7 +12,7 @@ use twinkeep_pipeline::propagation::Propagation;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::write::{Write, chosen_key};
+use super::write::{Write, check_reader, chosen_key};
 use super::{Named, Secrets, shown};
 use crate::handlers::convert::durability;
 
@@ -69,11 +68,7 @@ impl Secrets {
                 owner.default_key(self.keys.default_for_secrets(&owner).await?)?
             }
         };
-        // Whoever knows the key's material could decrypt the values in a snapshot.
-        let origin = call.records().primary(target.resource())?.origin;
-        if matches!(origin, Some(Origin::External | Origin::KeyManager)) {
-            authorized.also_require(Permission::GetSecretValue)?;
-        }
+        check_reader(&target, |permission| authorized.also_require(permission))?;
         let write = |values| {
             let edit = SecretEdit::ReEncrypt { key: target.resource().id, values };
             Write::Edit(named.clone(), Precondition::default(), edit)

@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use twinkeep_core::access::Permission;
 use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::Description;
@@ -9,7 +10,7 @@ use twinkeep_core::outcome::Applied;
 use twinkeep_core::record::{ClusterVersion, KeyRecord};
 use twinkeep_core::secret::{
     NewSecret, Precondition, RECOVERY_DAYS, RotationSetup, Secret, SecretChange, SecretCount,
-    SecretEdit,
+    SecretEdit, SettingsChange,
 };
 use twinkeep_core::tag::TAGS_MAX;
 use twinkeep_pipeline::change::{Effect, unexpected_outcome};
@@ -60,10 +61,48 @@ pub(super) fn chosen_key(
     .into())
 }
 
+/// Checks the right to read a secret before it gets a key whose material is known outside the
+/// cluster. Whoever knows the material could decrypt the values in a snapshot.
+pub(super) fn check_reader(
+    key: &Authorized<'_, Cached<KeyRecord>>,
+    require: impl FnOnce(Permission) -> Result<(), CallError>,
+) -> Result<(), CallError> {
+    if !key.has_known_material()? {
+        return Ok(());
+    }
+    require(Permission::GetSecretValue).map_err(|error| match error {
+  CallError::Denied(_) => CallError::NeedsMoreAccess("key_id: an imported or external key needs the permission GET_SECRET_VALUE on the secret; choose a generated key, or have a reader of the secret set this one"),
+  error => error })
+}
+
+/// Checks settings that erase or delete versions against the Denies on doing that directly.
+fn check_retention(
+    authorized: &Authorized<'_, Cached<Secret>>,
+    change: SettingsChange,
+) -> Result<(), CallError> {
+    let secret = authorized.resource();
+    let instance = authorized.call().records().instance(secret.instance)?;
+    let defaults = instance.map(|one| one.secret_defaults(&secret.name)).unwrap_or_default();
+    let own = secret.metadata.settings;
+    let [old, new] = [own, own.changed(change)].map(|settings| settings.with(defaults));
+    if new.versions_kept() < old.versions_kept() {
+        authorized.require_not_denied(Permission::DestroySecretVersions)?;
+    }
+    if new
+        .delete_after_seconds
+        .is_some_and(|new| old.delete_after_seconds.is_none_or(|old| new < old))
+    {
+        authorized.require_not_denied(Permission::DeleteSecretVersions)?;
+    }
+    Ok(())
+}
+
 /// A change of a secret that is ready to propose: its value, if it has one, is encrypted.
 pub(super) enum Write {
     Create(NewSecret, Option<RotationSetup>),
     Edit(Named, Precondition, SecretEdit),
+    /// An edit that was computed from this state of the secret.
+    Patch(Named, Precondition, SecretEdit, Cached<Secret>),
 }
 
 impl Write {
@@ -77,13 +116,15 @@ impl Write {
                     None => new.clone().into_change(count.revision),
                 }
             }
-            Self::Edit(named, precondition, edit) => {
+            Self::Edit(named, precondition, edit) | Self::Patch(named, precondition, edit, _) => {
                 let secret = named.authorize(call)?.resource().clone();
                 if let Some(instance) = call.records().instance(secret.instance)? {
                     instance.check_not_released()?;
                 }
                 // The gate runs the handler again.
-                if edit.is_outdated(&secret) {
+                if edit.is_outdated(&secret)
+                    || matches!(self, Self::Patch(.., base) if **base != *secret)
+                {
                     return Err(CallError::ConcurrentChange);
                 }
                 SecretChange::Edit {
@@ -188,11 +229,16 @@ impl Handle<op::UpdateSecret> for Secrets {
         }
         let changes_tags = !request.tags.is_empty() || !request.remove_tag_keys.is_empty();
         let update = async move {
-            let instance = named.authorize(call)?.resource().instance;
-            let key = key
-                .map(|key| chosen_key(call, instance, key))
-                .transpose()?
-                .map(|key| key.resource().id);
+            let authorized = named.authorize(call)?;
+            let secret = authorized.resource();
+            let key = key.map(|key| chosen_key(call, secret.instance, key)).transpose()?;
+            if call.has_access_rules() {
+                if let Some(key) = key.as_ref().filter(|key| key.resource().id != secret.key) {
+                    check_reader(key, |permission| authorized.also_require(permission))?;
+                }
+                metadata.iter().try_for_each(|new| check_retention(&authorized, new.settings))?;
+            }
+            let key = key.map(|key| key.resource().id);
             let edit = SecretEdit::Update { description, key, tags, untag, metadata };
             Ok(Write::Edit(named, Precondition::default(), edit))
         };

@@ -27,7 +27,7 @@ pub(crate) enum Command {
         /// The policy in JSON; `-` for standard input.
         #[arg(long, group = "content", value_name = "FILE")]
         file: Option<PathBuf>,
-        /// A ready-made policy: encrypt-only, decrypt-only, sign-only, verify-only, secret-reader or secret-admin.
+        /// A ready-made policy: encrypt-only, decrypt-only, sign-only, verify-only, rewrap-only, transit-admin, secret-reader, secret-writer or secret-admin.
         #[arg(long, group = "content", value_name = "NAME", value_parser = not_empty)]
         template: Option<String>,
         /// Limit a caller's template to key/KEY_ID, alias/PATTERN or secret/PATTERN. Can be repeated.

@@ -67,6 +67,8 @@ pub(super) struct KeyView {
     /// The key's behaviour on a node that has lost contact with the leader.
     when_stale: String,
     aliases: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    former_aliases: Vec<String>,
     tags: BTreeMap<String, String>,
     rotation_period_days: Option<u32>,
     next_rotation: Option<String>,
@@ -150,6 +152,7 @@ impl KeyView {
             // Programs compare this value in JSON output.
             when_stale: stale::words(key.when_stale.as_ref(), "as its instance says"),
             aliases: key.aliases.clone(),
+            former_aliases: key.former_aliases.clone(),
             tags: key.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             rotation_period_days: Some(key.rotation_period_days).filter(|days| *days != 0),
             next_rotation: optional_time(key.next_rotation_unix_ms),
@@ -236,6 +239,7 @@ impl Show for Described {
             None => format!("every {days} d, paused while the key is not enabled"),
         };
         let aliases = key.aliases.iter().map(|alias| ("alias", alias.clone()));
+        let former = key.former_aliases.iter().map(|alias| ("formerly", alias.clone()));
         let tags = key.tags.iter().map(|(name, value)| ("tag", format!("{name}={value}")));
         let optional = [
             ("AWS ARN", key.aws_arn.clone()),
@@ -253,7 +257,7 @@ impl Show for Described {
             ("external key", key.external_key_id.clone()),
         ];
         let optional = optional.into_iter().filter_map(|(label, text)| Some((label, text?)));
-        for (label, text) in aliases.chain(tags).chain(optional) {
+        for (label, text) in aliases.chain(former).chain(tags).chain(optional) {
             writeln!(out, "{label:12} {}", plain(&text))?;
         }
         writeln!(out, "algorithms   {}", key.algorithms.join(", "))?;

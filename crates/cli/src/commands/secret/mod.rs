@@ -32,6 +32,8 @@ pub(crate) enum Secret {
     Create(write::Create),
     /// Add a version to a secret.
     Put(write::Put),
+    /// Change members of a JSON secret without reading it. A member that is null is removed. A value that is plain text becomes the member `value`.
+    Patch(write::Patch),
     /// Print a secret's value, byte for byte.
     Get {
         #[command(flatten)]
@@ -124,6 +126,7 @@ impl Secret {
         let (client, format) = (context.client()?, context.format());
         let changed = match self {
             Self::Create(create) => create.run(&client).await?,
+            Self::Patch(patch) => patch.run(&client).await?,
             Self::Put(put) => put.run(&client).await?,
             Self::Get { which, version_id, stage, sink } => {
                 sink.check_folder()?;

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -65,19 +65,26 @@ impl Password {
     }
 }
 
+/// Reads a file or standard input, up to one byte more than a value can have.
+pub(super) fn read_input(file: Option<&Path>) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    match named_file(file) {
+        Some(path) => File::open(path)
+            .and_then(bounded)
+            .with_context(|| format!("cannot read {}", shown(path))),
+        None if io::stdin().is_terminal() => {
+            let line = ask("value (one line)").context("cannot read the value")?;
+            Ok(Zeroizing::new(line.as_bytes().to_vec()))
+        }
+        None => bounded(io::stdin().lock()).context("cannot read standard input"),
+    }
+}
+
 impl Source {
     /// Returns the value, whether it is binary, and the version's id.
     pub(super) async fn read(self, client: &Client) -> anyhow::Result<(Bytes, bool, String)> {
-        let value = match named_file(self.file.as_deref()) {
-            _ if self.random => Zeroizing::new(self.shape.generate(client).await?.into_bytes()),
-            Some(path) => File::open(path)
-                .and_then(bounded)
-                .with_context(|| format!("cannot read {}", shown(path)))?,
-            None if io::stdin().is_terminal() => {
-                let line = ask("value (one line)").context("cannot read the value")?;
-                Zeroizing::new(line.as_bytes().to_vec())
-            }
-            None => bounded(io::stdin().lock()).context("cannot read standard input")?,
+        let value = match self.random {
+            true => Zeroizing::new(self.shape.generate(client).await?.into_bytes()),
+            false => read_input(self.file.as_deref())?,
         };
         if value.is_empty() {
             return Err(Usage(

@@ -1,10 +1,13 @@
-//! `twinkeep secret create`, `put`, `update`, `stage` and `delete`.
+//! `twinkeep secret create`, `put`, `patch`, `update`, `stage` and `delete`.
 
+use std::path::PathBuf;
+
+use bytes::Bytes;
 use twinkeep_client::{Client, v1};
 
 use super::Which;
 use super::settings::{Settings, check_applied};
-use super::value::Source;
+use super::value::{Source, read_input};
 use super::view::Changed;
 use crate::ui::effect::{Effect, effect};
 use crate::ui::parse::{not_empty, tag};
@@ -95,6 +98,37 @@ impl Put {
             .await?;
         Ok(Changed {
             version_id: Some(response.version_id),
+            effect: effect!(response),
+            ..Changed::of(response.secret, response.durability)?
+        })
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Patch {
+    #[command(flatten)]
+    which: Which,
+    /// Read the JSON merge patch from this file instead of standard input.
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    only_if: OnlyIf,
+}
+
+impl Patch {
+    pub(super) async fn run(self, client: &Client) -> anyhow::Result<Changed> {
+        let Self { which, file, only_if } = self;
+        let request = about!(
+            which,
+            PatchSecretValueRequest {
+                patch: Bytes::from_owner(read_input(file.as_deref())?),
+                expected_version_id: only_if.if_version.unwrap_or_default(),
+                expected_revision: only_if.if_revision.unwrap_or(0)
+            }
+        );
+        let response = client.patch_secret_value(request).await?;
+        Ok(Changed {
+            version_id: response.version.map(|version| version.version_id),
             effect: effect!(response),
             ..Changed::of(response.secret, response.durability)?
         })

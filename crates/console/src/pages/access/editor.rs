@@ -12,8 +12,9 @@ use crate::view::{
     Block, Card, Cell, Choice, Field, Form, Kind, Tone, pretty, sentence, shortened,
 };
 
-const KEY_TEMPLATES: [&str; 4] = ["encrypt-only", "decrypt-only", "sign-only", "verify-only"];
-const SECRET_TEMPLATES: [&str; 2] = ["secret-reader", "secret-admin"];
+const KEY_TEMPLATES: [&str; 5] =
+    ["encrypt-only", "decrypt-only", "sign-only", "verify-only", "rewrap-only"];
+const SECRET_TEMPLATES: [&str; 3] = ["secret-reader", "secret-writer", "secret-admin"];
 
 fn content_fields(target: &PolicyTarget, stored: Option<String>) -> [Field; 4] {
     let principals =
@@ -23,7 +24,7 @@ fn content_fields(target: &PolicyTarget, stored: Option<String>) -> [Field; 4] {
     let (templates, subjects) = match (target.key_id.is_empty(), target.secret_name.is_empty()) {
         (false, _) => (KEY_TEMPLATES.to_vec(), principals),
         (_, false) => (SECRET_TEMPLATES.to_vec(), principals),
-        _ => ([&KEY_TEMPLATES[..], &SECRET_TEMPLATES].concat(), resources),
+        _ => ([&KEY_TEMPLATES[..], &["transit-admin"], &SECRET_TEMPLATES].concat(), resources),
     };
     [
         Field::radios(

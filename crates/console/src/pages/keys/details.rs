@@ -173,18 +173,24 @@ fn versions(r: &Request<'_>, key: &v1::Key, versions: &[v1::KeyVersion]) -> Resu
 
 fn aliases(r: &Request<'_>, key: &v1::Key) -> Card {
     let on = On::Instance(&key.instance_id);
-    let line = |alias: &String| {
-        let remove = r.action(
-            t!("keys-remove"),
-            url("keys/delete-alias", &[("key", &key.key_id), ("alias", alias)]),
-            P::DeleteAlias,
-            on,
-        );
-        row![alias, Cell::Actions(vec![remove.danger()])]
+    let table = |heading, aliases: &[String], label, page| {
+        let line = |alias: &String| {
+            let href = url(page, &[("key", &key.key_id), ("alias", alias)]);
+            row![alias, Cell::Actions(vec![r.action(label, href, P::DeleteAlias, on).danger()])]
+        };
+        Block::table(&[heading, t!("actions")], aliases.iter().map(line))
     };
-    let table = Block::table(&[t!("keys-alias"), t!("actions")], key.aliases.iter().map(line))
+    let current = table(t!("keys-alias"), &key.aliases, t!("keys-remove"), "keys/delete-alias")
         .or_empty(t!("keys-no-aliases"), t!("keys-no-aliases-next"));
-    Card::new(t!("keys-aliases"), [table])
+    let former = (!key.former_aliases.is_empty()).then(|| {
+        table(
+            t!("keys-former-alias"),
+            &key.former_aliases,
+            t!("keys-forget-alias"),
+            "keys/forget-alias",
+        )
+    });
+    Card::new(t!("keys-aliases"), [current].into_iter().chain(former).collect::<Vec<_>>())
         .with([r.action(t!("keys-add-alias"), href("create-alias", key), P::CreateAlias, on)])
         .half()
 }

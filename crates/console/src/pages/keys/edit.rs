@@ -290,3 +290,25 @@ pub(crate) async fn delete_alias(r: &Request<'_>) -> Result<Reply> {
         .run(r, action)
         .await
 }
+
+pub(crate) async fn forget_alias(r: &Request<'_>) -> Result<Reply> {
+    let (key, back) = load(r).await?;
+    let alias = key.former_aliases.iter().find(|alias| *alias == r.query.raw("alias"));
+    let alias = alias.ok_or_else(|| Problem::not_found(t!("keys-noun-alias")))?;
+    let action = async {
+        let request = v1::ForgetAliasRequest {
+            key_id: key.key_id.clone(),
+            alias: alias.clone(),
+            ..Default::default()
+        };
+        changed(
+            &back.href,
+            t!("keys-alias-removed"),
+            &r.client.forget_alias(request).await?.pending_in,
+        )
+    };
+    Form::new(t!("keys-forget-alias"), t!("keys-forget-alias-summary"), &back)
+        .confirm(alias)
+        .run(r, action)
+        .await
+}

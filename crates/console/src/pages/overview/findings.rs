@@ -127,7 +127,7 @@ fn page(code: &str) -> Option<Action> {
         "audit-backlog-full" | "audit-delivery-behind" => {
             (t!("findings-delivery"), "audit/delivery")
         }
-        "no-default-instance" => (t!("access"), "access"),
+        "access-changes" | "no-default-instance" => (t!("access"), "access"),
         _ if code.starts_with("backup-") => (t!("findings-backups"), "operations/backups"),
         _ if code.starts_with("root-") => (t!("findings-trust"), "operations/trust"),
         _ => return None,

@@ -201,15 +201,15 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         let actions = match version.state() {
             v1::SecretVersionState::Destroyed => Vec::new(),
             v1::SecretVersionState::Deleted => vec![
-                action(t!("secrets-undelete"), "undelete-version", id, P::UpdateSecretVersionStage),
-                action(t!("secrets-destroy"), "destroy-version", id, P::DeleteSecret),
+                action(t!("secrets-undelete"), "undelete-version", id, P::UndeleteSecretVersions),
+                action(t!("secrets-destroy"), "destroy-version", id, P::DestroySecretVersions),
             ],
             _ => {
                 let delete = action(
                     t!("secrets-delete-version"),
                     "delete-version",
                     id,
-                    P::UpdateSecretVersionStage,
+                    P::DeleteSecretVersions,
                 );
                 let is_in_use = secret.rotation.is_some() && *id == secret.current_version_id;
                 [read(t!("secrets-reveal"), "view", id)]

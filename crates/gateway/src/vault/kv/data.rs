@@ -10,17 +10,13 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use twinkeep_proto::v1::{self, ErrorReason};
 
-use super::{
-    ATTEMPTS_MAX, VersionView, contended, custom_metadata, document, integer, new_target, source,
-    target, upsert,
-};
+use super::{VersionView, custom_metadata, document, integer, new_target, source, target, upsert};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::reply::{Outcome, Reply};
 
-// Clients match these texts.
+// Clients match this text.
 const CAS_MISMATCH: &str = "check-and-set parameter did not match the current version";
-const CAS_REQUIRED: &str = "check-and-set parameter required for this call";
 
 /// The version that a request read or wrote.
 #[derive(Serialize)]
@@ -47,8 +43,6 @@ struct Stored {
     /// Empty if the version is deleted or destroyed.
     value: Bytes,
     is_binary: bool,
-    cas_required: bool,
-    revision: u64,
     metadata: Metadata,
 }
 
@@ -57,8 +51,6 @@ impl Stored {
         Self {
             value: read.value,
             is_binary: read.version.as_ref().is_some_and(|version| version.binary),
-            cas_required: read.cas_required,
-            revision: read.revision,
             metadata: Metadata::of(read.version, read.custom_metadata),
         }
     }
@@ -152,37 +144,19 @@ pub(super) async fn write(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn patch(call: &Call<'_>) -> Outcome {
-    let (cas, patch) = (cas(call)?, document::of_request(call.body)?);
-    for _ in 0..ATTEMPTS_MAX {
-        match try_patch(call, cas, patch).await {
-            Err(error) if error.is(ErrorReason::RevisionMismatch) => {}
-            outcome => return outcome,
-        }
-    }
-    Err(contended())
-}
-
-async fn try_patch(call: &Call<'_>, cas: Option<u64>, patch: &RawValue) -> Outcome {
+    let (expected_number, patch) =
+        (cas(call)?, document::to_value(document::of_request(call.body)?));
     let (instance_id, name) = target(call)?;
-    let stored = Stored::of(rpc!(
-        call,
-        GetSecretValueRequest {
-            instance_id: instance_id.clone(),
-            name: name.clone(),
-            allow_deleted: true
+    match rpc!(call, PatchSecretValueRequest { instance_id, name, patch, expected_number }) {
+        Ok(patched) => written(patched.secret, patched.version),
+        Err(error) if error.is(ErrorReason::RevisionMismatch) && expected_number.is_some() => {
+            Err(Error::invalid(CAS_MISMATCH))
         }
-    )?);
-    match cas {
-        None if stored.cas_required => return Err(Error::invalid(CAS_REQUIRED)),
-        Some(cas) if cas != stored.metadata.version => return Err(Error::invalid(CAS_MISMATCH)),
-        _ => {}
+        // Vault describes a deleted version. Here, that takes the right to read it.
+        Err(error) if error.is(ErrorReason::NotFound) => match Stored::read(call).await {
+            Ok(stored) if stored.value.is_empty() => Ok(stored.reply(&stored.metadata)),
+            _ => Err(error),
+        },
+        Err(error) => Err(error),
     }
-    let Some(data) = stored.data()? else { return Ok(stored.reply(&stored.metadata)) };
-    let value = document::to_value(&document::merge(&data, patch)?);
-    // By revision, so that the fields of a version that is deleted meanwhile do not come back.
-    let put = rpc!(
-        call,
-        PutSecretValueRequest { instance_id, name, value, expected_revision: stored.revision }
-    )?;
-    written(put.secret, put.version)
 }

@@ -1,38 +1,23 @@
 //! Converts between a secret's bytes and KV's JSON object. The text is kept, so no number is rounded.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Value, json};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use twinkeep_pipeline::parse::secret_json::{self, Malformed, is_object, members};
 use zeroize::Zeroizing;
 
 use crate::vault::error::Error;
 
-/// The parser's own message could quote the secret.
-fn malformed(_: serde_json::Error) -> Error {
-    Error::invalid("data: the JSON is nested too deeply, or has an invalid number or escape")
-}
-
-fn is_object(json: &RawValue) -> bool {
-    json.get().starts_with('{')
-}
-
-/// Returns the members of an object, and none for any other JSON.
-fn members(json: &RawValue) -> Result<BTreeMap<String, &RawValue>, Error> {
-    if is_object(json) {
-        serde_json::from_str(json.get()).map_err(malformed)
-    } else {
-        Ok(BTreeMap::new())
-    }
+fn malformed(error: impl Into<Malformed>) -> Error {
+    Error::invalid(format!("data: {}", error.into()))
 }
 
 /// Returns the object `data` of a request's body.
 pub(super) fn of_request(body: &[u8]) -> Result<&RawValue, Error> {
     let body = serde_json::from_slice(body).unwrap_or(RawValue::NULL);
-    match members(body)?.remove("data") {
+    match members(body).map_err(malformed)?.remove("data") {
         Some(data) if is_object(data) => Ok(data),
         Some(data) if data.get() == "null" => serde_json::from_str("{}").map_err(malformed),
         Some(_) => Err(Error::invalid("data: give a JSON object")),
@@ -48,33 +33,7 @@ pub(super) fn to_value(data: &RawValue) -> Bytes {
 
 /// Returns a value as an object. Another API may have stored any bytes.
 pub(super) fn of_value(value: &[u8], is_binary: bool) -> Result<Cow<'_, RawValue>, Error> {
-    let wrapped = match str::from_utf8(value) {
-        Ok(text) if !is_binary => {
-            match serde_json::from_str::<&RawValue>(text.trim_start_matches('\u{feff}')) {
-                Ok(json) if is_object(json) => return Ok(Cow::Borrowed(json)),
-                _ => json!({ "value": text }),
-            }
-        }
-        _ => json!({ "value_base64": BASE64_STANDARD.encode(value) }),
-    };
-    to_raw_value(&wrapped).map(Cow::Owned).map_err(malformed)
-}
-
-/// Applies a JSON merge patch (RFC 7396). It recurses only as deep as the patch, which a request's
-/// limit on nesting bounds.
-pub(super) fn merge(target: &RawValue, patch: &RawValue) -> Result<Box<RawValue>, Error> {
-    if !is_object(patch) {
-        return Ok(patch.to_owned());
-    }
-    let mut merged: BTreeMap<_, _> =
-        members(target)?.into_iter().map(|(name, json)| (name, Cow::Borrowed(json))).collect();
-    for (name, change) in members(patch)? {
-        let old = merged.remove(&name).unwrap_or(Cow::Borrowed(RawValue::NULL));
-        if change.get() != "null" {
-            merged.insert(name, Cow::Owned(merge(&old, change)?));
-        }
-    }
-    to_raw_value(&merged).map_err(malformed)
+    secret_json::of_value(value, is_binary).map_err(malformed)
 }
 
 /// Returns the names in an object down to a depth, with `null` for every value.
@@ -97,21 +56,21 @@ fn remove_values(object: &mut Value, depth: u32) {
 /// Reads the input as a stored value, and as a request that patches it. For fuzzing.
 pub(in crate::vault) fn parse_all(input: &[u8]) -> Result<(), Error> {
     let data = of_value(input, false).expect("every value can be shown");
-    // This also limits the depth of the patch.
+    let patched = secret_json::patched(input, false, of_request(input).unwrap_or(&data));
     subkeys(&data, u32::MAX)?;
-    merge(&data, of_request(input)?).map(drop)
+    patched.map(drop).map_err(malformed)
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
 
-    fn merged(target: &str, patch: &str) -> Result<String, Error> {
-        let [target, patch] =
-            [target, patch].map(|text| serde_json::from_str::<&RawValue>(text).unwrap());
-        merge(target, patch).map(|json| json.get().to_owned())
+    fn merged(target: &str, patch: &str) -> Result<String, Malformed> {
+        let patch = secret_json::object(patch.as_bytes())?;
+        secret_json::patched(target.as_bytes(), false, patch).map(|json| json.to_string())
     }
 
     #[test]
@@ -130,6 +89,7 @@ mod tests {
     fn deeply_nested_native_value_does_not_exhaust_the_stack() {
         let deep = [r#"{"a":"#.repeat(10_000), "1".to_owned(), "}".repeat(10_000)].concat();
         assert_eq!(merged(&deep, "{}").unwrap(), deep);
+        assert_eq!(merged("{}", &deep), Err(Malformed));
         assert!(subkeys(&of_value(deep.as_bytes(), false).unwrap(), 1).is_err());
     }
 

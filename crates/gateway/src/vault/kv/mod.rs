@@ -22,7 +22,7 @@ const ATTEMPTS_MAX: usize = 32;
 pub(super) const ROUTES: &[Route] = &[
     route!(Read "data/*path", Use, data::read, ["GetSecretValue"], "version"),
     route!(Write "data/*path", Write, data::write, ["PutSecretValue", "CreateSecret"], "data options"),
-    route!(Patch "data/*path", Write, data::patch, ["PutSecretValue", "GetSecretValue"], "data options"),
+    route!(Patch "data/*path", Write, data::patch, ["PatchSecretValue", "GetSecretValue"], "data options"),
     route!(Delete "data/*path", Write, versions::delete_current, ["DeleteSecretVersions"], ""),
     route!(Read "subkeys/*path", Use, data::subkeys, ["GetSecretValue"], "version depth"),
     route!(Write "delete/*path", Write, versions::delete, ["DeleteSecretVersions"], "versions"),

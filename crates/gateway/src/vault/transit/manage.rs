@@ -1,7 +1,9 @@
 //! Creates, configures, rotates and deletes keys.
 
+use http::StatusCode;
 use twinkeep_core::access::Permission;
 use twinkeep_core::lifecycle::ROTATION_DAYS;
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_proto::v1::{self, ErrorReason, KeySpec};
 
 use super::batch;
@@ -89,11 +91,13 @@ async fn create_if_missing(
     let call = key.call;
     // Applications create their keys at each start. That must not fail on a full quota.
     let operations = call.client.operations();
-    if operations
-        .directory()
-        .inspect_key(call.namespace(), &key.alias, Permission::CreateKey, |_| ())
-        .is_some()
-    {
+    let exists = || {
+        operations
+            .directory()
+            .inspect_key(call.namespace(), &key.alias, Permission::CreateKey, |_| ())
+            .is_some()
+    };
+    if exists() {
         return Ok(false);
     }
     // Other instances have no transit keys. A request that needs one gets the RPC's refusal.
@@ -122,7 +126,12 @@ async fn create_if_missing(
         Ok(_) => Ok(true),
         Err(error) if error.is(ErrorReason::AlreadyExists) => {
             operations.catch_up().await;
-            Ok(false)
+            // The name may belong to a key that is closed to the caller.
+            if exists() || operations.cluster_version() < Some(ClusterVersion::ACCESS_RULES) {
+                Ok(false)
+            } else {
+                Err(Error { status: StatusCode::FORBIDDEN, ..error })
+            }
         }
         Err(error) => Err(error),
     }
@@ -195,6 +204,12 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
             error
         })?;
     }
-    rpc!(key, DeleteAliasRequest { alias: key.id() })?;
+    rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
+        message: format!(
+            "the key is scheduled for deletion, but its name is not free: {}",
+            error.message
+        ),
+        ..error
+    })?;
     Ok(Reply::empty())
 }

@@ -87,6 +87,11 @@ request!(UpdateAliasRequest, |m, a| {
 response!(UpdateAliasResponse);
 request!(DeleteAliasRequest, |m, a| a.key(&m.alias));
 response!(DeleteAliasResponse);
+request!(ForgetAliasRequest, |m, a| {
+    a.key(&m.key_id);
+    a.parsed::<twinkeep_core::lifecycle::AliasName>("former-alias", &m.alias);
+});
+response!(ForgetAliasResponse);
 request!(ListAliasesRequest, |m, a| {
     a.instance(&m.instance_id);
     a.key(&m.key_id);
@@ -231,6 +236,8 @@ request!(PreferZoneRequest, |m, a| match m.zone.as_str() {
     zone => a.zone(zone),
 });
 response!(PreferZoneResponse);
+request!(ListAccessChangesRequest, |_m, _a| ());
+response!(ListAccessChangesResponse);
 request!(RaiseClusterVersionRequest, |_m, _a| ());
 response!(RaiseClusterVersionResponse, |m, a| {
     a.detail("from-version", m.from);

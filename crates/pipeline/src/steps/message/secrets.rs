@@ -58,6 +58,11 @@ request!(PutSecretValueRequest, |m, a| {
     a.input_bytes = m.value.len();
 });
 response!(PutSecretValueResponse, |m, a| a.detail("secret-version", &m.version_id));
+request!(PatchSecretValueRequest, |m, a| {
+    a.secret(&m.name, &m.instance_id);
+    a.input_bytes = m.patch.len();
+});
+response!(PatchSecretValueResponse, |m, a| a.secret_versions(&m.version));
 request!(GetSecretValueRequest, |m, a| a.secret(&m.name, &m.instance_id));
 
 impl ResponseMessage for v1::GetSecretValueResponse {

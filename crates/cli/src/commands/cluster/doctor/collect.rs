@@ -7,12 +7,14 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_doctor::Remedy;
 use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
 use twinkeep_pki::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
 use super::super::status::{Node as Seen, Status};
+use super::super::version::access_changes;
 use crate::ui::exit::NEW_CERTIFICATE;
 
 /// The deadline for each node's response.
@@ -63,6 +65,15 @@ pub(super) async fn facts(
         Some(node) => node.describe_root(v1::DescribeRootRequest::default()).await.ok(),
         None => None,
     };
+    let rules = ClusterVersion::ACCESS_RULES.0;
+    let upgraded = seen.iter().zip(&responses).find(|(_, response)| {
+        status.cluster_version < rules
+            && response.as_ref().is_some_and(|one| one.cluster_version_max >= rules)
+    });
+    let access_changes = match upgraded.and_then(|((_, node), _)| node_client(client, node)) {
+        Some(node) => access_changes(&node).await.map_err(|error| error.to_string()),
+        None => Ok(Vec::new()),
+    };
     let nodes = seen
         .iter()
         .zip(&responses)
@@ -88,6 +99,7 @@ pub(super) async fn facts(
         root_key_created_unix: any
             .map(|any| any.root_key_created_unix_ms / 1000)
             .filter(|unix| *unix != 0),
+        access_changes,
         root,
         now_unix: u64::try_from(OffsetDateTime::now_utc().unix_timestamp()).unwrap_or(0),
     };

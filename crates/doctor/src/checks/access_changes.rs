@@ -1,0 +1,26 @@
+//! The findings about callers whose access changes at `raise-version`.
+
+use twinkeep_client::v1::AccessChange;
+
+use super::super::facts::Facts;
+use super::{Finding, note};
+
+/// Describes a change of one caller's access.
+pub fn access_change(
+    AccessChange { caller, policy, instance_id, change, .. }: &AccessChange,
+) -> String {
+    let scope = if instance_id.is_empty() { "the cluster" } else { instance_id };
+    format!("from cluster version 22, {caller} {change} (policy {policy} in {scope})")
+}
+
+/// Notes, because the change is usually what the policy's author meant.
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    let finding = |text, fix: &str| note("access-changes", text, fix.to_owned());
+    match &facts.access_changes {
+        Ok(changes) => changes.iter().map(|one| finding(access_change(one), &one.fix)).collect(),
+        Err(error) => vec![finding(
+            format!("cannot list the callers whose access changes at cluster version 22: {error}"),
+            "run `twinkeep cluster raise-version` without `--yes`, which only lists them",
+        )],
+    }
+}
