@@ -3,19 +3,50 @@
 //! Any instance's admin can give any caller access to that instance. This must not change what the
 //! caller's names mean, or conflict with another tenant's changes. Unqualified names therefore
 //! resolve in the caller's default instances, which only a cluster admin's calls change, and a
-//! binding has a revision and a limit of grants for each instance.
+//! binding has a revision and a limit of grants for each instance. A caller without a default
+//! stays in its first instance: only a cluster admin can give it a second one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::access::{Grant, Role, Scope};
+use crate::access::{Grant, PermissionSet, Role, Scope};
+use crate::credential::{JwtIssuers, RuleDefaults};
 use crate::id::{InstanceId, Revision};
 use crate::name::CallerName;
+use crate::pattern::ResourceKind;
 pub use crate::record::Defaults;
-use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record as _};
+use crate::record::policy::Effect;
+use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Record};
 use crate::state::{Fault, Read, Table};
 
 /// The start of the rows that list the callers for which [`Binding::lacks_defaults`] holds.
 const NO_DEFAULTS_PREFIX: &[u8] = b"no-default-instance/";
+/// Most of those rows that one listing examines.
+const NO_DEFAULTS_SCANNED_MAX: usize = 4096;
+
+/// What remains of a deleted binding, so that no other tenant takes over its caller's names. Row of
+/// the cluster table: `former-caller/`, the caller's name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct FormerCaller {
+    /// The caller.
+    #[n(0)]
+    pub caller: CallerName,
+    /// Its homes or default instances.
+    #[n(1)]
+    pub homes: BTreeSet<InstanceId>,
+}
+
+impl Record for FormerCaller {
+    const TABLE: Table = Table::Cluster;
+    type Id = CallerName;
+
+    fn row(id: &CallerName) -> Vec<u8> {
+        [b"former-caller/", id.as_str().as_bytes()].concat()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&self.caller)
+    }
+}
 
 /// Changes a caller's roles or default instances.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -104,7 +135,11 @@ pub(crate) fn no_defaults_row(caller: &CallerName) -> Vec<u8> {
     [NO_DEFAULTS_PREFIX, caller.as_str().as_bytes()].concat()
 }
 
-/// Returns the first callers whose names another tenant could make ambiguous.
+pub(crate) fn rule_defaults(state: &(impl Read + ?Sized)) -> Result<RuleDefaults, Fault> {
+    Ok(JwtIssuers::load(state, &())?.map(|all| all.defaults()).unwrap_or_default())
+}
+
+/// Returns the first callers that get a default instance from neither their binding nor a JWT rule.
 ///
 /// # Errors
 /// [`Fault`] when the store fails.
@@ -112,8 +147,10 @@ pub fn callers_without_defaults(
     state: &(impl Read + ?Sized),
     limit: usize,
 ) -> Result<Vec<String>, Fault> {
-    let rows = state.scan(Table::Cluster, NO_DEFAULTS_PREFIX, &[], limit)?;
-    Ok(rows.iter().map(|(_, caller)| String::from_utf8_lossy(caller).into_owned()).collect())
+    let rules = rule_defaults(state)?;
+    let rows = state.scan(Table::Cluster, NO_DEFAULTS_PREFIX, &[], NO_DEFAULTS_SCANNED_MAX)?;
+    let callers = rows.iter().map(|(_, caller)| String::from_utf8_lossy(caller).into_owned());
+    Ok(callers.filter(|caller| !rules.cover(caller)).take(limit).collect())
 }
 
 impl Binding {
@@ -126,6 +163,34 @@ impl Binding {
         instances.extend(self.attached.allowing_scopes());
         instances.remove(&InstanceId::CLUSTER);
         Ok(instances)
+    }
+
+    /// Returns what its cluster-wide policies may allow in each instance that their resources name.
+    /// [`InstanceId::CLUSTER`] stands for resources that are not limited to an instance.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn cluster_policy_scopes(
+        &self,
+        state: &(impl Read + ?Sized),
+    ) -> Result<BTreeMap<InstanceId, PermissionSet>, Fault> {
+        let mut scopes = BTreeMap::<_, PermissionSet>::new();
+        let policies = self.attached.policies.iter().filter(|one| one.scope == InstanceId::CLUSTER);
+        let statements = policies.flat_map(|one| one.policy.compiled());
+        for (statement, permissions) in statements.filter(|(one, _)| one.effect == Effect::Allow) {
+            for resource in &statement.resources {
+                let scope = match (resource.instance, &resource.kind) {
+                    (None, ResourceKind::Key(id)) => {
+                        KeyRecord::load(state, id)?.map(|key| key.instance)
+                    }
+                    (instance, _) => instance.or(Some(InstanceId::CLUSTER)),
+                };
+                if let Some(allowed) = scope.map(|scope| scopes.entry(scope).or_default()) {
+                    *allowed = allowed.union(*permissions);
+                }
+            }
+        }
+        Ok(scopes)
     }
 
     /// Returns a revision that only changes in these scopes raise; `None` before the first one.

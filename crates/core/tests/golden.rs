@@ -1226,7 +1226,11 @@ fn secrets_policies_and_credentials() {
         audiences: vec!["a".into()],
         keys,
         ca_pem: "pem".into(),
-        rules: vec![Rule { claims: vec![("sub".into(), Glob::new("*"))], caller: "c".into() }],
+        rules: vec![Rule {
+            claims: vec![("sub".into(), Glob::new("*"))],
+            caller: "c".into(),
+            default_instance: None,
+        }],
     };
     let changes = [
         CredentialChange::Add(token, details.clone()),
@@ -1330,6 +1334,20 @@ fn secrets_policies_and_credentials() {
             refusals,
         ),
     );
+}
+
+#[test]
+fn homes_and_the_default_instance_of_a_rule() {
+    use twinkeep_core::credential::Rule;
+    use twinkeep_core::policy::PolicyRefusal;
+    use twinkeep_core::record::Attachments;
+    use twinkeep_core::tenancy::FormerCaller;
+
+    let instance = InstanceId::from_bytes([2; 16]);
+    let attached = Attachments { homes: [instance].into(), ..Default::default() };
+    let former = FormerCaller { caller: caller(), homes: [instance].into() };
+    let rule = Rule { claims: Vec::new(), caller: "c".into(), default_instance: Some(instance) };
+    check("homes", &(attached, former, rule, PolicyRefusal::SecondInstance(caller())));
 }
 
 #[test]

@@ -11,7 +11,7 @@ from rig import User
 ADDRESS = "127.0.9.1:9400"
 ISSUER, CONSOLE = f"https://{ADDRESS}", "https://127.0.0.1:8443"
 CURL = "curl --silent --show-error --fail --cacert tls.pem"
-RULES = '[{"claims": {"groups": "kms"}, "caller": "sso.{sub}"}]'
+RULES = '[{"claims": {"groups": "kms"}, "caller": "sso.{sub}", "default_instance": "shop"}]'
 
 
 def start(cluster):
@@ -83,6 +83,7 @@ def provider_is_trusted(cluster, user):
     values = {"Name": "sso", "Issuer": ISSUER, "Audiences": "other-client", "Rules": "[\n{}]"}
     values["CA certificate"] = (cluster.folder / "tls.pem").read_text()
     user.refused("Add issuer", values, "Rules", "line 2")
+    user.refused("Add issuer", {"Rules": '[{"caller": "sso.{sub}"}]'}, "Rules", 'Add "default_instance"')
     user.submit("Add issuer", {"Rules": RULES})
     sign_in(cluster, ann, "ann")
     is_refused(ann, "none of the issuer's audiences")

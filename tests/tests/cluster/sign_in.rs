@@ -17,10 +17,11 @@ fn repeated_claim_is_shown_and_read_back(cluster: &Cluster) -> anyhow::Result<()
     let printed = cluster.succeeds(
         r#"printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json
            put='twinkeep --as admin access put-jwt-issuer corp --issuer corp --audience twinkeep --jwks-file jwks.json'
-           $put --claim groups=kms-admins --claim groups=staff --caller ops --output json | jq .rules >rules.json
+           $put --claim groups=kms-admins --claim groups=staff --caller ops --default-instance main --output json | jq .rules >rules.json
            $put --rules-file rules.json"#,
     )?;
     ensure!(printed.contains("ops if groups=kms-admins and groups=staff"), "{printed}");
+    ensure!(printed.contains("default instance "), "{printed}");
     Ok(())
 }
 

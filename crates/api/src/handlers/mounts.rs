@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use twinkeep_core::access::{Permission, PermissionSet};
+use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::mount::Mounts;
@@ -14,8 +14,8 @@ use twinkeep_core::record::{InstanceKind, InstanceRecord, KeyRecord};
 use twinkeep_core::state::Fault;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
 use twinkeep_pipeline::state::caller::Caller;
-use twinkeep_pipeline::state::records::{Cached, Records};
-use twinkeep_pipeline::{Peer, unreleased};
+use twinkeep_pipeline::state::records::Cached;
+use twinkeep_pipeline::{Peer, has_access_to, namespace_candidates};
 
 use super::Directory;
 
@@ -94,9 +94,13 @@ impl Directory<'_> {
                 records.instance_named(&name)?.ok_or(Denied)?
             }
             (Some(Err(_)), _) => return Err(Denied),
-            (None, None) => only_instance(records, &caller)?,
+            (None, None) => match namespace_candidates(records, peer, &caller)?[..] {
+                [] => return Err(Denied),
+                [only] => only,
+                _ => return Err(NamespaceError::Ambiguous),
+            },
         };
-        let has_access = is_cluster_wide(&caller) || records.instances_of(&caller)?.contains(&id);
+        let has_access = has_access_to(records, &caller, id)?;
         if !has_access || peer.instance.is_some_and(|endpoint| endpoint != id) {
             return Err(Denied);
         }
@@ -136,25 +140,5 @@ impl Directory<'_> {
         let mut found = None;
         self.caches.records.alias_targets(&alias, None, |_, key| found = Some(key))?;
         found.map_or(Ok(None), |id| self.caches.records.key(id))
-    }
-}
-
-fn is_cluster_wide(caller: &Caller) -> bool {
-    caller.cluster_wide != PermissionSet::default()
-}
-
-fn only_instance(records: &Records, caller: &Caller) -> Result<InstanceId, NamespaceError> {
-    let candidates = match caller.binding.attached.defaults.instances.as_slice() {
-        [only] => return Ok(*only),
-        [] if is_cluster_wide(caller) => {
-            records.instances()?.unreleased().iter().copied().take(2).collect()
-        }
-        [] => unreleased(records, records.instances_of(caller)?)?,
-        several => unreleased(records, several)?,
-    };
-    match candidates[..] {
-        [] => Err(NamespaceError::Denied),
-        [only] => Ok(only),
-        _ => Err(NamespaceError::Ambiguous),
     }
 }

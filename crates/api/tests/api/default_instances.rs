@@ -2,10 +2,17 @@
 
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
+use twinkeep_core::command::Command;
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::policy::Usage;
+use twinkeep_core::record::{Binding, ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec};
 
-use crate::node::{Json, MAIN, OTHER, on_instance};
+use crate::jwt::{Signer, with_keys};
+use crate::node::{Json, MAIN, OTHER, START_MS, caller, on_instance};
+use crate::vault::Vault;
 
 /// `bob` administers `main` and `eve` `other`. Returns a key of each; `alias/orders` names both.
 async fn tenants() -> (Json, String, String) {
@@ -36,6 +43,193 @@ async fn defaults(node: &Json) -> Vec<InstanceId> {
     ids.map(|id| id.as_str().unwrap().parse().unwrap()).collect()
 }
 
+fn before_access_rules(node: &Json) {
+    node.control.write(|state| {
+        let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
+        ClusterRecord { version: ClusterVersion(21), ..cluster }.store(state);
+    });
+}
+
+fn raise(node: &Json) {
+    let expected = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap().revision;
+    node.control.apply(None, Command::RaiseVersion { to: ClusterVersion::ACCESS_RULES, expected });
+}
+
+async fn refuses_second_instance(node: &Json, rpc: &str, body: Value) {
+    node.fails("eve", rpc, body, "PERMISSION_DENIED", "set-default-instances").await;
+}
+
+/// Returns the calls that give and end a caller's access to an instance, by each route.
+fn routes(caller: &str, instance: &str, key: &str) -> [[(&'static str, Value); 2]; 5] {
+    let role = |body: Value| [("GrantRoles", body.clone()), ("RevokeRoles", body)];
+    let policy = |target: Value, template, principals: &[&str]| {
+        let put = json!({"target": target, "template": template, "principals": principals});
+        [("PutPolicy", put), ("DeletePolicy", json!({"target": target}))]
+    };
+    [
+        role(key_user(caller, instance)),
+        role(json!({"caller": caller, "grants": [{"role": "ROLE_KEY_USER", "keyId": key}]})),
+        policy(json!({"caller": caller, "instanceId": instance, "name": "p"}), "secret-admin", &[]),
+        policy(json!({"keyId": key}), "encrypt-only", &[caller]),
+        policy(json!({"secretName": "db", "instanceId": instance}), "secret-reader", &[caller]),
+    ]
+}
+
+#[tokio::test]
+async fn only_a_cluster_admin_gives_a_second_instance_to_a_caller_without_a_default() {
+    let (node, own, foreign) = tenants().await;
+    for (admin, instance) in [("bob", "main"), ("eve", "other")] {
+        node.template(admin, instance, "secret-admin", &[]).await;
+        node.ok(admin, "CreateSecret", json!({"name": "db", "value": "eA=="})).await;
+    }
+    for (route, name) in ["a", "b", "c", "d", "e"].into_iter().enumerate() {
+        for (rpc, body) in routes(name, "main", &own)[route].clone() {
+            node.ok("bob", rpc, body).await;
+            for [(rpc, body), _] in routes(name, "other", &foreign) {
+                refuses_second_instance(&node, rpc, body).await;
+            }
+        }
+    }
+    node.ok("bob", "GrantRoles", key_user("a", "main")).await;
+    node.ok("admin", "GrantRoles", key_user("b", "other")).await;
+    for (name, instances) in [("c", json!(["main"])), ("d", json!([]))] {
+        let set = json!({"caller": name, "instanceIds": instances});
+        node.ok("admin", "SetDefaultInstances", set).await;
+        node.ok("eve", "GrantRoles", key_user(name, "other")).await;
+    }
+}
+
+#[tokio::test]
+async fn existing_callers_keep_their_access_and_instance_at_cluster_version_22() {
+    let (node, _, foreign) = tenants().await;
+    before_access_rules(&node);
+    for name in ["active", "former", "shop"] {
+        node.ok("bob", "GrantRoles", key_user(name, "main")).await;
+    }
+    node.ok("bob", "RevokeRoles", key_user("former", "main")).await;
+    node.ok("eve", "GrantRoles", key_user("shop", "other")).await;
+    node.ok("bob", "RevokeRoles", key_user("shop", "main")).await;
+    assert_eq!(encrypts_under(&node, "alias/orders").await, foreign, "names move before 22");
+    node.ok("bob", "GrantRoles", key_user("shop", "main")).await;
+
+    raise(&node);
+    for name in ["active", "former"] {
+        refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
+        node.ok("bob", "GrantRoles", key_user(name, "main")).await;
+    }
+    node.ok("bob", "RevokeRoles", key_user("shop", "main")).await;
+    node.ok("admin", "CreateToken", json!({"caller": "shop"})).await;
+    assert_eq!(encrypts_under(&node, "alias/orders").await, "AMBIGUOUS_NAME");
+    assert_eq!(encrypts_under(&node, "other/alias/orders").await, foreign);
+}
+
+#[tokio::test]
+async fn deleting_an_unused_binding_does_not_free_its_caller_for_another_tenant() {
+    let (node, own, _) = tenants().await;
+    for (admin, name) in [("bob", "shop"), ("admin", "with-default")] {
+        // This makes the binding count against her quota, so that she can have it deleted.
+        node.ok("eve", "RevokeRoles", key_user(name, "other")).await;
+        node.ok(admin, "GrantRoles", key_user(name, "main")).await;
+        node.ok(admin, "RevokeRoles", key_user(name, "main")).await;
+    }
+    node.control.write(|state| {
+        Usage { scope: OTHER, bindings: Usage::SPONSORED_MAX, policies: 0, policy_bytes: 0 }
+            .store(state);
+    });
+    node.control.apply(None, Command::Clock { unix_ms: START_MS + 2 * DAY_MS });
+    for name in ["one", "two"] {
+        node.ok("eve", "GrantRoles", key_user(name, "other")).await;
+    }
+    for name in ["shop", "with-default"] {
+        assert_eq!(Binding::load(&*node.control.view(), &caller(name)).unwrap(), None);
+        refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
+        node.ok("bob", "RevokeRoles", key_user(name, "main")).await;
+        refuses_second_instance(&node, "GrantRoles", key_user(name, "other")).await;
+    }
+    node.ok("bob", "GrantRoles", key_user("shop", "main")).await;
+    assert_eq!(encrypts_under(&node, "alias/orders").await, own);
+}
+
+#[tokio::test]
+async fn default_of_a_jwt_rule_holds_although_another_tenant_grants_first() {
+    let ((node, own, foreign), signer) = (tenants().await, Signer::new("one"));
+    let rule = |team, instance| {
+        let claims = json!([{"name": "/team/name", "pattern": team}]);
+        json!({"claims": claims, "caller": "k8s.{/team/name}.{sub}", "defaultInstanceId": instance})
+    };
+    let mut put = with_keys(json!([signer.jwk()]));
+    put["issuer"]["rules"] = json!([rule("pay", "absent")]);
+    node.fails("admin", "PutJwtIssuer", put.clone(), "NOT_FOUND", "absent").await;
+    put["issuer"]["rules"] = json!([rule("pay", "main"), rule("ads", "other"), rule("*", "")]);
+    before_access_rules(&node);
+    assert_eq!(node.reason("admin", "PutJwtIssuer", put.clone()).await, "CLUSTER_VERSION_TOO_LOW");
+    raise(&node);
+    let saved = node.ok("admin", "PutJwtIssuer", put.clone()).await;
+    assert_eq!(saved["issuer"]["rules"][0]["defaultInstanceId"], MAIN.to_string());
+    let record = node.recorded().pop().unwrap();
+    let mut details = record.resources.listed().iter().map(ToString::to_string);
+    assert!(details.any(|one| one == format!("default-instance/{MAIN}")), "{record:?}");
+
+    let (name, jwt) = ("k8s.pay.ann", signer.bearer(json!({})));
+    let encrypt =
+        || node.call(&jwt, "Encrypt", json!({"keyId": "alias/orders", "plaintext": "eA=="}));
+    node.ok("eve", "GrantRoles", key_user(name, "other")).await;
+    assert_eq!(encrypt().await["reason"], "PERMISSION_DENIED");
+    node.ok("bob", "GrantRoles", key_user(name, "main")).await;
+    assert_eq!(encrypt().await["keyId"], own);
+    let me = node.ok(&jwt, "GetCallerIdentity", json!({})).await;
+    assert_eq!(me["defaultInstanceIds"], json!([MAIN.to_string()]));
+
+    // Her rule has the same template, but cannot name this caller.
+    node.ok("bob", "GrantRoles", key_user("k8s.hr.cy", "main")).await;
+    refuses_second_instance(&node, "GrantRoles", key_user("k8s.hr.cy", "other")).await;
+    put["issuer"]["rules"][2] = rule("hr", "");
+    node.ok("admin", "PutJwtIssuer", put).await;
+    let listed = node.ok("admin", "Diagnose", json!({})).await;
+    assert_eq!(listed["callersWithoutDefaultInstance"], json!(["k8s.hr.cy"]));
+
+    let pin = json!({"caller": name, "instanceIds": ["other"]});
+    node.ok("admin", "SetDefaultInstances", pin).await;
+    assert_eq!(encrypt().await["keyId"], foreign);
+}
+
+#[tokio::test]
+async fn limited_cluster_wide_access_reaches_no_other_instance_from_cluster_version_22() {
+    let (node, _, foreign) = tenants().await;
+    before_access_rules(&node);
+    for (name, action, resource) in [
+        ("shop", "*", format!("{OTHER}/*")),
+        ("by-key", "Encrypt", format!("key/{foreign}")),
+        ("random", "GenerateRandom", "*".to_owned()),
+    ] {
+        let statement = json!({"Effect": "Allow", "Action": action, "Resource": resource});
+        node.policy(json!({"caller": name, "name": "p"}), json!([statement])).await;
+    }
+    let mut clients = Vec::new();
+    for name in ["shop", "by-key", "random", "operator", "unsealer"] {
+        clients.push(Vault::sign_in(&node, name).await);
+    }
+    for (mounts, list, key) in [(200, "OK", "AMBIGUOUS_NAME"), (403, "PERMISSION_DENIED", &foreign)]
+    {
+        if mounts == 403 {
+            raise(&node);
+        }
+        for client in &clients {
+            assert_eq!(client.mounts_of("main").await, mounts);
+        }
+        assert_eq!(node.reason("shop", "ListSecrets", json!({"instanceId": "main"})).await, list);
+        assert_eq!(encrypts_under(&node, "alias/orders").await, key);
+    }
+    for client in &clients[..2] {
+        assert_eq!((client.mounts_of("other").await, client.mounts_of("").await), (200, 200));
+    }
+    node.ok("shop", "ListSecrets", json!({})).await;
+    assert_eq!(
+        node.reason("bob", "GrantRoles", key_user("shop", "main")).await,
+        "PERMISSION_DENIED"
+    );
+}
+
 #[tokio::test]
 async fn grant_by_another_tenant_does_not_change_what_an_alias_means() {
     let (node, own, foreign) = tenants().await;
@@ -58,6 +252,7 @@ async fn grant_by_another_tenant_does_not_change_what_an_alias_means() {
 #[tokio::test]
 async fn caller_without_a_default_resolves_names_only_while_it_has_one_instance() {
     let (node, own, _) = tenants().await;
+    before_access_rules(&node);
     let listed = async || {
         node.ok("admin", "Diagnose", json!({})).await["callersWithoutDefaultInstance"].clone()
     };
@@ -126,6 +321,8 @@ async fn omitted_instance_is_the_default() {
 #[tokio::test]
 async fn each_instance_has_its_own_limit_of_grants() {
     let (node, ..) = tenants().await;
+    node.ok("admin", "SetDefaultInstances", json!({"caller": "shop", "instanceIds": ["main"]}))
+        .await;
     let mut grants = Vec::new();
     for _ in 0..64 {
         let key = node.key_in(OTHER, KeySpec::Aes256, Default::default()).await.key_id;

@@ -3,7 +3,7 @@
 //! The script of the tenant in `main` runs alone, and then between random calls of `eve`, the admin
 //! of `other`. Her requests are built from the protos, so a new RPC takes part by being declared.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
@@ -18,10 +18,81 @@ use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::method::{self, Method};
 use twinkeep_testkit::tier::sized;
 
+use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, MemoryControl, OTHER, ROLES, base64, caller, on_instance};
+use crate::vault::Vault;
 
-/// The callers of the tenant in `main`.
-const CALLERS: [&str; 3] = ["bob", "shop", "intern"];
+/// The callers of the tenant in `main`. The last two sign in with JWTs and get their access from
+/// `bob`. Only the rule of `k8s.web` names a default instance.
+const CALLERS: [&str; 5] = ["bob", "shop", "intern", "k8s.web", "ci.job"];
+/// The calls that a rate limit of one per second admits at once.
+const BURST: usize = 30;
+
+fn connection(instance: &str, name: &str, account: &str) -> Value {
+    json!({
+        "instanceId": instance, "name": name, "engine": "DATABASE_ENGINE_POSTGRESQL",
+        "address": "db.invalid:5432", "accounts": [account],
+    })
+}
+
+fn secret_admin(caller: &str, instance: &str) -> Value {
+    let target = json!({"caller": caller, "name": "kv", "instanceId": instance});
+    json!({"target": target, "template": "secret-admin"})
+}
+
+/// More steps, for JWTs, mounts, database connections and rate limits. A Vault request is a method
+/// and a path, and expects a status.
+fn later_script() -> Vec<Value> {
+    let (data, put) = (json!({"data": {"password": "x"}}), "PutDatabaseConnection");
+    let mut steps = vec![
+        json!(["bob", "POST sys/mounts/pay", {"type": "kv-v2"}, "204"]),
+        json!(["k8s.web", "POST secret/data/db", data, "403"]),
+        json!(["bob", "PutPolicy", secret_admin("k8s.web", "main"), "OK"]),
+    ];
+    for caller in ["k8s.web", "ci.job"] {
+        steps.extend([
+            json!([caller, "GET sys/mounts", {}, "200"]),
+            json!([caller, "POST pay/data/db", data, "200"]),
+            json!([caller, "GET pay/data/db", {}, "200"]),
+            json!([caller, "GetSecretValue", {"name": "payroll"}, "NOT_FOUND"]),
+            json!(["bob", "DeletePolicy", {"target": secret_admin(caller, "main")["target"]}, "OK"]),
+            json!([caller, "POST secret/data/new", data, "403"]),
+            json!([caller, "CreateSecret", {"name": "new", "value": "eA=="}, "PERMISSION_DENIED"]),
+        ]);
+    }
+    steps.extend([
+        json!(["admin", put, connection("main", "db", "shop"), "OK"]),
+        json!(["bob", put, connection("main", "p", "billing"), "OK"]),
+        json!(["bob", "ListDatabaseConnections", {}, "OK"]),
+        json!(["bob", "DeleteDatabaseConnection", {"name": "p"}, "OK"]),
+        json!(["admin", "SetRateLimits", {"instanceReadsPerS": 1}, "OK"]),
+    ]);
+    // Earlier reads have used part of one call.
+    steps.extend(vec![json!(["bob", "ListAliases", {}, "OK"]); BURST - 1]);
+    steps.push(json!(["bob", "ListAliases", {}, "RATE_LIMITED"]));
+    steps
+}
+
+/// Prepares the later steps, and returns the bearer tokens of callers.
+async fn onboard(node: &Json, version: ClusterVersion) -> BTreeMap<&'static str, String> {
+    let signer = Signer::new("one");
+    let default = if version >= ClusterVersion::ACCESS_RULES { "main" } else { "" };
+    let mut put = with_keys(json!([signer.jwk()]));
+    put["issuer"]["rules"] = json!([
+        {"claims": [{"name": "sub", "pattern": "job"}], "caller": "ci.{sub}"},
+        {"caller": "k8s.{sub}", "defaultInstanceId": default},
+    ]);
+    node.ok("admin", "PutJwtIssuer", put).await;
+    node.ok("bob", "PutPolicy", secret_admin("ci.job", "main")).await;
+    node.template("eve-job", "", "secret-admin", &[&format!("{OTHER}/secret/*")]).await;
+    let created = node.ok("admin", "CreateToken", json!({"caller": "bob"})).await;
+    [
+        ("bob", format!("Bearer {}", created["token"].as_str().unwrap())),
+        ("k8s.web", signer.bearer(json!({"sub": "web"}))),
+        ("ci.job", signer.bearer(json!({"sub": "job"}))),
+    ]
+    .into()
+}
 
 /// Caller, RPC, request and expected reason. `$NAME` is the last `NAME` field of a response.
 fn script() -> Value {
@@ -188,6 +259,17 @@ impl Eve {
         succeeded
     }
 
+    /// Takes the tenant's JWT callers, mount path and database account before the tenant does.
+    async fn preempt(&mut self, node: &Json) {
+        for caller in ["k8s.web", "ci.job"] {
+            self.call(node, "PutPolicy", secret_admin(caller, "other")).await;
+        }
+        let vault = Vault::sign_in(node, "eve").await;
+        assert_eq!(vault.send("POST", "sys/mounts/pay", json!({"type": "transit"})).await.0, 204);
+        node.ok("admin", "PutDatabaseConnection", connection("other", "pg", "eve")).await;
+        node.ok("eve", "PutDatabaseConnection", connection("other", "pg", "shop")).await;
+    }
+
     /// Makes some aimed calls, and tries up to `count` further RPCs.
     async fn act(&mut self, node: &Json, count: usize) {
         for _ in 0..3 {
@@ -217,7 +299,7 @@ impl Eve {
 
 /// Changes the bindings of the tenant's callers in `other`, in the middle of a call.
 fn toggle_grants(control: &MemoryControl) {
-    for name in CALLERS {
+    for name in &CALLERS[..3] {
         let held = Binding::load(&*control.view(), &caller(name)).unwrap().unwrap();
         let (toggled, mut grants) = (on_instance(Role::Auditor, OTHER), held.grants.clone());
         grants.retain(|grant| *grant != toggled);
@@ -237,6 +319,8 @@ fn normalize(value: &mut Value, foreign: &[String]) {
                 let varies = [
                     "stateIndex",
                     "requestId",
+                    "request_id",
+                    "created_time",
                     "ciphertext",
                     "ciphertextCrc32c",
                     "policyPermissions",
@@ -284,6 +368,7 @@ fn number_ids(lines: &mut [String]) {
 /// Runs the script, and returns the tenant's responses and audit records.
 async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> {
     let node = Json::start().await;
+    node.clock.stop();
     node.control.write(|state| {
         let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
         ClusterRecord { version, ..cluster }.store(state);
@@ -295,18 +380,30 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
     node.bind("shop", &[on_instance(Role::KeyUser, MAIN)]);
     node.template("shop", "main", "secret-reader", &[]).await;
     node.bind("intern", &[on_instance(Role::Auditor, MAIN)]);
+    let (bearers, has_later_steps) = (onboard(&node, version).await, version >= ClusterVersion(21));
     if let Some(eve) = &mut eve {
+        if has_later_steps {
+            eve.preempt(&node).await;
+        }
         eve.call(&node, "CreateKey", json!({"spec": "KEY_SPEC_AES_256", "instanceId": "other"}))
             .await;
     }
 
     let (script, mut saved, mut lines) = (script(), serde_json::Map::new(), Vec::new());
-    let steps = script.as_array().unwrap();
-    for step in steps {
+    let mut steps = script.as_array().unwrap().clone();
+    let rpcs_per_step = method::ALL.len().div_ceil(steps.len());
+    if has_later_steps {
+        steps.extend(later_script());
+    }
+    for (index, step) in steps.iter().enumerate() {
         let (caller, rpc) = (step[0].as_str().unwrap(), step[1].as_str().unwrap());
         let mut foreign = vec![OTHER.to_string()];
-        if let Some(eve) = &mut eve {
-            eve.act(&node, method::ALL.len().div_ceil(steps.len())).await;
+        let is_repeated = steps[..index].last() == Some(step);
+        if let Some(eve) = eve.as_mut().filter(|_| !is_repeated) {
+            eve.act(&node, rpcs_per_step).await;
+            for instance in ["main", "other"] {
+                node.call("eve-job", "ListSecrets", json!({"instanceId": instance})).await;
+            }
             foreign.extend(eve.keys.iter().cloned());
             node.control.before_lease(toggle_grants);
             node.control.before_next(toggle_grants);
@@ -317,7 +414,15 @@ async fn run(version: ClusterVersion, mut eve: Option<&mut Eve>) -> Vec<String> 
                 *field = saved.get(name).cloned().unwrap_or_default();
             }
         }
-        let mut response = node.call(caller, rpc, body).await;
+        let sender = bearers.get(caller).map_or(caller, String::as_str);
+        let mut response = match rpc.split_once(' ') {
+            Some((method, path)) => {
+                let vault = Vault::new(&node, sender.trim_start_matches("Bearer "));
+                let (status, body) = vault.send(method, path, body).await;
+                json!({"reason": status.to_string(), "body": body})
+            }
+            None => node.call(sender, rpc, body).await,
+        };
         let reason = response["reason"].as_str().unwrap_or("OK");
         assert!(eve.is_some() || reason == step[3], "{step}: {response}");
         for (name, value) in [
@@ -371,4 +476,15 @@ async fn no_call_of_another_tenant_changes_responses_or_audit_records() {
 async fn other_tenant_redirects_names_before_cluster_version_15() {
     let disturbed = run(ClusterVersion::ACCESS_POINTS, Some(&mut Eve::new(0))).await;
     assert!(disturbed.iter().any(|line| line.contains("AMBIGUOUS_NAME")), "{disturbed:#?}");
+}
+
+/// The negative control for the later steps.
+#[tokio::test]
+async fn other_tenant_captures_jwt_callers_and_spends_rate_limits_before_cluster_version_22() {
+    let disturbed = run(ClusterVersion(21), Some(&mut Eve::new(0))).await;
+    let count = |start, text| {
+        disturbed.iter().filter(|line| line.starts_with(start) && line.contains(text)).count()
+    };
+    assert_eq!(count("ci.job GetSecretValue", "AMBIGUOUS_NAME"), 1, "{disturbed:#?}");
+    assert!(count("bob ListAliases", "RATE_LIMITED") > 1, "{disturbed:#?}");
 }

@@ -72,6 +72,13 @@ impl Vault {
         (self.serve)(request.body(Full::new(body.to_string().into())).unwrap()).await
     }
 
+    /// Returns the status of a request for a namespace's mounts.
+    pub(crate) async fn mounts_of(&self, namespace: &str) -> u16 {
+        self.finish(request("GET", "sys/mounts").header("x-vault-namespace", namespace), json!({}))
+            .await
+            .0
+    }
+
     async fn status(&self, method: &str, path: &str) -> u16 {
         self.send(method, path, plaintext()).await.0
     }

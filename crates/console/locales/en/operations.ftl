@@ -150,7 +150,8 @@ operations-rule-count =
         [one] rule
        *[other] rules
     }
-operations-rules-hint = The first match names the caller. Use only claims that users cannot edit. Example: `{ $example }`
+operations-rules-hint = The first match names the caller and its default instance. Use only claims that users cannot edit. Example: `{ $example }`
+operations-rule-needs-default = Add "default_instance" to the rule for { $caller }: the instance in which its unqualified names resolve.
 operations-issuer-exists = An issuer has this name. Edit it, or choose another name.
 operations-issuer-changed = The issuer was changed after you opened this form. Copy your edits, and reload the page.
 operations-issuer-saved = The issuer was saved.

@@ -14,6 +14,9 @@ pub struct Rule {
     claims: BTreeMap<String, Patterns>,
     /// The caller's name, in which `{CLAIM}` stands for a claim's value.
     pub caller: String,
+    /// The name or id of the instance in which the tokens' unqualified names resolve.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub default_instance: String,
 }
 
 /// What one claim must match. A bare list is not accepted, because it reads as "any of these".
@@ -53,7 +56,7 @@ impl Rule {
             };
             claims.insert(name, patterns);
         }
-        Self { claims, caller: rule.caller }
+        Self { claims, caller: rule.caller, default_instance: rule.default_instance_id }
     }
 
     /// Returns the claims that a token must have.
@@ -85,7 +88,11 @@ pub fn parse_rules(json: &str) -> Result<Vec<v1::JwtRule>, String> {
     }
     Ok(rules
         .into_iter()
-        .map(|rule| v1::JwtRule { claims: rule.conditions(), caller: rule.caller })
+        .map(|rule| v1::JwtRule {
+            claims: rule.conditions(),
+            caller: rule.caller,
+            default_instance_id: rule.default_instance,
+        })
         .collect())
 }
 
@@ -106,7 +113,7 @@ mod tests {
             let mut claims: Vec<_> =
                 pairs.into_iter().map(|(name, pattern)| v1::JwtClaim { name, pattern }).collect();
             claims.sort_by(|one, other| one.name.cmp(&other.name));
-            let rule = v1::JwtRule { claims, caller: "ci".to_owned() };
+            let rule = v1::JwtRule { claims, caller: "ci".to_owned(), default_instance_id: "main".to_owned() };
             let json = serde_json::to_string(&[Rule::of(rule.clone())]).unwrap();
             prop_assert_eq!(parse_rules(&json), Ok(vec![rule]));
         }

@@ -71,6 +71,7 @@ impl Apply<'_> {
         let mut binding = old.clone().unwrap_or_else(|| Binding::empty(caller));
         binding.grants = edit.grants_after(binding.grants);
         let mut granted = BTreeSet::new();
+        let reset = matches!(edit, BindingEdit::SetDefaults(_)).then(|| binding.caller.clone());
         match edit {
             BindingEdit::Grant(_) => granted.clone_from(&scopes),
             BindingEdit::Revoke(_) => {}
@@ -78,7 +79,9 @@ impl Apply<'_> {
                 binding.attached.defaults = self.pinned_defaults(instances)?;
             }
         }
-        self.replace_binding(old, binding, (scopes, granted), actor, cluster)
+        let applied = self.replace_binding(old, binding, (scopes, granted), actor, cluster)?;
+        reset.iter().try_for_each(|caller| self.reset_homes(caller))?;
+        Ok(applied)
     }
 
     fn pinned_defaults(&self, mut instances: Vec<InstanceId>) -> Result<Defaults, Stop> {
@@ -112,6 +115,9 @@ impl Apply<'_> {
         }
         // Before the write, which may change the actor's own roles.
         let is_sponsored = self.is_sponsored(actor)?;
+        if is_sponsored {
+            self.check_home(&binding.caller, &granted)?;
+        }
         if cluster.version < ClusterVersion::SECRETS {
             if old.is_none()
                 && Usage::of(self.state, InstanceId::CLUSTER)?.bindings >= Usage::BINDINGS_MAX
@@ -257,6 +263,7 @@ impl Apply<'_> {
         }
         for binding in unused.iter().take(excess as usize) {
             self.count_binding(sponsor, -1)?;
+            self.keep_homes(binding)?;
             self.state.delete(Binding::TABLE, &binding.own_row());
             unused_row(binding).iter().for_each(|row| self.state.delete(Table::Cluster, row));
         }
@@ -285,6 +292,7 @@ impl Apply<'_> {
             self.state.put(Table::Cluster, &row, binding.own_row());
         }
         if tenancy::is_enabled(self.state)? {
+            self.update_homes(binding, found.is_none())?;
             self.store_binding(binding);
         } else {
             binding.store(self.state);

@@ -178,6 +178,9 @@ impl Apply<'_> {
             self.build_indexes()?;
             self.split_catalog()?;
         }
+        if cluster.version < ClusterVersion::ACCESS_RULES && to >= ClusterVersion::ACCESS_RULES {
+            self.upgrade_homes()?;
+        }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);

@@ -30,7 +30,8 @@ impl Apply<'_> {
     /// Gives the holder of a new credential its only instance as the default.
     pub(super) fn follow_credential(&mut self, caller: &CallerName) -> Result<(), Fault> {
         self.infer_defaults(caller, |binding, accessible| {
-            if !binding.lacks_defaults() || accessible.len() > 1 {
+            if !binding.lacks_defaults() || accessible.len() > 1 || binding.attached.homes.len() > 1
+            {
                 accessible.clear();
             }
         })
@@ -38,18 +39,26 @@ impl Apply<'_> {
 
     /// Makes each caller's instances its defaults, so that its names resolve as before.
     pub(super) fn upgrade_bindings(&mut self) -> Result<(), Fault> {
+        self.for_each_binding(|this, mut binding| {
+            let instances = this.accessible(&binding)?;
+            binding.attached.revisions =
+                instances.iter().map(|id| (*id, binding.revision)).collect();
+            binding.attached.defaults.instances = instances;
+            this.store_binding(&binding);
+            Ok(())
+        })
+    }
+
+    pub(super) fn for_each_binding(
+        &mut self,
+        visit: impl Fn(&mut Self, Binding) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
         let mut from = Vec::new();
         loop {
             let page = Binding::list(self.state, &[], &from, UPGRADE_ROWS)?;
             let Some(last) = page.last() else { return Ok(()) };
             from = [last.own_row(), vec![0]].concat();
-            for mut binding in page {
-                let instances = self.accessible(&binding)?;
-                binding.attached.revisions =
-                    instances.iter().map(|id| (*id, binding.revision)).collect();
-                binding.attached.defaults.instances = instances;
-                self.store_binding(&binding);
-            }
+            page.into_iter().try_for_each(|binding| visit(self, binding))?;
         }
     }
 
@@ -79,12 +88,13 @@ impl Apply<'_> {
         select(&binding, &mut instances);
         if !instances.is_empty() && instances != binding.attached.defaults.instances {
             binding.attached.defaults.instances = instances;
+            binding.attached.homes.clear();
             self.store_binding(&binding);
         }
         Ok(())
     }
 
-    fn accessible(&self, binding: &Binding) -> Result<Vec<InstanceId>, Fault> {
+    pub(super) fn accessible(&self, binding: &Binding) -> Result<Vec<InstanceId>, Fault> {
         let mut accessible = Vec::new();
         for id in binding.instances(self.state)? {
             let instance = InstanceRecord::load(self.state, &id)?;

@@ -20,6 +20,7 @@ mod connections;
 mod credentials;
 mod defaults;
 mod external;
+mod homes;
 mod hsm;
 mod indexes;
 mod instance_settings;

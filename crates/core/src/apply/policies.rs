@@ -70,6 +70,11 @@ impl Apply<'_> {
         let is_sponsored = self.is_sponsored(actor.as_ref())?;
         let sponsor =
             Some(place.scope).filter(|scope| is_sponsored && *scope != InstanceId::CLUSTER);
+        if let Some(instance) = sponsor {
+            for caller in allowed.difference(&allowed_before) {
+                self.check_home(caller, &[instance].into())?;
+            }
+        }
         match &place.target {
             Target::Caller(caller, name) => {
                 let binding = Binding::load(self.state, caller)?;

@@ -480,7 +480,11 @@ impl MinVersion for CredentialChange {
             Self::Revoke { id, details, .. } => highest!(V::SECRETS, id, details),
             Self::Renew { new, old } => highest!(V::SECRETS, new.1, old.1),
             Self::SetIssuer(_, None, _) => V::SECRETS,
-            Self::SetIssuer(_, Some(issuer), _) => highest!(V::SECRETS, issuer.keys),
+            Self::SetIssuer(_, Some(issuer), _) => {
+                let has_default = issuer.rules.iter().any(|rule| rule.default_instance.is_some());
+                let rules = if has_default { V::ACCESS_RULES } else { V::SECRETS };
+                highest!(rules, issuer.keys)
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::id::Revision;
+use crate::id::{InstanceId, Revision};
 use crate::name::IssuerName;
 use crate::pattern::Glob;
 use crate::record::Record;
@@ -22,6 +22,13 @@ pub struct JwtIssuers {
 impl JwtIssuers {
     /// Most issuers of a cluster.
     pub const MAX: usize = 32;
+
+    /// Returns the default instances that the rules give to callers.
+    #[must_use]
+    pub fn defaults(&self) -> RuleDefaults {
+        let rules = self.issuers.values().flat_map(|(issuer, _)| &issuer.rules);
+        RuleDefaults(rules.map(|rule| (rule.callers(), rule.default_instance)).collect())
+    }
 }
 
 impl Record for JwtIssuers {
@@ -80,4 +87,41 @@ pub struct Rule {
     /// The caller's name, in which `{CLAIM}` is replaced by the claim's value.
     #[n(1)]
     pub caller: String,
+    /// Where its tokens' unqualified names resolve, unless the caller has pinned defaults.
+    #[n(2)]
+    pub default_instance: Option<InstanceId>,
+}
+
+impl Rule {
+    /// Returns a pattern that matches every caller that the rule can name.
+    fn callers(&self) -> Glob {
+        let mut parts = self.caller.split('{');
+        let mut pattern = parts.next().unwrap_or_default().to_owned();
+        for (claim, fixed) in parts.filter_map(|part| part.split_once('}')) {
+            let required = self.claims.iter().find(|(name, _)| name == claim);
+            pattern.extend([required.map_or("*", |(_, glob)| glob.as_str()), fixed]);
+        }
+        Glob::new(pattern)
+    }
+}
+
+/// What the rules say about a caller's default instance when no token is at hand.
+#[derive(Debug, Default)]
+pub struct RuleDefaults(Vec<(Glob, Option<InstanceId>)>);
+
+impl RuleDefaults {
+    fn of(&self, caller: &str) -> impl Iterator<Item = Option<InstanceId>> {
+        self.0.iter().filter(move |(callers, _)| callers.matches(caller)).map(|(_, id)| *id)
+    }
+
+    /// Tells whether a rule can name the caller, and every such rule has a default instance.
+    pub(crate) fn cover(&self, caller: &str) -> bool {
+        let mut defaults = self.of(caller).peekable();
+        defaults.peek().is_some() && defaults.all(|id| id.is_some())
+    }
+
+    /// Tells whether a rule that can name the caller has this default instance.
+    pub(crate) fn assign(&self, caller: &str, instance: InstanceId) -> bool {
+        self.of(caller).any(|id| id == Some(instance))
+    }
 }

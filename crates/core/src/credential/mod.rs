@@ -6,7 +6,7 @@ mod jwt;
 use std::fmt;
 use std::str::FromStr;
 
-pub use self::jwt::{JwtIssuer, JwtIssuers, KeySource, Rule};
+pub use self::jwt::{JwtIssuer, JwtIssuers, KeySource, Rule, RuleDefaults};
 use crate::clock::{DAY_MS, UnixMs};
 use crate::id::{Revision, TokenId, hex_into, unhex};
 use crate::name::{CallerName, Description, IssuerName};

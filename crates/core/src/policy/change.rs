@@ -2,6 +2,7 @@
 
 use super::{Policy, PolicyLocation, Target};
 use crate::id::{Revision, ValueId};
+use crate::name::CallerName;
 
 /// Sets or deletes a policy.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -39,4 +40,10 @@ pub enum PolicyRefusal {
     )]
     #[n(3)]
     OwnGain,
+    /// An instance's admin would give a second instance to a caller that has no default.
+    #[error(
+        "caller {0} has no default instance, and this would be its second instance, counting those where its access has ended; ask a cluster admin to run `twinkeep access set-default-instances {0} --instance NAME`, or to name a default instance in its JWT issuer's rule"
+    )]
+    #[n(4)]
+    SecondInstance(#[n(0)] CallerName),
 }

@@ -1,6 +1,6 @@
 //! Role bindings: the roles and policies of a caller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::access::{Grant, Permission, Resource, Role, Scope};
 use crate::clock::UnixMs;
@@ -99,6 +99,10 @@ pub struct Attachments {
     /// [`InstanceId::CLUSTER`], so that one tenant's changes do not conflict with another's.
     #[cbor(n(4), with = "crate::cbor::omit_default", has_nil)]
     pub revisions: BTreeMap<InstanceId, Revision>,
+    /// From cluster version 22, the instances in which it has had access while it had no default.
+    /// Its names resolve only if there is exactly one.
+    #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
+    pub homes: BTreeSet<InstanceId>,
 }
 
 /// The instances in which a caller's unqualified names resolve. See [`crate::tenancy`].

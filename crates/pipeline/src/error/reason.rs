@@ -282,7 +282,9 @@ impl Coded for Refusal {
             | Self::Credential(CredentialRefusal::NoToken(_) | CredentialRefusal::NoIssuer(_)) => {
                 R::NotFound
             }
-            Self::Policy(PolicyRefusal::OwnGain) => R::PermissionDenied,
+            Self::Policy(PolicyRefusal::OwnGain | PolicyRefusal::SecondInstance(_)) => {
+                R::PermissionDenied
+            }
             Self::Policy(PolicyRefusal::Lockout) => R::LastAdmin,
             Self::Credential(CredentialRefusal::Revoked(_)) => R::CredentialRevoked,
             Self::AccessPoint(refusal) => refusal.reason(),

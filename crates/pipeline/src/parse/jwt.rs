@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, Rule};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 
 use crate::error::Unauthenticated;
@@ -153,6 +154,8 @@ pub struct Unverified<'a> {
 pub struct Claims {
     /// The caller that it maps to.
     pub caller: CallerName,
+    /// The default instance of the rule that it matches.
+    pub default_instance: Option<InstanceId>,
     /// Its `sub` claim.
     pub subject: String,
     /// When it expires.
@@ -237,6 +240,7 @@ impl<'a> Unverified<'a> {
         let subject = claims["sub"].as_str().unwrap_or_default();
         Ok(Claims {
             caller,
+            default_instance: rule.default_instance,
             subject: subject.chars().take(SUBJECT_CHARS_MAX).collect(),
             expires_ms,
         })

@@ -1,5 +1,6 @@
 //! A caller's binding, prepared for the checks of each call.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -10,6 +11,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{CallerPolicy, Class, Decision, Effect, Matched, Request, Subject};
 use twinkeep_core::record::Binding;
+use twinkeep_core::state::{Fault, Read};
 
 /// A caller with its roles and policies.
 #[derive(Debug)]
@@ -30,6 +32,40 @@ pub struct Caller {
     pub cluster_wide: PermissionSet,
     /// [`Binding::instances`], read when first needed.
     pub(super) instances: OnceLock<Vec<InstanceId>>,
+    /// Read when first needed.
+    pub(super) reach: OnceLock<Reach>,
+}
+
+/// Where a caller's cluster-wide roles and policies apply.
+#[derive(Debug)]
+pub(crate) struct Reach {
+    /// The permissions that they may give in any instance.
+    pub(crate) everywhere: PermissionSet,
+    /// Whether a policy allows something on keys or secrets in any instance.
+    pub(crate) has_policy_everywhere: bool,
+    /// What the statements that are limited to an instance may allow there.
+    pub(crate) limited: BTreeMap<InstanceId, PermissionSet>,
+}
+
+impl Reach {
+    pub(super) fn of(binding: &Binding, state: &dyn Read) -> Result<Self, Fault> {
+        let mut limited = binding.cluster_policy_scopes(state)?;
+        limited.values_mut().for_each(|allowed| *allowed = with_patch(*allowed));
+        let unlimited = limited.remove(&InstanceId::CLUSTER).unwrap_or_default();
+        let has_policy_everywhere = Permission::ALL
+            .iter()
+            .any(|one| one.class().has_resource() && unlimited.contains(*one));
+        Ok(Self {
+            everywhere: with_cluster_roles(binding, unlimited),
+            has_policy_everywhere,
+            limited,
+        })
+    }
+}
+
+fn with_cluster_roles(binding: &Binding, permissions: PermissionSet) -> PermissionSet {
+    let roles = binding.grants.iter().filter(|grant| grant.scope == Scope::Cluster);
+    roles.map(|grant| PermissionSet::of(grant.role)).fold(permissions, PermissionSet::union)
 }
 
 /// Everything else is derived from the binding.
@@ -42,7 +78,16 @@ impl PartialEq for Caller {
 fn allowed_by<'a>(policies: impl Iterator<Item = &'a CallerPolicy>) -> PermissionSet {
     let statements = policies.flat_map(|attached| attached.policy.compiled());
     let allows = statements.filter(|(statement, _)| statement.effect == Effect::Allow);
-    allows.fold(PermissionSet::default(), |all, (_, permissions)| all.union(*permissions))
+    with_patch(
+        allows.fold(PermissionSet::default(), |all, (_, permissions)| all.union(*permissions)),
+    )
+}
+
+/// Adds PatchSecretValue where PutSecretValue may imply it.
+fn with_patch(all: PermissionSet) -> PermissionSet {
+    let may_patch =
+        all.contains(Permission::PutSecretValue).then_some(Permission::PatchSecretValue);
+    all.union(may_patch.into_iter().collect())
 }
 
 impl Caller {
@@ -56,10 +101,9 @@ impl Caller {
         };
         let implied: PermissionSet = Permission::ALL.iter().copied().filter(is_implied).collect();
         let policies = || binding.attached.policies.iter();
-        let roles = binding.grants.iter().filter(|grant| grant.scope == Scope::Cluster);
-        let cluster_wide = roles.map(|grant| PermissionSet::of(grant.role)).fold(
+        let cluster_wide = with_cluster_roles(
+            &binding,
             allowed_by(policies().filter(|attached| attached.scope == InstanceId::CLUSTER)),
-            PermissionSet::union,
         );
         Self {
             name: binding.caller.clone(),
@@ -68,6 +112,7 @@ impl Caller {
             by_policy: allowed_by(policies()).union(implied),
             cluster_wide,
             instances: OnceLock::new(),
+            reach: OnceLock::new(),
             policy_scopes,
             binding,
         }
@@ -127,16 +172,5 @@ impl Caller {
         let [now, before] = [self, before].map(|caller| &caller.binding.attached);
         now.policies.iter().filter(applies).eq(before.policies.iter().filter(applies))
             && now.shared.get(&instance) == before.shared.get(&instance)
-    }
-
-    /// Tells whether a policy allows it something in the instance.
-    pub(crate) fn has_policy_in(&self, instance: InstanceId) -> bool {
-        self.policy_scopes.iter().any(|scope| [instance, InstanceId::CLUSTER].contains(scope))
-    }
-
-    /// Tells whether it may have anything to do with the instance's secrets.
-    pub(crate) fn reaches_secrets_of(&self, instance: InstanceId) -> bool {
-        self.has_policy_in(instance)
-            || self.rights.allow(Permission::DescribeSecret, Resource::Instance(instance))
     }
 }

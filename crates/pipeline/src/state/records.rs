@@ -37,7 +37,7 @@ use crate::parse::reference::{AliasRef, InstanceRef};
 use crate::ports::{ControlPlane, InstanceSet, InstanceTable, Ports};
 use crate::state::budget::{self, Budget};
 use crate::state::cache::Bounded;
-use crate::state::caller::Caller;
+use crate::state::caller::{Caller, Reach};
 use crate::state::client_key::ParsedClientKey;
 use crate::state::tenant::Tenant;
 
@@ -371,6 +371,15 @@ impl Records {
         }
         let instances = caller.binding.instances(&*self.control.view())?;
         Ok(caller.instances.get_or_init(|| instances.into_iter().collect()))
+    }
+
+    /// Returns where a caller's cluster-wide roles and policies apply.
+    pub(crate) fn reach_of<'a>(&self, caller: &'a Caller) -> Result<&'a Reach, Fault> {
+        if let Some(known) = caller.reach.get() {
+            return Ok(known);
+        }
+        let reach = Reach::of(&caller.binding, &*self.control.view())?;
+        Ok(caller.reach.get_or_init(|| reach))
     }
 
     /// Returns whether a certificate that TLS has verified is revoked.

@@ -292,7 +292,7 @@ impl PendingRecord {
                     | CallError::Denied(_)
                     | CallError::DeniedByPolicy(_)
                     | CallError::Refused(twinkeep_core::outcome::Refusal::Policy(
-                        PolicyRefusal::OwnGain
+                        PolicyRefusal::OwnGain | PolicyRefusal::SecondInstance(_)
                     ))
                     | CallError::OutsideVpc { .. }
                     | CallError::InstanceEndpoint

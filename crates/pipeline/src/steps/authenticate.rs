@@ -226,6 +226,7 @@ async fn jwt(
             Box::pin(check).await?
         }
     };
+    *bearer.default_instance.lock() = verified.claims.default_instance;
     Ok(Authenticated {
         name: verified.claims.caller.clone(),
         expires_ms: Some(verified.claims.expires_ms),

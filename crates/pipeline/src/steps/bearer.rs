@@ -5,8 +5,9 @@ use std::fmt::{self, Write as _};
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use parking_lot::Mutex;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
-use twinkeep_core::id::TokenId;
+use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_pki::ConnectInfo;
 use zeroize::Zeroizing;
 
@@ -24,6 +25,8 @@ pub(super) struct Presented {
     pub(super) sha256: [u8; 32],
     /// `None` for a JWT.
     pub(super) id: Option<TokenId>,
+    /// The default instance of the JWT's rule, as of its last verification.
+    pub(super) default_instance: Mutex<Option<InstanceId>>,
     pub(super) connection: Option<ConnectInfo>,
     /// Set if a front end had it checked in advance, and then discarded the request.
     pub(super) refusal: OnceLock<Unauthenticated>,
@@ -51,6 +54,7 @@ impl Bearer {
             text: Zeroizing::new(text.to_owned()),
             sha256: sha256(text),
             id,
+            default_instance: Mutex::default(),
             connection: connection.cloned(),
             refusal: OnceLock::new(),
         })))

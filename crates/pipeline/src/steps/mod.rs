@@ -44,7 +44,7 @@ pub use attempt::{Actor, Attempt};
 pub use authenticate::Proof;
 pub use call::{AdmittedCall, Authorized};
 pub use gate::{Gate, Handle, HandleStream, ResponseStream, Responses};
-pub use names::{home_instance, unreleased};
+pub use names::{has_access_to, home_instance, namespace_candidates};
 pub use permits::CallerPermits;
 pub use refusals::WINDOW as REFUSAL_WINDOW;
 pub use session::{CallOptions, Session};

@@ -3,13 +3,14 @@
 
 use std::borrow::Cow;
 
-use twinkeep_core::access::{Permission, Resource, Scope};
+use twinkeep_core::access::{Permission, PermissionSet, Resource, Scope};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::state::Fault;
 
 use super::message::AuditFields;
+use super::principal::Principal;
 use super::{AdmittedCall, Peer};
 use crate::error::{CallError, Invalid};
 use crate::parse::reference::AliasRef;
@@ -21,7 +22,7 @@ pub(super) enum NameScope<'a> {
     /// In every instance, for a caller with cluster-wide access.
     All,
     Within(Cow<'a, [InstanceId]>),
-    /// Nowhere: the caller has access to several instances, and none is its default.
+    /// Nowhere: the caller has or had access to several instances, and none is its default.
     Ambiguous,
 }
 
@@ -32,14 +33,29 @@ impl<'a> NameScope<'a> {
         caller: &'a Caller,
         permission: Permission,
     ) -> Result<Self, Fault> {
-        let defaults = &caller.binding.attached.defaults;
-        if peer.instance.is_some() || !defaults.pinned && caller.cluster_wide.contains(permission) {
+        if peer.instance.is_some() {
             return Ok(Self::of_endpoint(peer));
+        }
+        if let Some(instance) = rule_default(peer, caller) {
+            return Ok(Self::Within(vec![instance].into()));
+        }
+        let defaults = &caller.binding.attached.defaults;
+        if !defaults.pinned && caller.cluster_wide.contains(permission) {
+            let reach = records.reach_of(caller)?;
+            if reach.everywhere.contains(permission) || !has_access_rules(records)? {
+                return Ok(Self::All);
+            }
+            let limited = reach.limited.iter().filter(|(id, allowed)| {
+                allowed.contains(permission) && !defaults.instances.contains(id)
+            });
+            return Ok(Self::Within(
+                limited.map(|(id, _)| id).chain(&defaults.instances).copied().collect(),
+            ));
         }
         if !defaults.instances.is_empty() {
             return Ok(Self::Within(defaults.instances.as_slice().into()));
         }
-        let accessible = unreleased(records, records.instances_of(caller)?)?;
+        let accessible = homes(records, caller)?;
         // Before that version no caller has defaults, and names resolve in all of its instances.
         if accessible.len() > 1 && records.cluster_version()? >= ClusterVersion::TENANTS {
             return Ok(Self::Ambiguous);
@@ -73,8 +89,75 @@ impl<'a> NameScope<'a> {
     }
 }
 
+fn has_access_rules(records: &Records) -> Result<bool, Fault> {
+    Ok(records.cluster_version()? >= ClusterVersion::ACCESS_RULES)
+}
+
+/// Returns the default instance of an authenticated JWT's rule, unless the caller's are pinned.
+fn rule_default(peer: &Peer, caller: &Caller) -> Option<InstanceId> {
+    match &peer.principal {
+        Principal::Bearer(bearer) if !caller.binding.attached.defaults.pinned => {
+            *bearer.0.default_instance.lock()
+        }
+        _ => None,
+    }
+}
+
+/// Returns the instances that the names of a caller without a default could mean.
+fn homes(records: &Records, caller: &Caller) -> Result<Vec<InstanceId>, Fault> {
+    match &caller.binding.attached.homes {
+        // Always before cluster version 22.
+        none if none.is_empty() => unreleased(records, records.instances_of(caller)?),
+        homes => Ok(homes.iter().copied().collect()),
+    }
+}
+
+/// Tells whether a caller has something to do with the keys or secrets of every instance. Before
+/// cluster version 22, any cluster-wide role or Allow counts.
+fn covers_all(records: &Records, caller: &Caller) -> Result<bool, Fault> {
+    // Every role that can do anything with a key can describe it.
+    Ok(caller.cluster_wide != PermissionSet::default()
+        && (caller.rights.allow(Permission::DescribeKey, Resource::Cluster)
+            || records.reach_of(caller)?.has_policy_everywhere
+            || !has_access_rules(records)?))
+}
+
+/// Tells whether a role or policy gives a caller anything in an instance.
+pub fn has_access_to(
+    records: &Records,
+    caller: &Caller,
+    instance: InstanceId,
+) -> Result<bool, Fault> {
+    Ok(records.instances_of(caller)?.contains(&instance)
+        || records.reach_of(caller)?.limited.contains_key(&instance)
+        || covers_all(records, caller)?)
+}
+
+/// Returns the instances that a request could mean before its action is known. Of all instances,
+/// it returns only two.
+pub fn namespace_candidates<'a>(
+    records: &Records,
+    peer: &Peer,
+    caller: &'a Caller,
+) -> Result<Cow<'a, [InstanceId]>, Fault> {
+    if let Some(instance) = rule_default(peer, caller) {
+        return Ok(vec![instance].into());
+    }
+    Ok(match caller.binding.attached.defaults.instances.as_slice() {
+        only @ [_] => only.into(),
+        [] if covers_all(records, caller)? => {
+            records.instances()?.unreleased().iter().copied().take(2).collect()
+        }
+        [] => match &records.reach_of(caller)?.limited {
+            none if none.is_empty() => homes(records, caller)?.into(),
+            limited => unreleased(records, &Vec::from_iter(limited.keys().copied()))?.into(),
+        },
+        several => unreleased(records, several)?.into(),
+    })
+}
+
 /// Leaves out the instances that were released.
-pub fn unreleased(records: &Records, instances: &[InstanceId]) -> Result<Vec<InstanceId>, Fault> {
+fn unreleased(records: &Records, instances: &[InstanceId]) -> Result<Vec<InstanceId>, Fault> {
     let mut kept = Vec::new();
     for id in instances {
         kept.extend(records.instance(*id)?.filter(|found| !found.is_released()).map(|_| *id));
@@ -100,6 +183,29 @@ pub fn home_instance(
 impl AdmittedCall {
     pub(super) fn name_scope(&self) -> Result<NameScope<'_>, Fault> {
         NameScope::of(self.records(), &self.audit_record.peer, &self.caller, self.permission())
+    }
+
+    /// Returns the default instance that the caller has from the rule of its JWT.
+    pub fn rule_default(&self) -> Option<InstanceId> {
+        rule_default(&self.audit_record.peer, &self.caller)
+    }
+
+    /// Tells whether a policy allows the caller something in the instance.
+    fn has_policy_in(&self, instance: InstanceId) -> bool {
+        let is_reached = || {
+            self.records().reach_of(&self.caller).is_ok_and(|reach| {
+                reach.has_policy_everywhere || reach.limited.contains_key(&instance)
+            })
+        };
+        let scopes = &self.caller.policy_scopes;
+        scopes.contains(&instance)
+            || scopes.contains(&InstanceId::CLUSTER) && (is_reached() || !self.has_access_rules())
+    }
+
+    /// Tells whether the caller may have anything to do with the instance's secrets.
+    pub(super) fn reaches_secrets_of(&self, instance: InstanceId) -> bool {
+        self.has_policy_in(instance)
+            || self.caller.rights.allow(Permission::DescribeSecret, Resource::Instance(instance))
     }
 
     /// Returns the instance of a request that names none.
@@ -169,7 +275,7 @@ impl AdmittedCall {
             }
             // Every role that can do anything with a key can describe it.
             let has_access = |instance| {
-                self.caller.has_policy_in(instance)
+                self.has_policy_in(instance)
                     || self
                         .caller
                         .rights

@@ -92,7 +92,7 @@ impl AdmittedCall {
     /// Returns the only one of the instances whose secrets the caller reaches, or else the first two
     /// in which the call is allowed.
     fn meant_among(&self, name: &SecretName, instances: &[InstanceId]) -> Vec<InstanceId> {
-        let reached = instances.iter().copied().filter(|id| self.caller.reaches_secrets_of(*id));
+        let reached = instances.iter().copied().filter(|id| self.reaches_secrets_of(*id));
         if reached.clone().nth(1).is_none() {
             return reached.collect();
         }
@@ -112,14 +112,14 @@ impl AdmittedCall {
     ) -> Result<Cached<InstanceRecord>, CallError> {
         let id = match named {
             Some(named) => self.instance_id(named)?,
-            None => self.only_instance(|id| self.caller.reaches_secrets_of(id))?,
+            None => self.only_instance(|id| self.reaches_secrets_of(id))?,
         };
         let instance = self
             .records()
             .instance(id)?
             .ok_or_else(|| self.missing("instance", id.to_string(), Permission::ListInstances))?;
-        let is_reached = self.endpoint_instance().is_none_or(|only| only == id)
-            && self.caller.reaches_secrets_of(id);
+        let is_reached =
+            self.endpoint_instance().is_none_or(|only| only == id) && self.reaches_secrets_of(id);
         self.audit_record.annotate(|fields| fields.reach(id, is_reached));
         if !is_reached {
             return Err(CallError::Denied(self.permission()));

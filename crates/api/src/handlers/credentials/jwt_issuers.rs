@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySource, Rule};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
 use twinkeep_core::record::{ClusterVersion, Record as _, Token};
@@ -10,6 +11,7 @@ use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::jwt::{KeySet, check_template};
+use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::propagation::{Addition, GRACE_MAX, Propagation};
 use twinkeep_pipeline::state::jwts::{https_url, load};
@@ -34,7 +36,18 @@ fn text(field: &'static str, text: &str) -> Result<String, Invalid> {
     })
 }
 
-fn rule(wire: &v1::JwtRule) -> Result<Rule, CallError> {
+/// Finds an instance without adding the call to its audit trail, where one tenant would read the
+/// rules of all.
+fn instance_id(call: &AdmittedCall, named: InstanceRef) -> Result<InstanceId, CallError> {
+    call.on_cluster()?;
+    let (found, id) = match named {
+        InstanceRef::Id(id) => (call.records().instance(id)?.map(|_| id), id.to_string()),
+        InstanceRef::Name(name) => (call.records().instance_named(&name)?, name.to_string()),
+    };
+    found.ok_or(CallError::NotFound { what: "instance", id })
+}
+
+fn rule(call: &AdmittedCall, wire: &v1::JwtRule) -> Result<Rule, CallError> {
     check("issuer.rules.claims", wire.claims.len(), 16, "give fewer")?;
     field::parse_with("issuer.rules.caller", &wire.caller, check_template)?;
     let claim = |claim: &v1::JwtClaim| {
@@ -48,10 +61,13 @@ fn rule(wire: &v1::JwtRule) -> Result<Rule, CallError> {
         let hint = "without one, everybody who can get a token from this issuer would be this caller; require a claim such as `sub`";
         return Err(Invalid::Missing { field: "issuer.rules.claims", hint }.into());
     }
-    Ok(Rule { claims, caller: text("issuer.rules.caller", &wire.caller)? })
+    let named: Option<InstanceRef> =
+        field::optional("issuer.rules.default_instance_id", &wire.default_instance_id)?;
+    let default_instance = named.map(|named| instance_id(call, named)).transpose()?;
+    Ok(Rule { claims, caller: text("issuer.rules.caller", &wire.caller)?, default_instance })
 }
 
-fn issuer(wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallError> {
+fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallError> {
     check(
         "issuer",
         prost::Message::encoded_len(wire),
@@ -104,7 +120,7 @@ fn issuer(wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallError> {
             .collect::<Result<_, _>>()?,
         keys,
         ca_pem,
-        rules: wire.rules.iter().map(rule).collect::<Result<_, _>>()?,
+        rules: wire.rules.iter().map(|wire| rule(call, wire)).collect::<Result<_, _>>()?,
     })
 }
 
@@ -134,6 +150,10 @@ fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::JwtIssuer {
             .map(|rule| v1::JwtRule {
                 claims: rule.claims.iter().map(claim).collect(),
                 caller: rule.caller.clone(),
+                default_instance_id: rule
+                    .default_instance
+                    .map(|id| id.to_string())
+                    .unwrap_or_default(),
             })
             .collect(),
     }
@@ -156,6 +176,9 @@ impl Credentials {
             ));
         }
         if let Some(issuer) = issuer {
+            if issuer.rules.iter().any(|rule| rule.default_instance.is_some()) {
+                self.changes.cluster_from(ClusterVersion::ACCESS_RULES)?;
+            }
             call.audit_record().describe_change(|fields| fields.jwt_issuer(issuer));
             Box::pin(load(Arc::clone(&self.ports.outbound), issuer))
                 .await
@@ -197,7 +220,7 @@ impl Handle<op::PutJwtIssuer> for Credentials {
             field: "issuer",
             hint: "give its name, issuer, audiences and rules",
         })?;
-        let (name, issuer) = (field::parse("issuer.name", &wire.name)?, issuer(wire)?);
+        let (name, issuer) = (field::parse("issuer.name", &wire.name)?, issuer(call, wire)?);
         let token = self.changes.token(call, request)?;
         let (Propagation { effective_everywhere, pending_in, pending_node_ids }, reached) =
             self.set_issuer(call, token, &name, Some(&issuer)).await?;

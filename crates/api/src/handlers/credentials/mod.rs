@@ -158,6 +158,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             scope: attached.scope,
             target: Target::Caller(binding.caller.clone(), attached.name.clone()),
         });
+        let by_rule = call.rule_default();
         Ok(v1::GetCallerIdentityResponse {
             caller: call.caller().to_string(),
             credential_type: credential_type.into(),
@@ -166,8 +167,9 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             grants: binding.grants.iter().map(convert::grant).collect(),
             policies: policies.map(|place| shown_target(&place)).collect(),
             policy_permissions: call.policy_permissions().map(ToString::to_string).collect(),
-            default_instance_ids: convert::default_instances(binding),
-            default_instances_pinned: binding.attached.defaults.pinned,
+            default_instance_ids: by_rule
+                .map_or_else(|| convert::default_instances(binding), |id| vec![id.to_string()]),
+            default_instances_pinned: by_rule.is_some() || binding.attached.defaults.pinned,
             region: Network::current(&*self.changes.control().view())?.region().to_owned(),
             source_address: call
                 .audit_record()

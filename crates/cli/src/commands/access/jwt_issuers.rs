@@ -60,9 +60,12 @@ pub(crate) struct Put {
     /// Accept only tokens with this claim; `*` matches any text. If repeated, all must match.
     #[arg(long = "claim", value_name = "CLAIM=PATTERN", value_parser = claim, conflicts_with = "rules_file")]
     claims: Vec<v1::JwtClaim>,
-    /// Several rules in JSON, of which the first match counts: `[{"claims": {"sub": "ci:*"}, "caller": "ci"}]`.
+    /// Several rules in JSON, of which the first match counts: `[{"claims": {"sub": "ci:*"}, "caller": "ci", "default_instance": "main"}]`.
     #[arg(long, group = "mapping", value_name = "FILE")]
     rules_file: Option<PathBuf>,
+    /// The instance in which the callers' unqualified names resolve, so that no other tenant can redirect them. It gives no access.
+    #[arg(long, value_name = "INSTANCE", value_parser = not_empty, conflicts_with = "rules_file")]
+    default_instance: Option<String>,
 }
 
 fn claim(text: &str) -> Result<v1::JwtClaim, &'static str> {
@@ -103,6 +106,7 @@ impl Put {
                 vec![v1::JwtRule {
                     claims: self.claims,
                     caller: caller.unwrap_or_else(service_account),
+                    default_instance_id: self.default_instance.unwrap_or_default(),
                 }]
             }
         };
@@ -123,16 +127,26 @@ impl Put {
     }
 }
 
+fn has_default(issuer: &v1::JwtIssuer) -> bool {
+    issuer.rules.iter().any(|rule| !rule.default_instance_id.is_empty())
+}
+
 impl Command {
     pub(super) async fn run(self, client: &Client, format: Format) -> anyhow::Result<()> {
         match self {
             Self::PutIssuer(put) => {
+                let issuer = put.wire()?;
+                let sets_default = has_default(&issuer);
                 let response = client
                     .put_jwt_issuer(v1::PutJwtIssuerRequest {
-                        issuer: Some(put.wire()?),
+                        issuer: Some(issuer),
                         ..Default::default()
                     })
                     .await?;
+                anyhow::ensure!(
+                    !sets_default || response.issuer.as_ref().is_some_and(has_default),
+                    "an older node saved the issuer without its default instance; upgrade all nodes, run `twinkeep cluster raise-version`, and repeat this command"
+                );
                 show(format, outcome!(response, View::of(response.issuer.unwrap_or_default())))
             }
             Self::ListIssuers => {
@@ -207,6 +221,9 @@ impl Show for View {
                 if claims.is_empty() { "" } else { " if " },
                 claims.join(" and ")
             )?;
+            if !rule.default_instance.is_empty() {
+                writeln!(out, "{:12} default instance {}", "", rule.default_instance)?;
+            }
         }
         Ok(())
     }

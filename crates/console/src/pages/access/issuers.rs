@@ -3,6 +3,7 @@
 use ring::digest::{SHA256, digest};
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
+use twinkeep_core::record::ClusterVersion;
 
 use crate::formats::jwt_rules::{Rule, parse_rules};
 use crate::problem::{Problem, Result};
@@ -22,6 +23,13 @@ fn rules_text(issuer: &v1::JwtIssuer) -> String {
     for rule in &issuer.rules {
         lines.push(rule.caller.clone());
         lines.extend(rule.claims.iter().map(|claim| format!("  {}={}", claim.name, claim.pattern)));
+        if !rule.default_instance_id.is_empty() {
+            lines.push(format!(
+                "  {}: {}",
+                t!("access-default-instances"),
+                rule.default_instance_id
+            ));
+        }
     }
     lines.join("\n")
 }
@@ -91,7 +99,7 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
         Field::new(Kind::Area, "rules", t!("operations-rules"))
             .hint(t!(
                 "operations-rules-hint",
-                example = r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}"}]"#
+                example = r#"[{"claims": {"groups": "kms-users"}, "caller": "sso.{sub}", "default_instance": "main"}]"#
             ))
             .values((!old.rules.is_empty()).then(|| rules_json(old)))
             .required(),
@@ -122,6 +130,25 @@ fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
     Ok(issuer)
 }
 
+/// Refuses a rule without a default instance, once the cluster supports them. A caller template
+/// that had none may stay so, because a default could move its callers' names.
+async fn require_defaults(
+    r: &Request<'_>,
+    new: &v1::JwtIssuer,
+    old: Option<&v1::JwtIssuer>,
+) -> Result<()> {
+    let lacks_default = |rule: &&v1::JwtRule| rule.default_instance_id.is_empty();
+    let kept = || old.iter().flat_map(|old| &old.rules).filter(lacks_default);
+    let is_new = |rule: &&v1::JwtRule| kept().all(|old| old.caller != rule.caller);
+    let Some(rule) = new.rules.iter().filter(lacks_default).find(is_new) else { return Ok(()) };
+    if r.client.get_status(Default::default()).await?.cluster_version
+        < ClusterVersion::ACCESS_RULES.0
+    {
+        return Ok(());
+    }
+    Err(Problem::field("rules", t!("operations-rule-needs-default", caller = rule.caller.as_str())))
+}
+
 /// Edits the query's `name`, or adds an issuer.
 pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
     let is_new = !r.query.has("name");
@@ -146,8 +173,9 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
         if old.as_ref().is_some_and(|old| fingerprint(old) != r.form.raw("opened")) {
             return Err(Problem::new(http::StatusCode::CONFLICT, t!("operations-issuer-changed")));
         }
-        let request =
-            v1::PutJwtIssuerRequest { issuer: Some(submitted(r, name)?), ..Default::default() };
+        let issuer = submitted(r, name)?;
+        require_defaults(r, &issuer, old.as_ref()).await?;
+        let request = v1::PutJwtIssuerRequest { issuer: Some(issuer), ..Default::default() };
         let saved = r.client.put_jwt_issuer(request).await?;
         revoked(LIST, t!("operations-issuer-saved"), saved.effective_everywhere, &saved.pending_in)
     };

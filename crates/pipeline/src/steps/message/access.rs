@@ -45,6 +45,7 @@ impl AuditFields {
         audiences.iter().for_each(|audience| self.detail("audience", audience));
         for rule in rules {
             self.detail("maps-to", &rule.caller);
+            self.default_instances(rule.default_instance.as_slice());
             for (name, pattern) in &rule.claims {
                 self.detail("claim", name);
                 self.detail("pattern", pattern.as_str());
