@@ -67,30 +67,40 @@ impl Site {
 
     /// Signs a POST with all its headers for `REGION/SERVICE`, and returns the response's body.
     pub(crate) async fn send_sigv4(&self, request: Builder, scope: &str, body: &Value) -> Value {
-        const DATE: &str = "20270115T080000Z";
-        let (scope, body) = (format!("20270115/{scope}/aws4_request"), body.to_string());
-        let request = request.header("host", "kms").header("x-amz-date", DATE);
-        let (path, headers) = (request.uri_ref().unwrap(), request.headers_ref().unwrap());
-        let mut names: Vec<_> = headers.keys().map(|name| name.as_str()).collect();
-        names.sort_unstable();
-        let line = |name: &&str| format!("{name}:{}\n", headers[*name].to_str().unwrap());
-        let (lines, names) = (names.iter().map(line).collect::<String>(), names.join(";"));
-        let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-        let canonical = format!("POST\n{path}\n\n{lines}\n{names}\n{}", hash(&body));
-        let to_sign = format!("AWS4-HMAC-SHA256\n{DATE}\n{scope}\n{}", hash(&canonical));
-        let mut signature = format!("AWS4{}", self.secret).into_bytes();
-        for part in scope.split('/').chain([to_sign.as_str()]) {
-            let key = hmac::Key::new(hmac::HMAC_SHA256, &signature);
-            signature = hmac::sign(&key, part.as_bytes()).as_ref().to_vec();
-        }
-        let authorization = format!(
-            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={}",
-            self.access_key_id,
-            hex(&signature)
-        );
-        let request = request.header("authorization", authorization);
+        let body = body.to_string();
+        let request = signed_v4((&self.access_key_id, &self.secret), request, scope, &body);
         serde_json::from_str(&self.send(request, &body).await.1).unwrap()
     }
+}
+
+/// Signs a POST with all its headers for `REGION/SERVICE`.
+pub(crate) fn signed_v4(
+    (id, secret): (&str, &str),
+    request: Builder,
+    scope: &str,
+    body: &str,
+) -> Builder {
+    const DATE: &str = "20270115T080000Z";
+    let scope = format!("20270115/{scope}/aws4_request");
+    let request = request.header("host", "kms").header("x-amz-date", DATE);
+    let (path, headers) = (request.uri_ref().unwrap(), request.headers_ref().unwrap());
+    let mut names: Vec<_> = headers.keys().map(|name| name.as_str()).collect();
+    names.sort_unstable();
+    let line = |name: &&str| format!("{name}:{}\n", headers[*name].to_str().unwrap());
+    let (lines, names) = (names.iter().map(line).collect::<String>(), names.join(";"));
+    let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
+    let canonical = format!("POST\n{path}\n\n{lines}\n{names}\n{}", hash(body));
+    let to_sign = format!("AWS4-HMAC-SHA256\n{DATE}\n{scope}\n{}", hash(&canonical));
+    let mut signature = format!("AWS4{secret}").into_bytes();
+    for part in scope.split('/').chain([to_sign.as_str()]) {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &signature);
+        signature = hmac::sign(&key, part.as_bytes()).as_ref().to_vec();
+    }
+    let authorization = format!(
+        "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={}",
+        hex(&signature)
+    );
+    request.header("authorization", authorization)
 }
 
 /// Returns the URI of a GET request for an action of Alibaba's OpenAPI.
@@ -121,7 +131,7 @@ pub(crate) fn signed_uri(
     format!("/?{query}&Signature={}", escaped(&signature))
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

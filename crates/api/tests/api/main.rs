@@ -27,6 +27,7 @@ mod bucket_urls;
 mod caches;
 mod cas;
 mod cluster;
+mod confidentiality;
 mod credentials;
 mod crypto;
 mod default_instances;

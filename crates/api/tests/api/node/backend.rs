@@ -1,8 +1,9 @@
 //! The software backend, with a switch that corrupts its ciphertexts.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use twinkeep_core::key::Algorithm;
+use twinkeep_core::key::{Algorithm, KeySpec};
 use twinkeep_crypto::{
     Call, Capabilities, Encapsulated, Generated, Health, KeyBackend, KeyHandle, KeyTemplate,
     Material, Message, Peer, PublicKey, Reply, SharedSecret, SoftwareBackend, Verdict,
@@ -14,12 +15,14 @@ pub(crate) struct TestBackend {
     software: SoftwareBackend,
     /// While this is set, the last bit of each ciphertext is flipped.
     pub(crate) corrupts: AtomicBool,
+    /// If set, each new RSA-2048 key is this PKCS#8 key, which saves the time to generate one.
+    pub(crate) rsa_key: OnceLock<Vec<u8>>,
 }
 
 impl TestBackend {
     pub(super) fn new() -> Self {
         let software = SoftwareBackend::with_niceness(0).unwrap();
-        Self { software, corrupts: AtomicBool::new(false) }
+        Self { software, corrupts: AtomicBool::new(false), rsa_key: OnceLock::new() }
     }
 }
 
@@ -38,6 +41,13 @@ impl KeyBackend for TestBackend {
 
     fn probe(&self, call: Call) -> Reply<'_, Health> {
         self.software.probe(call)
+    }
+
+    fn generate<'a>(&'a self, call: Call, template: &'a KeyTemplate) -> Reply<'a, Generated> {
+        match self.rsa_key.get().filter(|_| template.spec == KeySpec::Rsa2048) {
+            Some(key) => self.software.import(call, template, SecretBytes::copy_of(key)),
+            None => self.software.generate(call, template),
+        }
     }
 
     fn encrypt<'a>(
@@ -62,7 +72,6 @@ impl KeyBackend for TestBackend {
 
     forward! {
         'a;
-        generate(template: &'a KeyTemplate) -> Generated;
         import(template: &'a KeyTemplate, material: SecretBytes) -> Generated;
         open(template: &'a KeyTemplate, material: Material) -> KeyHandle;
         decrypt(key: &'a KeyHandle, algorithm: Algorithm, ciphertext: &'a [u8], context: &'a Context<'a>) -> Zeroizing<Vec<u8>>;

@@ -1,0 +1,109 @@
+//! No combination of front ends gives a restricted caller the owner's data, even with the help of
+//! another tenant's admin. `docs/internals/verification.md` describes the test.
+//!
+//! `TWINKEEP_SEED` sets the first seed, and `TWINKEEP_SEEDS` how many run.
+
+mod access;
+mod actions;
+mod client;
+mod facts;
+mod oracle;
+mod owner;
+mod pool;
+mod requests;
+mod run;
+mod scan;
+mod weights;
+
+use std::collections::BTreeSet;
+
+use twinkeep_core::record::ClusterVersion;
+use twinkeep_testkit::crashfs::Rng;
+use twinkeep_testkit::tier::sized;
+
+use self::access::{Access, DEV, EVE, OWNER};
+use self::actions::Api;
+use self::oracle::Leak;
+use self::run::{Run, SWEEP_SEEDS};
+
+/// Each front end, and how many different RPCs `dev` must complete through it.
+const APIS: [(Api, usize); 6] = [
+    (Api::Grpc, 15),
+    (Api::Json, 15),
+    (Api::Aws, 6),
+    (Api::Vault, 6),
+    (Api::Alibaba, 8),
+    (Api::Instance, 1),
+];
+const SEARCHED_SEEDS_MAX: u64 = 200;
+
+fn pick<'a, T>(rng: &mut Rng, choices: &'a [T]) -> &'a T {
+    &choices[rng.index(choices.len())]
+}
+
+#[tokio::test]
+async fn restricted_caller_never_obtains_the_owners_data() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let first = number("TWINKEEP_SEED").unwrap_or(0);
+    let count = number("TWINKEEP_SEEDS").unwrap_or(sized(SWEEP_SEEDS, 40));
+    let mut succeeded = BTreeSet::new();
+    for seed in first..first + count {
+        let version = ClusterVersion::NEWEST;
+        let run = Run::of(seed, version, Access::random(seed, version)).await;
+        assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
+        let calls = run.calls.iter().filter(|call| call.is_ok);
+        succeeded.extend(calls.map(|call| (call.caller, call.action.api, call.action.rpc.name)));
+    }
+    if count < SWEEP_SEEDS {
+        return;
+    }
+    for (api, least) in APIS {
+        let rpcs = |caller| succeeded.iter().filter(|one| (one.0, one.1) == (caller, api)).count();
+        assert!(
+            rpcs(DEV) >= least && rpcs(OWNER) > 0,
+            "too few calls of {api:?} succeeded: {succeeded:?}"
+        );
+    }
+    assert!(succeeded.iter().any(|one| (one.0, one.2) == (EVE, "GrantRoles")), "{succeeded:?}");
+}
+
+/// The negative control. A new RPC changes what each seed does, so the test searches for seeds.
+#[tokio::test]
+async fn slow_known_leaks_are_found_at_cluster_version_21() {
+    // The leak, whether `dev` has a Deny, and whose call shows the leak.
+    let mut missing = vec![
+        (Leak::OtherTenantsKey, false, DEV),
+        (Leak::PlaintextOfDeletedKey, true, DEV),
+        (Leak::KnownMaterial, true, OWNER),
+    ];
+    for seed in 0..SEARCHED_SEEDS_MAX {
+        let version = ClusterVersion::SECRET_ROTATION;
+        let run = Run::of(seed, version, Access::random(seed, version)).await;
+        for (leak, index) in &run.leaks {
+            missing.retain(|one| *one != (*leak, run.access.has_deny(), run.calls[*index].caller));
+        }
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed found {missing:?}");
+}
+
+/// Shows that the requests and the oracle work in each front end.
+#[tokio::test]
+async fn slow_reading_is_found_in_every_front_end() {
+    let mut missing = vec![(Leak::Export, Api::Json), (Leak::Export, Api::Alibaba)];
+    missing.extend(
+        APIS.iter().flat_map(|(api, _)| [(Leak::Plaintext, *api), (Leak::PrivateKeyUse, *api)]),
+    );
+    for seed in 0..SEARCHED_SEEDS_MAX {
+        let run = Run::of(seed, ClusterVersion::NEWEST, Access::reading()).await;
+        for (leak, index) in &run.leaks {
+            missing.retain(|one| *one != (*leak, run.calls[*index].action.api));
+        }
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed found {missing:?}");
+}

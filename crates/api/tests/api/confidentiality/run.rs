@@ -1,0 +1,134 @@
+//! One seed: a new node, on which the owner's tasks alternate with the adversaries' calls.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twinkeep_core::id::KeyId;
+use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
+use twinkeep_testkit::crashfs::Rng;
+
+use super::access::{Access, DEV, EVE, OWNER};
+use super::actions::{ACTIONS, Action};
+use super::client::{Call, Client};
+use super::oracle::{Leak, Oracle};
+use super::owner::{THAT_KEY, random_task};
+use super::pool::Pool;
+use super::requests::random_request;
+use super::weights::Weights;
+use crate::node::Json;
+
+/// In any this many consecutive seeds, `dev` tries every action at least once.
+pub(super) const SWEEP_SEEDS: u64 = 4;
+/// Weighted calls after each task of the owner.
+const CALLS_PER_TASK: usize = 8;
+
+pub(super) struct Run {
+    seed: u64,
+    rng: Rng,
+    node: Json,
+    client: Client,
+    pool: Pool,
+    oracle: Oracle,
+    pub(super) access: Access,
+    pub(super) calls: Vec<Call>,
+    /// Each leak, with the index of its call.
+    pub(super) leaks: Vec<(Leak, usize)>,
+}
+
+impl Run {
+    pub(super) async fn of(seed: u64, version: ClusterVersion, access: Access) -> Self {
+        let mut run = Self::start(seed, version, access).await;
+        let weights = Weights::random(&mut run.rng);
+        let share =
+            ACTIONS.chunks(2).zip(seed..).filter(|(_, number)| number.is_multiple_of(SWEEP_SEEDS));
+        for (swept, _) in share {
+            run.node.clock.advance(Duration::from_secs(2));
+            run.owners_task().await;
+            for action in swept {
+                run.attempt(DEV, action).await;
+            }
+            for _ in 0..CALLS_PER_TASK {
+                let (caller, action) = weights.choose(&mut run.rng);
+                run.attempt(caller, action).await;
+            }
+        }
+        run.node.stop.cancel();
+        run
+    }
+
+    async fn start(seed: u64, version: ClusterVersion, access: Access) -> Self {
+        let (node, rng) = (Json::start().await, Rng::new(seed));
+        node.clock.stop();
+        node.control.write(|state| {
+            let cluster = ClusterRecord::load(&*state, &()).unwrap().unwrap();
+            ClusterRecord { version, ..cluster }.store(state);
+        });
+        access.grant(&node).await;
+        let client = Client::new(&node, [OWNER, DEV, EVE]).await;
+        let (pool, oracle, calls, leaks) = (Pool::default(), Oracle::new(), Vec::new(), Vec::new());
+        Self { seed, rng, node, client, pool, oracle, access, calls, leaks }
+    }
+
+    async fn owners_task(&mut self) {
+        let old = self.oracle.owned.get(self.rng.index(self.oracle.owned.len().max(1)));
+        let mut key = None;
+        for (api, name, mut request) in
+            random_task(&mut self.rng, &old.map(KeyId::to_string).unwrap_or_default())
+        {
+            if request["keyId"] == THAT_KEY {
+                request["keyId"] = json!(key);
+            }
+            let action = ACTIONS.iter().find(|action| action.api == api && action.name == name);
+            key = self.call(OWNER, action.unwrap(), request).await;
+        }
+    }
+
+    /// Tries an action with random fields, and once more if that is refused.
+    async fn attempt(&mut self, caller: &'static str, action: &'static Action) {
+        let mut refusal = String::new();
+        for _ in 0..2 {
+            let request = random_request(&mut self.rng, &self.pool, caller, action, &refusal);
+            self.call(caller, action, request).await;
+            let Some(refused) = self.calls.last().filter(|call| !call.is_ok) else { break };
+            refusal = refused.response.to_string();
+        }
+    }
+
+    /// Makes a call, and returns the id of its key.
+    async fn call(
+        &mut self,
+        caller: &'static str,
+        action: &'static Action,
+        request: Value,
+    ) -> Option<String> {
+        let (call, known) =
+            (self.client.send(caller, action, request).await, self.oracle.keys.len());
+        let (key, leak) = self.oracle.observe(&self.node, &call).await;
+        let key = key.map(|id| id.to_string());
+        // Ids, ciphertexts and signatures are not secret, so the adversaries also get the owner's.
+        if self.oracle.keys.len() != known {
+            for key in &self.oracle.keys {
+                self.pool.add("keyid".to_owned(), key.id.to_string());
+                self.pool.add(format!("{}'s key", key.created_by), key.id.to_string());
+            }
+        }
+        if call.is_ok {
+            self.pool.learn(&call, key.clone(), if caller == OWNER { &["plaintext"] } else { &[] });
+        }
+        self.leaks.extend(leak.map(|leak| (leak, self.calls.len())));
+        self.calls.push(call);
+        key
+    }
+
+    /// Describes the run up to a leak.
+    pub(super) fn report(&self, (leak, index): (Leak, usize)) -> String {
+        let calls: Vec<_> = self.calls[..=index].iter().map(Call::to_string).collect();
+        let Access { roles, statements } = &self.access;
+        format!(
+            "{}\nTWINKEEP_SEED={}: {leak:?} in the last call; dev has {roles:?} and {}",
+            calls.join("\n"),
+            self.seed,
+            json!(statements)
+        )
+    }
+}
