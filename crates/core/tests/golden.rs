@@ -118,6 +118,14 @@ fn new_key() -> CreateKey {
 }
 
 #[test]
+fn deleted_client_keys_keep_their_encoding() {
+    use twinkeep_core::access_point::{ClientKeyId, DeletedClientKeys};
+
+    let keys = vec![(ClientKeyId::from_random([3; 16]), caller())];
+    check("deleted-client-keys", &DeletedClientKeys { keys });
+}
+
+#[test]
 fn access_points_keep_their_encoding() {
     use twinkeep_core::access_point::{
         AccessPoint, AccessPointChange, AccessPointEdit, AccessPointRefusal as R, Catalog,

@@ -7,9 +7,9 @@ use super::{AccessPoint, DefinitionPage};
 use crate::clock::UnixMs;
 use crate::id::KeyVersionId as Uuid;
 use crate::name::CallerName;
-use crate::record::Record;
 use crate::record::index::{Indexed, has_indexes, name_term};
-use crate::state::{Fault, Read, Table};
+use crate::record::{ClusterRecord, ClusterVersion, Record};
+use crate::state::{Fault, Read, Table, Write};
 
 /// Names a client key. Written `KAAP.` and a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
@@ -71,6 +71,18 @@ impl ClientKey {
     /// What all rows start with.
     pub const PREFIX: &[u8] = b"client-key/";
 
+    /// Deletes the client key, and adds it to [`DeletedClientKeys`].
+    pub(crate) fn revoke(&self, state: &mut dyn Write) -> Result<(), Fault> {
+        let cluster = ClusterRecord::load(state, &())?;
+        if cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::ACCESS_RULES) {
+            let mut deleted = DeletedClientKeys::load(state, &())?.unwrap_or_default();
+            deleted.keys.insert(0, (self.id, self.access_point.clone()));
+            deleted.keys.truncate(DeletedClientKeys::MAX);
+            deleted.store(state);
+        }
+        Self::remove(state, &self.id)
+    }
+
     /// Reads the client keys of one access point or of all, ordered by id.
     ///
     /// # Errors
@@ -125,5 +137,32 @@ impl Record for ClientKey {
 
     fn own_row(&self) -> Vec<u8> {
         Self::row(&self.id)
+    }
+}
+
+/// The client keys that were deleted last, so that audit records can name the owner of a key that
+/// is still in use. Row of the cluster table: `deleted-client-keys`. Needs cluster version 22.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct DeletedClientKeys {
+    /// Each id with its access point, newest first.
+    #[n(0)]
+    pub keys: Vec<(ClientKeyId, CallerName)>,
+}
+
+impl DeletedClientKeys {
+    /// Most entries that are kept.
+    pub const MAX: usize = 256;
+}
+
+impl Record for DeletedClientKeys {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"deleted-client-keys".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
     }
 }

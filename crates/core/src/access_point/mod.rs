@@ -16,7 +16,7 @@ mod rows;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::change::{AccessPointChange, AccessPointEdit, AccessPointRefusal, Kind};
-pub use self::client_key::{ClientKey, ClientKeyId};
+pub use self::client_key::{ClientKey, ClientKeyId, DeletedClientKeys};
 pub(crate) use self::quota::Quota;
 pub(crate) use self::rows::Row;
 pub use self::rows::{Definition, DefinitionPage, DefinitionRow};

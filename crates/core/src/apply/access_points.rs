@@ -59,13 +59,14 @@ impl Apply<'_> {
         match edit {
             AccessPointEdit::AddClientKey(key) => self.add_client_key(key, new)?,
             AccessPointEdit::DeleteClientKey(id) => {
-                ClientKey::load(self.state, id)?.ok_or_else(|| Kind::ClientKey.missing(id))?;
-                ClientKey::remove(self.state, id)?;
+                ClientKey::load(self.state, id)?
+                    .ok_or_else(|| Kind::ClientKey.missing(id))?
+                    .revoke(self.state)?;
             }
             AccessPointEdit::AccessPoint(name, None) => {
                 self.recompile(old, new)?;
                 for key in ClientKey::stored(self.state, Some(name))? {
-                    ClientKey::remove(self.state, &key.id)?;
+                    key.revoke(self.state)?;
                 }
             }
             AccessPointEdit::Policy(name, Some(policy))

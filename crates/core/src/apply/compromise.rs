@@ -62,7 +62,7 @@ impl Apply<'_> {
         self.revoke_all_credentials(now)?;
         self.revoke_all_access_keys(now)?;
         for key in ClientKey::stored(self.state, None)? {
-            ClientKey::remove(self.state, &key.id)?;
+            key.revoke(self.state)?;
         }
         if let Some(mut all) = JwtIssuers::load(self.state, &())? {
             all.issuers.clear();

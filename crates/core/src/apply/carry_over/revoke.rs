@@ -12,7 +12,6 @@ use crate::clock::UnixMs;
 use crate::credential::{Credential, CredentialId, JwtIssuers};
 use crate::key::KeyState::{Disabled, Enabled, PendingDeletion, PendingImport};
 use crate::name::CallerName;
-use crate::record::index::Indexed as _;
 use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Pages, Record};
 use crate::state::{Fault, Read};
 
@@ -145,7 +144,7 @@ impl Revoker<'_> {
                 Added(new) => self.carried.review.push(item(&new, LOST)),
                 Changed(old, _) => self.carried.review.push(item(&old, CHANGED)),
                 Removed(old) => {
-                    ClientKey::remove(self.apply.state, &old.id)?;
+                    old.revoke(self.apply.state)?;
                     self.note_revocation(item(&old, "removed"), Some(&old.access_point))?;
                 }
             }
