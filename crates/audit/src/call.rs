@@ -113,7 +113,8 @@ pub struct Principal {
     /// How the principal is known.
     #[n(0)]
     pub kind: PrincipalKind,
-    /// The name, unique in its kind; empty for [`PrincipalKind::Nobody`].
+    /// The name, unique in its kind. For [`PrincipalKind::Nobody`], the owner of a known
+    /// credential, or else empty.
     #[n(1)]
     pub name: Text<128>,
     /// SHA-256 of the certificate's public key (SPKI DER). It stays the same when the key gets a

@@ -11,7 +11,7 @@ use twinkeep_proto::v1::ErrorReason;
 
 /// A request that failed, in the gateway or in the operation layer.
 pub(crate) enum Error {
-    /// It did not become a call, so it has no request id and no audit record.
+    /// It did not become a call, so it has no request id.
     Request(StatusCode, ErrorReason, String),
     Call(Failure),
 }

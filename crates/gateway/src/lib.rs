@@ -14,6 +14,7 @@
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
 //! | `signed_body`         | reads a body before its signature can be checked                  |
+//! | `audit`               | the audit record of a request that makes no call                  |
 //! | [`routing`]           | the headers that `twinkeep agent` routes by                       |
 //! | [`json`], `http`      | conversion between JSON and protobuf; bodies and responses        |
 //! | [`limits`]            | sizes and timeouts                                                |
@@ -23,6 +24,7 @@
 mod client;
 
 pub mod alibaba;
+mod audit;
 pub mod aws;
 mod drain;
 mod encoding;
@@ -49,7 +51,7 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
                 &["limits", "encoding"],
-                &["json", "http", "routing"],
+                &["json", "http", "routing", "audit"],
                 &["client", "signed_body"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 /// Largest request body: the largest batch in base64, with room for its field names.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
+/// Largest JSON body that is read with a revoked or expired token, to name the key in the audit
+/// record.
+pub const REVOKED_BODY_BYTES_MAX: usize = 128 << 10;
 /// Deepest nesting of JSON objects and arrays.
 pub const NESTING_MAX: usize = 16;
 /// Most JSON values in one request. Each takes far more memory than its text.

@@ -26,8 +26,8 @@ use crate::encoding::wiped;
 use crate::error::Error;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::json::{self, PATH_PREFIX, Schema, TIMEOUT_HEADER};
-use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT};
-use crate::{openapi, routing, vault, xks};
+use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, REVOKED_BODY_BYTES_MAX};
+use crate::{audit, openapi, routing, vault, xks};
 
 const VERSION_TOO_LOW: &str = "the JSON API needs cluster version 9; upgrade all nodes, then run `twinkeep cluster raise-version`";
 
@@ -57,10 +57,7 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             _ => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
         }
     };
-    let mut router = Router::new()
-        .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(ready))
-        .route("/openapi.json", get(async || json_response(StatusCode::OK, OPENAPI.as_str())));
+    let mut router = Router::new();
     let (aws, alibaba) = (Aws::new(operations), Alibaba::new(operations));
     let root = move |request: Request| async move {
         match aws::is_call(request.headers()) {
@@ -100,10 +97,18 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
             false => not_found().await.into_response(),
         }
     };
-    router = router.fallback(fallback).method_not_allowed_fallback(refuse(
-        StatusCode::METHOD_NOT_ALLOWED,
-        "calls use POST, and the other paths GET",
-    ));
+    let wrong_method =
+        refuse(StatusCode::METHOD_NOT_ALLOWED, "calls use POST, and the other paths GET");
+    router = router
+        .fallback(fallback)
+        .method_not_allowed_fallback(wrong_method)
+        .layer(axum::middleware::from_fn_with_state(Arc::clone(operations), audit::layer));
+    // These paths ignore credentials, and are not audited.
+    router = router
+        .route("/healthz", get(async || "ok\n"))
+        .route("/readyz", get(ready))
+        .route("/openapi.json", get(async || json_response(StatusCode::OK, OPENAPI.as_str())))
+        .method_not_allowed_fallback(wrong_method);
     // Without this, axum builds a service from the handler for every request.
     router.with_state(())
 }
@@ -139,10 +144,17 @@ impl Route {
             ),
             None => peer,
         };
+        audit::note(&head, |notes| {
+            (notes.peer, notes.operation) = (Some(Arc::clone(&peer)), Some(self.rpc.method.name));
+        });
         let message = if self.operations.accepts(&peer).await {
             let body = read(body).await?;
             check_content_type(&head.headers)?;
             json::to_protobuf(input, &body).map_err(invalid)?
+        } else if self.operations.gate().knows(&peer) {
+            // The call will be refused, and its record names the key.
+            let body = read_body(body, REVOKED_BODY_BYTES_MAX).await.unwrap_or_default();
+            json::to_protobuf(input, &body).unwrap_or_default()
         } else {
             // The call will be refused and audited. A stranger's body gets no memory.
             Vec::new()

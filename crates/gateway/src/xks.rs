@@ -24,6 +24,7 @@ use twinkeep_xks::messages::{
 use twinkeep_xks::sigv4::Claim;
 use zeroize::Zeroizing;
 
+use crate::audit;
 use crate::client::LocalClient;
 use crate::http::{BodyError, check_repeated_headers, json_response, read_body};
 use crate::limits::XKS_BODY_BYTES_MAX;
@@ -125,6 +126,18 @@ enum Action {
     Decrypt,
 }
 
+impl Action {
+    /// Returns the operation of its audit record.
+    const fn operation(self) -> &'static str {
+        match self {
+            Self::Health => "XksHealthCheck",
+            Self::Metadata => "DescribeKey",
+            Self::Encrypt => "Encrypt",
+            Self::Decrypt => "Decrypt",
+        }
+    }
+}
+
 struct Target<'a> {
     peer: Peer,
     status: XksStatus,
@@ -142,6 +155,7 @@ impl<'a> Target<'a> {
                 .parse()
                 .ok()
                 .filter(|id| connection.instance.is_none_or(|named| named == *id))?;
+            audit::note(head, |notes| notes.instance = Some(instance));
             let (action, key) = match rest.splitn(4, '/').collect::<Vec<_>>()[..] {
                 ["", "health"] => (Action::Health, ""),
                 ["", "keys", key, "metadata"] => (Action::Metadata, key),
@@ -149,6 +163,9 @@ impl<'a> Target<'a> {
                 ["", "keys", key, "decrypt"] => (Action::Decrypt, key),
                 _ => return None,
             };
+            audit::note(head, |notes| {
+                (notes.operation, notes.key) = (Some(action.operation()), key.to_owned());
+            });
             let peer = Peer {
                 remote: connection.remote,
                 principal: Principal::Anonymous,
@@ -186,7 +203,9 @@ impl<'a> Target<'a> {
         };
         let (key_id, is_signed) =
             (self.key.to_owned(), matches!(self.peer.principal, Principal::AccessKey(_)));
-        let client = LocalClient::new(operations, Arc::new(self.peer));
+        let peer = Arc::new(self.peer);
+        audit::note(head, |notes| notes.peer = Some(Arc::clone(&peer)));
+        let client = LocalClient::new(operations, peer).with_report(&head.extensions);
         let rpcs = Rpcs { client: client.with_timeout(Some(CALL_TIMEOUT)) };
         if !is_signed {
             // For the audit record of the refusal.

@@ -3,33 +3,61 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderValue};
 use tonic::Request;
+use twinkeep_api::Operations;
 use twinkeep_pipeline::{FrontEnd, Peer, RequestContext};
 use twinkeep_pki::ConnectInfo;
 use twinkeep_proto::metadata::MAY_SHED;
 
 use super::arrival;
 
-/// Separates a request's context from its message.
-///
-/// The peer is in the extensions, which no client can write to: as [`ConnectInfo`], or as a
-/// [`Peer`] from another transport.
-pub(super) fn split<T>(request: Request<T>) -> (RequestContext, T) {
-    let (metadata, extensions, message) = request.into_parts();
-    let peer =
-        extensions.get::<ConnectInfo>().map(Peer::from).or_else(|| extensions.get().cloned());
-    let header = |name| metadata.get(name).and_then(|value| value.to_str().ok());
-    let context = RequestContext::new(
-        Arc::new(peer.unwrap_or_default().with_authorization(
-            metadata.get("authorization").map(|value| value.as_bytes()),
-            extensions.get(),
-        )),
-        FrontEnd::Grpc,
-        header("grpc-timeout").and_then(parse),
-        arrival::waited(&extensions),
-    );
-    let context = context.with_may_shed(header(MAY_SHED) == Some("1"));
-    (context.with_trace(header("traceparent").map(str::to_owned)), message)
+/// The RPC that tonic calls with the decoded message of one request.
+#[derive(Clone, Copy)]
+pub(super) struct Endpoint<'a, R> {
+    pub(super) operations: &'a Operations,
+    pub(super) sender: &'a Sender,
+    pub(super) rpc: R,
+}
+
+/// The parts of a request that identify its sender. They are moved out before tonic consumes the
+/// request, so that a request that tonic refuses can be audited without copying those of all others.
+pub(super) struct Sender {
+    extensions: Extensions,
+    authorization: Option<HeaderValue>,
+}
+
+impl Sender {
+    pub(super) fn take<B>(request: &mut http::Request<B>) -> Self {
+        Self {
+            extensions: std::mem::take(request.extensions_mut()),
+            authorization: request.headers_mut().remove(AUTHORIZATION),
+        }
+    }
+
+    /// The peer is in the extensions, which no client can write to: as [`ConnectInfo`], or as a
+    /// [`Peer`] from another transport.
+    pub(super) fn peer(&self) -> Arc<Peer> {
+        let connection = self.extensions.get::<ConnectInfo>();
+        let peer = connection.map(Peer::from).or_else(|| self.extensions.get().cloned());
+        let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
+        Arc::new(peer.unwrap_or_default().with_authorization(authorization, connection))
+    }
+
+    /// Separates a request's context from its message.
+    pub(super) fn split<T>(&self, request: Request<T>) -> (RequestContext, T) {
+        let (metadata, _, message) = request.into_parts();
+        let header = |name| metadata.get(name).and_then(|value| value.to_str().ok());
+        let context = RequestContext::new(
+            self.peer(),
+            FrontEnd::Grpc,
+            header("grpc-timeout").and_then(parse),
+            arrival::waited(&self.extensions),
+        );
+        let context = context.with_may_shed(header(MAY_SHED) == Some("1"));
+        (context.with_trace(header("traceparent").map(str::to_owned)), message)
+    }
 }
 
 /// Reads at most eight digits and a unit (gRPC over HTTP/2, "Timeout").

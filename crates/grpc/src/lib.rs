@@ -1,12 +1,13 @@
 //! The gRPC front end, which forwards every RPC to [`Operations`].
 //!
-//! `CryptoService` uses tonic's generated server, which is compiled for each RPC. All other RPCs
+//! The server code is compiled for each RPC of `CryptoService`, in `service.rs`. All other RPCs
 //! share one service over encoded messages, in `encoded.rs`.
 
 pub mod arrival;
 mod context;
 mod encoded;
 pub mod health;
+mod service;
 mod status;
 mod stream;
 
@@ -16,22 +17,15 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
-use tonic::{Request, Response, Status, Streaming};
 use tonic_reflection::server::Builder;
-use twinkeep_api::Operations;
-use twinkeep_pipeline::limits::REQUEST_BYTES_MAX;
+use twinkeep_api::{EncodedRpc, EncodedStreamRpc, Operations};
 use twinkeep_pki::Incoming;
 use twinkeep_proto::v1;
-use twinkeep_proto::v1::crypto_service_server::{CryptoService, CryptoServiceServer};
-use twinkeep_proto::v1::method::ENCRYPT;
+use twinkeep_proto::v1::method::{self, Method};
 
-use self::context::split;
-use self::encoded::EncodedService;
-use self::status::respond;
+use self::service::{Handler, PathService};
 
-struct Crypto(Arc<Operations>);
-
-/// Implements `CryptoService`.
+/// Lists the handlers of `CryptoService`.
 macro_rules! forward {
     (
         {}
@@ -39,23 +33,12 @@ macro_rules! forward {
         batch { $($(#[$b_doc:meta])* $b_call:ident $b_name:ident $b_method:ident $b_request:ident $b_response:ident $result:ident $module:ident;)* }
         stream {}
     ) => {
-        #[tonic::async_trait]
-        impl CryptoService for Crypto {
-            type CryptoStreamStream = stream::Driver;
-
-            async fn crypto_stream(&self, request: Request<Streaming<v1::CryptoStreamRequest>>) -> Result<Response<stream::Driver>, Status> {
-                stream::open(&self.0, request).await
-            }
-
-            $(async fn $call(&self, request: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
-                let (context, message) = split(request);
-                respond(self.0.call(context, message).await)
-            })*
-
-            $(async fn $b_call(&self, request: Request<v1::$b_request>) -> Result<Response<v1::$b_response>, Status> {
-                let (context, message) = split(request);
-                respond(self.0.call(context, message).await)
-            })*
+        fn crypto_handlers() -> Vec<(Method, Handler)> {
+            vec![
+                (method::CRYPTO_STREAM, Handler::CRYPTO_STREAM),
+                $((method::$method, Handler::typed::<v1::$request>()),)*
+                $((method::$b_method, Handler::typed::<v1::$b_request>()),)*
+            ]
         }
     };
 }
@@ -66,13 +49,14 @@ twinkeep_proto::crypto_service_rpcs!(forward {});
 /// reflection.
 #[must_use]
 pub fn routes(operations: &Arc<Operations>) -> Routes {
-    let crypto = CryptoServiceServer::new(Crypto(Arc::clone(operations)));
+    let service = |name, handler| PathService { operations: Arc::clone(operations), name, handler };
+    let unary = EncodedRpc::all().map(|rpc| (rpc.method, Handler::Unary(rpc)));
+    let streams = EncodedStreamRpc::all().map(|rpc| (rpc.method, Handler::Stream(rpc)));
+    let encoded = unary.chain(streams).filter(|(one, _)| one.service != method::ENCRYPT.service);
     let mut router =
-        Routes::new(crypto.max_decoding_message_size(REQUEST_BYTES_MAX)).into_axum_router();
-    for (method, service) in EncodedService::all(operations) {
-        if method.service != ENCRYPT.service {
-            router = router.route_service(method.path, service);
-        }
+        Routes::default().into_axum_router().fallback_service(service(None, Handler::Unknown));
+    for (method, handler) in encoded.chain(crypto_handlers()) {
+        router = router.route_service(method.path, service(Some(method.name), handler));
     }
     router.into()
 }

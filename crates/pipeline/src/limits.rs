@@ -171,3 +171,5 @@ pub const REASON_CHARS_MAX: usize = 256;
 
 /// Most versions up to which a key is rotated on demand. DescribeKey lists them all.
 pub const KEY_VERSIONS_MAX: u32 = 4096;
+/// Most versions of a key that one verification tries, for an API that names no version.
+pub const VERIFY_VERSIONS_MAX: usize = 100;

@@ -33,6 +33,7 @@ use self::key_name::KeyName;
 use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
+use crate::audit;
 use crate::client::Kind;
 use crate::http::{BodyError, check_repeated_headers};
 use crate::limits::SIGNED_BODY_BYTES_MAX;
@@ -98,12 +99,37 @@ impl Aws {
         if request.method() != Method::POST {
             return Err(Code::UNKNOWN_ACTION.with("use POST"));
         }
-        let action = table::find(request.headers()[TARGET].to_str().unwrap_or_default())?;
+        let target = request.headers()[TARGET].to_str().unwrap_or_default();
+        let found = table::find(target);
+        if let Some(audit) = audit::of(request.extensions()) {
+            let mut refused = REFUSED.iter().flat_map(|(names, _)| names.split(' '));
+            let name = match &found {
+                Ok(action) => Some(action.name),
+                Err(_) => refused.find(|name| target.strip_prefix("TrentService.") == Some(*name)),
+            };
+            audit.note(|notes| {
+                notes.action = Some(("aws-action", name.unwrap_or("unknown")));
+                notes.operation = found.as_ref().ok().map(|action| action.rpcs[0]);
+            });
+        }
+        let action = match found {
+            Ok(action) => action,
+            Err(error) => {
+                if let Ok((head, body)) = self.read(request).await {
+                    signature::note_unsupported(&self.operations, &head, &body, "kms");
+                }
+                return Err(error);
+            }
+        };
         let (head, body) = self.read(request).await?;
         let running = async move {
             let asked = (action.name, action.rpcs[0]);
             let signed = signature::verify(&self.operations, &head, &body, "kms", asked).await?;
-            Session::new(signed, action, &head, &body)?.run().await
+            let outcome = async { Session::new(signed, action, &head, &body)?.run().await }.await;
+            if outcome.as_ref().is_err_and(|error| error.request.is_none()) {
+                signature::note_key(&self.operations, &head, &body);
+            }
+            outcome
         };
         if action.kind != Kind::Write {
             return running.await;

@@ -1,7 +1,7 @@
 //! Authenticates a request by its Signature Version 4.
 
-use std::sync::Arc;
-
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -14,7 +14,9 @@ use twinkeep_xks::sigv4::{Claim, Rejection};
 
 use super::TARGET;
 use super::error::{Code, Error};
-use crate::client::{LocalClient, peer_as, rpc_named};
+use super::key_name::KeyName;
+use crate::audit;
+use crate::client::{LocalClient, rpc_named, signer_as};
 use crate::limits::KEEP_SIGNED_CONNECTION;
 
 type Refusal = (Code, &'static str);
@@ -43,7 +45,8 @@ pub(super) async fn verify<'a>(
     (action, rpc): (&str, &str),
 ) -> Result<Signer<'a>, Error> {
     let client = |principal| {
-        LocalClient::new(operations, Arc::new(peer_as(principal, head)))
+        LocalClient::new(operations, signer_as(principal, head))
+            .with_earlier_versions()
             .with_report(&head.extensions)
             .with_trace(head.headers.get("traceparent").and_then(|value| value.to_str().ok()))
             .with_details([("aws-action", action.to_owned())])
@@ -57,6 +60,7 @@ pub(super) async fn verify<'a>(
         }
         Err((Code::UNAVAILABLE, why)) => Err(Code::UNAVAILABLE.with(why)),
         Err((code, why)) => {
+            note_key(operations, head, body);
             let rpc = rpc_named(rpc).expect("actions name existing RPCs");
             let client =
                 client(Principal::Rejected(why)).with_details([("aws-error", code.1.to_owned())]);
@@ -64,6 +68,33 @@ pub(super) async fn verify<'a>(
             Err(Error { request: failure.map(|failure| failure.request), ..code.with(why) })
         }
     }
+}
+
+/// Describes a request for an unsupported action in its audit record.
+pub(super) fn note_unsupported(operations: &Operations, head: &Parts, body: &[u8], service: &str) {
+    audit::note(head, |notes| notes.is_unsupported = true);
+    note_key(operations, head, body);
+    if let Ok((_, principal)) = authenticate(operations, head, body, service) {
+        signer_as(principal, head);
+    }
+}
+
+/// Names the key of a refused request in its audit record.
+pub(super) fn note_key(operations: &Operations, head: &Parts, body: &[u8]) {
+    /// Other members are skipped without being copied.
+    #[derive(Default, serde::Deserialize)]
+    #[serde(default, rename_all = "PascalCase")]
+    struct Named {
+        #[serde(alias = "TargetKeyId", alias = "SourceKeyId")]
+        key_id: String,
+        ciphertext_blob: String,
+    }
+    let named: Named = serde_json::from_slice(body).unwrap_or_default();
+    let key = KeyName::parse(&named.key_id).map(|name| name.to_native(operations));
+    audit::note(head, |notes| {
+        notes.key = key.unwrap_or_default();
+        notes.ciphertext = STANDARD.decode(named.ciphertext_blob).unwrap_or_default().into();
+    });
 }
 
 fn authenticate(

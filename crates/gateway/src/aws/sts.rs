@@ -8,6 +8,7 @@ use twinkeep_core::arn::Account;
 
 use super::error::{Code, Error, response};
 use super::signature;
+use crate::audit;
 use crate::client::rpc_named;
 
 /// The name of both the action and its RPC.
@@ -24,6 +25,8 @@ pub(super) async fn call(
     let query = head.uri.query().unwrap_or_default().as_bytes();
     let mut pairs = form_urlencoded::parse(query).chain(form_urlencoded::parse(body));
     if !pairs.any(|(name, value)| name == "Action" && value == ACTION) {
+        audit::note(head, |notes| notes.action = Some(("aws-action", "unknown")));
+        signature::note_unsupported(operations, head, body, "sts");
         return Err(Code(400, "InvalidAction")
             .with("this endpoint serves only KMS and STS GetCallerIdentity"));
     }

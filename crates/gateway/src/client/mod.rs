@@ -4,7 +4,7 @@
 //! request into RPCs and each [`Failure`] into its own error format. Authorization, quotas and
 //! audit happen behind the client, so a front end has no rules of its own. A request whose
 //! credential is not accepted still makes one call, as [`Principal::Rejected`], which leaves the
-//! audit record.
+//! audit record. [`crate::audit`] records the requests that make no call.
 //!
 //! | method                                | use                                                    |
 //! |---------------------------------------|--------------------------------------------------------|
@@ -27,7 +27,9 @@ use http::request::Parts;
 use prost::{DecodeError, Message as _};
 use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
-use twinkeep_pipeline::{EncryptMode, Failure, FrontEnd, Peer, Principal, RequestContext};
+use twinkeep_pipeline::{
+    EncryptMode, Failure, FrontEnd, Peer, Principal, RequestAudit, RequestContext,
+};
 use twinkeep_proto::v1::method::{self, Method};
 use zeroize::Zeroizing;
 
@@ -76,6 +78,13 @@ pub(crate) fn peer_as(principal: Principal, head: &Parts) -> Peer {
     }
 }
 
+/// As [`peer_as`], and names the sender in the request's audit record.
+pub(crate) fn signer_as(principal: Principal, head: &Parts) -> Arc<Peer> {
+    let peer = Arc::new(peer_as(principal, head));
+    crate::audit::note(head, |notes| notes.peer = Some(Arc::clone(&peer)));
+    peer
+}
+
 /// Calls this node's operations for the sender of one HTTPS request.
 ///
 /// A single call consumes the client, so that its trace and audit details are not copied.
@@ -87,7 +96,9 @@ pub(crate) struct LocalClient<'a> {
     traceparent: Option<String>,
     details: Vec<(&'static str, String)>,
     encrypt_mode: EncryptMode,
+    tries_earlier_versions: bool,
     report: Option<Report>,
+    request_audit: Option<Arc<RequestAudit>>,
 }
 
 impl<'a> LocalClient<'a> {
@@ -99,7 +110,9 @@ impl<'a> LocalClient<'a> {
             traceparent: None,
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
+            tries_earlier_versions: false,
             report: None,
+            request_audit: None,
         }
     }
 
@@ -113,9 +126,14 @@ impl<'a> LocalClient<'a> {
         Self { traceparent: traceparent.map(str::to_owned), ..self }
     }
 
-    /// Adds each call's outcome to the request's [`Report`], if it has one.
+    /// Reports each call to the request's [`RequestAudit`], and to its [`Report`] if it has one.
     pub(crate) fn with_report(self, request: &Extensions) -> Self {
-        Self { report: request.get().cloned(), ..self }
+        Self { report: request.get().cloned(), request_audit: request.get().cloned(), ..self }
+    }
+
+    /// Has Verify and VerifyMac try earlier key versions, for clients that do not name a version.
+    pub(crate) fn with_earlier_versions(self) -> Self {
+        Self { tries_earlier_versions: true, ..self }
     }
 
     /// Selects a variant of Encrypt.
@@ -191,5 +209,7 @@ impl<'a> LocalClient<'a> {
             .with_trace(self.traceparent)
             .with_details(self.details)
             .with_encrypt_mode(self.encrypt_mode)
+            .with_earlier_versions(self.tries_earlier_versions)
+            .with_request_audit(self.request_audit)
     }
 }

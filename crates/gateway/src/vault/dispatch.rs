@@ -13,9 +13,10 @@ use http::{HeaderName, StatusCode};
 use prost::Message as _;
 use twinkeep_api::{Namespace, NamespaceError, Operations};
 use twinkeep_core::external::ProxyPath;
-use twinkeep_core::mount::{MountEngine, MountPath};
+use twinkeep_core::id::InstanceId;
+use twinkeep_core::mount::{MountEngine, MountPath, Mounts};
 use twinkeep_core::record::ClusterVersion;
-use twinkeep_pipeline::{Peer, Principal};
+use twinkeep_pipeline::{Peer, Principal, UNKNOWN_OPERATION};
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
@@ -24,6 +25,7 @@ use super::error::Error;
 use super::params::{Params, parse_body, wipe, without_bom};
 use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
+use crate::audit;
 use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, peer_as, rpc_named};
 use crate::http::{BodyError, check_repeated_headers, read_body};
 use crate::json::PATH_PREFIX;
@@ -129,6 +131,7 @@ impl VaultApi {
         self.check_version()?;
         let target = Target::parse(&head.method, &head.uri)?;
         if let Some(response) = status::respond(operations, &target, is_ready) {
+            audit::of(&head.extensions).iter().for_each(|audit| audit.settle());
             return response;
         }
         check_repeated_headers(
@@ -211,8 +214,7 @@ impl Incoming {
     /// Finds the instance and the route. Unless that is a use of a key or secret, or the token is
     /// not accepted, the node first catches up with the leader.
     async fn enter(&mut self, operations: &Operations) -> Result<Kind, Error> {
-        let named =
-            Some(header(&self.head, &NAMESPACE).trim_matches('/')).filter(|name| !name.is_empty());
+        let named = named_instance(&self.head);
         self.namespace = operations.directory().namespace(&self.peer, named).await.ok();
         if self.namespace.is_some()
             && self.locate().is_ok_and(|found| found.route.kind == Kind::Use)
@@ -225,7 +227,14 @@ impl Incoming {
         match operations.directory().namespace(&self.peer, named).await {
             Ok(namespace) => self.namespace = Some(namespace),
             Err(NamespaceError::Denied) => {
-                let instance_id = named.unwrap_or_default().to_owned();
+                // Without an instance, a role in another tenant would change the recorded outcome.
+                let intended = || {
+                    operations
+                        .gate()
+                        .intended_instance(&self.peer, None)
+                        .map(|one| one.id.to_string())
+                };
+                let instance_id = named.map(str::to_owned).or_else(intended).unwrap_or_default();
                 let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
                 return Err(Box::pin(self.refuse(
                     operations,
@@ -254,8 +263,10 @@ impl Incoming {
             "permission denied: the caller has no access to the instance, or it does not exist; check VAULT_NAMESPACE and the caller's roles",
         );
         let Some(rpc) = rpc_named(rpc) else { return denied };
-        let client =
-            self.client(operations, self.locate().map_or("unknown", |found| found.route.path));
+        let instance = operations.gate().intended_instance(&self.peer, named_instance(&self.head));
+        let pattern =
+            self.describe(instance.as_ref().map(|one| (one.id, &one.settings.properties.mounts)));
+        let client = self.client(operations, pattern);
         let Ok(Err(failure)) = client.call_encoded(rpc, request.into()).await else {
             return denied;
         };
@@ -267,21 +278,57 @@ impl Incoming {
         }
     }
 
-    fn locate(&self) -> Result<Located<'_>, Error> {
-        let path = self.target.path.as_str();
-        let (section, mount, rest) = match path.split_once('/') {
-            Some(("auth", rest)) => (&AUTH, None, rest),
-            Some(("sys", rest)) => (&SYS, None, rest),
-            _ => {
-                match self.namespace.as_ref().and_then(|namespace| namespace.mounts().find(path)) {
-                    Some((mount, MountEngine::Transit, rest)) => (&TRANSIT, Some(mount), rest),
-                    Some((mount, MountEngine::Kv, rest)) => (&KV, Some(mount), rest),
-                    None => {
-                        let message = "no handler for route: the instance has no such mount; add it with `twinkeep instance mount`";
-                        return Err(Error::new(StatusCode::NOT_FOUND, message));
-                    }
+    /// Describes a refused request for its audit record, and returns the pattern of its path.
+    fn describe(&self, instance: Option<(InstanceId, &Mounts)>) -> &'static str {
+        let section = self.section(instance.map(|(_, mounts)| mounts));
+        let route =
+            section.and_then(|(section, _, rest)| section.find(self.target.verb, rest).ok());
+        let operation = route.as_ref().map(|(route, _)| route.rpcs[0]);
+        let matched = route.map(|(route, args)| (route.path, args)).or_else(|| {
+            let (section, _, rest) = section?;
+            section.refused.iter().find_map(|one| Some((one.path, arguments(one.path, rest)?)))
+        });
+        let (pattern, args) = matched.unwrap_or(("unknown", Vec::new()));
+        audit::note(&self.head, |notes| {
+            notes.peer = Some(Arc::clone(&self.peer));
+            notes.operation = operation.or(Some(UNKNOWN_OPERATION));
+            notes.is_unsupported = operation.is_none() && (instance.is_some() || section.is_some());
+            notes.action = Some(("vault-path", pattern));
+            notes.instance = instance.map(|(id, _)| id);
+            let (Some(id), Some((_, Some(mount), _))) = (notes.instance, section) else { return };
+            let placeholders = pattern.split('/').filter(|part| part.starts_with([':', '*']));
+            for (placeholder, arg) in placeholders.zip(args) {
+                match (placeholder, mount.alias(arg), mount.secret_name(arg)) {
+                    (":name", Ok(alias), _) => notes.key = format!("{id}/{alias}"),
+                    ("*path", _, Ok(name)) => notes.secret = (id.to_string(), name.to_string()),
+                    _ => {}
                 }
             }
+        });
+        pattern
+    }
+
+    /// Splits the path into its section, its mount and the rest.
+    fn section<'a>(
+        &'a self,
+        mounts: Option<&'a Mounts>,
+    ) -> Option<(&'static Section, Option<&'a MountPath>, &'a str)> {
+        let path = self.target.path.as_str();
+        Some(match path.split_once('/') {
+            Some(("auth", rest)) => (&AUTH, None, rest),
+            Some(("sys", rest)) => (&SYS, None, rest),
+            _ => match mounts?.find(path)? {
+                (mount, MountEngine::Transit, rest) => (&TRANSIT, Some(mount), rest),
+                (mount, MountEngine::Kv, rest) => (&KV, Some(mount), rest),
+            },
+        })
+    }
+
+    fn locate(&self) -> Result<Located<'_>, Error> {
+        let mounts = self.namespace.as_ref().map(Namespace::mounts);
+        let Some((section, mount, rest)) = self.section(mounts) else {
+            let message = "no handler for route: the instance has no such mount; add it with `twinkeep instance mount`";
+            return Err(Error::new(StatusCode::NOT_FOUND, message));
         };
         let (route, args) = section.find(self.target.verb, rest)?;
         Ok(Located { mount, mount_type: section.mount_type, route, args })
@@ -315,6 +362,9 @@ impl Incoming {
 
     async fn run(&self, operations: &Operations) -> Result<Response, Error> {
         let Located { mount, mount_type, route, args } = self.locate()?;
+        audit::note(&self.head, |notes| {
+            notes.instance = self.namespace.as_ref().map(Namespace::id)
+        });
         let call = Call {
             client: self.client(operations, route.path),
             route,
@@ -333,6 +383,9 @@ impl Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
+        if audit::of(&self.head.extensions).is_some_and(|audit| !audit.is_settled()) {
+            self.describe(self.namespace.as_ref().map(|one| (one.id(), one.mounts())));
+        }
         self.target.params.values_mut().for_each(wipe);
     }
 }
@@ -341,6 +394,10 @@ impl Drop for Incoming {
 /// absent, and becomes one that is never valid.
 fn header<'a>(head: &'a Parts, name: &HeaderName) -> &'a str {
     head.headers.get(name).map_or("", |value| value.to_str().unwrap_or("?"))
+}
+
+fn named_instance(head: &Parts) -> Option<&str> {
+    Some(header(head, &NAMESPACE).trim_matches('/')).filter(|name| !name.is_empty())
 }
 
 fn sender(head: &Parts, token: &str) -> Arc<Peer> {

@@ -93,6 +93,7 @@ macro_rules! dispatch {
                 })+
                 // Cancellations are not calls and do not get here.
                 Some(Body::Cancel(_)) | None => {
+                    shared.session.audit_refusal(tonic::Code::Unimplemented);
                     Box::pin(std::future::ready(respond(call_id, None, unknown())))
                 }
             };

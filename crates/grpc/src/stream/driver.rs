@@ -119,6 +119,7 @@ impl Driver {
                      stream"
                 ),
             );
+            self.shared.session.audit_refusal(status.code());
             self.ending = Some(Ending::With(status));
             return None;
         }
@@ -199,7 +200,13 @@ impl Driver {
                     }
                 }
                 // Only the transport knows why a message cannot be decoded.
-                Poll::Ready(Some(Err(status))) => self.ending = Some(Ending::With(status)),
+                Poll::Ready(Some(Err(status))) => {
+                    // A broken connection has a source, and is not a request.
+                    if std::error::Error::source(&status).is_none() {
+                        self.shared.session.audit_refusal(status.code());
+                    }
+                    self.ending = Some(Ending::With(status));
+                }
                 Poll::Ready(None) => self.ending = Some(Ending::Done),
                 Poll::Pending => return Poll::Pending,
             }

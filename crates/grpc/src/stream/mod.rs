@@ -20,15 +20,14 @@ mod pending;
 
 use std::sync::Arc;
 
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 use twinkeep_api::{Crypto, Operations};
-use twinkeep_pipeline::Session;
 use twinkeep_pipeline::metrics::StreamMeter;
 use twinkeep_pipeline::operation::{CryptoStream, Declared as _};
+use twinkeep_pipeline::{RequestContext, Session};
 use twinkeep_proto::v1;
 
 pub(crate) use self::driver::Driver;
-use super::context::split;
 use super::status::respond;
 
 /// State that all calls of a stream share.
@@ -41,9 +40,9 @@ struct Shared {
 /// Opens a stream.
 pub(super) async fn open(
     operations: &Operations,
-    request: Request<Streaming<v1::CryptoStreamRequest>>,
+    context: RequestContext,
+    incoming: Streaming<v1::CryptoStreamRequest>,
 ) -> Result<Response<Driver>, Status> {
-    let (context, incoming) = split(request);
     let opened = operations.gate().open(CryptoStream::SPEC, context).await;
     respond(opened.map(|(id, session)| {
         let shared =

@@ -192,6 +192,12 @@ impl<'a> Unverified<'a> {
         &self.issuer
     }
 
+    /// Returns the last time at which it claims to be valid.
+    pub(crate) fn last_valid_ms(&self) -> Option<UnixMs> {
+        let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(self.text).ok()?;
+        ((claims["exp"].as_f64()? * 1000.0) as u64).checked_sub(1)
+    }
+
     /// Checks the signature, then the claims.
     ///
     /// # Errors

@@ -157,6 +157,18 @@ impl Jwts {
         Err(refusal)
     }
 
+    /// Returns the issuer and claims of a token that may have expired, for an audit record. It
+    /// uses only keys that are loaded, and authenticates nobody.
+    pub(crate) fn identify(&self, text: &str, all: &JwtIssuers) -> Option<(IssuerName, Claims)> {
+        let token = Unverified::parse(text).ok()?;
+        let at_ms = token.last_valid_ms()?;
+        let mut issuers = all.issuers.iter().filter(|(_, (one, _))| one.issuer == token.issuer());
+        issuers.find_map(|(name, (issuer, revision))| {
+            let (keys, _) = self.slot(name, *revision, all).loaded.lock().keys.clone()?;
+            Some((name.clone(), token.verify(issuer, &keys, at_ms).ok()?))
+        })
+    }
+
     fn slot(&self, name: &IssuerName, revision: Revision, all: &JwtIssuers) -> Arc<Slot> {
         let mut slots = self.slots.lock();
         slots.retain(|(name, revision), _| {

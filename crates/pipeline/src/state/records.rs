@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
-use twinkeep_core::access_point::{ClientKey, ClientKeyId};
+use twinkeep_core::access_point::{ClientKey, ClientKeyId, DeletedClientKeys};
 use twinkeep_core::ca::CaRecord;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, ValueId};
@@ -62,6 +62,7 @@ pub struct Records {
     /// Whether each certificate is revoked.
     certificates: Cache<Credential, bool>,
     tokens: Cache<Credential, Credential>,
+    deleted_client_keys: Cache<DeletedClientKeys, DeletedClientKeys>,
     jwt_issuers: Cache<JwtIssuers, JwtIssuers>,
     secrets: Cache<Secret, Secret>,
     secret_names: Cache<SecretInstances, SecretInstances>,
@@ -173,6 +174,7 @@ impl Records {
             client_keys: Bounded::new("client_keys", RECORDS_CACHED_MAX),
             certificates: Bounded::new("certificates", RECORDS_CACHED_MAX),
             tokens: Bounded::new("tokens", RECORDS_CACHED_MAX),
+            deleted_client_keys: Bounded::new("deleted_client_keys", 1),
             jwt_issuers: Bounded::new("jwt_issuers", 1),
             secrets: Bounded::with_budget("secrets", budget.secrets, |secret: &Cached<Secret>| {
                 budget::secret_bytes(secret)
@@ -404,6 +406,12 @@ impl Records {
         self.fetch_for(&self.client_keys, &id, tenant, ParsedClientKey::of)
     }
 
+    /// Returns the access point of a client key that was deleted lately.
+    pub(crate) fn former_access_point(&self, id: ClientKeyId) -> Result<Option<CallerName>, Fault> {
+        let deleted = self.fetch(&self.deleted_client_keys, &(), |all| all)?;
+        Ok(deleted.and_then(|all| Some(all.keys.iter().find(|(key, _)| *key == id)?.1.clone())))
+    }
+
     /// Returns the trusted JWT issuers.
     pub fn jwt_issuers(&self) -> Result<Option<Cached<JwtIssuers>>, Fault> {
         self.fetch(&self.jwt_issuers, &(), |all| all)
@@ -447,10 +455,13 @@ impl Records {
 
     /// Returns an AccessKey unless it is revoked.
     pub fn active_access_key(&self, id: &AccessKeyId) -> Result<Option<Cached<AccessKey>>, Fault> {
+        Ok(self.access_key(id)?.filter(|key| key.revoked_ms.is_none()))
+    }
+
+    /// Returns an AccessKey, which may be revoked.
+    pub(crate) fn access_key(&self, id: &AccessKeyId) -> Result<Option<Cached<AccessKey>>, Fault> {
         let tenant = |key: &AccessKey| self.tenant_of(&key.caller);
-        Ok(self
-            .fetch_for(&self.access_keys, id, tenant, |key| key)?
-            .filter(|key| key.revoked_ms.is_none()))
+        self.fetch_for(&self.access_keys, id, tenant, |key| key)
     }
 
     /// Tells whether a record is certainly the newest. After `false` it may still be: look it up

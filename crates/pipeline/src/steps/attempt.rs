@@ -224,9 +224,21 @@ impl Actor {
         resources: Vec<Resource>,
         outcome: &'static str,
     ) -> Call {
+        let record = self.record_at(ports.clock.unix_ms(), instance, operation, outcome);
+        Call { resources: Resources::new(resources), ..record }
+    }
+
+    /// Returns a record without resources.
+    pub(super) fn record_at(
+        &self,
+        unix_ms: u64,
+        instance: InstanceId,
+        operation: &'static str,
+        outcome: &'static str,
+    ) -> Call {
         let Self { request, client_trace, principal, source, surface } = self.clone();
         Call {
-            time_unix_ns: ports.clock.unix_ms().saturating_mul(1_000_000),
+            time_unix_ns: unix_ms.saturating_mul(1_000_000),
             request,
             client_trace,
             instance,
@@ -234,7 +246,7 @@ impl Actor {
             source,
             surface,
             operation: Text::new(operation),
-            resources: Resources::new(resources),
+            resources: Resources::default(),
             algorithm: None,
             context: None,
             input_bytes: 0,

@@ -15,20 +15,25 @@ use twinkeep_audit::call::{Call, Decision, Principal, Resources, Surface, UNANSW
 use twinkeep_audit::{AppendError, Log, Outage, Permit, Text, Ticket, Wait};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{InstanceId, RequestId};
-use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::PolicyRefusal;
 use twinkeep_proto::v1::method::Method;
 
 use super::attempt::Actor;
 use super::context::{EncryptMode, RequestContext};
+use super::holder::Holder;
 use super::principal::Peer;
 use super::refusals::{Refusals, is_countable};
+use super::request_audit::RequestAudit;
 use super::shed::{Cause, Shedding};
+use super::trails::Attribution;
 use crate::error::reason::Coded as _;
 use crate::error::{CallError, failure};
 use crate::steps::message::AuditFields;
 use crate::steps::meter::{InstanceType, Meter};
 use crate::steps::operation::AuditClass;
+
+/// A record, and its resources in each other trail that shows it.
+type Copies = (Call, Vec<(InstanceId, Resources)>);
 
 /// The audit record of a call that has no response yet.
 pub struct PendingRecord {
@@ -47,6 +52,9 @@ pub struct PendingRecord {
     /// Whether the call has been authorized for a resource, or has a permission that needs none.
     is_authorized: AtomicBool,
     pub(super) encrypt_mode: EncryptMode,
+    /// See [`RequestContext::with_earlier_versions`].
+    pub tries_earlier_versions: bool,
+    pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) shedding: Shedding,
     inner: Mutex<Inner>,
 }
@@ -55,6 +63,12 @@ struct Inner {
     permit: Option<Permit>,
     principal: Principal,
     fields: AuditFields,
+    /// The operation that the request asked for, if the call only records its refusal.
+    operation: Option<&'static str>,
+    /// Set if a call with a known credential has failed.
+    attribution: Option<Box<Attribution>>,
+    /// The trails of a call that ends before it is authorized or refused.
+    waiting_trails: Vec<InstanceId>,
     retries: u32,
     /// The age of the state that the response reflects; `None` while the state is fresh.
     state_age: Option<Duration>,
@@ -85,6 +99,9 @@ impl Inner {
             permit: None,
             principal,
             fields,
+            operation: None,
+            attribution: None,
+            waiting_trails: Vec::new(),
             retries: 0,
             state_age: None,
             private_key: false,
@@ -112,7 +129,10 @@ impl PendingRecord {
             details,
             encrypt_mode,
             may_shed,
+            tries_earlier_versions,
+            request_audit,
         } = context;
+        request_audit.iter().for_each(|request| request.settle());
         meter.began();
         let mut inner = Inner::of(peer.principal(None));
         peer.access_key().iter().for_each(|id| inner.fields.detail("access-key", id));
@@ -123,6 +143,8 @@ impl PendingRecord {
             surface: front_end.into(),
             deadline,
             encrypt_mode,
+            tries_earlier_versions,
+            request_audit,
             shedding: Shedding::new(method, may_shed),
             class,
             client_trace: trace,
@@ -150,6 +172,8 @@ impl PendingRecord {
             waited: self.waited,
             deadline: self.deadline,
             encrypt_mode: self.encrypt_mode,
+            tries_earlier_versions: self.tries_earlier_versions,
+            request_audit: None,
             shedding: self.shedding,
             clock: Arc::clone(&self.clock),
             meter: self.meter.clone(),
@@ -194,9 +218,31 @@ impl PendingRecord {
         self.inner.lock().principal = principal;
     }
 
-    /// Returns the caller's name, once it has authenticated.
-    pub(super) fn caller(&self) -> Option<CallerName> {
-        self.inner.lock().principal.name.as_str().parse().ok()
+    /// Names the owner of a credential that was not accepted, and what its request asked for.
+    pub(super) fn describe_unauthenticated(&self, holder: &Holder) {
+        let mut inner = self.inner.lock();
+        inner.principal.name = Text::shared(holder.name.to_shared());
+        if let Some(request) = &self.request_audit {
+            request.note(|notes| {
+                inner.operation = notes.operation;
+                notes.annotate(&mut inner.fields);
+            });
+        }
+    }
+
+    pub(super) fn set_waiting_trails(&self, trails: Vec<InstanceId>) {
+        self.inner.lock().waiting_trails = trails;
+    }
+
+    pub(super) fn set_attribution(&self, attribution: Attribution) {
+        self.inner.lock().attribution = Some(Box::new(attribution));
+    }
+
+    /// Returns the instance of the request's namespace, path or endpoint.
+    pub(super) fn addressed_instance(&self) -> Option<InstanceId> {
+        let noted =
+            self.request_audit.as_ref().and_then(|request| request.note(|notes| notes.instance));
+        noted.or(self.peer.instance)
     }
 
     /// Returns the caller, for the records of HSM operations that run on its behalf.
@@ -285,32 +331,18 @@ impl PendingRecord {
             (inner.permit.take(), wait)
         };
         let Some(permit) = permit else { return Ok(()) };
-        let denied = matches!(
-            error,
-            Some(
-                CallError::Unauthenticated(_)
-                    | CallError::Denied(_)
-                    | CallError::DeniedByPolicy(_)
-                    | CallError::Refused(twinkeep_core::outcome::Refusal::Policy(
-                        PolicyRefusal::OwnGain | PolicyRefusal::SecondInstance(_)
-                    ))
-                    | CallError::OutsideVpc { .. }
-                    | CallError::InstanceEndpoint
-            )
-        );
-        // A list can succeed without an entry to authorize.
-        let is_allowed = error.is_none() || (self.is_authorized() && !denied);
-        let decision = if is_allowed { Decision::Allow } else { Decision::Deny };
         // Queued before the first await, so that the call does not carry its record along.
-        let (record, others) = self.record(failure::name(code), decision, output_bytes, now);
-        if error.is_some_and(|error| {
-            matches!(error, CallError::Unauthenticated(_)) || is_countable(error.reason())
-        }) && refusals.count(&record)
-        {
-            return Ok(());
-        }
-        // Consumed before the wait, so that the call does not carry it along.
-        let queued = append(permit, (record, others), now);
+        let queued = {
+            let mut copies =
+                self.record(failure::name(code), self.decision(error), output_bytes, now);
+            if error.is_some_and(|error| {
+                matches!(error, CallError::Unauthenticated(_)) || is_countable(error.reason())
+            }) {
+                let Some(uncounted) = self.uncounted(refusals, copies) else { return Ok(()) };
+                copies = uncounted;
+            }
+            append(permit, copies, now)
+        };
         // A shed call returns no result, and neither does the opening of a stream. The stream's
         // calls have later records, so their waits cover the opening's record too.
         let has_no_result = shed.is_some() || (self.method.client_streaming && error.is_none());
@@ -340,6 +372,37 @@ impl PendingRecord {
         }
     }
 
+    pub(super) fn decision(&self, error: Option<&CallError>) -> Decision {
+        let denied = matches!(
+            error,
+            Some(
+                CallError::Unauthenticated(_)
+                    | CallError::Denied(_)
+                    | CallError::DeniedByPolicy(_)
+                    | CallError::Refused(twinkeep_core::outcome::Refusal::Policy(
+                        PolicyRefusal::OwnGain | PolicyRefusal::SecondInstance(_)
+                    ))
+                    | CallError::OutsideVpc { .. }
+                    | CallError::InstanceEndpoint
+            )
+        );
+        // A list can succeed without an entry to authorize.
+        let is_allowed = error.is_none() || (self.is_authorized() && !denied);
+        if is_allowed { Decision::Allow } else { Decision::Deny }
+    }
+
+    /// Counts a refusal in the trails that have had their share of records, and returns the records
+    /// for the other trails.
+    fn uncounted(&self, refusals: &Refusals, (call, reached): Copies) -> Option<Copies> {
+        let others = reached.into_iter().filter(|(instance, _)| *instance != call.instance);
+        let mut all: Vec<_> = others
+            .map(|(instance, resources)| Call { instance, resources, ..call.clone() })
+            .collect();
+        all.push(call);
+        refusals.count(&mut all, self.inner.lock().attribution.as_deref());
+        Some((all.pop()?, all.into_iter().map(|call| (call.instance, call.resources)).collect()))
+    }
+
     fn lost(&self, error: &AppendError) {
         tracing::error!(
             request = %self.request, operation = self.method.name, error = error as &dyn Error,
@@ -353,10 +416,13 @@ impl PendingRecord {
         decision: Decision,
         output_bytes: usize,
         now: Duration,
-    ) -> (Call, Vec<(InstanceId, Resources)>) {
+    ) -> Copies {
         let mut inner = self.inner.lock();
         let mut fields = std::mem::take(&mut inner.fields);
         fields.resources.append(&mut fields.change);
+        if decision == Decision::Deny && inner.attribution.is_none() {
+            inner.waiting_trails.iter().for_each(|id| fields.add_trail(*id));
+        }
         let copy = |instance: &InstanceId| {
             (*instance, Resources::new(fields.shown_in(*instance, decision)))
         };
@@ -373,7 +439,7 @@ impl PendingRecord {
             principal: inner.principal.clone(),
             source: self.peer.remote,
             surface: self.surface,
-            operation: Text::new(self.method.name),
+            operation: Text::new(inner.operation.unwrap_or(self.method.name)),
             resources: Resources::new(fields.resources),
             algorithm: fields.algorithm.map(|algorithm| Text::new(algorithm.as_str())),
             context: fields.context,
@@ -393,11 +459,7 @@ impl PendingRecord {
 
 /// Queues a call's record, and a copy under each other instance that it reached: each instance's
 /// trail must show the call.
-fn append(
-    permit: Permit,
-    (call, reached): (Call, Vec<(InstanceId, Resources)>),
-    now: Duration,
-) -> Result<Ticket, AppendError> {
+fn append(permit: Permit, (call, reached): Copies, now: Duration) -> Result<Ticket, AppendError> {
     for (instance, resources) in
         reached.into_iter().filter(|(instance, _)| *instance != call.instance)
     {

@@ -181,18 +181,28 @@ impl Authenticated {
     }
 }
 
+/// Returns the record of a token whose secret is right. It may be revoked or have expired.
+pub(super) fn stored_token(
+    bearer: &Presented,
+    id: CredentialId,
+    records: &Records,
+) -> Result<Option<Cached<Credential>>, Fault> {
+    Ok(records.token(id)?.filter(|token| {
+        let details = token.details.as_ref();
+        details.is_some_and(|details| {
+            verify_slices_are_equal(&details.sha256.0, &bearer.sha256).is_ok()
+        })
+    }))
+}
+
 fn token(
     bearer: &Presented,
     id: CredentialId,
     records: &Records,
     now_ms: UnixMs,
 ) -> Result<Authenticated, CallError> {
-    let token = records.token(id)?.ok_or(UNKNOWN_TOKEN)?;
-    let details = token
-        .details
-        .as_ref()
-        .filter(|details| verify_slices_are_equal(&details.sha256.0, &bearer.sha256).is_ok())
-        .ok_or(UNKNOWN_TOKEN)?;
+    let token = stored_token(bearer, id, records)?.ok_or(UNKNOWN_TOKEN)?;
+    let details = token.details.as_ref().ok_or(UNKNOWN_TOKEN)?;
     if token.revoked_ms.is_some() {
         return Err(Unauthenticated::Revoked(id).into());
     }

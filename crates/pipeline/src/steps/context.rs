@@ -8,6 +8,7 @@ use twinkeep_audit::call::Surface;
 
 use super::deadline;
 use super::principal::Peer;
+use super::request_audit::RequestAudit;
 use crate::limits::TRACE_BYTES_MAX;
 
 /// The protocol that carried a call.
@@ -56,6 +57,8 @@ pub struct RequestContext {
     pub(super) details: Vec<(&'static str, String)>,
     pub(super) encrypt_mode: EncryptMode,
     pub(super) may_shed: bool,
+    pub(super) tries_earlier_versions: bool,
+    pub(super) request_audit: Option<Arc<RequestAudit>>,
 }
 
 impl RequestContext {
@@ -76,6 +79,8 @@ impl RequestContext {
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
             may_shed: false,
+            tries_earlier_versions: false,
+            request_audit: None,
         }
     }
 
@@ -89,6 +94,18 @@ impl RequestContext {
     #[must_use]
     pub fn with_encrypt_mode(self, encrypt_mode: EncryptMode) -> Self {
         Self { encrypt_mode, ..self }
+    }
+
+    /// Says whether Verify and VerifyMac also try earlier key versions if the request names none.
+    #[must_use]
+    pub fn with_earlier_versions(self, tries_earlier_versions: bool) -> Self {
+        Self { tries_earlier_versions, ..self }
+    }
+
+    /// Names the request that the call is part of.
+    #[must_use]
+    pub fn with_request_audit(self, request_audit: Option<Arc<RequestAudit>>) -> Self {
+        Self { request_audit, ..self }
     }
 
     /// Says whether the caller allows the node to shed the call.

@@ -24,14 +24,12 @@ use super::call::AdmittedCall;
 use super::context::RequestContext;
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
-use super::names::annotate_refused;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
 use super::permits::{CallerPermits, Permit};
 use super::principal::{Peer, Principal};
 use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
 use super::session::Session;
-use super::shed::Cause;
 use super::trace;
 use crate::error::failure::{self, Failure};
 use crate::error::{CallError, Invalid, Unauthenticated};
@@ -75,16 +73,16 @@ pub type Responses<T> = BoxStream<'static, Result<T, Failure>>;
 
 /// The single entry point of all calls. Shared by all services of a node.
 pub struct Gate {
-    cluster: ClusterId,
+    pub(super) cluster: ClusterId,
     control: Arc<dyn ControlPlane>,
-    caches: Arc<Caches>,
+    pub(super) caches: Arc<Caches>,
     audit: Arc<Log>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
     call_permits: CallerPermits,
     /// Of streams of calls.
     stream_permits: CallerPermits,
-    requests: RequestIds,
-    refusals: Refusals,
+    pub(super) requests: RequestIds,
+    pub(super) refusals: Refusals,
     meter: Meter,
 }
 
@@ -148,6 +146,7 @@ impl Gate {
             Ok(call) => {
                 let permit = self.stream_permits.take(&call.caller.name);
                 let error = permit.as_ref().err();
+                self.attribute(&call, error);
                 if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await
                 {
                     return Err(self.status(&call.audit_record, &unrecorded));
@@ -190,15 +189,20 @@ impl Gate {
             Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
         };
         if let Err(error) = check_batch(&items) {
+            self.attribute(&call, Some(&error));
             return Err(self.refuse(&call.audit_record, error).await);
         }
         let shared = Arc::new(BatchState::new(items.len()));
         // Each item leaves a record of its own; the batch as a whole leaves none beside them.
         call.audit_record.hand_over_to_items(items.len());
-        let calls = items
-            .iter()
-            .enumerate()
-            .map(|(at, item)| self.item::<O, H>(handler, call.item(Arc::clone(&shared), at), item));
+        let calls = items.iter().enumerate().map(|(at, item)| {
+            let call = call.item(Arc::clone(&shared), at);
+            // Once is enough, because the items share their request id.
+            if at == 0 {
+                call.audit_record.annotate(|fields| call.authenticated.annotate(fields));
+            }
+            self.item::<O, H>(handler, call, item)
+        });
         let mut results = batch::run_all(calls).await;
         // A batch is shed as a whole, so that clients never have to merge results.
         let mut errors = results.iter().filter_map(|result| result.as_ref().err());
@@ -258,6 +262,7 @@ impl Gate {
         let id = call.audit_record.request;
         let opened = handler.open(&call, &message).await;
         let error = opened.as_ref().err();
+        self.attribute(&call, error);
         if let Err(unrecorded) = call.audit_record.complete(&self.refusals, error, 0).await {
             return Err(self.status(&call.audit_record, &unrecorded));
         }
@@ -319,12 +324,7 @@ impl Gate {
         let CheckedCaller { authenticated, caller, permit, state_index } = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
-                // An overloaded or slow node refuses without reading its state.
-                if !matches!(error, CallError::Overloaded | CallError::Busy)
-                    && Cause::of(&error).is_none()
-                {
-                    self.annotate_instance(operation, &audit_record);
-                }
+                self.attribute_failure(&audit_record, &error, true);
                 return Err((audit_record, error));
             }
         };
@@ -347,16 +347,6 @@ impl Gate {
             observed: AtomicU64::new(0),
             batch: None,
         })
-    }
-
-    /// Records the instance of the key or secret that a refused call names.
-    fn annotate_instance(&self, operation: &OperationSpec, audit_record: &PendingRecord) {
-        let records = &self.caches.records;
-        let caller = audit_record.caller().and_then(|name| records.caller(&name).ok());
-        let asked = (caller.as_deref(), operation.permission);
-        // If the store fails, the record has only what the request names.
-        audit_record
-            .annotate(|fields| drop(annotate_refused(fields, records, &audit_record.peer, asked)));
     }
 
     async fn check_caller(
@@ -392,6 +382,7 @@ impl Gate {
             !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
         let permit = is_counted.then(|| self.call_permits.take(name)).transpose()?;
         if min_state_index > self.control.applied_index() {
+            self.place_waiting(audit_record, name);
             let applied = self.control.wait_applied(min_state_index, deadline);
             audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
         }
@@ -452,8 +443,12 @@ impl Gate {
         result: Result<T, CallError>,
     ) -> Result<T, CallError> {
         let output_bytes = result.as_ref().map_or(0, |response| response.output_bytes());
-        if let Ok(response) = &result {
-            call.audit_record.annotate(|fields| response.annotate(fields));
+        match &result {
+            Ok(response) => call.audit_record.annotate(|fields| {
+                response.annotate(fields);
+                self.place_allowed(&call.audit_record, &call.caller, fields);
+            }),
+            Err(error) => self.attribute(call, Some(error)),
         }
         call.audit_record.complete(&self.refusals, result.as_ref().err(), output_bytes).await?;
         let mut response = result?;
@@ -556,7 +551,7 @@ fn check_batch<R: prost::Message>(items: &[R]) -> Result<(), CallError> {
 }
 
 /// Gives each request an id: eight random bytes of the process, then a counter.
-struct RequestIds {
+pub(super) struct RequestIds {
     process: u64,
     next: AtomicU64,
 }
@@ -571,7 +566,7 @@ impl Default for RequestIds {
 }
 
 impl RequestIds {
-    fn next(&self) -> RequestId {
+    pub(super) fn next(&self) -> RequestId {
         let count = self.next.fetch_add(1, Ordering::Relaxed);
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.process.to_be_bytes());

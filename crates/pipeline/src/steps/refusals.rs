@@ -1,23 +1,28 @@
-//! Records floods of cheap refusals as counts, so that a caller without a certificate cannot push
-//! other records out of the log.
+//! Records floods of cheap refusals as counts, so that they cannot push other records out of the
+//! log.
+//!
+//! Unknown senders share one budget. Each known credential has its own in each trail that its owner
+//! has access to, so that nobody else's flood hides it.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twinkeep_audit::call::{Decision, Principal, PrincipalKind, Resources};
+use twinkeep_audit::call::{Decision, Resources};
 use twinkeep_audit::{Call, Log, Text};
 use twinkeep_core::id::InstanceId;
 use twinkeep_proto::v1::ErrorReason as R;
 
+use super::holder::{Evidence, Holder};
+use super::trails::Attribution;
+
 /// How often counts are written.
 pub const WINDOW: Duration = Duration::from_secs(10);
-/// Refusals in one window that get a record of their own, for unknown and for known callers each.
-const RECORDED_MAX: u32 = 100;
 /// With this many counts in a window, further ones leave out address and operation.
 const DETAILED_MAX: usize = 32;
-/// With this many, they leave out instance and caller too.
+/// With this many, further counts of JWTs leave out caller and credential too. The number of other
+/// credentials is limited.
 const COUNTS_MAX: usize = 1024;
 
 /// Tells whether refusals for a reason may be counted. A denied permission always has its own
@@ -35,78 +40,151 @@ pub(super) const fn is_countable(reason: R) -> bool {
     )
 }
 
-/// Instance, caller, address, operation and outcome.
-type Key = (InstanceId, String, Option<IpAddr>, String, String);
+/// A caller, its public key's digest, and the resources that name its credential.
+type Sender = (String, Option<[u8; 32]>, Vec<String>);
+/// Sender, address, operation and outcome.
+type Key = (Sender, Option<IpAddr>, String, String);
+
+fn sender(call: &Call, holder: Option<&Holder>) -> Sender {
+    holder.map_or_else(Sender::default, |holder| {
+        let credential = holder.credential.iter().map(ToString::to_string).collect();
+        (holder.name.to_string(), call.principal.credential, credential)
+    })
+}
+
+/// The refusals that share a window.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Group {
+    /// Unknown senders, and callers in another tenant's trail. They can name any number of
+    /// instances, so their counts belong to none.
+    Strangers,
+    Verified(InstanceId),
+    /// Requests that only name a credential, as anybody can who knows its id.
+    Unverified(InstanceId),
+}
+
+impl Group {
+    /// Returns how many refusals of one window get their own record: of one credential, and of all.
+    const fn recorded_max(self) -> (u32, u32) {
+        match self {
+            Self::Strangers => (100, 100),
+            Self::Verified(_) => (100, 1000),
+            Self::Unverified(_) => (50, 100),
+        }
+    }
+}
 
 #[derive(Default)]
 struct Window {
     recorded: u32,
+    recorded_by: HashMap<Sender, u32>,
     counts: HashMap<Key, Call>,
 }
 
-/// The current window of unknown callers, and that of known ones.
-#[derive(Default)]
-pub(crate) struct Refusals([Mutex<Window>; 2]);
-
-impl Refusals {
-    /// Counts a refusal if the window has had its share of records. `false` if it needs its own
-    /// record.
-    pub(super) fn count(&self, call: &Call) -> bool {
-        let is_known = call.principal.kind != PrincipalKind::Nobody;
-        let mut window = self.0[usize::from(is_known)].lock();
-        if window.recorded < RECORDED_MAX {
-            window.recorded += 1;
+impl Window {
+    /// Takes one record from a sender's budget, if any is left.
+    fn take(&mut self, sender: Sender, group: Group) -> bool {
+        let (max, group_max) = group.recorded_max();
+        if self.recorded >= group_max {
             return false;
         }
-        let counts = &mut window.counts;
+        let own = self.recorded_by.entry(sender).or_default();
+        let has_room = *own < max;
+        *own += u32::from(has_room);
+        self.recorded += u32::from(has_room);
+        has_room
+    }
+
+    fn count(&mut self, call: &Call, mut holder: Option<&Holder>) {
+        let counts = &mut self.counts;
         let mut key: Key = (
-            // An unknown caller can name any number of instances.
-            if is_known { call.instance } else { InstanceId::CLUSTER },
-            call.principal.name.to_string(),
+            sender(call, holder),
             call.source.map(|source| source.ip()),
             call.operation.to_string(),
             call.outcome.to_string(),
         );
         if counts.len() >= DETAILED_MAX && !counts.contains_key(&key) {
-            (key.2, key.3) = (None, String::new());
+            (key.1, key.2) = (None, String::new());
         }
-        if counts.len() >= COUNTS_MAX && !counts.contains_key(&key) {
-            (key.0, key.1) = (InstanceId::CLUSTER, String::new());
+        if counts.len() >= COUNTS_MAX
+            && holder.is_some_and(|holder| holder.is_jwt)
+            && !counts.contains_key(&key)
+        {
+            (key.0, holder) = (Sender::default(), None);
         }
         let summary =
-            counts.entry(key).or_insert_with_key(|(instance, caller, address, operation, _)| {
+            counts.entry(key).or_insert_with_key(|(sender, address, operation, outcome)| {
+                let mut call = call.clone();
+                (call.principal.name, call.principal.credential) =
+                    (Text::new(sender.0.clone()), sender.1);
                 Call {
-                    instance: *instance,
-                    principal: Principal {
-                        kind: call.principal.kind,
-                        name: Text::new(caller.clone()),
-                        credential: None,
-                    },
                     source: address.map(|address| (address, 0).into()),
                     operation: Text::new(operation.clone()),
                     client_trace: None,
-                    resources: Resources::default(),
+                    resources: Resources::new(holder.iter().flat_map(|one| one.credential.clone())),
                     algorithm: None,
                     context: None,
                     input_bytes: 0,
-                    decision: Decision::Deny,
+                    decision: if outcome == "OK" { Decision::Allow } else { Decision::Deny },
                     backend: None,
                     latency_us: 0,
-                    ..call.clone()
+                    ..call
                 }
             });
         summary.count = Some(summary.count.unwrap_or(0) + 1);
-        true
+    }
+}
+
+/// The current windows.
+#[derive(Default)]
+pub(crate) struct Refusals(Mutex<HashMap<Group, Window>>);
+
+impl Refusals {
+    /// Takes the records of one refusal, one for each trail. Counts and removes those that are over
+    /// their budget.
+    pub(super) fn count(&self, records: &mut Vec<Call>, attribution: Option<&Attribution>) {
+        let is_own =
+            |call: &Call| attribution.is_some_and(|known| !known.foreign.contains(&call.instance));
+        let has_own = records.iter().any(is_own);
+        let holder = attribution.map(|known| &known.holder);
+        let mut windows = self.0.lock();
+        records.retain_mut(|call| {
+            if !is_own(call) {
+                if windows
+                    .entry(Group::Strangers)
+                    .or_default()
+                    .take(Sender::default(), Group::Strangers)
+                {
+                    return true;
+                }
+                if has_own {
+                    return false;
+                }
+                call.instance = InstanceId::CLUSTER;
+            }
+            let group = match holder.map(|holder| holder.evidence) {
+                None => Group::Strangers,
+                Some(Evidence::Unverified) => Group::Unverified(call.instance),
+                Some(_) => Group::Verified(call.instance),
+            };
+            let window = windows.entry(group).or_default();
+            let is_recorded = window.take(sender(call, holder), group);
+            if !is_recorded {
+                window.count(call, holder);
+            }
+            is_recorded
+        });
     }
 
-    /// Writes the counts, and starts a new window.
+    /// Writes the counts, and starts new windows.
     pub(crate) fn flush(&self, log: &Log, now_ms: u64) {
-        for window in &self.0 {
-            let counts = std::mem::take(&mut *window.lock()).counts;
-            for (key, summary) in counts {
+        let windows = std::mem::take(&mut *self.0.lock());
+        for (group, window) in windows {
+            for (key, summary) in window.counts {
                 let summary = Call { time_unix_ns: now_ms.saturating_mul(1_000_000), ..summary };
                 if log.append(summary.clone()).is_err() {
-                    let kept = &mut window.lock().counts;
+                    let mut windows = self.0.lock();
+                    let kept = &mut windows.entry(group).or_default().counts;
                     kept.entry(key)
                         .and_modify(|newer| {
                             newer.count = newer.count.zip(summary.count).map(|(a, b)| a + b)
@@ -115,5 +193,37 @@ impl Refusals {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twinkeep_core::id::RequestId;
+
+    use super::*;
+    use crate::steps::Actor;
+
+    #[test]
+    fn flood_of_jwts_is_bounded_and_hides_no_stored_credential() {
+        let (refusals, instance) = (Refusals::default(), InstanceId::from_bytes([1; 16]));
+        let refuse = |name: &str, is_jwt| {
+            let holder = Holder {
+                name: name.parse().unwrap(),
+                credential: Vec::new(),
+                evidence: Evidence::Invalid,
+                is_jwt,
+            };
+            let actor = Actor::cluster(RequestId::from_bytes([0; 16]));
+            let mut records = vec![actor.record_at(0, instance, "Encrypt", "UNAUTHENTICATED")];
+            refusals.count(&mut records, Some(&Attribution { holder, foreign: Vec::new() }));
+            records.len()
+        };
+        let recorded: usize = (0..5000).map(|pod| refuse(&format!("pod-{pod}"), true)).sum();
+        assert_eq!(recorded + refuse("bob", false), 1000);
+        let windows = refusals.0.lock();
+        let Window { counts, recorded_by, .. } = &windows[&Group::Verified(instance)];
+        assert_eq!((recorded_by.len(), counts.len()), (1000, COUNTS_MAX + 2));
+        assert_eq!(counts.values().filter_map(|call| call.count).sum::<u64>(), 4001);
+        assert!(counts.values().any(|call| call.principal.name.as_str() == "bob"));
     }
 }

@@ -14,6 +14,7 @@ use super::gate::{Gate, Handle};
 use super::operation::{Declared, Operation};
 use super::permits::Permit;
 use super::principal::Peer;
+use super::request_audit::RequestAudit;
 use super::trace;
 use crate::error::{Unauthenticated, failure};
 
@@ -63,6 +64,12 @@ impl Session {
         let calling = self.gate.call::<O, H>(O::SPEC, handler, context, message).instrument(span);
         let failed = |id, error| failure::call_error(&error, id, O::SPEC.method);
         calling.map(move |(id, result)| (id, result.map_err(|error| failed(id, error))))
+    }
+
+    /// Records a message that does not become a call.
+    pub fn audit_refusal(&self, code: tonic::Code) {
+        let request = RequestAudit::of_peer(FrontEnd::GrpcStream, Arc::clone(&self.peer), None);
+        self.gate.audit_request_now(&request, Some(code));
     }
 
     /// Tells the audit log whether more calls of this stream follow immediately, so that they can

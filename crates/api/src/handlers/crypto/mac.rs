@@ -8,6 +8,7 @@ use twinkeep_pipeline::parse::{checksum, field};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
+use super::version::Candidates;
 use super::{Crypto, KeyRequest, Version};
 
 impl Handle<op::GenerateMac> for Crypto {
@@ -56,29 +57,38 @@ impl Handle<op::VerifyMac> for Crypto {
         let verified = checksum::verify("message", &request.message, request.message_crc32c)?;
         let verified_mac = checksum::verify("mac", &request.mac, request.mac_crc32c)?;
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
-        let key_request = KeyRequest {
-            usage: KeyUsage::GenerateVerifyMac,
-            version: Version::named(&request.key_version_id, request.key_version)?,
-            algorithm: request.algorithm,
-            work: Work::Private,
-        };
-        let ready = self.ready(&key, key_request).await?;
-        let (handle, algorithm) = (ready.handle(), ready.algorithm);
-        let (message, mac) = (&request.message, &request.mac);
-        let verdict = match &ready.transit {
-            Some(transit) => transit.verify_mac(algorithm, message, mac)?,
-            None => ready.backend.verify_mac(ready.call, handle, algorithm, message, mac).await?,
-        };
-        Ok(v1::VerifyMacResponse {
-            valid: verdict.is_valid(),
-            key_id: ready.key_id(),
-            key_version_id: ready.version_id(),
-            algorithm: ready.algorithm.to_wire(),
-            verified_message_crc32c: verified,
-            verified_mac_crc32c: verified_mac,
-            state_age_ms: 0,
-            state_index: 0,
-        })
+        let version = Version::named(&request.key_version_id, request.key_version)?;
+        let mut candidates = Candidates::new(call, version);
+        loop {
+            let key_request = KeyRequest {
+                usage: KeyUsage::GenerateVerifyMac,
+                version: candidates.version,
+                algorithm: request.algorithm,
+                work: Work::Private,
+            };
+            let ready = self.ready(&key, key_request).await?;
+            let (handle, algorithm) = (ready.handle(), ready.algorithm);
+            let (message, mac) = (&request.message, &request.mac);
+            let verdict = match &ready.transit {
+                Some(transit) => transit.verify_mac(algorithm, message, mac)?,
+                None => {
+                    ready.backend.verify_mac(ready.call, handle, algorithm, message, mac).await?
+                }
+            };
+            let valid = verdict.is_valid();
+            let concluded = candidates.conclude(call, key.resource(), &ready.version, valid)?;
+            let Some(version_id) = concluded else { continue };
+            return Ok(v1::VerifyMacResponse {
+                valid,
+                key_id: ready.key_id(),
+                key_version_id: version_id.to_string(),
+                algorithm: ready.algorithm.to_wire(),
+                verified_message_crc32c: verified,
+                verified_mac_crc32c: verified_mac,
+                state_age_ms: 0,
+                state_index: 0,
+            });
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use twinkeep_pipeline::parse::{checksum, field};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
+use super::version::Candidates;
 use super::{Crypto, KeyRequest, PreparedKey, Version};
 
 impl Handle<op::Sign> for Crypto {
@@ -69,34 +70,43 @@ impl Handle<op::Verify> for Crypto {
         let verified_signature =
             checksum::verify("signature", &request.signature, request.signature_crc32c)?;
         let key = call.on_key(field::key("key_id", &request.key_id)?)?;
-        let key_request = KeyRequest {
-            usage: KeyUsage::SignVerify,
-            version: Version::named(&request.key_version_id, request.key_version)?,
-            algorithm: request.algorithm,
-            work: Work::Light,
-        };
-        let ready = self.ready(&key, key_request).await?;
-        let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
-        let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
-        let salt = salt(&ready, request.pss_salt_length)?;
-        let signature = &request.signature;
-        let verdict = match ready.transit {
-            Some(_) => {
-                transit::verify(backend, ready.call, handle, algorithm, message, salt, signature)
+        let version = Version::named(&request.key_version_id, request.key_version)?;
+        let mut candidates = Candidates::new(call, version);
+        loop {
+            let key_request = KeyRequest {
+                usage: KeyUsage::SignVerify,
+                version: candidates.version,
+                algorithm: request.algorithm,
+                work: Work::Light,
+            };
+            let ready = self.ready(&key, key_request).await?;
+            let ready = ready.select(KeyUsage::SignVerify, &request.derivation_context)?;
+            let (backend, handle, algorithm) = (&**ready.backend, ready.handle(), ready.algorithm);
+            let salt = salt(&ready, request.pss_salt_length)?;
+            let signature = &request.signature;
+            let verdict = match ready.transit {
+                Some(_) => {
+                    transit::verify(
+                        backend, ready.call, handle, algorithm, message, salt, signature,
+                    )
                     .await?
-            }
-            None => backend.verify(ready.call, handle, algorithm, message, signature).await?,
-        };
-        Ok(v1::VerifyResponse {
-            valid: verdict.is_valid(),
-            key_id: ready.key_id(),
-            key_version_id: ready.version_id(),
-            algorithm: ready.algorithm.to_wire(),
-            verified_message_crc32c: verified,
-            verified_signature_crc32c: verified_signature,
-            state_age_ms: 0,
-            state_index: 0,
-        })
+                }
+                None => backend.verify(ready.call, handle, algorithm, message, signature).await?,
+            };
+            let valid = verdict.is_valid();
+            let concluded = candidates.conclude(call, key.resource(), &ready.version, valid)?;
+            let Some(version_id) = concluded else { continue };
+            return Ok(v1::VerifyResponse {
+                valid,
+                key_id: ready.key_id(),
+                key_version_id: version_id.to_string(),
+                algorithm: ready.algorithm.to_wire(),
+                verified_message_crc32c: verified,
+                verified_signature_crc32c: verified_signature,
+                state_age_ms: 0,
+                state_index: 0,
+            });
+        }
     }
 }
 

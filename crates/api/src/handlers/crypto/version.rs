@@ -8,7 +8,8 @@ use twinkeep_core::record::{
 use twinkeep_core::recovery::{may_be_lost, reserved_key_versions};
 use twinkeep_pipeline::AdmittedCall;
 use twinkeep_pipeline::error::{CallError, Invalid};
-use twinkeep_pipeline::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
+use twinkeep_pipeline::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX, VERIFY_VERSIONS_MAX};
+use twinkeep_pipeline::message::AuditFields;
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::state::records::Cached;
@@ -48,6 +49,63 @@ impl<'a> Version<'a> {
             }
         }
     }
+}
+
+/// The versions that a verification tries: the requested one, and then earlier ones if the request
+/// names none and its front end asks for that.
+pub(super) struct Candidates<'a> {
+    pub(super) version: Version<'a>,
+    left: usize,
+    first: Option<KeyVersionId>,
+}
+
+impl<'a> Candidates<'a> {
+    pub(super) fn new(call: &AdmittedCall, version: Version<'a>) -> Self {
+        let is_open =
+            call.audit_record().tries_earlier_versions && matches!(version, Version::Id(""));
+        Self { version, left: if is_open { VERIFY_VERSIONS_MAX - 1 } else { 0 }, first: None }
+    }
+
+    /// Takes the result for a version. Returns the version for the response, or `None` if there is
+    /// another to try.
+    pub(super) fn conclude(
+        &mut self,
+        call: &AdmittedCall,
+        key: &KeyRecord,
+        tried: &KeyVersionRecord,
+        is_valid: bool,
+    ) -> Result<Option<KeyVersionId>, CallError> {
+        if is_valid {
+            return Ok(Some(tried.id));
+        }
+        let first = *self.first.get_or_insert(tried.id);
+        let earlier = if self.left > 0 { earlier(call, key, tried.number)? } else { None };
+        if earlier.is_some() || first != tried.id {
+            call.audit_record().annotate(AuditFields::forget_versions);
+        }
+        let Some(earlier) = earlier else { return Ok(Some(first)) };
+        (self.version, self.left) = (Version::Number(earlier), self.left - 1);
+        Ok(None)
+    }
+}
+
+/// Returns the next older version that may verify. Other signing and MAC keys than transit keys
+/// have only one version.
+fn earlier(
+    call: &AdmittedCall,
+    key: &KeyRecord,
+    number: KeyVersionNumber,
+) -> Result<Option<KeyVersionNumber>, CallError> {
+    let oldest =
+        key.lifecycle.transit.map_or(number, |transit| transit.min_decryption.max(transit.first));
+    let before = KeyVersionNumber::new(number.get() - 1).ok().filter(|before| *before >= oldest);
+    let Some(before) = before else { return Ok(None) };
+    if call.records().version(key, before)?.is_some() {
+        return Ok(Some(before));
+    }
+    // The first rotation after a restore skips numbers.
+    let numbers = call.records().versions(key.id)?.into_iter().map(|version| version.number);
+    Ok(numbers.filter(|one| (oldest..number).contains(one)).max())
 }
 
 impl Crypto {

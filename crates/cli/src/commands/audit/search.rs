@@ -67,7 +67,7 @@ fn operation(text: &str) -> Result<String, &'static str> {
         ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion ExposedKeyRotation RetireRoot \
         SecretRotation SecretLoginCheck \
         ExpireKeyMaterial ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
-        ClusterRestored BackupChainStarted BackupLogDeletion";
+        ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =
         twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));
@@ -80,7 +80,8 @@ fn operation(text: &str) -> Result<String, &'static str> {
 /// A mistyped outcome would find nothing, which reads as if nothing had happened.
 fn outcome(text: &str) -> Result<String, String> {
     const OUTCOMES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS PERMISSION_DENIED \
-        RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED UNANSWERED ATTEMPTED";
+        RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL \
+        UNAVAILABLE DATA_LOSS UNAUTHENTICATED UNANSWERED ATTEMPTED";
     let bare = |name: &str| name.trim().replace(['-', '_'], "");
     let found = OUTCOMES.split(' ').find(|name| bare(name).eq_ignore_ascii_case(&bare(text)));
     found
@@ -275,7 +276,7 @@ fn table_row(Group { record, duplicates }: &Group) -> String {
         [record].into_iter().chain(duplicates).map(|record| record.node_id.to_string()).collect();
     let caller = if record.caller.is_empty() { "(unknown)" } else { &record.caller };
     let resources = if record.count > 0 {
-        format!("({} calls)", record.count)
+        [&[format!("({} calls)", record.count)], &record.resources[..]].concat().join(" ")
     } else {
         record.resources.join(" ")
     };

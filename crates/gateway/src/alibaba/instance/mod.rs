@@ -30,7 +30,8 @@ use self::calls::{Api, Call};
 use self::error::{Code, Error};
 use self::protocol::{API_NAME, PROTOBUF, header};
 use self::signature::Claim;
-use crate::client::peer_as;
+use crate::audit;
+use crate::client::{peer_as, rpc_named, signer_as};
 use crate::http::{BodyError, check_repeated_headers, read_body};
 use crate::limits::IDLE_TIMEOUT;
 
@@ -48,7 +49,15 @@ pub(crate) fn is_call(headers: &HeaderMap) -> bool {
 /// Responds to a request. Every error has a protobuf body, because the SDKs cannot read any other.
 pub(crate) async fn serve(operations: &Operations, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    call(operations, &head, body).await.unwrap_or_else(Error::into_response)
+    call(operations, &head, body).await.unwrap_or_else(|error| {
+        audit::note(&head, |notes| {
+            let name = header(&head.headers, API_NAME);
+            let rpc = Api::named(name).and_then(|_| rpc_named(name.trim_start_matches("Advance")));
+            notes.operation = rpc.map(|rpc| rpc.method.name);
+            notes.is_unsupported = rpc.is_none();
+        });
+        error.into_response()
+    })
 }
 
 /// Runs the parsers on arbitrary bytes, for fuzzing: as header lines, as a Decrypt request, and as
@@ -73,6 +82,9 @@ async fn call(operations: &Operations, head: &Parts, body: Body) -> Result<Respo
         .map_err(|problem| Code::InvalidParam.because(problem))?;
     let signer = Claim::of(&head.headers, operations.directory().unix_ms())
         .and_then(|claim| claim.verify(operations));
+    if let Ok(principal) = &signer {
+        signer_as(principal.clone(), head);
+    }
     let body = match signer {
         Ok(_) => read(body, BODY_BYTES_MAX).await?,
         Err(_) => read(body, UNSIGNED_BODY_BYTES_MAX).await.unwrap_or_default(),

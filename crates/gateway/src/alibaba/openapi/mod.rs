@@ -36,7 +36,8 @@ use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
 use self::signature::Claim;
-use crate::client::peer_as;
+use crate::audit;
+use crate::client::signer_as;
 use crate::http::{BodyError, check_repeated_headers, json_response};
 use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
 use crate::signed_body::BodyReader;
@@ -92,7 +93,13 @@ impl OpenApi {
         };
         // In its own task, so that a disconnect cannot stop an action between two RPCs.
         let operations = Arc::clone(operations);
-        let task = tokio::spawn(async move { self.reply(&operations, &head, &body).await });
+        let task = tokio::spawn(async move {
+            let reply = self.reply(&operations, &head, &body).await;
+            if reply.as_ref().is_err_and(|error| error.request.is_none()) {
+                note_refusal(&head, &body);
+            }
+            reply
+        });
         match task.await.unwrap_or_else(|_| Err(Code::INTERNAL.with("the service failed"))) {
             Ok(reply) => json_response(
                 StatusCode::OK,
@@ -114,16 +121,20 @@ impl OpenApi {
         check_repeated_headers(&head.headers, &["authorization", "x-acs-"])
             .map_err(|problem| Code::INVALID.with(problem))?;
         let params = Params::parse(head.uri.query().unwrap_or_default(), body)?;
-        let action = table::find(signature::common(head, &params, "x-acs-action", "Action")?)?;
         let verified =
             Claim::of(head, &params, body).and_then(|claim| self.authenticate(operations, &claim));
         let principal = verified.clone().unwrap_or_else(|(_, why)| Principal::Rejected(why));
-        let mut session = Session::new(operations, &self.cursors, peer_as(principal, head), action);
+        let peer = signer_as(principal, head);
+        let action = table::find(signature::common(head, &params, "x-acs-action", "Action")?)?;
+        let mut session = Session::new(operations, &self.cursors, peer, action);
         session.client = session.client.with_report(&head.extensions);
         match verified {
             Ok(_) => {}
             Err((Code::UNAVAILABLE, why)) => return Err(Code::UNAVAILABLE.with(why)),
-            Err(refusal) => return Err(session.refuse(refusal).await),
+            Err(refusal) => {
+                note_refusal(head, body);
+                return Err(session.refuse(refusal).await);
+            }
         }
         if let Some(connection) = head.extensions.get::<ConnectInfo>() {
             connection.keep_for(KEEP_SIGNED_CONNECTION);
@@ -182,4 +193,22 @@ impl OpenApi {
             Some(_) => Err(UNKNOWN),
         }
     }
+}
+
+/// Describes a request that is refused before its first RPC, for the audit record.
+fn note_refusal(head: &Parts, body: &[u8]) {
+    audit::note(head, |notes| {
+        notes.access_key_id = audit::access_key_param(body);
+        let Ok(params) = Params::parse(head.uri.query().unwrap_or_default(), body) else { return };
+        notes.key = params.key().unwrap_or_default();
+        notes.ciphertext = params.base64("CiphertextBlob").unwrap_or_default();
+        notes.secret = params.secret().unwrap_or_default();
+        let Ok(name) = signature::common(head, &params, "x-acs-action", "Action") else { return };
+        let action = table::find(name).ok();
+        let refused = UNSUPPORTED.iter().map(|(known, _)| *known).find(|known| *known == name);
+        let name = action.map(|action| action.name).or(refused);
+        notes.action = Some(("alibaba-action", name.unwrap_or("unknown")));
+        notes.operation = action.map(|action| action.rpcs[0]);
+        notes.is_unsupported = action.is_none();
+    });
 }

@@ -52,11 +52,12 @@ impl<'a> Session<'a> {
     pub(super) fn new(
         operations: &'a Operations,
         cursors: &'a Cursors,
-        peer: Peer,
+        peer: Arc<Peer>,
         action: &'static Action,
     ) -> Self {
         Self {
-            client: LocalClient::new(operations, Arc::new(peer))
+            client: LocalClient::new(operations, peer)
+                .with_earlier_versions()
                 .with_details([("alibaba-action", action.name.to_owned())]),
             cursors,
             action,

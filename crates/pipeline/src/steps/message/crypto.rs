@@ -2,8 +2,11 @@
 
 use super::{product, request};
 
+const DERIVATION: &str = "derivation-sha256";
+
 request!(EncryptRequest, |m, a| {
     a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.context(&m.encryption_context, &m.aad);
     a.algorithm(m.algorithm);
     a.input_bytes = m.plaintext.len();
@@ -12,6 +15,7 @@ product!(EncryptResponse, |m| m.ciphertext.len());
 
 request!(DecryptRequest, |m, a| {
     a.key_of(&m.key_id, &m.ciphertext);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.context(&m.encryption_context, &m.aad);
     a.algorithm(m.algorithm);
     a.input_bytes = m.ciphertext.len();
@@ -22,6 +26,8 @@ product!(DecryptResponse, |m| m.plaintext.len());
 request!(ReEncryptRequest, |m, a| {
     a.key_of(&m.source_key_id, &m.ciphertext);
     a.key(&m.destination_key_id);
+    a.derivation(DERIVATION, &m.source_derivation_context);
+    a.derivation("destination-derivation-sha256", &m.destination_derivation_context);
     a.context(&m.source_encryption_context, &m.source_aad);
     a.algorithm(m.source_algorithm);
     a.input_bytes = m.ciphertext.len();
@@ -30,18 +36,21 @@ product!(ReEncryptResponse, |m| m.ciphertext.len());
 
 request!(GenerateDataKeyRequest, |m, a| {
     a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.context(&m.encryption_context, &m.aad);
 });
 product!(GenerateDataKeyResponse, |m| m.plaintext.len() + m.ciphertext.len());
 
 request!(GenerateDataKeyWithoutPlaintextRequest, |m, a| {
     a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.context(&m.encryption_context, &m.aad);
 });
 product!(GenerateDataKeyWithoutPlaintextResponse, |m| m.ciphertext.len());
 
 request!(SignRequest, |m, a| {
     a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.algorithm(m.algorithm);
     a.input_bytes = m.message.len();
 });
@@ -49,6 +58,7 @@ product!(SignResponse, |m| m.signature.len());
 
 request!(VerifyRequest, |m, a| {
     a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
     a.algorithm(m.algorithm);
     a.input_bytes = m.message.len() + m.signature.len();
 });
@@ -68,7 +78,10 @@ request!(VerifyMacRequest, |m, a| {
 });
 product!(VerifyMacResponse);
 
-request!(GetPublicKeyRequest, |m, a| a.key(&m.key_id));
+request!(GetPublicKeyRequest, |m, a| {
+    a.key(&m.key_id);
+    a.derivation(DERIVATION, &m.derivation_context);
+});
 product!(GetPublicKeyResponse, |m| m.public_key_der.len());
 
 request!(GenerateRandomRequest, |_m, _a| ());

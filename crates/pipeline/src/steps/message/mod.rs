@@ -137,6 +137,18 @@ impl AuditFields {
         }
     }
 
+    /// Returns the instances whose trails show the record.
+    pub(super) fn trails(&self) -> impl Iterator<Item = InstanceId> {
+        self.instance.into_iter().chain(self.reached.iter().copied())
+    }
+
+    /// Shows the record in the trail of one more instance.
+    pub(super) fn add_trail(&mut self, id: InstanceId) {
+        if *self.instance.get_or_insert(id) != id && !self.reached.contains(&id) {
+            self.reached.push(id);
+        }
+    }
+
     /// Adds the key that an alias resolved to.
     pub(super) fn resolved_key(&mut self, instance: InstanceId, key: KeyId) {
         if !self
@@ -216,8 +228,18 @@ impl AuditFields {
         }
     }
 
+    /// Adds a derivation context by its digest, like associated data: it can be any bytes.
+    fn derivation(&mut self, kind: &'static str, context: &[u8]) {
+        if !context.is_empty() {
+            let digest = super::bearer::sha256(context);
+            let digits = digest.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+            let hex = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
+            self.truncated_detail(kind, hex.collect());
+        }
+    }
+
     /// Names the key of a ciphertext: the one given, or else the one in its header.
-    fn key_of(&mut self, id: &str, ciphertext: &[u8]) {
+    pub(super) fn key_of(&mut self, id: &str, ciphertext: &[u8]) {
         match Header::parse(ciphertext) {
             Ok(header) if id.is_empty() => {
                 self.resources.push(Resource::Key { id: header.key(), version: None })
@@ -232,6 +254,15 @@ impl AuditFields {
             Resource::Key { id, .. } => Some(*id),
             _ => None,
         })
+    }
+
+    /// Removes the versions that were noted, before the call tries another.
+    pub fn forget_versions(&mut self) {
+        for resource in &mut self.resources {
+            if let Resource::Key { version, .. } = resource {
+                *version = None;
+            }
+        }
     }
 
     /// Notes which version of a key is used. A key that is named twice, as in ReEncrypt, gets its

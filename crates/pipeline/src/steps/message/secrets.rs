@@ -17,7 +17,7 @@ impl AuditFields {
         }
     }
 
-    pub(super) fn secret(&mut self, name: &str, instance: &str) {
+    pub(crate) fn secret(&mut self, name: &str, instance: &str) {
         self.parsed::<SecretName>(SECRET, name);
         self.instance_or_name(instance);
     }

@@ -106,6 +106,7 @@ impl Call<'_> {
         let client = LocalClient::new(self.operations, Arc::clone(&self.peer))
             .with_timeout(Some(CALL_TIMEOUT))
             .with_report(self.extensions)
+            .with_earlier_versions()
             .with_trace(trace)
             .with_details([("instance-api", header(self.headers, API_NAME).to_owned())]);
         Ok(client.call(request).await?)

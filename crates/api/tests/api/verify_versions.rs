@@ -1,0 +1,53 @@
+//! AWS's and Alibaba's clients verify without naming a key version.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use crate::audit_requests::tenant::Tenant;
+use crate::node::base64;
+
+#[tokio::test]
+async fn signatures_and_macs_verify_after_rotations_until_their_version_is_retired() {
+    let app = Tenant::start().await;
+    app.https("POST", "transit/keys/k", r#"{"type": "ecdsa-p256"}"#).await;
+    let mut sign =
+        json!({"KeyId": "alias/k", "Message": "eA==", "SigningAlgorithm": "ECDSA_SHA_256"});
+    let mut mac = json!({"KeyId": "alias/k", "Message": "eA==", "MacAlgorithm": "HMAC_SHA_256"});
+    sign["Signature"] = app.aws("Sign", sign.clone()).await["Signature"].take();
+    mac["Mac"] = app.aws("GenerateMac", mac.clone()).await["Mac"].take();
+    let (signature, tag) = (sign["Signature"].as_str().unwrap(), mac["Mac"].as_str().unwrap());
+    let (key, hash) = (("KeyId", "alias/k"), base64(digest(&SHA256, b"x")));
+    let verdicts = async || {
+        let signed = [key, ("Algorithm", "ECDSA_SHA_256"), ("Digest", &hash), ("Value", signature)];
+        let tagged = [key, ("Algorithm", "HMAC_SHA_256"), ("Message", "eA=="), ("Mac", tag)];
+        [
+            app.aws("Verify", sign.clone()).await["SignatureValid"] == true,
+            app.aws("VerifyMac", mac.clone()).await["MacValid"] == true,
+            app.openapi("AsymmetricVerify", &signed).await["Value"].as_bool().unwrap(),
+            app.openapi("VerifyMac", &tagged).await["Value"].as_bool().unwrap(),
+        ]
+    };
+    for _ in 0..2 {
+        app.node.ok("app", "RotateKey", json!({"keyId": "alias/k"})).await;
+    }
+    assert_eq!(verdicts().await, [true; 4]);
+    let native = json!({"keyId": "alias/k", "message": "eA==", "signature": signature});
+    let native = app.node.ok("app", "Verify", native).await;
+    assert_ne!(native["valid"], true);
+
+    // The record names the version that matched.
+    let mut request = Vec::new();
+    let signature = STANDARD.decode(signature).unwrap();
+    for (field, value) in [(1, &b"alias/k"[..]), (3, &signature), (4, b"ECDSA_SHA_256"), (5, b"x")]
+    {
+        prost::encoding::bytes::encode(field, &value.to_vec(), &mut request);
+    }
+    app.new_records();
+    app.instance_api(&app.add_client_key(), "Verify", &request).await;
+    app.expect("Verify", "OK", &[&format!("{}/1", native["keyId"].as_str().unwrap())]);
+
+    app.https("POST", "transit/keys/k/config", r#"{"min_decryption_version": 2}"#).await;
+    assert_eq!(verdicts().await, [false; 4]);
+}

@@ -1,0 +1,152 @@
+//! Finds the owner of a credential, even if it is revoked or has expired. Only audit records use
+//! the result.
+
+use std::fmt::Display;
+
+use twinkeep_audit::Text;
+use twinkeep_audit::call::{self, PrincipalKind, Resource};
+use twinkeep_core::access_key::AccessKeyId;
+use twinkeep_core::credential::CredentialId;
+use twinkeep_core::name::{CallerName, IssuerName};
+
+use super::authenticate::stored_token;
+use super::bearer::Presented;
+use super::message::AuditFields;
+use super::{Gate, Peer, Principal};
+use crate::error::Unauthenticated;
+use crate::parse::jwt::Claims;
+
+const REVOKED: &str = "revoked-credential";
+
+/// What a request has shown about its credential.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The sender has the credential, which is valid.
+    Valid,
+    /// The sender has the credential, which is revoked or has expired.
+    Invalid,
+    /// The sender knows the credential's id, which is no secret.
+    Unverified,
+}
+
+/// A known credential and its owner.
+pub(super) struct Holder {
+    pub(super) name: CallerName,
+    /// The resources that name the credential.
+    pub(super) credential: Vec<Resource>,
+    pub(super) evidence: Evidence,
+    /// The cluster stores and limits all other credentials, but an issuer can sign any number.
+    pub(super) is_jwt: bool,
+}
+
+impl Holder {
+    fn new(name: &CallerName, is_valid: bool) -> Self {
+        let evidence = if is_valid { Evidence::Valid } else { Evidence::Invalid };
+        Self { name: name.clone(), credential: Vec::new(), evidence, is_jwt: false }
+    }
+
+    fn with(mut self, kind: &'static str, id: impl Display) -> Self {
+        let mut fields = AuditFields::default();
+        fields.detail(kind, id);
+        self.credential.append(&mut fields.resources);
+        self
+    }
+
+    fn revoked_if(self, is_revoked: bool, id: impl Display) -> Self {
+        if is_revoked {
+            Self { evidence: Evidence::Invalid, ..self.with(REVOKED, id) }
+        } else {
+            self
+        }
+    }
+
+    /// Returns the record's principal: `nobody`, with the owner's name, unless the credential is
+    /// valid.
+    pub(super) fn principal(&self, peer: &Peer) -> call::Principal {
+        let kind = if self.evidence == Evidence::Valid {
+            PrincipalKind::Caller
+        } else {
+            PrincipalKind::Nobody
+        };
+        call::Principal { kind, name: Text::shared(self.name.to_shared()), ..peer.principal(None) }
+    }
+
+    /// Names the credential in a record that does not name it yet.
+    pub(super) fn annotate(&self, fields: &mut AuditFields) {
+        let is_missing = |resource: &&Resource| !fields.resources.contains(resource);
+        let missing: Vec<_> = self.credential.iter().filter(is_missing).cloned().collect();
+        fields.resources.extend(missing);
+    }
+}
+
+impl Gate {
+    /// Identifies a peer's credential. `refusal` is the result of its authentication, if that has
+    /// failed. A credential counts as unknown if the store cannot be read.
+    pub(super) fn holder(&self, peer: &Peer, refusal: Option<&Unauthenticated>) -> Option<Holder> {
+        let (records, now_ms) = (&self.caches.records, self.clock.unix_ms());
+        Some(match &peer.principal {
+            Principal::Anonymous | Principal::Rejected(_) => return None,
+            Principal::AccessKey(signed) => {
+                Holder::new(&signed.caller, true).with("access-key", &signed.id)
+            }
+            Principal::ClientKey(signed) => Holder::new(&signed.0.record.access_point, true)
+                .with("client-key", signed.0.record.id),
+            Principal::Certificate(facts) => {
+                let name = peer.caller(self.cluster, facts.not_after_unix).ok()?;
+                let id = CredentialId::Certificate(facts.serial);
+                let is_valid = facts.valid_at(now_ms / 1000)
+                    && records.caller_cas().ok()?.trusts(facts.generation);
+                Holder::new(&name, is_valid).revoked_if(*records.is_revoked(id).ok()?, id)
+            }
+            Principal::Bearer(bearer) => {
+                let Some(id) = bearer.0.id.map(CredentialId::Token) else {
+                    return self.jwt_holder(&bearer.0, refusal);
+                };
+                let token = stored_token(&bearer.0, id, records).ok()??;
+                let details = token.details.as_ref()?;
+                Holder::new(&details.caller, now_ms < details.expires_ms)
+                    .with("token", id)
+                    .revoked_if(token.revoked_ms.is_some(), id)
+            }
+        })
+    }
+
+    fn jwt_holder(&self, bearer: &Presented, refusal: Option<&Unauthenticated>) -> Option<Holder> {
+        let refusal = refusal.or(bearer.refusal.get());
+        // A forged token does not get a second signature check.
+        if refusal.is_some_and(|refusal| *refusal != Unauthenticated::TokenExpired) {
+            return None;
+        }
+        let (all, now_ms) = (self.caches.records.jwt_issuers().ok()??, self.clock.unix_ms());
+        let holder = |issuer: &IssuerName, claims: &Claims| {
+            *bearer.default_instance.lock() = claims.default_instance;
+            let is_valid = refusal.is_none() && now_ms < claims.expires_ms;
+            Holder { is_jwt: true, ..Holder::new(&claims.caller, is_valid) }
+                .with("jwt-issuer", issuer)
+                .with("jwt-subject", &claims.subject)
+        };
+        if let Some(known) = self.caches.jwts.known(&bearer.sha256, &all, now_ms) {
+            return Some(holder(&known.issuer, &known.claims));
+        }
+        let (issuer, claims) = self.caches.jwts.identify(&bearer.text, &all)?;
+        Some(holder(&issuer, &claims))
+    }
+
+    /// Identifies the AccessKey or client key that a request names without an accepted signature.
+    /// Revocation deletes the secret or public key, so a revoked key is always unverified.
+    pub(super) fn claimed_holder(&self, id: &str) -> Option<Holder> {
+        let records = &self.caches.records;
+        let (kind, name, is_revoked) = if let Ok(id) = id.parse::<AccessKeyId>() {
+            let key = records.access_key(&id).ok()??;
+            ("access-key", key.caller.clone(), key.revoked_ms.is_some())
+        } else {
+            let id = id.parse().ok()?;
+            match records.client_key(id).ok()? {
+                Some(key) => ("client-key", key.record.access_point.clone(), false),
+                None => ("client-key", records.former_access_point(id).ok()??, true),
+            }
+        };
+        let holder = Holder::new(&name, false).with(kind, id).revoked_if(is_revoked, id);
+        Some(Holder { evidence: Evidence::Unverified, ..holder.with("signature", "unverified") })
+    }
+}
