@@ -160,6 +160,7 @@ const INVOCATIONS: &[(&str, Invocation)] = &[
     ("ListPolicies", Command("access list-policies")),
     ("ValidatePolicy", Command("access put-policy")),
     ("ExplainAccess", Command("access explain")),
+    ("ListResourceAccess", Command("access who-can")),
     ("ListCredentials", Command("access list-certificates")),
     ("RevokeCertificate", Command("access revoke-certificate")),
     ("RenewCertificate", Command("access renew-certificate")),

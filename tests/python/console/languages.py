@@ -37,6 +37,8 @@ UNLINKED = [
     *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "disable")),
     "access/delete-issuer?name=staff",
     "keys/delete-policy?key=payments/alias/my-key",
+    "keys/callers?key=payments/alias/my-key",
+    "secrets/callers?instance=payments&secret=sample",
     *(
         f"secrets/{page}?instance=payments&secret=sample&version=v1"
         for page in ("view", "restore", "make-current", "delete-policy", "settings")

@@ -55,6 +55,7 @@ def key_is_rotated_tried_and_deleted(cluster, user):
     user.follow("Add policy")
     user.submit("Save policy", {"Template": "encrypt-only", "Callers": "billing"})
     user.sees("billing", user.card("Policy"))
+    user.sees("Statement 1 of this resource's policy", user.card("Who has access"))
     user.inspect("key")
     user.follow("Edit policy")
     user.refused("Save policy", {"Document": "{"}, "Document", "Line 1: ")
@@ -116,6 +117,7 @@ def secret_is_hidden_until_revealed(cluster, user):
     user.submit("Create secret", {"Name": name})
     assert "hunter2" not in user.page.content()
     assert not cluster.audit("--operation", "GetSecretValue")
+    user.sees("GetSecretValue", user.card("Who has access"))
     user.inspect("secret-hidden")
     with user.page.expect_response(lambda response: response.request.method == "POST") as revealed:
         user.press("Reveal value")
@@ -185,6 +187,10 @@ def access_is_granted_checked_and_revoked(cluster, user):
     user.fill({"Instance": "payments"})
     user.submit("Attach policy", {"Caller": "billing", "Policy name": "writer", "Resources": "alias/ord*"})
     assert (verdict("Encrypt"), verdict("Decrypt")) == ("Allowed", "Denied")
+    user.open("keys/callers?key=alias/orders")
+    user.sees("Statement 1 of policy writer", user.row("billing").first)
+    user.sees("Give itself access")
+    user.inspect("key-callers")
 
     jwks = '{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "' + "A" * 43 + '"}]}'
     claims = [{"name": "groups", "pattern": group} for group in ("kms-admins", "staff")]

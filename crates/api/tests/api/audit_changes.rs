@@ -22,6 +22,7 @@ const READS: &[&str] = &[
     "GetRandomPassword",
     "ListPolicies",
     "ExplainAccess",
+    "ListResourceAccess",
     "ValidatePolicy",
     "ListCredentials",
     "ListJwtIssuers",

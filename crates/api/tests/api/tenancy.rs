@@ -69,7 +69,7 @@ fn request(method: Method, fields: &Value) -> Value {
         "CreateSecret" | "UpdateSecret" | "ReEncryptSecret" | "ListAliases" => {
             body.remove("keyId").map(|_| json!({}))
         }
-        "ExplainAccess" => body.remove("instanceId").map(|_| json!({})),
+        "ExplainAccess" | "ListResourceAccess" => body.remove("instanceId").map(|_| json!({})),
         "BeginImport" | "ImportKey" => body.remove("keyId").map(|_| json!({})),
         "PatchSecretValue" => Some(json!({"patch": base64("{}")})),
         "SetMinKeyVersions" => Some(json!({"minDecryptionVersion": 1})),

@@ -89,6 +89,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "access/default-instances" => access::roles::default_instances(r).boxed(),
         "access/me" => access::me(r).boxed(),
         "access/check" => access::check(r).boxed(),
+        "keys/callers" | "secrets/callers" => access::who_can::list(r).boxed(),
         "access/policies" => access::policies::list(r).boxed(),
         "access/policy" | "keys/policy" | "secrets/policy" => access::editor::put(r).boxed(),
         "access/delete-policy" | "keys/delete-policy" | "secrets/delete-policy" => {

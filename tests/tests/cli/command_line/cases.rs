@@ -152,6 +152,7 @@ pub(crate) const CASES: &[Case] = &[
     one("access get-policy", "--caller p-{n} --name encrypt-only").refuses("--key {key}", 4, "list-policies"),
     one("access list-policies", "").refuses("--name x", 2, "--caller"),
     one("access explain", "p-{n} Encrypt --key {key}").refuses("app Fly", 2, "Decrypt"),
+    one("access who-can", "--key {key}").refuses("--key {no-key}", 4, KEYS),
     one("access delete-policy", "--caller p-{n} --name encrypt-only --as admin").refuses("--caller p --as admin", 4, "list-policies"),
     one("access set-default-instances", "p-{n} --instance main --as admin").refuses("p --instance nowhere --as admin", 4, "nowhere"),
     one("access whoami", "").refuses("--token-file {folder}/none", 1, "No such file"),

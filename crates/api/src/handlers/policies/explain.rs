@@ -5,19 +5,20 @@ use std::net::IpAddr;
 use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
-use twinkeep_core::policy::{Class, Holder, Matched, PolicyLocation, Request, Subject, Target};
+use twinkeep_core::policy::{Class, Request, Subject};
+use twinkeep_core::record::{Binding, KeyRecord, Record as _};
 use twinkeep_core::secret::SecretName;
+use twinkeep_core::state::Read;
 use twinkeep_core::tag::Tags;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::parse::field::ContextFields;
-use twinkeep_pipeline::parse::policy_document::render_statement;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Policies, scope, shown_target};
-use crate::handlers::convert;
+use super::question::{self, Sources};
+use super::{Policies, scope};
 
 fn action(text: &str) -> Result<Permission, &'static str> {
     let name = text.strip_prefix("kms:").unwrap_or(text).replace('_', "");
@@ -40,6 +41,13 @@ impl Handle<op::ExplainAccess> for Policies {
         let source: Option<IpAddr> = field::optional("source_address", &request.source_address)?;
         let instance = field::optional("instance_id", &request.instance_id)?;
         let secret_name: Option<SecretName> = field::optional("secret_name", &request.secret_name)?;
+        // Only an id: resolving a name would reveal whether another tenant's instance exists.
+        let destination: Option<InstanceId> =
+            field::optional("destination_instance_id", &request.destination_instance_id)?;
+        if destination.is_some() && permission != Permission::ReEncrypt {
+            let problem = "give it only with the action ReEncrypt".to_owned();
+            return Err(Invalid::Text { field: "destination_instance_id", problem }.into());
+        }
         let (key, secret, no_tags);
         let subject = match (
             field::optional::<twinkeep_pipeline::parse::reference::KeyRef>(
@@ -93,88 +101,85 @@ impl Handle<op::ExplainAccess> for Policies {
             }
             .into()),
         };
-        let decrypts = matches!(
-            permission,
-            Permission::Decrypt | Permission::ReEncrypt | Permission::ExportDataKey
-        );
-        let asked = Request { permission, subject, decrypts, context: context.pairs(), ..Request::new(permission, subject, source) };
-        Ok(explain(&*call.records().caller(&name)?, &asked, call.sees(Resource::Cluster)))
+        let mut asked = Request { source, ..question::request(call, permission, subject) };
+        if permission.takes_context() {
+            asked.context = context.pairs();
+        }
+        if destination.is_some() && call.has_access_rules() {
+            asked.destination = destination;
+        }
+        let (caller, sees_cluster) = (call.records().caller(&name)?, call.sees(Resource::Cluster));
+        let redacted = match subject.instance() {
+            Some(instance) if !sees_cluster => {
+                redacted(&*self.changes.control().view(), &caller, instance, &asked)?
+            }
+            _ => None,
+        };
+        Ok(explain(&Sources { caller: redacted.as_ref().unwrap_or(&caller), sees_cluster }, &asked))
     }
 }
 
-/// An instance's admins and auditors learn that a cluster-wide policy decides, but not its content.
-fn explain(caller: &Caller, asked: &Request<'_>, sees_cluster: bool) -> v1::ExplainAccessResponse {
-    let (decision, permission) = (caller.decide(asked), asked.permission);
+/// Returns the caller without its cluster-wide policies and its access to other instances, unless
+/// something that applies in this instance allows the request. Another tenant's caller then looks
+/// like an unused name.
+fn redacted(
+    state: &dyn Read,
+    caller: &Caller,
+    instance: InstanceId,
+    asked: &Request<'_>,
+) -> Result<Option<Caller>, CallError> {
+    let mut binding = Binding::empty(caller.name.clone());
+    for grant in &caller.binding.grants {
+        let applies = match grant.scope {
+            Scope::Cluster => true,
+            Scope::Instance(id) => id == instance,
+            Scope::Key(id) => {
+                KeyRecord::load(state, &id)?.is_some_and(|key| key.instance == instance)
+            }
+        };
+        binding.grants.extend(applies.then_some(*grant));
+    }
+    let attached = &caller.binding.attached;
+    let policies = attached.policies.iter().filter(|one| one.scope == instance);
+    binding.attached.policies.extend(policies.cloned());
+    binding.attached.shared.extend(attached.shared.get_key_value(&instance));
+    let local = Caller::of(binding);
+    let reached = caller.binding.cluster_policy_scopes(state)?;
+    let has_cluster_allow =
+        [instance, InstanceId::CLUSTER].iter().any(|id| reached.contains_key(id));
+    let has_allow = caller.decide(asked).has_allow()
+        || local.decide(asked).has_allow()
+        || asked.permission.class() == Class::Basic
+            && (has_cluster_allow || local.holds(asked.permission));
+    Ok((!has_allow).then_some(local))
+}
+
+fn explain(sources: &Sources<'_>, asked: &Request<'_>) -> v1::ExplainAccessResponse {
+    let (caller, permission) = (sources.caller, asked.permission);
     let (name, action) = (&caller.name, format!("kms:{}", permission.action()));
     let verdict = |allowed, explanation| v1::ExplainAccessResponse {
         allowed,
         explanation,
         ..Default::default()
     };
-    let by_statement = |allowed, Matched { holder, number, statement }| {
+    let decided_by = |allowed, source: v1::AccessSource| {
         let verb = if allowed { "allows" } else { "denies" };
-        let (scope, target, policy) = match (holder, asked.subject) {
-            (Holder::Caller(attached), _)
-                if attached.scope == InstanceId::CLUSTER && !sees_cluster =>
-            {
-                return verdict(
-                    allowed,
-                    format!("a cluster-wide policy of {name} {verb} {action}"),
-                );
-            }
-            (Holder::Caller(attached), _) => (
-                attached.scope,
-                Target::Caller(name.clone(), attached.name.clone()),
-                format!("policy {} of {name}", attached.name),
-            ),
-            (_, Subject::Key(key)) => {
-                (key.instance, Target::Key(key.id), "the key's policy".to_owned())
-            }
-            (_, Subject::Secret(secret)) => (
-                secret.instance,
-                Target::Secret(secret.name.clone()),
-                "the secret's policy".to_owned(),
-            ),
-            _ => return verdict(allowed, format!("a policy {verb} {action}")),
-        };
-        let sid =
-            if statement.sid.is_empty() { String::new() } else { format!(" ({})", statement.sid) };
         v1::ExplainAccessResponse {
-            policy: Some(shown_target(&PolicyLocation { scope, target })),
-            statement_number: number as u32,
-            statement: render_statement(statement).to_string(),
-            ..verdict(allowed, format!("statement {number}{sid} of {policy} {verb} {action}"))
+            role: source.role,
+            policy: source.policy,
+            statement_number: source.statement_number,
+            statement: source.statement,
+            ..verdict(allowed, format!("{} {verb} {action}", source.description))
         }
     };
+    let decision = caller.decide(asked);
     if let Some(matched) =
         decision.denied_by.filter(|_| permission != Permission::GetCallerIdentity)
     {
-        return by_statement(false, matched);
+        return decided_by(false, sources.statement(asked, matched));
     }
-    if let Some(grant) = caller
-        .binding
-        .grants
-        .iter()
-        .find(|grant| grant.allows(permission, asked.subject.resource()))
-    {
-        let scope = match grant.scope {
-            Scope::Cluster => "the whole cluster".to_owned(),
-            Scope::Instance(id) => id.to_string(),
-            Scope::Key(id) => id.to_string(),
-        };
-        let role = grant.role.as_str().to_uppercase().replace('-', "_");
-        return match grant.scope {
-            Scope::Cluster if !sees_cluster => {
-                verdict(true, format!("a cluster-wide role of {name} allows {action}"))
-            }
-            _ => v1::ExplainAccessResponse {
-                role: Some(convert::grant(grant)),
-                ..verdict(true, format!("the role {role} on {scope} allows {action}"))
-            },
-        };
-    }
-    match decision.allowed_by {
-        Some(matched) => by_statement(true, matched),
+    match sources.allowing(asked, &decision) {
+        Some(source) => decided_by(true, source),
         None if permission.class() == Class::Basic && caller.holds(permission) => verdict(
             true,
             format!("{action} needs no resource, and comes with the other access of {name}"),

@@ -2,6 +2,8 @@
 
 mod explain;
 mod list;
+mod question;
+mod resource_access;
 mod validate;
 
 use twinkeep_core::arn::Account;

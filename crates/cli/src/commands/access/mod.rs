@@ -7,6 +7,7 @@ mod defaults;
 mod jwt_issuers;
 mod outcome;
 mod policies;
+mod who_can;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -42,6 +43,8 @@ pub(crate) enum Access {
     SetDefaultInstances(defaults::Set),
     #[command(flatten)]
     Policies(policies::Command),
+    /// List the callers that can use or manage a key or secret, or could give themselves access.
+    WhoCan(who_can::WhoCan),
     #[command(flatten)]
     Credentials(credentials::Command),
     #[command(flatten)]
@@ -134,6 +137,7 @@ impl Access {
             }
             Self::Keys(command) => return command.run(&client, context.format()).await,
             Self::Policies(command) => return command.run(&client, context.format()).await,
+            Self::WhoCan(command) => return command.run(&client, context.format()).await,
             Self::Credentials(command) => return command.run(&client, context).await,
             Self::JwtIssuers(command) => return command.run(&client, context.format()).await,
             Self::Revoke(revoke) => return revoke.run(context, &client).await,

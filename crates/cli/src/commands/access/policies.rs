@@ -70,6 +70,9 @@ pub(crate) enum Command {
         /// The address that the call comes from. Default: one that is in no range.
         #[arg(long, value_name = "ADDRESS")]
         source: Option<IpAddr>,
+        /// For ReEncrypt, the id of the destination key's instance. Default: that of --key.
+        #[arg(long, value_name = "ID", value_parser = not_empty)]
+        destination_instance: Option<String>,
     },
 }
 
@@ -203,6 +206,7 @@ impl Command {
                 instance,
                 encryption_context,
                 source,
+                destination_instance,
             } => {
                 let request = v1::ExplainAccessRequest {
                     caller,
@@ -211,6 +215,7 @@ impl Command {
                     key_id: key.unwrap_or_default(),
                     secret_name: secret_name.unwrap_or_default(),
                     encryption_context,
+                    destination_instance_id: destination_instance.unwrap_or_default(),
                     source_address: source.map(|address| address.to_string()).unwrap_or_default(),
                     ..Default::default()
                 };

@@ -7,6 +7,7 @@ pub(super) mod editor;
 pub(super) mod issuers;
 pub(super) mod policies;
 pub(super) mod roles;
+pub(super) mod who_can;
 
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;

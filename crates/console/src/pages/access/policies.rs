@@ -17,7 +17,7 @@ pub(super) fn target(input: &Input) -> PolicyTarget {
     PolicyTarget { caller, name, key_id, secret_name, instance_id }
 }
 
-fn href(page: &str, target: &PolicyTarget) -> String {
+pub(super) fn href(page: &str, target: &PolicyTarget) -> String {
     let PolicyTarget { caller, name, key_id, secret_name, instance_id } = target;
     if !key_id.is_empty() {
         url(&format!("keys/{page}"), &[("key", key_id)])

@@ -5,7 +5,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::{href, is_rotatable, name, secrets, spec_name, state, usage_name};
 use crate::pages::PAGE_SIZE;
-use crate::pages::access::policies;
+use crate::pages::access::{policies, who_can};
 use crate::pages::directory::Directory;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
@@ -64,6 +64,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         On::Instance(&key.instance_id),
     );
     let target = v1::PolicyTarget { key_id: key.key_id.clone(), ..Default::default() };
+    let callers = who_can::card(r, &target, On::Key(key)).await;
     let policy = policies::card(r, target, On::Key(key)).await;
     page.cards.extend([
         Card::new(t!("details"), [facts]).with([
@@ -73,6 +74,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         versions(r, key, &described.versions)?,
         aliases(r, key),
         policy,
+        callers,
     ]);
     page.cards.extend(secrets::card(key, &described.secrets.unwrap_or_default()));
     Ok(page.into())

@@ -8,7 +8,7 @@ pub(super) mod versions;
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use super::access::{caller, policies};
+use super::access::{caller, policies, who_can};
 use super::directory::Directory;
 use super::listing::{Found, Listing, Wanted};
 use crate::problem::Result;
@@ -246,6 +246,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         ..Default::default()
     };
     let audit = url("audit", &[("instance", &secret.instance_id), ("secret_name", &secret.name)]);
+    let callers = who_can::card(r, &target, on).await;
     let policy = policies::card(r, target, on).await;
     page.cards = vec![
         content,
@@ -261,6 +262,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
             P::UpdateSecret,
         )]),
         policy,
+        callers,
     ];
     page.cards.insert(2, rotation::card(r, secret));
     Ok(page.into())

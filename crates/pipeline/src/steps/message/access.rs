@@ -118,6 +118,11 @@ request!(ExplainAccessRequest, |m, a| {
     a.secret(&m.secret_name, &m.instance_id);
 });
 response!(ExplainAccessResponse);
+request!(ListResourceAccessRequest, |m, a| {
+    a.key(&m.key_id);
+    a.secret(&m.secret_name, &m.instance_id);
+});
+response!(ListResourceAccessResponse);
 request!(ValidatePolicyRequest, |m, a| a.target(m.target.as_ref()));
 response!(ValidatePolicyResponse);
 
