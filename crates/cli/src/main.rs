@@ -54,6 +54,10 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use tracing::Level;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use twinkeep_core::logging::may_log;
 
 use crate::commands::{
     access, agent, alias, audit, cluster, console, crypto, database, file, heal, init, instance,
@@ -178,6 +182,8 @@ async fn main() -> ExitCode {
         .with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
         .with_env_filter(filter.with_env_var("TWINKEEP_LOG").from_env_lossy())
         .with_writer(std::io::stderr)
+        .finish()
+        .with(filter_fn(|event| may_log(event.target(), *event.level() > Level::INFO)))
         .init();
     let not_found = not_found_hint(&command);
     match run(&context.with_environment(), command).await {

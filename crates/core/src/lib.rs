@@ -54,6 +54,7 @@ pub mod key;
 pub mod leadership;
 pub mod lifecycle;
 pub mod list;
+pub mod logging;
 pub mod machine;
 pub mod mount;
 pub mod name;

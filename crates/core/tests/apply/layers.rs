@@ -24,6 +24,7 @@ fn imports_point_to_lower_layers() {
         "state",
         "tag",
         "timing",
+        "logging",
         "transit",
         "version",
         "xks",
