@@ -12,6 +12,7 @@ use crate::{terraform, tutorial};
 const GUIDE: &str = include_str!("../../../docs/guides/database-rotation.md");
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
 const PASSWORD: &str = "initial-password";
+const LOG_FILTER: &str = "info,openraft=error,tokio_postgres=trace";
 
 /// A cluster whose connection `rm-test` lists no accounts yet.
 struct Rig {
@@ -25,7 +26,8 @@ impl Rig {
             return Ok(None);
         }
         let Some(db) = Database::start(kind)? else { return Ok(None) };
-        let cluster = Cluster::small_with(&["--sdk-credentials"]).await?;
+        let cluster =
+            Cluster::small_with(&["--sdk-credentials", "--log-filter", LOG_FILTER]).await?;
         std::fs::write(
             cluster.path("db.pem"),
             format!("\u{feff}{}", db.ca_pem().replace('\n', "\r\n")),
@@ -199,6 +201,53 @@ async fn postgresql_accounts_rotate_without_a_failed_login() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_accounts_rotate_without_a_failed_login() -> Result<()> {
     command_line(Kind::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_host_with_another_password_is_not_taken_over() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::MariaDb, &[]).await? else { return Ok(()) };
+    for (name, options) in [("one", ""), ("two", "--two-accounts")] {
+        rig.add_secret(name, name, options).await?;
+        rig.db
+            .sql(&format!("GRANT ALL ON {DATABASE}.* TO {name}@localhost IDENTIFIED BY 'other'"))?;
+        let accounts = || rig.db.sql("SELECT * FROM mysql.global_priv");
+        let before = accounts()?;
+        for force in ["", "--force"] {
+            let rotate = format!("twinkeep secret rotate {name} {force}");
+            eventually(|| rig.cluster.fails(&rotate, 4, "have different passwords"))?;
+        }
+        ensure!(accounts()? == before);
+        rig.db.sql(&format!("ALTER USER {name}@localhost IDENTIFIED BY '{PASSWORD}'"))?;
+        eventually(|| {
+            rig.cluster.shell(&format!("twinkeep secret rotate {name}"))?;
+            ensure!(rig.use_secret(name, "SELECT 1")?.1 != PASSWORD);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_anonymous_account_proves_no_password() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::MariaDb, &[]).await? else { return Ok(()) };
+    rig.add_account("shop").await?;
+    rig.db.sql(&format!("GRANT ALL ON {DATABASE}.* TO ''@'127.0.0.1' IDENTIFIED BY 'guest'"))?;
+    let set_up = r#"printf '{"username": "shop", "password": "guest"}' | twinkeep secret create shop
+        twinkeep secret set-rotation shop --connection rm-test"#;
+    rig.cluster.fails(set_up, 4, "anonymous account").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_log_no_postgresql_password_hash() -> Result<()> {
+    let Some(rig) = Rig::start(Kind::Postgres, &[]).await? else { return Ok(()) };
+    // The server then sends each statement back as a notice.
+    rig.db.sql(&format!("ALTER ROLE {ADMIN} SET client_min_messages = log"))?;
+    rig.add_secret("shop", "shop", "--two-accounts").await?;
+    rig.rotate("shop", 1)?;
+    let logs: String = rig.cluster.nodes().iter().map(|node| rig.cluster.messages(node)).collect();
+    let leaks: Vec<_> = logs.lines().filter(|line| line.contains("SCRAM-SHA-256$")).collect();
+    ensure!(leaks.is_empty(), "{leaks:#?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

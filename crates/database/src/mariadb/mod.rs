@@ -1,4 +1,5 @@
 //! MariaDB. A user name has one account for each host pattern, and an administrator changes all of them.
+//! A login proves the password of only one, so they must all have the same password.
 
 mod parse;
 mod wire;
@@ -13,6 +14,8 @@ use crate::{Error, IDLE_MAX, LOCK_WAIT, Login, Server, short_hash};
 /// A new password would replace such an account's plugins, and its clone would not be locked.
 const IS_RESTRICTED: &str = "JSON_VALUE(Priv, '$.plugin') NOT IN ('', 'mysql_native_password') \
     OR JSON_EXISTS(Priv, '$.auth_or') OR JSON_CONTAINS(Priv, 'true', '$.account_locked')";
+/// An account's password hash, which has no salt.
+const HASH: &str = "UPPER(JSON_VALUE(Priv, '$.authentication_string'))";
 
 pub(crate) struct Session {
     connection: Box<Connection>,
@@ -35,6 +38,14 @@ impl Session {
             LOCK_WAIT.as_secs()
         );
         connection.query(&settings).await?;
+        // An anonymous account accepts any user name, so its password proves nothing about that name.
+        let matched = connection.query("SELECT CURRENT_USER()").await?;
+        if matched.iter().any(|account| account.rfind('@') == Some(0)) {
+            return Err(Error::Rejected(format!(
+                "the login of {:?} matched an anonymous account; drop that account",
+                login.account
+            )));
+        }
         Ok(Self { connection: Box::new(connection), user: login.account.into() })
     }
 
@@ -130,6 +141,7 @@ impl Session {
         self.connection.query(&query).await
     }
 
+    /// Returns the hosts of a user name, if all its accounts may be changed and copied together.
     async fn existing_hosts(&mut self, user: &str) -> Result<Vec<String>, Error> {
         if let Some(host) = self.hosts(user, IS_RESTRICTED).await?.first() {
             let account = sanitize(&account(user, host));
@@ -137,8 +149,21 @@ impl Session {
                 "{account} must be unlocked and use only mysql_native_password"
             )));
         }
-        let hosts = Some(self.hosts(user, "TRUE").await?).filter(|hosts| !hosts.is_empty());
-        hosts.ok_or_else(|| Error::Rejected(format!("account {user:?} does not exist")))
+        let hosts = self.hosts(user, "TRUE").await?;
+        let missing = || Error::Rejected(format!("account {user:?} does not exist"));
+        let first = hosts.first().ok_or_else(missing)?;
+        let differs = format!(
+            "NOT ({HASH} <=> (SELECT {HASH} FROM mysql.global_priv WHERE User = X'{}' AND Host = X'{}'))",
+            hex::encode(user),
+            hex::encode(first)
+        );
+        if let Some(other) = self.hosts(user, &differs).await?.first() {
+            let [first, other] = [first, other].map(|host| sanitize(&account(user, host)));
+            return Err(Error::Rejected(format!(
+                "{first} and {other} have different passwords; give them the same password, or rename one"
+            )));
+        }
+        Ok(hosts)
     }
 }
 
