@@ -15,7 +15,7 @@ pub struct Filter {
     pub instances: Option<Vec<InstanceId>>,
     /// It names this key.
     pub key: Option<KeyId>,
-    /// It names this secret.
+    /// It names this secret, also as the administrator secret of a database connection.
     pub secret: Option<SecretName>,
     /// Its request id.
     pub request: Option<RequestId>,
@@ -77,9 +77,11 @@ impl Filter {
 
     /// Tells whether the kinds and names of a call's resources include the wanted secret.
     pub fn matches_secret<'a>(&self, mut named: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        self.secret
-            .as_ref()
-            .is_none_or(|wanted| named.any(|one| one == ("secret", wanted.as_str())))
+        self.secret.as_ref().is_none_or(|wanted| {
+            named.any(|(kind, name)| {
+                matches!(kind, "secret" | "admin-secret") && name == wanted.as_str()
+            })
+        })
     }
 
     /// Tells whether the fields that are text match.

@@ -2,13 +2,14 @@
 //! and the call's own record. This record is then the only evidence of who created or destroyed an
 //! object.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use twinkeep_audit::call::{
     ATTEMPTED, Call, Decision, Principal, PrincipalKind, Resource, Resources, Surface,
 };
 use twinkeep_audit::{Text, Wait};
-use twinkeep_core::id::{InstanceId, RequestId};
+use twinkeep_core::id::{InstanceId, KeyId, RequestId};
 use twinkeep_core::lifecycle::Task;
 use twinkeep_core::record::{BackendKind, KeyRecord};
 use twinkeep_crypto::hsm::Object;
@@ -138,17 +139,19 @@ impl Actor {
         .await
     }
 
-    /// Records work in an instance with named details, and waits until the record is synced.
+    /// Records work in an instance with its keys and details, and waits until the record is synced.
     pub async fn record_details(
         &self,
         ports: &Ports,
         instance: InstanceId,
         operation: &'static str,
+        keys: &BTreeSet<KeyId>,
         details: &[(&'static str, &str)],
         outcome: &'static str,
     ) -> Result<(), CallError> {
         let mut fields = super::message::AuditFields::default();
         details.iter().for_each(|(kind, value)| fields.detail(kind, value));
+        fields.resources.extend(keys.iter().map(|id| Resource::Key { id: *id, version: None }));
         write(ports, self.record(ports, instance, operation, fields.resources, outcome)).await
     }
 

@@ -4,6 +4,7 @@
 //! database lock and then had its step confirmed by a quorum. A former leader either still holds
 //! the lock, so that nobody else proceeds, or has lost the session that its statement needs.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use metrics::{Counter, counter, histogram};
@@ -98,7 +99,11 @@ impl<'a> Attempt<'a> {
         };
         Ok(Some(Self {
             node,
-            values: Values { node, request: RequestId::from_bytes(random_id()?) },
+            values: Values {
+                node,
+                request: RequestId::from_bytes(random_id()?),
+                keys: BTreeSet::new(),
+            },
             task,
             secret: Secret::clone(&secret),
             connection: load_connection(
@@ -121,10 +126,11 @@ impl<'a> Attempt<'a> {
     /// Finds the version that logs in after a restore, without changing the database.
     async fn check(&mut self) -> Result<(), CallError> {
         self.check_instance()?;
-        if let Some(pending) = self.secret.pending()
-            && self.is_set(&self.values.credential(&self.secret, pending).await?).await?
-        {
-            return self.finish().await;
+        if let Some(pending) = self.secret.pending() {
+            let pending = self.values.credential(&self.secret, pending).await?;
+            if self.is_set(&pending).await? {
+                return self.finish().await;
+            }
         }
         let current = self.values.credential(&self.secret, self.secret.current()?).await?;
         self.test(&current)
@@ -189,7 +195,7 @@ impl<'a> Attempt<'a> {
 
     /// Logs in as the administrator, or else as the account itself. Either may be in mid-rotation.
     async fn connect(
-        &self,
+        &mut self,
         current: &Credential,
         pending: &Credential,
     ) -> Result<Box<dyn DatabaseSession>, CallError> {
@@ -360,7 +366,14 @@ impl<'a> Attempt<'a> {
         details.extend(error.map(|error| ("error", error)));
         let actor = Actor::cluster(self.values.request);
         actor
-            .record_details(&self.node.ports, self.secret.instance, operation, &details, outcome)
+            .record_details(
+                &self.node.ports,
+                self.secret.instance,
+                operation,
+                &self.values.keys,
+                &details,
+                outcome,
+            )
             .await
     }
 

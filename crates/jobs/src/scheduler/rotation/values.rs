@@ -1,5 +1,6 @@
 //! Encrypts and decrypts the values of secrets in the cluster's name. No value reaches a caller.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use twinkeep_api::maintenance::{is_exposed, random_id, rotate_if_exposed};
@@ -24,15 +25,16 @@ use zeroize::Zeroizing;
 use super::Scheduler;
 
 /// The keys of secrets, for one attempt.
-#[derive(Clone, Copy)]
 pub(super) struct Values<'a> {
     pub(super) node: &'a Scheduler,
     pub(super) request: RequestId,
+    /// The keys that the attempt has used or tried to use, for its audit records.
+    pub(super) keys: BTreeSet<KeyId>,
 }
 
 impl<'a> Values<'a> {
     pub(super) async fn credential(
-        self,
+        &mut self,
         secret: &Secret,
         version: &Version,
     ) -> Result<Credential, CallError> {
@@ -40,7 +42,7 @@ impl<'a> Values<'a> {
     }
 
     pub(super) async fn decrypt(
-        self,
+        &mut self,
         secret: &Secret,
         version: &Version,
     ) -> Result<Zeroizing<Vec<u8>>, CallError> {
@@ -65,7 +67,7 @@ impl<'a> Values<'a> {
     }
 
     pub(super) async fn encrypt(
-        self,
+        &mut self,
         secret: &Secret,
         plaintext: &[u8],
     ) -> Result<Value, CallError> {
@@ -90,7 +92,7 @@ impl<'a> Values<'a> {
     }
 
     /// Defers the attempt until the key has a durable version that no compromise exposed.
-    async fn check_may_encrypt(self, primary: &KeyVersionRecord) -> Result<(), CallError> {
+    async fn check_may_encrypt(&self, primary: &KeyVersionRecord) -> Result<(), CallError> {
         let Scheduler { ports, caches, .. } = self.node;
         let exposed_before = RootState::current(&*ports.control.view())?.exposed_before;
         if primary.backend == BackendKind::Software
@@ -104,7 +106,8 @@ impl<'a> Values<'a> {
         Err(CallError::ConcurrentChange)
     }
 
-    fn enabled_key(self, id: KeyId) -> Result<Cached<KeyRecord>, CallError> {
+    fn enabled_key(&mut self, id: KeyId) -> Result<Cached<KeyRecord>, CallError> {
+        self.keys.insert(id);
         let key =
             self.node.caches.records.key(id)?.ok_or_else(|| CallError::Missing(id.to_string()))?;
         check_enabled(&key, &*self.node.ports.clock)?;
@@ -113,7 +116,7 @@ impl<'a> Values<'a> {
     }
 
     async fn open(
-        self,
+        &self,
         key: &KeyRecord,
         version: &KeyVersionRecord,
     ) -> Result<(Backend<'a>, Call, KeyHandle), CallError> {
