@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{Apply, Stop, check_revision, next_revision};
+use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
 use crate::name::ConnectionName;
 use crate::outcome::{Applied, Refusal};
-use crate::record::{InstanceRecord, Record};
+use crate::record::{ClusterRecord, ClusterVersion, InstanceRecord, Record};
 use crate::secret::{
-    AdminUses, Database, DatabaseConnection, RotationRefusal, Secret, SecretCount, SecretRefusal,
+    AdminUses, Database, DatabaseConnection, RotationRefusal, Secret, SecretCount, SecretEdit,
+    SecretRefusal, VersionState,
 };
 use crate::state::Fault;
 
@@ -18,13 +20,14 @@ impl Apply<'_> {
         id: (InstanceId, ConnectionName),
         database: Option<Database>,
         expected: Revision,
+        cluster: &ClusterRecord,
     ) -> Result<Applied, Stop> {
         let count = SecretCount::of(self.state, id.0)?;
         check_revision(count.revision, expected)?;
         let old = DatabaseConnection::load(self.state, &id)?;
         old.iter().try_for_each(|old| check_claims_kept(old, database.as_ref()))?;
         let connection = match database {
-            Some(database) => self.put_connection(id, database, old)?,
+            Some(database) => self.put_connection(id, database, old, cluster)?,
             None => {
                 let old = old.ok_or(RotationRefusal::NoConnection(id.1))?;
                 self.delete_connection(&old)?;
@@ -40,12 +43,14 @@ impl Apply<'_> {
         (instance, name): (InstanceId, ConnectionName),
         database: Database,
         old: Option<DatabaseConnection>,
+        cluster: &ClusterRecord,
     ) -> Result<DatabaseConnection, Stop> {
         let owner = InstanceRecord::load(self.state, &instance)?;
         owner.ok_or(Refusal::NoInstance(instance))?.check_active()?;
-        if let Some(admin) = &database.admin {
-            let secret = Secret::load(self.state, &(instance, admin.clone()))?;
-            secret.ok_or_else(|| SecretRefusal::Missing(admin.clone()))?.check_active()?;
+        let mut admin = None;
+        if let Some(name) = &database.admin {
+            admin = Secret::load(self.state, &(instance, name.clone()))?;
+            admin.as_ref().ok_or_else(|| SecretRefusal::Missing(name.clone()))?.check_active()?;
         }
         let mut others = DatabaseConnection::of_instance(self.state, instance)?;
         others.retain(|other| other.name != name);
@@ -57,6 +62,9 @@ impl Apply<'_> {
             if let Some(account) = other.database.accounts.intersection(&database.accounts).next() {
                 return Err(RotationRefusal::ListedTwice(other.name, account.clone()).into());
             }
+        }
+        if let Some(admin) = admin.filter(|_| cluster.version >= ClusterVersion::ACCESS_RULES) {
+            self.keep_admin(admin, cluster)?;
         }
         old.iter().try_for_each(|old| self.index_admin(old, false))?;
         let revision =
@@ -76,13 +84,45 @@ impl Apply<'_> {
         self.index_admin(connection, false)
     }
 
-    /// Refuses the deletion of a secret that a connection needs.
-    pub(super) fn check_not_admin(&self, secret: &Secret) -> Result<(), Stop> {
+    /// Refuses an edit that takes the administrator's password from a connection. Returns whether
+    /// the secret's current version must not expire either.
+    pub(super) fn check_admin_kept(
+        &self,
+        secret: &Secret,
+        edit: &SecretEdit,
+        cluster: &ClusterRecord,
+        now: UnixMs,
+    ) -> Result<bool, Stop> {
+        let is_checked = cluster.version >= ClusterVersion::ACCESS_RULES
+            || matches!(edit, SecretEdit::ScheduleDeletion(_) | SecretEdit::ForceDelete);
+        if !is_checked {
+            return Ok(false);
+        }
         let uses = AdminUses::load(self.state, &(secret.instance, secret.name.clone()))?;
         match uses.and_then(|mut uses| uses.connections.pop_first()) {
-            Some(user) => Err(RotationRefusal::IsAdmin(secret.name.clone(), user).into()),
-            None => Ok(()),
+            Some(user) if secret.loses_current_value(edit, now) => {
+                Err(RotationRefusal::IsAdmin(secret.name.clone(), user).into())
+            }
+            user => Ok(user.is_some()),
         }
+    }
+
+    /// Checks that an administrator secret still has the password, and cancels its expiry.
+    fn keep_admin(&mut self, mut secret: Secret, cluster: &ClusterRecord) -> Result<(), Stop> {
+        let context = self.version_context(secret.instance, &secret.name, cluster)?;
+        let current = secret.current()?;
+        if current.state_at(context.wall_ms) != VersionState::Active {
+            return Err(
+                SecretRefusal::VersionDeleted(secret.name.clone(), current.id.clone()).into()
+            );
+        }
+        if current.deletion_ms.is_some() {
+            secret.keep_current(None, context);
+            (secret.revision, secret.updated_ms) =
+                (next_revision(secret.revision)?, context.now_ms);
+            secret.store(self.state);
+        }
+        Ok(())
     }
 
     fn index_admin(&mut self, connection: &DatabaseConnection, exists: bool) -> Result<(), Fault> {

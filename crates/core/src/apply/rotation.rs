@@ -26,7 +26,7 @@ impl Apply<'_> {
         needs_version(cluster, ClusterVersion::SECRET_ROTATION)?;
         match change {
             RotationChange::Connection { instance, name, database, expected } => {
-                self.change_connection((instance, name), database, expected)
+                self.change_connection((instance, name), database, expected, cluster)
             }
             RotationChange::Step { instance, name, expected, step } => {
                 let context = self.version_context(instance, &name, cluster)?;

@@ -67,17 +67,16 @@ impl Apply<'_> {
                 check_revision(secret.revision, revision)?;
                 secret.check(&precondition)?;
                 secret.check_rotation_allows(&edit)?;
-                if matches!(edit, SecretEdit::ScheduleDeletion(_) | SecretEdit::ForceDelete) {
-                    self.check_not_admin(&secret)?;
-                }
                 let context = self.version_context(instance, &secret.name, cluster)?;
+                let keeps_current =
+                    self.check_admin_kept(&secret, &edit, cluster, context.wall_ms)?;
                 if matches!(edit, SecretEdit::Put(..))
                     && precondition == Precondition::default()
                     && secret.metadata.settings.with(context.defaults).cas_required
                 {
                     return Err(SecretRefusal::CasRequired(secret.name).into());
                 }
-                (secret.keys(), self.edit_secret(secret, edit, actor, context)?)
+                (secret.keys(), self.edit_secret(secret, edit, actor, context, keeps_current)?)
             }
         };
         // A deletion returns the secret with the same keys, and has counted them down already.
@@ -170,7 +169,9 @@ impl Apply<'_> {
         edit: SecretEdit,
         actor: Option<CallerName>,
         context: VersionContext,
+        keeps_current: bool,
     ) -> Result<Secret, Stop> {
+        let current_before = secret.stages.get(&Stage::current()).cloned();
         let (now, due_before) = (context.now_ms, SecretDue::of(&secret));
         let rotation_before = RotationDue::of(&secret);
         let is_outdated = edit.is_outdated(&secret);
@@ -243,6 +244,9 @@ impl Apply<'_> {
                     return Err(Refusal::limit("tags on a secret", TAGS_MAX as u64).into());
                 }
             }
+        }
+        if keeps_current {
+            secret.keep_current(current_before.as_ref(), context);
         }
         store_indexed(self.state, &secret, rotation_before);
         if let Some(due) = due_before {

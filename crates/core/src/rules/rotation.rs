@@ -7,7 +7,8 @@ use crate::name::CallerName;
 use crate::outcome::Refusal;
 use crate::secret::{
     CUSTOM_STAGES_MAX, Intervals, NewVersion, Phase, Previous, RotationRefusal, RotationRequest,
-    RotationSetup, Secret, SecretEdit, SecretRefusal, SecretRotation, Stage, Value, VersionState,
+    RotationSetup, Secret, SecretEdit, SecretRefusal, SecretRotation, Stage, Value, VersionId,
+    VersionState,
 };
 
 impl Secret {
@@ -170,6 +171,48 @@ impl Secret {
         rotation.last_ms = context.wall_ms;
         rotation.mark_previous_served();
         Ok(())
+    }
+
+    /// Tells whether an edit deletes the current version, or makes a deleted version current.
+    pub(crate) fn loses_current_value(&self, edit: &SecretEdit, now: UnixMs) -> bool {
+        match edit {
+            SecretEdit::SetState(selection, state) => {
+                *state != VersionState::Active
+                    && self.selected(selection).any(|version| self.current() == Ok(version))
+            }
+            SecretEdit::Stage(stage, Some(id)) => {
+                stage.is_current()
+                    && self.version(id).is_ok_and(|new| new.state_at(now) != VersionState::Active)
+            }
+            SecretEdit::Import(history, new) => {
+                new.is_none() || history.deletion_ms.is_some_and(|at_ms| at_ms <= now)
+            }
+            SecretEdit::ScheduleDeletion(_) | SecretEdit::ForceDelete | SecretEdit::DeleteDue => {
+                true
+            }
+            SecretEdit::Put(..)
+            | SecretEdit::Stage(_, None)
+            | SecretEdit::Update { .. }
+            | SecretEdit::Restore
+            | SecretEdit::ReEncrypt { .. }
+            | SecretEdit::Rotation(_) => false,
+        }
+    }
+
+    /// Keeps the current version from expiring after an edit. If the edit replaced the version
+    /// `before`, that version starts to expire instead.
+    pub(crate) fn keep_current(&mut self, before: Option<&VersionId>, context: VersionContext) {
+        let current = self.stages.get(&Stage::current());
+        let (now, settings) = (context.wall_ms, self.metadata.settings.with(context.defaults));
+        for version in
+            self.versions.iter_mut().filter(|one| one.state_at(now) == VersionState::Active)
+        {
+            if Some(&version.id) == current {
+                version.deletion_ms = None;
+            } else if Some(&version.id) == before {
+                version.deletion_ms = version.deletion_ms.or(settings.deletion_ms(now));
+            }
+        }
     }
 
     pub(crate) fn rotation_mut(&mut self) -> Result<&mut SecretRotation, RotationRefusal> {

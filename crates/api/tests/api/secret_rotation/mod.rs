@@ -1,6 +1,7 @@
 //! Database connections and the rotation of secrets, against a database in memory.
 
 mod access;
+mod admin_secret;
 mod credential;
 mod engine;
 
