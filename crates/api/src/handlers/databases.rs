@@ -168,8 +168,9 @@ impl Connections {
         checked.map_err(failed)
     }
 
-    /// Refuses a new account that another instance lists. For cluster admins only: the result of an
-    /// instance admin's call must not depend on other tenants.
+    /// Refuses a new account that another instance rotates, and so has the password of. Listing an
+    /// account does not count, because any tenant can list any name. For cluster admins only: the
+    /// result of an instance admin's call must not depend on other tenants.
     async fn check_unshared(&self, put: &Put) -> Result<(), CallError> {
         let (mut new, mut after) = (put.database.clone(), None);
         let old = DatabaseConnection::load(
@@ -188,10 +189,10 @@ impl Connections {
             )?;
             let Some(last) = chunk.last() else { return Ok(()) };
             after = Some((last.instance, last.name.clone()));
-            for DatabaseConnection { instance, database, .. } in chunk {
+            for DatabaseConnection { instance, database, claims, .. } in chunk {
                 if instance != put.instance
                     && database.address == new.address
-                    && let Some(account) = database.accounts.intersection(&new.accounts).next()
+                    && let Some(account) = claims.keys().find(|one| new.accounts.contains(*one))
                 {
                     return Err(CallError::DatabaseAccountShared(account.clone(), instance));
                 }

@@ -71,8 +71,12 @@ async fn tenant_learns_nothing_of_other_connections_and_a_cluster_admin_is_warne
         node.reason("eve", "CreateSecret", new_secret("db", "app", json!({}))).await,
         "NOT_FOUND"
     );
-    node.fails("admin", PUT, theirs("app"), "IN_USE", &MAIN.to_string()).await;
+    node.ok("app", "CreateSecret", new_secret("bills", "billing", json!({}))).await;
+    node.fails("admin", PUT, theirs("billing"), "IN_USE", &MAIN.to_string()).await;
     node.ok("admin", PUT, theirs("own")).await;
+    // Listing an account reserves nothing.
+    node.ok("eve", PUT, theirs("shop")).await;
+    node.ok("admin", PUT, connection(json!({"name": "new", "accounts": ["shop"]}))).await;
     node.ok("eve", PUT, theirs("app")).await;
     node.ok("admin", PUT, connection(json!({}))).await;
 
