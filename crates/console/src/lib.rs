@@ -19,6 +19,7 @@ mod problem;
 mod request;
 mod server;
 mod session;
+mod shares;
 mod sign_in;
 pub mod sso;
 mod view;

@@ -12,6 +12,7 @@ use twinkeep_client::{Builder, Client, v1};
 use zeroize::Zeroizing;
 
 use crate::problem::Problem;
+use crate::shares::{Groups, displaced};
 use crate::view::Block;
 
 pub(crate) const LIFETIME: Duration = Duration::from_secs(8 * 3600);
@@ -93,6 +94,8 @@ pub(crate) struct Session {
     key: Vec<u8>,
     /// The caller of a team session.
     owner: String,
+    /// As of the sign-in.
+    groups: Groups,
     pub(crate) login: Option<Login>,
     address: IpAddr,
     started: Moment,
@@ -143,25 +146,32 @@ impl Sessions {
         found.is_some_and(|index| codes.remove(index).1.elapsed() < CODE_LIFETIME)
     }
 
-    /// Returns a new session and its cookie. A caller can displace only its own sessions.
+    /// Returns a new session and its cookie. At a limit, it replaces the caller's oldest session
+    /// or one that [`displaced`] selects.
     pub(crate) fn start(
         &self,
-        owner: &str,
+        identity: &v1::GetCallerIdentityResponse,
         address: IpAddr,
         login: Option<Login>,
     ) -> Result<(Arc<Session>, String), Problem> {
+        self.remove_expired();
+        let (owner, groups) = (identity.caller.as_str(), Groups::of(identity));
         let mut open = self.open.lock();
         let own: Vec<_> = (0..open.len()).filter(|index| open[*index].owner == owner).collect();
         if own.len() == SESSIONS_OF_CALLER_MAX {
             open.remove(own[0]);
         }
         if open.len() == SESSIONS_MAX {
-            return Err(Problem::unavailable(t!("sign-in-sessions-full", count = SESSIONS_MAX)));
+            let full = || Problem::unavailable(t!("sign-in-sessions-full", count = SESSIONS_MAX));
+            let all: Vec<_> = open.iter().map(|one| &one.groups).collect();
+            let index = displaced(&all, &groups).ok_or_else(full)?;
+            open.remove(index);
         }
         let cookie = random();
         let session = Arc::new(Session {
             key: hashed(&cookie),
             owner: owner.to_owned(),
+            groups,
             login,
             address,
             started: Moment::now(),
@@ -198,6 +208,32 @@ mod tests {
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
+    /// Returns a caller with a role in each scope: an instance, or `""` for the cluster.
+    fn caller(name: impl ToString, scopes: &[&str]) -> v1::GetCallerIdentityResponse {
+        let grant = |scope: &&str| v1::Grant { instance_id: (*scope).into(), ..Default::default() };
+        let grants = scopes.iter().map(grant).collect();
+        v1::GetCallerIdentityResponse { caller: name.to_string(), grants, ..Default::default() }
+    }
+
+    #[test]
+    fn neither_strangers_nor_a_tenant_can_lock_others_out() {
+        for crowd in [&[][..], &["a"]] {
+            let sessions = Sessions::default();
+            let start = |identity| sessions.start(&identity, HERE, None).map(|started| started.1);
+            let flood = || (0..200).filter(|n| start(caller(n, crowd)).is_ok()).count();
+            // The crowd's admin has granted bob a role too.
+            let mut cookies = vec![start(caller("bob", &["a", "b"])).unwrap()];
+            assert_eq!(flood(), SESSIONS_MAX - 1);
+            for n in 0..30 {
+                cookies.push(start(caller(format!("operator-{n}"), &[""])).unwrap());
+                cookies.push(start(caller(format!("tenant-{n}"), &["b"])).unwrap());
+            }
+            assert_eq!(flood(), 0);
+            assert!(cookies.iter().all(|cookie| sessions.find(cookie, HERE).is_some()));
+            assert_eq!(sessions.open.lock().len(), SESSIONS_MAX);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn code_works_once_and_expires() {
         let sessions = Sessions::default();
@@ -212,7 +248,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn session_expires_when_idle_and_when_old() {
         let sessions = Sessions::default();
-        let [idle, busy] = [(); 2].map(|()| sessions.start("ann", HERE, None).unwrap().1);
+        let [idle, busy] =
+            [(); 2].map(|()| sessions.start(&caller("ann", &[]), HERE, None).unwrap().1);
         assert!(sessions.find(&busy, [127, 0, 0, 2].into()).is_none());
         for quarter in 0..32 {
             sessions.find(&busy, HERE).unwrap().touch();
@@ -228,18 +265,19 @@ mod tests {
         for (expires_ms, is_valid) in [(Some(now_ms), false), (Some(u64::MAX), true), (None, true)]
         {
             let login = Login { token: Zeroizing::default(), peer: (HERE, 1).into(), expires_ms };
-            let cookie = sessions.start("ann", HERE, Some(login)).unwrap().1;
+            let cookie = sessions.start(&caller("ann", &[]), HERE, Some(login)).unwrap().1;
             assert_eq!(sessions.find(&cookie, HERE).is_some(), is_valid);
         }
     }
 
     #[test]
-    fn caller_displaces_only_its_own_sessions() {
+    fn caller_without_access_displaces_only_its_own_sessions() {
         let sessions = Sessions::default();
-        let ann = sessions.start("ann", HERE, None).unwrap().1;
-        let eve: Vec<_> = (0..200).map(|_| sessions.start("eve", HERE, None).unwrap().1).collect();
+        let ann = sessions.start(&caller("ann", &[]), HERE, None).unwrap().1;
+        let eve: Vec<_> =
+            (0..200).map(|_| sessions.start(&caller("eve", &[]), HERE, None).unwrap().1).collect();
         assert_eq!(eve.iter().filter_map(|cookie| sessions.find(cookie, HERE)).count(), 8);
-        let others = (0..200).filter(|name| sessions.start(&name.to_string(), HERE, None).is_ok());
+        let others = (0..200).filter(|name| sessions.start(&caller(name, &[]), HERE, None).is_ok());
         assert_eq!(others.count(), SESSIONS_MAX - 9);
         assert!(sessions.find(&ann, HERE).is_some());
     }

@@ -119,7 +119,7 @@ impl Console {
             self.count_attempt(peer)?;
             self.authenticate(credential, peer).await?
         } else if self.sessions.redeem(credential.rsplit('#').next().unwrap_or_default()) {
-            self.sessions.start("", peer.ip(), None)?
+            self.sessions.start(&Default::default(), peer.ip(), None)?
         } else {
             return Err(refused(t!("sign-in-link-used")));
         };
@@ -184,7 +184,7 @@ impl Console {
         let connection = Connection::open(self.builder(&context, Some(&login))?).await;
         let connection = connection.map_err(|problem| self.explain(problem))?;
         login.expires_ms = Some(connection.identity.expires_unix_ms).filter(|end| *end > 0);
-        let started = self.sessions.start(&connection.identity.caller, peer.ip(), Some(login))?;
+        let started = self.sessions.start(&connection.identity, peer.ip(), Some(login))?;
         started.0.connections.lock().insert(context, connection);
         Ok(started)
     }
@@ -194,8 +194,17 @@ impl Console {
         if problem.reason == Some(ErrorReason::StaleState) {
             return Problem::unavailable(t!("sign-in-no-quorum"));
         }
-        if problem.reason.is_some() {
-            return problem;
+        if let Some(reason) = problem.reason {
+            return match (problem.status, problem.message.split_once(": ")) {
+                // The client puts the node's address before the node's message.
+                (StatusCode::UNAUTHORIZED, Some((_, message))) => refused(message),
+                (StatusCode::FORBIDDEN, _) => problem,
+                (status, _) => {
+                    tracing::error!(error = problem.message, "a sign-in failed");
+                    let code = reason.as_str_name().trim_start_matches("ERROR_REASON_");
+                    Problem::new(status, t!("sign-in-failed", code = code))
+                }
+            };
         }
         tracing::error!(error = problem.message, "a sign-in reached no node");
         Problem::unavailable(match self.mode {

@@ -44,6 +44,7 @@ SLOW_STEPS = [
     lists.selected_keys_are_tagged_and_disabled,
     lists.audit_is_filtered_by_secret_and_request,
     lists.policy_is_previewed_and_shown_with_its_caller,
+    guards.crowd_does_not_lock_out_an_operator,
     health.dead_proxy_is_shown,
     health.disconnected_hsm_is_shown,
     health.sealed_cluster_is_shown,

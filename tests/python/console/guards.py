@@ -123,8 +123,21 @@ def team_console_needs_the_nodes_trust(cluster, user):
         assert "api.trusted-proxies" in send("/sign-in", form).text
     with team_console(cluster, "--no-proxy-protocol") as (_, send):
         assert send("/sign-in", form).status == 303
+        junk = send("/sign-in", {"credential": "junk"}).text
+        assert "neither a Twinkeep token" in junk and not re.search(r"127\.[\d.]+:\d", junk), junk
         statuses = [send("/sign-in", {"credential": ""}).status for _ in range(60)]
         assert statuses[0] == 401 and set(statuses) == {401, 429}
+
+
+def crowd_does_not_lock_out_an_operator(cluster, user):
+    def token(caller):
+        return {"credential": cluster.call("CreateToken", "admin", caller=caller)["token"]}
+
+    forms, admin = [token(f"crowd-{n}") for n in range(17)], token("admin")
+    with team_console(cluster, "--no-proxy-protocol") as (_, send):
+        statuses = [send("/sign-in", forms[n // 8], source=f"127.9.8.{n + 1}").status for n in range(129)]
+        assert statuses == [303] * 128 + [503]
+        assert send("/sign-in", admin).status == 303
 
 
 def team_members_act_as_themselves(cluster, user):

@@ -12,6 +12,7 @@ sign-in-too-many = Too many attempts. Wait a minute.
 sign-in-sessions-full = This console has { $count } sessions. Try again later.
 sign-in-no-configuration = The console cannot load its configuration. Its log has the cause.
 sign-in-no-quorum = The nodes cannot reach their peers, so nobody can sign in. Start the other nodes. `twinkeep unseal` still works.
+sign-in-failed = The nodes could not check the token: `{ $code }`. The console's log has the cause.
 sign-in-no-node = No node accepted the connection. Check that the nodes are running.
 sign-in-no-node-or-trust = No node accepted the connection. Check that the nodes are running, and that their `api.trusted-proxies` lists this console.
 

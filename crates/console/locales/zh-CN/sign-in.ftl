@@ -14,6 +14,7 @@ sign-in-too-many = 尝试次数过多，请等待一分钟。
 sign-in-sessions-full = 控制台已有 { $count } 个会话，请稍后重试。
 sign-in-no-configuration = 控制台无法加载配置，原因请查看其日志。
 sign-in-no-quorum = 节点之间无法通信，因此暂时无法登录。请启动其他节点。`twinkeep unseal` 仍可使用。
+sign-in-failed = 节点无法验证令牌（`{ $code }`），原因请查看控制台日志。
 sign-in-no-node = 没有节点接受连接。请检查节点是否在运行。
 sign-in-no-node-or-trust = 没有节点接受连接。请检查节点是否在运行，以及其 `api.trusted-proxies` 是否包含本控制台。
 
