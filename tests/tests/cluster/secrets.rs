@@ -199,6 +199,14 @@ fn private_bytes(key: &[u8]) -> &[u8] {
     scalar.filter(|rest| key.len() > 32 && rest.len() >= 32).map_or(key, |rest| &rest[..32])
 }
 
+/// Starts a cluster that logs everything. Each heartbeat is then logged too, so the timers are the slower ones.
+async fn start_verbose(arguments: &[&str]) -> anyhow::Result<Cluster> {
+    Cluster::start_with(
+        &[&["--log-filter", "trace", "--timing-profile", "wide-area"], arguments].concat(),
+    )
+    .await
+}
+
 fn described(cluster: &Cluster, description: &str) -> anyhow::Result<v1::CreateKeyRequest> {
     Ok(v1::CreateKeyRequest { description: description.to_owned(), ..cluster.new_key()? })
 }
@@ -209,7 +217,7 @@ async fn slow_no_byte_of_a_hardware_key_is_on_any_node() -> anyhow::Result<()> {
     if !can_read_node_memory() {
         return Ok(());
     }
-    let cluster = Cluster::start_with(&["--backend", "hsm", "--log-filter", "trace"]).await?;
+    let cluster = start_verbose(&["--backend", "hsm"]).await?;
     let material = b"32 bytes that only the HSM holds";
     std::fs::write(cluster.path("material"), material)?;
     let imported = cluster.twinkeep(&["key", "import", "material"])?;
@@ -244,17 +252,9 @@ async fn access_key_secret_is_in_no_file_and_leaves_a_sealed_node() -> anyhow::R
     if !can_read_node_memory() {
         return Ok(());
     }
-    let cluster = Cluster::start_with(&[
-        "--topology",
-        "1+1+1",
-        "--backend",
-        "external",
-        "--log-filter",
-        "trace",
-        "--snapshot-every",
-        "20",
-    ])
-    .await?;
+    let cluster =
+        start_verbose(&["--topology", "1+1+1", "--backend", "external", "--snapshot-every", "20"])
+            .await?;
     let search = Search::of(&[Canary::new(
         "AccessKey secret",
         &std::fs::read(cluster.path("callers/xks.secret"))?,
@@ -289,15 +289,7 @@ async fn no_secret_value_or_token_is_in_any_file_or_on_the_witness() -> anyhow::
     if !can_read_node_memory() {
         return Ok(());
     }
-    let cluster = Cluster::start_with(&[
-        "--topology",
-        "1+1+1",
-        "--log-filter",
-        "trace",
-        "--snapshot-every",
-        "10",
-    ])
-    .await?;
+    let cluster = start_verbose(&["--topology", "1+1+1", "--snapshot-every", "10"]).await?;
     let (value, marker) = ("canary-value-5d1c8e7a90b3f246", "marker-4b8e02d96f7a1c53");
     let https = cluster.node("b1")?.https_address.context("no HTTPS address")?;
     cluster.succeeds(&format!(
@@ -358,7 +350,7 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
     if !can_read_node_memory() {
         return Ok(());
     }
-    let cluster = Cluster::start_with(&["--snapshot-every", "20", "--log-filter", "trace"]).await?;
+    let cluster = start_verbose(&["--topology", "1+1+1", "--snapshot-every", "20"]).await?;
     let app = cluster.client("app")?;
     let marker = b"marker-4b8e02d96f7a1c53";
     let text = std::str::from_utf8(marker)?;
@@ -378,7 +370,7 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
 
     // a1 initialized the cluster, so `init` has sent it the passphrase. It uses every key and handles secret payloads,
     // and then its clients disconnect.
-    let (a1, b2) = (cluster.node("a1")?, cluster.node("b2")?);
+    let (a1, b1) = (cluster.node("a1")?, cluster.node("b1")?);
     let at_a1 = cluster.client_at("app", a1)?;
     use_every_key(&at_a1, &cluster.new_key()?).await?;
     let data_key = use_in_clear(&at_a1, &cluster.first_key()?, &plaintext).await?;
@@ -386,8 +378,8 @@ async fn no_secret_on_disk_in_the_witness_or_in_a_sealed_node() -> anyhow::Resul
 
     // Read the secrets from a stopped node; every node stores the same ones.
     cluster.until_caught_up().await?;
-    cluster.kill([b2])?;
-    let mut secrets = stored_secrets(&cluster, b2)?;
+    cluster.kill([b1])?;
+    let mut secrets = stored_secrets(&cluster, b1)?;
     secrets.push(Canary::new("root key", root_key(&cluster)?.danger_expose()));
     secrets.push(Canary::new("passphrase", &std::fs::read(cluster.path("passphrase"))?));
     secrets.push(Canary::new("plaintext", &plaintext));
