@@ -12,7 +12,7 @@ pub struct ClusterVersion(#[n(0)] pub u32);
 
 impl ClusterVersion {
     /// The newest that this build can be raised to.
-    pub const NEWEST: Self = Self::ACCESS_RULES;
+    pub const NEWEST: Self = Self::BACKUP_HISTORY;
     /// The version that every node supports.
     pub const FIRST: Self = Self(1);
     /// From here on the cluster has a replication mode, and key versions wait for their marker
@@ -77,6 +77,11 @@ impl ClusterVersion {
     pub const SECRET_ROTATION: Self = Self(21);
     /// Makes a Deny follow a name, and keeps data and callers' names in their instance (ADR 87).
     pub const ACCESS_RULES: Self = Self(22);
+    /// Records what a backup holds, and when access was withdrawn, so that neither has to be
+    /// inferred from what is absent.
+    pub const BACKUP_HISTORY: Self = Self(23);
+    /// Keeps idempotency records small, and scans independent of destroyed keys and revoked tokens.
+    pub const BOUNDED_STATE: Self = Self(23);
 
     /// Refuses to go on in a cluster that behaves as this software does not know.
     ///
