@@ -389,7 +389,8 @@ async fn slow_old_root_and_a_stolen_disk_gain_nothing() -> anyhow::Result<()> {
     // The owners carry on. The default key was rotated without a write under it.
     let exposed = cluster.succeeds("cat recovery/exposed.txt")?;
     let has = |kind: &str, end: &str| {
-        exposed.lines().any(|line| line.starts_with(kind) && line.ends_with(end))
+        let mut rows = exposed.lines().filter_map(|line| line.split(" (alias/").next());
+        rows.any(|row| row.starts_with(kind) && row.ends_with(end))
     };
     ensure!(has("secret", "version v1") && has("key-version", "version 1"), "{exposed}");
     ensure!(has("key-version", "version 1, primary") && !has("token", ""), "{exposed}");

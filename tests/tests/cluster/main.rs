@@ -15,6 +15,7 @@ mod ceremony;
 mod certificates;
 mod clocks;
 mod compromise;
+mod compromise_advice;
 mod continuous_backup;
 mod external;
 mod health;

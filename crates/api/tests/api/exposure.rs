@@ -9,6 +9,7 @@ use twinkeep_audit::call::PrincipalKind;
 use twinkeep_core::credential::Credential;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_core::key::KeyEvent;
+use twinkeep_core::lifecycle::ALIASES_MAX;
 use twinkeep_core::record::{BackendKind, KeyVersionRecord, Origin, Record as _};
 use twinkeep_core::root::RootState;
 use twinkeep_core::secret::{self, Secret};
@@ -32,7 +33,7 @@ async fn start() -> (Json, String) {
 
 /// Rotates the root key and marks what came before as exposed. Unlike a real recovery, this keeps
 /// the test's callers.
-fn compromise(node: &Json) {
+pub(crate) fn compromise(node: &Json) {
     node.cluster.rotate_root();
     node.control.write(|state| {
         let root = RootState::current(&*state).unwrap();
@@ -43,6 +44,28 @@ fn compromise(node: &Json) {
 
 fn new_value() -> Value {
     json!({"name": "db", "value": base64("new")})
+}
+
+fn resolved_value() -> Value {
+    json!({"name": "db", "value": base64("new"), "stages": ["ACSCurrent", "ExposureResolved"]})
+}
+
+/// Asserts that the secret `db` is listed with some words in its reason or remedy, or not at all.
+pub(crate) async fn assert_listed(node: &Json, words: Option<&str>) {
+    let page = node.ok("auditor", "ListExposure", json!({})).await;
+    let entry = page["entries"].as_array().unwrap().iter().find(|entry| entry["name"] == "db");
+    match (entry, words) {
+        (Some(entry), Some(words)) => {
+            assert!(entry.to_string().contains(words), "{words}: {entry}")
+        }
+        (None, None) => {}
+        _ => panic!("expected {words:?}, found {entry:?}"),
+    }
+}
+
+async fn stage(node: &Json, stage: &str, version: &str) {
+    let request = json!({"name": "db", "stage": stage, "versionId": version});
+    node.ok("app", "UpdateSecretVersionStage", request).await;
 }
 
 /// Returns the key version that wraps the newest value of a secret.
@@ -65,6 +88,7 @@ async fn pages(node: &Json, planned: bool) -> Vec<Vec<String>> {
         let request = json!({"planned": planned, "pageToken": token});
         let page = node.ok("auditor", "ListExposure", request).await;
         let line = |entry: &Value| {
+            assert!(entry["reason"] != "" && entry["remedy"] != "", "{entry}");
             let [kind, name, detail] =
                 ["kind", "name", "detail"].map(|field| entry[field].as_str().unwrap());
             format!("{} {name}: {detail}", kind.trim_start_matches("EXPOSURE_KIND_"))
@@ -198,12 +222,80 @@ async fn list_shows_what_a_recovery_would_affect_and_then_what_stays_exposed() {
     let version = format!("KEY_VERSION {key}: version 1");
     let after = exposed(pages(&node, false).await.concat());
     assert_eq!(after, [version.as_str(), "SECRET db: version v1"]);
-    node.ok("app", "PutSecretValue", new_value()).await;
+    node.ok("app", "PutSecretValue", resolved_value()).await;
     assert_eq!(exposed(pages(&node, false).await.concat()), [version]);
 
     let planned = pages(&node, true).await.concat();
     assert!(has(&planned, "TOKEN ", "") && has(&planned, "SECRET db", "v2"), "{planned:#?}");
     assert!(has(&planned, &format!("KEY_VERSION {new}"), "primary"), "{planned:#?}");
+}
+
+#[tokio::test]
+async fn write_does_not_resolve_a_secret_even_if_it_prunes_the_stolen_version() {
+    let (node, _) = start().await;
+    compromise(&node);
+    assert_listed(&node, Some("predates")).await;
+    let patch = json!({"name": "db", "patch": base64(r#"{"note": "x"}"#)});
+    node.ok("app", "PatchSecretValue", patch).await;
+    assert_listed(&node, Some("keeps stolen parts")).await;
+    for _ in 0..secret::VERSIONS_DEFAULT {
+        node.ok("app", "PutSecretValue", json!({"name": "db", "value": base64("old")})).await;
+        assert_listed(&node, Some("keeps stolen parts")).await;
+    }
+}
+
+#[tokio::test]
+async fn resolved_secret_is_listed_again_after_a_rollback() {
+    let (node, _) = start().await;
+    stage(&node, "canary", "v1").await;
+    compromise(&node);
+    node.ok("app", "PutSecretValue", json!({"name": "db", "value": base64("old")})).await;
+    node.ok("app", "PutSecretValue", resolved_value()).await;
+    assert_listed(&node, Some("custom stage")).await;
+    stage(&node, "canary", "v3").await;
+    for (version, words) in [("v1", Some("predates")), ("v2", Some("from before")), ("v3", None)] {
+        stage(&node, "ACSCurrent", version).await;
+        assert_listed(&node, words).await;
+    }
+
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_listed(&node, Some("may be a rollback")).await;
+    let earlier = json!({"name": "db", "versionIds": ["v1", "v2"]});
+    node.ok("app", "DestroySecretVersions", earlier).await;
+    assert_listed(&node, None).await;
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_listed(&node, None).await;
+}
+
+#[tokio::test]
+async fn confirmation_from_before_the_recovery_does_not_count() {
+    let (node, _) = start().await;
+    stage(&node, "ExposureResolved", "v1").await;
+    compromise(&node);
+    node.ok("app", "PutSecretValue", new_value()).await;
+    assert_listed(&node, Some("keeps stolen parts")).await;
+    stage(&node, "ExposureResolved", "v2").await;
+    node.ok("app", "CreateSecret", json!({"name": "later", "value": base64("new")})).await;
+    assert!(!has(&pages(&node, false).await.concat(), "SECRET", ""));
+}
+
+#[tokio::test]
+async fn page_with_the_most_aliases_fits_in_a_grpc_message() {
+    let (node, key) = start().await;
+    for number in 0..ALIASES_MAX {
+        let request = json!({"alias": format!("alias/{number:0255}"), "keyId": key});
+        node.ok("key-admin", "CreateAlias", request).await;
+    }
+    let first = first_version(&node, &key);
+    node.control.write(|state| {
+        for number in 2..=500 {
+            let number = KeyVersionNumber::new(number).unwrap();
+            KeyVersionRecord { number, ..first.clone() }.store(state);
+        }
+    });
+    let page = node.ok("auditor", "ListExposure", json!({})).await;
+    assert_eq!(page["entries"][0]["aliases"].as_array().unwrap().len(), ALIASES_MAX);
+    assert!(page.to_string().len() < 4 << 20 && page["nextPageToken"] != "");
 }
 
 #[tokio::test]

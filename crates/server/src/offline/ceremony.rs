@@ -102,7 +102,26 @@ fn confirm(
     eprintln!(
         "Keep your earlier share and bundle until you are told that the rotation is complete."
     );
+    for other in labels_of_same_epoch(out, label) {
+        eprintln!(
+            "warning: {} also has files of root key {other}. If that key was staged but never used, as \
+             after --restage or --cancel, delete its files and replace their off-site copies. \
+             If a restore undid its rotation, keep its bundle as long as its snapshots",
+            out.display()
+        );
+    }
     Ok(identity.confirm(name, handout))
+}
+
+/// Returns the other root keys that have a bundle in `folder` and the epoch of `label`. The files do
+/// not show whether such a key was ever used, so only their owner can delete them.
+fn labels_of_same_epoch(folder: &Path, label: RootLabel) -> impl Iterator<Item = RootLabel> {
+    let files = folder.read_dir().into_iter().flatten().flatten();
+    files
+        .filter_map(|file| {
+            file.file_name().to_str()?.strip_prefix("recovery-bundle-")?.parse().ok()
+        })
+        .filter(move |other: &RootLabel| other.epoch == label.epoch && *other != label)
 }
 
 /// Writes a private file unless it exists, and reads it back.

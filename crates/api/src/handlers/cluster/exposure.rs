@@ -16,7 +16,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::key::KeyState;
 use twinkeep_core::record::{Binding, InstanceRecord, KeyRecord, KeyVersionRecord, Record};
 use twinkeep_core::root::{RootRotationRecord, RootState};
-use twinkeep_core::secret::{Secret, Stage};
+use twinkeep_core::secret::Secret;
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::PAGE_ROWS_MAX;
@@ -24,10 +24,13 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1::{self, Exposure, ExposureKind as Kind};
 
 use super::Cluster;
+use super::exposed_secret::Cause;
 use crate::handlers::keys::is_exposed;
 
 /// Most entries of a page.
 const ENTRIES_MAX: usize = 500;
+/// A page also ends with this many aliases, so that it stays below gRPC's limit of 4 MiB.
+const PAGE_ALIASES: usize = 4096;
 /// Most rows that are read before other calls get to run.
 const CHUNK_ROWS: usize = 128;
 
@@ -62,16 +65,17 @@ impl Handle<op::ListExposure> for Cluster {
             Some(position) => position,
             None => (if recovery.is_some() { REVOKED_SOURCES } else { 0 }, Vec::new()),
         };
-        let (mut entries, mut rows) = (Vec::new(), 0);
+        let (mut entries, mut rows, mut aliases) = (Vec::new(), 0, 0);
         let next_page_token = loop {
             let Some(read) = SOURCES.get(usize::from(source)) else { break String::new() };
-            if entries.len() >= ENTRIES_MAX || rows >= PAGE_ROWS_MAX {
+            if entries.len() >= ENTRIES_MAX || rows >= PAGE_ROWS_MAX || aliases >= PAGE_ALIASES {
                 break URL_SAFE_NO_PAD.encode([vec![source], from].concat());
             }
             let (limit, now_ms) =
                 (CHUNK_ROWS.min(ENTRIES_MAX - entries.len()), self.clock.unix_ms());
             let chunk =
                 read(&Scan { state: &*control.view(), from: &from, limit, recovery, now_ms })?;
+            aliases += chunk.entries.iter().map(|entry| entry.aliases.len()).sum::<usize>();
             entries.extend(chunk.entries);
             (source, from, rows) = match chunk.next {
                 Some(next) => (source, next, rows + limit),
@@ -146,6 +150,7 @@ impl Scan<'_> {
 }
 
 fn entry(kind: Kind, instance: InstanceId, name: impl ToString, detail: impl ToString) -> Exposure {
+    let (reason, remedy) = advice(kind);
     Exposure {
         kind: kind.into(),
         instance_id: match instance {
@@ -154,6 +159,37 @@ fn entry(kind: Kind, instance: InstanceId, name: impl ToString, detail: impl ToS
         },
         name: name.to_string(),
         detail: detail.to_string(),
+        reason: reason.to_owned(),
+        remedy: remedy.to_owned(),
+        aliases: Vec::new(),
+    }
+}
+
+/// Returns the reason and the remedy for a kind of entry.
+fn advice(kind: Kind) -> (&'static str, &'static str) {
+    match kind {
+        Kind::Unspecified => ("", ""),
+        Kind::Certificate | Kind::Token | Kind::AccessKey | Kind::ClientKey => (
+            "The attacker could have created or copied the credential.",
+            "Issue a new credential after the switch.",
+        ),
+        Kind::JwtIssuer => (
+            "The attacker could have added or changed the issuer.",
+            "Add the issuer again after the switch.",
+        ),
+        Kind::HsmUser | Kind::KeyProxy | Kind::Bucket => (
+            "The root key protected the credential, which works without the cluster.",
+            "Change the credential at its owner, then in the cluster. The entry stays listed.",
+        ),
+        Kind::KeyVersion => (
+            "The root key protected the key version. A primary version is still in use.",
+            "Rotate or replace the key, and encrypt its data again.",
+        ),
+        Kind::Secret => Cause::Unchanged.advice(),
+        Kind::ClusterAccess => (
+            "The attacker could have granted the access.",
+            "Review the roles and policies before you issue credentials.",
+        ),
     }
 }
 
@@ -225,18 +261,22 @@ fn key_versions(scan: &Scan<'_>) -> Result<Chunk, Fault> {
         Ok(key.filter(|key| key.state != KeyState::Destroyed).map(|key| {
             let primary = if key.primary == version.number { ", primary" } else { "" };
             let detail = format!("version {}{primary}", version.number);
-            entry(Kind::KeyVersion, key.instance, key.id, detail)
+            let aliases = key.lifecycle.aliases.keys().map(ToString::to_string).collect();
+            Exposure { aliases, ..entry(Kind::KeyVersion, key.instance, key.id, detail) }
         }))
     })
 }
 
-/// Goes by the time of the value, not by its key: re-encryption does not make a value unknown.
 fn secrets(scan: &Scan<'_>) -> Result<Chunk, Fault> {
     let until_ms = scan.recovery.map_or(UnixMs::MAX, |recovery| recovery.at_ms);
     scan.rows(Secret::PREFIX, |secret: Secret| {
-        let current = secret.staged(&Stage::current()).ok();
-        Ok(current.filter(|current| current.created_ms <= until_ms).map(|current| {
-            entry(Kind::Secret, secret.instance, &secret.name, format!("version {}", current.id))
+        Ok(secret.current().ok().zip(Cause::of(&secret, until_ms)).map(|(current, cause)| {
+            let (detail, (reason, remedy)) = (format!("version {}", current.id), cause.advice());
+            Exposure {
+                reason: reason.to_owned(),
+                remedy: remedy.to_owned(),
+                ..entry(Kind::Secret, secret.instance, &secret.name, detail)
+            }
         }))
     })
 }

@@ -6,6 +6,7 @@ mod clock;
 mod deletions;
 mod diagnose;
 pub(super) mod expiry;
+mod exposed_secret;
 mod exposure;
 mod members;
 mod old_callers;

@@ -4,6 +4,7 @@ mod access;
 mod admin_secret;
 mod credential;
 mod engine;
+mod exposure;
 
 use std::time::Duration;
 

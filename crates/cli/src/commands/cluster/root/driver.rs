@@ -244,6 +244,11 @@ impl<'a> Ceremony<'a> {
             eprintln!("no node holds the staged key {}; staging another", plain(&key.label));
             let approvals = staged.approvals.clone();
             *root = self.stage(approvals, true).await?;
+            eprintln!(
+                "warning: root key {0} will never be used. Whoever confirmed it must confirm again, delete \
+                 share-{0}.txt, recovery-bundle-{0} and audit-key-{0}.pem, and replace their off-site copies",
+                plain(&key.label)
+            );
         } else if let Some(saved) = saved {
             return Ok(saved);
         }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use twinkeep_client::v1::ExposureKind as Kind;
 use twinkeep_client::{Client, Error, v1};
 
-use crate::ui::output::{Show, columns, time};
+use crate::ui::output::{Show, columns, plain, time};
 
 /// The kinds that a recovery revokes.
 const REVOKED: [Kind; 5] =
@@ -26,6 +26,10 @@ struct Entry {
     instance_id: Option<String>,
     name: String,
     detail: String,
+    aliases: Vec<String>,
+    /// Empty from a node of 0.3.0, as is the remedy.
+    reason: String,
+    remedy: String,
     /// Whether the recovery revokes it.
     revoked: bool,
 }
@@ -39,8 +43,22 @@ impl From<v1::Exposure> for Entry {
             instance_id: Some(entry.instance_id).filter(|id| !id.is_empty()),
             name: entry.name,
             detail: entry.detail,
+            aliases: entry.aliases,
+            reason: entry.reason,
+            remedy: entry.remedy,
             revoked: REVOKED.contains(&kind),
         }
+    }
+}
+
+impl Entry {
+    fn row(&self) -> [String; 4] {
+        let instance = self.instance_id.as_deref().unwrap_or("-").to_owned();
+        let detail = match self.aliases.as_slice() {
+            [] => self.detail.clone(),
+            aliases => format!("{} ({})", self.detail, aliases.join(", ")),
+        };
+        [self.kind.clone(), instance, self.name.clone(), detail]
     }
 }
 
@@ -76,39 +94,43 @@ impl Exposure {
         writeln!(
             out,
             "These credentials stop working at the switch. So does every unrecorded certificate, such as the first\n\
-             admin's and those from before cluster version 13. Every client needs the new endpoint-root.pem.\n"
+             admin's and those from before cluster version 13. Every client needs the new endpoint-root.pem."
         )?;
         self.write_entries(out, true)
     }
 
+    /// Writes one table for each reason.
     fn write_entries(&self, out: &mut dyn Write, revoked: bool) -> io::Result<()> {
-        let row = |entry: &Entry| {
-            let instance = entry.instance_id.as_deref().unwrap_or("-").to_owned();
-            [entry.kind.clone(), instance, entry.name.clone(), entry.detail.clone()]
-        };
-        let entries = self.entries.iter().filter(|entry| entry.revoked == revoked);
-        columns(out, ["KIND", "INSTANCE", "NAME", "DETAIL"], &entries.map(row).collect::<Vec<_>>())
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.entries.iter().filter(|entry| entry.revoked == revoked) {
+            groups.entry((&entry.reason, &entry.remedy)).or_default().push(entry.row());
+        }
+        for ((reason, remedy), rows) in groups {
+            writeln!(out)?;
+            if !reason.is_empty() {
+                writeln!(out, "Reason: {}\nRemedy: {}", plain(reason), plain(remedy))?;
+            }
+            columns(out, ["KIND", "INSTANCE", "NAME", "DETAIL"], &rows)?;
+        }
+        Ok(())
     }
 }
 
 impl Show for Exposure {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.recovered {
-            Some(at) => writeln!(out, "The recovery of {at} left these entries exposed.\n")?,
+            Some(at) => writeln!(out, "The recovery of {at} left these entries exposed.")?,
             None => {
                 writeln!(out, "The cluster has not recovered from a compromise. If it did:\n")?;
                 self.write_revoked(out)?;
-                writeln!(out, "\nThese entries would stay exposed.\n")?;
+                writeln!(out, "\nThese entries would stay exposed.")?;
             }
         }
         self.write_entries(out, false)?;
         writeln!(
             out,
-            "\n- cluster-access: review these roles and policies before you issue credentials.\n\
-             - hsm-user, key-proxy, bucket: change the credential. The entry stays listed.\n\
-             - secret: change the value.\n\
-             - key-version: rotate or replace the key, and encrypt its data again. A primary version is still in use.\n\
-             - Not listed: change the HSM seal's password and each host's auto-unseal credential, if you use them."
+            "\nNot listed: change the HSM seal's password and each host's auto-unseal credential, if you use them.\n\
+             See \"After a compromise\" in docs/operations/root-key.md."
         )
     }
 }

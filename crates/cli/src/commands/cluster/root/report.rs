@@ -46,6 +46,9 @@ pub(super) struct Report {
     pub(super) rewrap: Option<Rewrap>,
     pub(super) nodes_without_key: Vec<u64>,
     pub(super) former_hsm_object: Option<String>,
+    /// The only caller with a credential after a recovery from a compromise.
+    #[serde(skip)]
+    new_admin: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -78,6 +81,7 @@ impl Report {
             rewrap: None,
             nodes_without_key: Vec::new(),
             former_hsm_object: None,
+            new_admin: order.compromised.as_ref().map(|admin| admin.caller.to_string()),
         }
     }
 
@@ -143,6 +147,23 @@ impl Report {
         )
     }
 
+    fn advise_snapshot(&self, out: &mut dyn Write) -> io::Result<()> {
+        let Some(admin) = &self.new_admin else {
+            return writeln!(
+                out,
+                "- Save a snapshot now, as an OPERATOR, with `twinkeep backup save FILE`."
+            );
+        };
+        let config = self.beside_order(&format!("{admin}.toml"));
+        writeln!(
+            out,
+            "- Save a snapshot now, which needs the role OPERATOR:\n  \
+             twinkeep --config {config} access grant {} --role OPERATOR\n  \
+             twinkeep --config {config} backup save FILE",
+            shell_word(admin),
+        )
+    }
+
     fn after_switch(&self, out: &mut dyn Write) -> io::Result<()> {
         match &self.rewrap {
             Some(rewrap) => writeln!(
@@ -166,7 +187,13 @@ impl Report {
                 "- Node {node} did not get the new root key. Unseal it with {secret} when it returns."
             )?;
         }
-        writeln!(out, "- Save a snapshot now, with `twinkeep cluster snapshot save FILE`.")?;
+        self.advise_snapshot(out)?;
+        if let Some(label) = &self.label {
+            writeln!(
+                out,
+                "- Check that the off-site copy is recovery-bundle-{label}. No other bundle decrypts new snapshots."
+            )?;
+        }
         writeln!(
             out,
             "- Snapshots with an index below {} need an earlier recovery bundle. Keep bundle {} as long as its snapshots.",
@@ -214,7 +241,7 @@ impl Show for Report {
             State::Rewrapping | State::Complete => self.after_switch(out),
             State::Cancelled => writeln!(
                 out,
-                "The ceremony is cancelled, and the root key is unchanged. Files from its handout can be deleted."
+                "The ceremony is cancelled, and the root key is unchanged. Files from its handout can be deleted, also off site."
             ),
         }
     }
