@@ -66,6 +66,36 @@ fn check_bytes(name: &str, bytes: &[u8]) {
 }
 
 #[test]
+fn trimmed_outcomes_and_the_secret_journal_keep_their_bytes() {
+    use twinkeep_core::idempotency::{SecretSummary, StoredOutcome, VersionSummary};
+    use twinkeep_core::secret::{JournalEntry, VersionState};
+    let CreateKey { id: key, instance, .. } = new_key();
+    let newest = VersionSummary {
+        id: name("v5"),
+        number: 5,
+        binary: true,
+        state: VersionState::Deleted,
+        deletion_ms: Some(6),
+    };
+    let summary = SecretSummary {
+        instance,
+        name: name("db"),
+        origin: twinkeep_core::id::ValueId::from_bytes([9; 16]),
+        key,
+        revision: Revision::FIRST,
+        updated_ms: 2,
+        deletion_ms: Some(3),
+        newest: Some(newest),
+        current: Some(4),
+        rotations: 7,
+        has_one_key: true,
+    };
+    let trimmed = StoredOutcome::Trimmed(Applied::Binding(Box::new(binding())));
+    check("trimmed-outcomes", &(trimmed, StoredOutcome::Secret(Box::new(summary))));
+    check("secret-journal", &JournalEntry { instance, number: 1025, name: name("db") });
+}
+
+#[test]
 fn mounts_keep_their_bytes() {
     use twinkeep_core::mount::MountEngine;
     let mut properties = twinkeep_core::instance::Properties::default();
@@ -513,7 +543,7 @@ fn key_versions_tokens_and_admissions_keep_their_encoding() {
                 digest: Digest([8; 32]),
             },
             principal: caller(),
-            outcome: Outcome::Applied(Applied::Admission(Box::new(admission))),
+            outcome: Outcome::Applied(Applied::Admission(Box::new(admission))).into(),
             expires_ms: 10,
         },
     );

@@ -57,6 +57,8 @@ pub(super) struct SortedList<'a, R> {
     pub(super) sorting: Sorting,
     /// The start of every secret's name.
     pub(super) prefix: &'a str,
+    /// Whether the list needs the destroyed keys.
+    pub(super) with_destroyed: bool,
     pub(super) takes: &'a (dyn Fn(&R) -> bool + Sync),
     /// Whether the request has a filter, so that the stored count does not apply.
     pub(super) is_filtered: bool,
@@ -117,7 +119,12 @@ impl<R: Listed> SortedList<'_, R> {
             && !matches!(from, Included(_));
         let order = match is_stored {
             true => None,
-            false => Some(self.call.orders().current::<R>(&**control, self.instance, sort).await?),
+            false => Some(
+                self.call
+                    .orders()
+                    .current::<R>(&**control, self.instance, sort, self.with_destroyed)
+                    .await?,
+            ),
         };
         // By date, the prefix is a filter like any other, within the limits of a scan.
         let start = [sort.tag(), if sort == Sort::Name { self.prefix } else { "" }].concat();

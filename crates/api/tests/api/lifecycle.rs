@@ -35,7 +35,7 @@ fn edit(node: &TestNode, key_id: &str, edit: LifecycleEdit) -> bool {
 }
 
 /// Returns a key in a state, and a ciphertext under it.
-async fn key_in_state(node: &TestNode, state: KeyState) -> (String, bytes::Bytes) {
+pub(crate) async fn key_in_state(node: &TestNode, state: KeyState) -> (String, bytes::Bytes) {
     let key_id = node.key(KeySpec::Aes256).await.key_id;
     let request =
         v1::EncryptRequest { key_id: key_id.clone(), plaintext: "x".into(), ..Default::default() };

@@ -181,6 +181,9 @@ impl Apply<'_> {
         if cluster.version < ClusterVersion::ACCESS_RULES && to >= ClusterVersion::ACCESS_RULES {
             self.upgrade_homes()?;
         }
+        if cluster.version < ClusterVersion::BOUNDED_STATE && to >= ClusterVersion::BOUNDED_STATE {
+            self.index_credentials_and_destroyed_keys()?;
+        }
         cluster.version = to;
         cluster.revision = super::next_revision(cluster.revision)?;
         cluster.store(self.state);

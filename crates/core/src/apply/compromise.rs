@@ -93,6 +93,7 @@ impl Apply<'_> {
         let mut pages = Pages::new(Credential::PREFIX);
         while let Some(page) = pages.read::<Credential>(self.state)? {
             for credential in page.into_iter().filter(|one| one.revoked_ms.is_none()) {
+                credential.set_live(self.state, false)?;
                 Credential { revoked_ms: Some(now), ..credential }.store(self.state);
             }
         }
@@ -124,8 +125,7 @@ impl Apply<'_> {
         if let Some(row) = Credential::load(self.state, &id)?.and_then(|old| old.index_row()) {
             self.state.delete(Credential::TABLE, &row);
         }
-        self.save_credential(&Credential { id, details: Some(details), revoked_ms: None });
-        Ok(())
+        self.save_credential(&Credential { id, details: Some(details), revoked_ms: None })
     }
 
     /// Grants the cluster-wide admin role, and deletes the cluster-wide policies that could deny it.

@@ -10,6 +10,7 @@ use crate::credential::{
 use crate::id::Revision;
 use crate::name::{CallerName, IssuerName};
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::has_bounded_state;
 use crate::record::{ClusterRecord, Record};
 use crate::state::Fault;
 
@@ -51,25 +52,28 @@ impl Apply<'_> {
         }
         let now = now_ms(self.state)?;
         for old in Credential::of_caller(self.state, &details.caller, 0, PRUNED_MAX)? {
-            self.prune_credential(&old, now);
+            self.prune_credential(&old, now)?;
         }
         let new = Credential { id, details: Some(details), revoked_ms: None };
-        self.save_credential(&new);
+        self.save_credential(&new)?;
         Ok(new)
     }
 
     /// Removes a credential if it has been expired for long enough.
-    fn prune_credential(&mut self, old: &Credential, now: UnixMs) {
+    fn prune_credential(&mut self, old: &Credential, now: UnixMs) -> Result<(), Fault> {
         let before_ms = now.saturating_sub(Credential::EXPIRED_KEPT_MS);
         let is_due = old.details.as_ref().is_some_and(|old| old.expires_ms < before_ms);
         if let Some(row) = old.index_row().filter(|_| is_due) {
             self.state.delete(Credential::TABLE, &row);
+            old.set_live(self.state, false)?;
             // A certificate's record stays: it leads to its renewals, and keeps it revoked if the
             // clock is wrong.
             if matches!(old.id, CredentialId::Token(_)) {
                 self.state.delete(Credential::TABLE, &old.own_row());
+                old.unindex(self.state)?;
             }
         }
+        Ok(())
     }
 
     /// Prunes the next page of all credentials on a clock tick, for callers that get no new one.
@@ -89,7 +93,7 @@ impl Apply<'_> {
             sweep.next = rows.get(SWEPT_MAX).map(|(key, _)| key.clone()).unwrap_or_default();
             for (_, row) in rows.iter().take(SWEPT_MAX) {
                 for old in Credential::list(self.state, row, &[], 1)? {
-                    self.prune_credential(&old, now);
+                    self.prune_credential(&old, now)?;
                 }
             }
         }
@@ -99,18 +103,25 @@ impl Apply<'_> {
         Ok(())
     }
 
-    pub(super) fn save_credential(&mut self, credential: &Credential) {
+    /// Stores a credential and updates its indexes.
+    pub(super) fn save_credential(&mut self, credential: &Credential) -> Result<(), Fault> {
+        if let Some(old) = Credential::load(self.state, &credential.id)?
+            && old.details != credential.details
+        {
+            old.unindex(self.state)?;
+        }
         credential.store(self.state);
         if let Some(row) = credential.index_row() {
             self.state.put(Credential::TABLE, &row, credential.own_row());
         }
+        if has_bounded_state(self.state)? {
+            credential.index(self.state)?;
+        }
+        Ok(())
     }
 
     fn check_credential_room(&self, caller: &CallerName) -> Result<(), Stop> {
-        let unexpired = Credential::of_caller(self.state, caller, now_ms(self.state)?, usize::MAX)?;
-        if unexpired.iter().filter(|credential| credential.revoked_ms.is_none()).count()
-            >= Credential::PER_CALLER_MAX
-        {
+        if !Credential::has_room(&*self.state, caller, now_ms(self.state)?)? {
             let what = "valid certificates and tokens of one caller; revoke some, or wait until they expire";
             return Err(Refusal::limit(what, Credential::PER_CALLER_MAX as u64).into());
         }
@@ -172,7 +183,7 @@ impl Apply<'_> {
         let now = now_ms(self.state)?;
         for credential in &mut revoked {
             credential.revoked_ms.get_or_insert(now);
-            self.save_credential(credential);
+            self.save_credential(credential)?;
         }
         Ok(revoked)
     }

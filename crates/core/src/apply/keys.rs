@@ -9,9 +9,11 @@ use crate::create::CreateKey;
 use crate::id::{InstanceId, KeyId, KeyVersionId, KeyVersionNumber, Revision};
 use crate::instance::KeyCount;
 use crate::key::{KeyEvent, KeyState};
+use crate::lifecycle::index::separate_destroyed;
 use crate::lifecycle::{Due, Hold, Lifecycle};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
+use crate::record::index::has_bounded_state;
 use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, KeyRecord,
     KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
@@ -179,12 +181,15 @@ impl Apply<'_> {
         Ok(Applied::Key(Box::new(key)))
     }
 
-    /// Stores a changed key and updates the due-time index.
+    /// Stores a changed key and updates its indexes.
     pub(super) fn save_key(&mut self, key: &KeyRecord) -> Result<(), Fault> {
         let before =
             KeyRecord::load(self.state, &key.id)?.as_ref().map(Due::of).unwrap_or_default();
         let after = Due::of(key);
         key.store(self.state);
+        if key.state == KeyState::Destroyed && has_bounded_state(self.state)? {
+            separate_destroyed(self.state, key);
+        }
         if before == after {
             return Ok(());
         }

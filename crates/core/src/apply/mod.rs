@@ -318,8 +318,11 @@ impl Apply<'_> {
 /// Answers a repetition: the first outcome for the same request, a refusal for another one.
 fn repeated(state: &dyn Read, record: TokenRecord, token: &Token) -> Result<Outcome, Fault> {
     let switched_ms = RootState::current(state)?.switch.map(|(_, at_ms)| at_ms);
-    let is_same = record.matches(token, switched_ms);
-    Ok(if is_same { record.outcome } else { Outcome::Refused(Refusal::TokenReused) })
+    if !record.matches(token, switched_ms) {
+        return Ok(Outcome::Refused(Refusal::TokenReused));
+    }
+    // The proposer has just authorized the request.
+    record.outcome.completed(state, &record.principal, &|_| true)
 }
 
 /// Tells whether a sealed record is the first of the logical key that a command creates.

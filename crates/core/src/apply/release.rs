@@ -6,7 +6,7 @@ use crate::instance::{KeyCount, Release, Settings};
 use crate::key::KeyState;
 use crate::lifecycle::{LifecycleRefusal, OpenImport, keys_of};
 use crate::record::{InstanceRecord, InstanceStatus, KeyRecord, Record};
-use crate::secret::{DatabaseConnection, Secret};
+use crate::secret::{DatabaseConnection, JournalEntry, Secret};
 use crate::state::Fault;
 
 /// Most keys of one step.
@@ -67,6 +67,7 @@ impl Apply<'_> {
             .delete(crate::record::SealedRecord::TABLE, &super::hsm::credential_row(instance.id));
         self.disable_delivery(instance.id, None)?;
         self.state.delete(ScopeSettings::TABLE, &ScopeSettings::row(&instance.id));
+        JournalEntry::clear(self.state, instance.id)?;
         KeyCount { instance: instance.id, keys: 0 }.store(self.state);
         instance.name = instance
             .id

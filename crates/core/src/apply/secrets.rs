@@ -16,9 +16,9 @@ use crate::record::{
 };
 use crate::rules::secrets::VersionContext;
 use crate::secret::{
-    Metadata, NewSecret, Precondition, RECOVERY_DAYS, RotationDue, RotationSetup, SECRETS_MAX,
-    Secret, SecretChange, SecretCount, SecretDue, SecretEdit, SecretInstances, SecretName,
-    SecretRefusal, Stage, Value,
+    JournalEntry, Metadata, NewSecret, Precondition, RECOVERY_DAYS, RotationDue, RotationSetup,
+    SECRETS_MAX, Secret, SecretChange, SecretCount, SecretDue, SecretEdit, SecretInstances,
+    SecretName, SecretRefusal, Stage, Value,
 };
 use crate::state::Fault;
 use crate::tag::TAGS_MAX;
@@ -321,6 +321,7 @@ impl Apply<'_> {
     }
 
     fn index_secret(&mut self, secret: &Secret, exists: bool) -> Result<(), Fault> {
+        JournalEntry::append(self.state, secret.instance, &secret.name)?;
         let mut instances = SecretInstances::load(self.state, &secret.name)?
             .map(|index| index.instances)
             .unwrap_or_default();

@@ -10,7 +10,8 @@ use crate::clock::UnixMs;
 use crate::idempotency::TokenRecord;
 use crate::name::CallerName;
 use crate::outcome::Outcome;
-use crate::record::{ClusterRecord, ClusterVersion, Record, Token};
+use crate::record::index::has_bounded_state;
+use crate::record::{ClusterRecord, ClusterVersion, Record, Token, to_bytes};
 use crate::state::{Fault, Read, Table};
 
 /// Most expired records that one clock tick removes, so that no tick takes long.
@@ -29,7 +30,12 @@ impl Apply<'_> {
     ) -> Result<(), Fault> {
         let now = now_ms(self.state)?;
         let expires_ms = now.saturating_add(TokenRecord::TTL_MS);
-        let record = TokenRecord { token, principal, outcome: outcome.clone(), expires_ms };
+        let mut record =
+            TokenRecord { token, principal, outcome: outcome.clone().into(), expires_ms };
+        if to_bytes(&record).len() > TokenRecord::WHOLE_BYTES_MAX && has_bounded_state(self.state)?
+        {
+            record.outcome = record.outcome.trimmed();
+        }
         let row = record.expiry_row();
         self.state.put(Table::TokenExpiry, &row, Vec::new());
         record.store(self.state);

@@ -1,6 +1,7 @@
 //! Records of callers' certificates and bearer tokens, and trusted JWT issuers. Needs cluster
 //! version 13.
 
+mod index;
 mod jwt;
 
 use std::fmt;

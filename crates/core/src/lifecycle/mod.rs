@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 
 pub use self::alias::{AliasTargets, InstanceAlias};
 pub use self::change::{LifecycleChange, LifecycleEdit, LifecycleRefusal};
-pub use self::index::keys_of;
+pub use self::index::{keys_of, live_keys_of};
 pub use self::material::{Erasure, Fingerprint, FullErasure, LastUsed, OpenImport};
 pub use self::schedule::{Due, Hold, HoldCause, RotationRewind, Task};
 pub use crate::clock::DAY_MS;

@@ -106,6 +106,12 @@ pub(crate) fn has_indexes(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
     Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::SCALING))
 }
 
+/// Tells whether the cluster version is at least [`ClusterVersion::BOUNDED_STATE`].
+pub(crate) fn has_bounded_state(state: &(impl Read + ?Sized)) -> Result<bool, Fault> {
+    let cluster = ClusterRecord::load(state, &())?;
+    Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BOUNDED_STATE))
+}
+
 /// Returns the term for a name. Names contain no zero byte, so their terms sort as they do.
 pub(crate) fn name_term(name: impl std::fmt::Display) -> Vec<u8> {
     format!("{name}\0").into_bytes()

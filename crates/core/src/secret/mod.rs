@@ -4,6 +4,7 @@
 mod change;
 mod connection;
 mod index;
+mod journal;
 mod metadata;
 mod rotation;
 mod rotation_change;
@@ -17,6 +18,7 @@ pub use self::change::{
 };
 pub use self::connection::{AccountName, AdminUses, Database, DatabaseConnection, DatabaseEngine};
 pub use self::index::{KeySecretCount, SecretCount, SecretDue, SecretInstances};
+pub use self::journal::JournalEntry;
 pub use self::metadata::{CUSTOM_METADATA_MAX, Metadata, MetadataChange};
 pub use self::rotation::{
     Phase, Previous, RotationDue, RotationFailure, RotationRequest, RotationTask, SecretRotation,
@@ -65,7 +67,7 @@ fn is_word(text: &str, max: usize, symbols: &str) -> bool {
 }
 
 fn secret_name(text: &str) -> Result<String, &'static str> {
-    is_word(text, 192, "_/+=.@-")
+    is_word(text, SecretName::LEN_MAX, "_/+=.@-")
         .then(|| text.to_owned())
         .ok_or("a secret's name has 1 to 192 letters, digits and `_ / + = . @ -`")
 }
@@ -82,6 +84,17 @@ fn stage(text: &str) -> Result<String, &'static str> {
     is_word(text, 64, "_.-")
         .then(|| built_in.unwrap_or(text).to_owned())
         .ok_or("a stage has 1 to 64 letters, digits and `_ . -`")
+}
+
+impl SecretName {
+    /// Most bytes of a name.
+    pub const LEN_MAX: usize = 192;
+
+    /// Returns the name that sorts last among all possible names with a prefix.
+    #[must_use]
+    pub fn last_with_prefix(prefix: &str) -> Option<Self> {
+        format!("{prefix:z<len$}", len = Self::LEN_MAX).parse().ok()
+    }
 }
 
 impl VersionId {

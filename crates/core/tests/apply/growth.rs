@@ -6,7 +6,9 @@ use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Deta
 use twinkeep_core::id::{TokenId, ValueId};
 use twinkeep_core::lifecycle::{DAY_MS, Due, KeyRotation, LifecycleChange, Task};
 use twinkeep_core::record::SealedBlob;
-use twinkeep_core::secret::{Create, NewVersion, SecretChange, SecretEdit, Stage, Value};
+use twinkeep_core::secret::{
+    Create, JournalEntry, NewVersion, SecretChange, SecretEdit, Stage, Value,
+};
 use twinkeep_core::state::{Read as _, Table};
 
 use super::secrets::{raised, succeeds};
@@ -44,10 +46,11 @@ fn records(node: &Node) -> usize {
     TokenRecord::all(&node.state).unwrap().len()
 }
 
-/// Returns the rows and bytes of all tables.
+/// Returns the rows and bytes of all tables, without the journal, which has a fixed limit.
 fn size(node: &Node) -> (usize, usize) {
     let table = |table: &Table| node.state.scan(*table, &[], &[], usize::MAX).unwrap();
-    let rows: Vec<_> = Table::ALL.iter().flat_map(table).collect();
+    let mut rows: Vec<_> = Table::ALL.iter().flat_map(table).collect();
+    rows.retain(|(key, _)| !key.starts_with(JournalEntry::PREFIX));
     (rows.len(), rows.iter().map(|(key, value)| key.len() + value.len()).sum())
 }
 

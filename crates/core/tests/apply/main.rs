@@ -7,6 +7,7 @@ mod access_points;
 mod addresses;
 mod approvals;
 mod backup;
+mod bounded;
 mod carry_over;
 mod cas;
 mod compromise;

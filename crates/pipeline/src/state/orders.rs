@@ -2,7 +2,8 @@
 //!
 //! An order holds only positions: texts that sort as their entries do, and end with the entry's id.
 //! Callers share it, and each page reads and authorizes the records itself. Entries are tracked in
-//! groups, and only a group whose stamp has changed is read again.
+//! groups, and only a group whose stamp has changed is read again. Secrets are one group, which
+//! follows their [journal](JournalEntry) and is read again only if it has missed an entry.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -14,11 +15,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::instance::KeyCount;
-use twinkeep_core::lifecycle::keys_of;
+use twinkeep_core::lifecycle::{keys_of, live_keys_of};
 use twinkeep_core::list::List;
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::{KeyRecord, Record};
-use twinkeep_core::secret::{Secret, SecretCount};
+use twinkeep_core::secret::{JournalEntry, Secret, SecretCount};
 use twinkeep_core::state::{Fault, Read, RowMark};
 
 use crate::limits::ORDERS_BYTES_MAX;
@@ -59,6 +60,8 @@ pub fn id_in(position: &str) -> &str {
 pub trait Listed: Sized + Send + Sync {
     /// How the targets of its policies start.
     const KIND: &'static str;
+    /// Whether [`JournalEntry`] records the changes of the list.
+    const HAS_JOURNAL: bool = false;
 
     /// Returns a mark for each group. It changes at least when the group's positions do.
     fn marks(instance: InstanceId) -> Vec<RowMark>;
@@ -69,6 +72,7 @@ pub trait Listed: Sized + Send + Sync {
         instance: InstanceId,
         group: u8,
         after: Option<&str>,
+        with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault>;
 
     /// Returns the text by which this record is sorted.
@@ -96,10 +100,12 @@ impl Listed for KeyRecord {
         instance: InstanceId,
         group: u8,
         after: Option<&str>,
+        with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault> {
         let before_group = (u128::from(group) << 120).checked_sub(1);
         let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
-        let ids = keys_of(
+        let ids_of = if with_destroyed { keys_of } else { live_keys_of };
+        let ids = ids_of(
             view,
             instance,
             after.and_then(|id| id.parse().ok()).or(before_group),
@@ -134,6 +140,7 @@ impl Listed for KeyRecord {
 
 impl Listed for Secret {
     const KIND: &'static str = "secret/";
+    const HAS_JOURNAL: bool = true;
 
     /// A secret's position never changes, and each creation or deletion writes the count.
     fn marks(instance: InstanceId) -> Vec<RowMark> {
@@ -145,6 +152,7 @@ impl Listed for Secret {
         instance: InstanceId,
         _: u8,
         after: Option<&str>,
+        _: bool,
     ) -> Result<Vec<Self>, Fault> {
         let after = after.and_then(|name| name.parse().ok());
         Self::page(view, instance, "", after.as_ref(), CHUNK_ROWS)
@@ -178,6 +186,19 @@ struct Group {
     positions: Vec<Arc<str>>,
     /// Whether more entries follow the last position.
     is_partial: bool,
+    /// The last entry of the journal that the positions reflect.
+    journal: Option<u64>,
+}
+
+impl Group {
+    /// Sets or removes the position of an id, and returns the former one.
+    fn replace(&mut self, id: &str, new: Option<Arc<str>>) -> Option<Arc<str>> {
+        let range = match self.positions.binary_search_by(|at| id_in(at).cmp(id)) {
+            Ok(index) => index..index + 1,
+            Err(index) => index..index,
+        };
+        self.positions.splice(range, new).next()
+    }
 }
 
 /// One list in one order.
@@ -209,7 +230,7 @@ impl Order {
     }
 }
 
-type OrderId = (&'static str, InstanceId, Sort);
+type OrderId = (&'static str, InstanceId, Sort, bool);
 /// An order, and the memory of its positions.
 type SharedOrder = (Arc<AsyncMutex<Order>>, Arc<AtomicUsize>);
 
@@ -230,8 +251,9 @@ impl Orders {
         control: &dyn ControlPlane,
         instance: InstanceId,
         sort: Sort,
+        with_destroyed: bool,
     ) -> Result<OwnedMutexGuard<Order>, Fault> {
-        let (order, bytes) = self.used((R::KIND, instance, sort));
+        let (order, bytes) = self.used((R::KIND, instance, sort, with_destroyed));
         let mut order = order.lock_owned().await;
         let (Order { groups, positions }, marks) = (&mut *order, R::marks(instance));
         groups.resize_with(marks.len(), Group::default);
@@ -241,7 +263,8 @@ impl Orders {
                 let _turn = self.building.lock().await;
                 if group.is_partial {
                     let after = group.positions.last().map(|at| id_in(at));
-                    let chunk = R::chunk(&*control.view(), instance, number, after)?;
+                    let chunk =
+                        R::chunk(&*control.view(), instance, number, after, with_destroyed)?;
                     for entry in &chunk {
                         let position: Arc<str> = entry.position(sort).into();
                         bytes.fetch_add(POSITION_BYTES + position.len(), Relaxed);
@@ -249,11 +272,32 @@ impl Orders {
                         positions.insert(position);
                     }
                     group.is_partial = chunk.len() == CHUNK_ROWS;
+                } else if let Some(seen) = group.journal {
+                    let view = control.view();
+                    let names = JournalEntry::names_after(&*view, instance, seen, CHUNK_ROWS)?;
+                    for name in names.iter().flatten() {
+                        let entry = R::find(&*view, instance, name.as_str())?;
+                        let new = entry.map(|entry| Arc::<str>::from(entry.position(sort)));
+                        if let Some(former) = group.replace(name.as_str(), new.clone()) {
+                            positions.remove(&former);
+                            bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
+                        }
+                        if let Some(new) = new {
+                            bytes.fetch_add(POSITION_BYTES + new.len(), Relaxed);
+                            positions.insert(new);
+                        }
+                    }
+                    let count = names.map(|names| names.len());
+                    group.journal = count.map(|count| seen + count as u64);
+                    group.stamp = stamp.filter(|_| count.is_some_and(|count| count < CHUNK_ROWS));
                 } else {
                     let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
                     for former in group.positions.drain(kept..) {
                         positions.remove(&former);
                         bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
+                    }
+                    if R::HAS_JOURNAL && kept == 0 {
+                        group.journal = JournalEntry::last(&*control.view(), instance)?;
                     }
                     (group.stamp, group.is_partial) = (stamp.filter(|_| kept == 0), kept == 0);
                 }
@@ -289,7 +333,7 @@ mod tests {
     #[test]
     fn least_recently_used_order_is_dropped_over_the_limit() {
         let orders = Orders::default();
-        let bytes = |n| orders.used(("key/", InstanceId::from_bytes([n; 16]), Sort::Name)).1;
+        let bytes = |n| orders.used(("key/", InstanceId::from_bytes([n; 16]), Sort::Name, false)).1;
         for n in [1, 2, 1, 3] {
             bytes(n).store(ORDERS_BYTES_MAX / 3, Relaxed);
         }

@@ -290,8 +290,11 @@ impl Changes {
         if !record.matches(token, switch.map(|(_, at_ms)| at_ms)) {
             return Err(Refusal::TokenReused.into());
         }
+        let outcome = record
+            .outcome
+            .completed(&*self.control.view(), call.caller(), &|now| call.allows(now))?;
         let reached = self.control.acknowledged(call.deadline()).await?;
-        Ok(Some(match record.outcome {
+        Ok(Some(match outcome {
             Outcome::Applied(applied) => Done::Applied(applied, reached),
             Outcome::Refused(refusal) => Done::Refused(refusal, reached),
         }))

@@ -90,8 +90,8 @@ fn admin_ends(
             continue;
         }
         has_unrecorded |= Credential::of_caller(state, name, 0, 1)?.is_empty();
-        let unexpired = Credential::of_caller(state, name, now_ms, usize::MAX)?;
-        let latest = unexpired.iter().filter_map(|one| certificate_end_ms(one, trusted)).max();
+        let valid = Credential::valid_of(state, name, now_ms, usize::MAX)?;
+        let latest = valid.iter().filter_map(|one| certificate_end_ms(one, trusted)).max();
         ends.extend(latest.map(|end_ms| (name.to_string(), end_ms / 1000)));
     }
     // The certificate from `init` has no record, but it was issued when its CA was created.

@@ -123,12 +123,7 @@ impl Handle<op::ListCredentials> for Credentials {
         };
         let chunk = |after: Option<CredentialId>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
-            let credentials = page::records_after::<Credential>(
-                &*view,
-                Credential::PREFIX,
-                after.as_ref(),
-                limit,
-            )?;
+            let credentials = Credential::page(&*view, caller.as_ref(), after, limit)?;
             Ok(credentials.iter().map(row).collect())
         };
         let page = page::scan(after, size, None, |_| 0, chunk).await?;

@@ -3,7 +3,9 @@
 //! Changing an alias needs the permission on the instance. With one key's scope, a caller could
 //! take over a name that others use.
 
-use twinkeep_core::lifecycle::{AliasName, InstanceAlias, LifecycleEdit, LifecycleRefusal};
+use twinkeep_core::lifecycle::{
+    AliasName, AliasTimes, InstanceAlias, LifecycleEdit, LifecycleRefusal,
+};
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::{KeyRecord, Record as _, Token};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -30,7 +32,13 @@ impl Keys {
         token: Option<Token>,
     ) -> Result<(Box<KeyRecord>, Propagation, Reached), CallError> {
         let is_move = matches!(edit, LifecycleEdit::MoveAlias(_));
-        let (key, reached) = self.apply_alias_edit(call, key, instance, edit, token).await?;
+        let (mut key, reached) =
+            self.apply_alias_edit(call, key, instance, edit.clone(), token).await?;
+        if let LifecycleEdit::AddAlias(name) | LifecycleEdit::MoveAlias(name) = edit {
+            // A repeated request may get the key's current aliases, which can lack this one.
+            let times = AliasTimes { created_ms: key.updated_ms, updated_ms: key.updated_ms };
+            key.lifecycle.aliases.entry(name).or_insert(times);
+        }
         let propagation = if is_move {
             // The key that lost the alias may have any grace period.
             let wait = self.changes.wait_for_labels(call, reached, key.instance).await?;

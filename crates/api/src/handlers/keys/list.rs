@@ -3,7 +3,7 @@
 use twinkeep_core::arn::KeyUuid;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
-use twinkeep_core::lifecycle::keys_of;
+use twinkeep_core::lifecycle::{keys_of, live_keys_of};
 use twinkeep_core::policy::Subject;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::tag::Tags;
@@ -78,9 +78,11 @@ impl Handle<op::ListKeys> for Keys {
         let instance = instances::named_or_only(call, &request.instance_id)?;
         let instance = call.on_instance(instance)?.resource().id;
         let tokens = call.page_tokens(self.changes.vault(), instance)?;
+        let with_destroyed = filter.state == Some(KeyState::Destroyed);
         let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut rows) = (self.changes.control().view(), Vec::new());
-            for id in keys_of(&*view, instance, after, limit)? {
+            let ids_of = if with_destroyed { keys_of } else { live_keys_of };
+            for id in ids_of(&*view, instance, after, limit)? {
                 let key = KeyRecord::load(&*view, &id)?;
                 let row = match key.filter(|key| call.allows(Subject::Key(key))) {
                     Some(key) if filter.takes(&key) => Row::Shown(key),
@@ -99,6 +101,7 @@ impl Handle<op::ListKeys> for Keys {
                     instance,
                     sorting,
                     prefix: "",
+                    with_destroyed,
                     takes: &|key: &KeyRecord| filter.takes(key),
                     is_filtered: filter != Filter::default(),
                 };

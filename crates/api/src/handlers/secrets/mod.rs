@@ -1,5 +1,6 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
+mod folders;
 mod password;
 mod patch;
 mod problems;
@@ -27,7 +28,7 @@ use twinkeep_proto::v1;
 
 pub use self::password::generate as generate_password;
 pub(super) use self::problems::rotation_problems;
-pub use self::problems::{ROTATION_PROBLEMS, rotations_until};
+pub use self::problems::{ROTATION_PROBLEMS, rotations_until, scan_rotations};
 pub use self::rotation_policy::is_clone;
 use super::convert;
 use super::crypto::Crypto;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::secret::RotationDue;
 use twinkeep_core::state::Fault;
 use twinkeep_pipeline::AdmittedCall;
@@ -30,19 +31,48 @@ pub const ROTATION_PROBLEMS: [(&str, Test); 3] = [
     }),
 ];
 
+/// The secrets with one kind of problem.
+#[derive(Default)]
+struct Affected {
+    count: u64,
+    /// The lowest [`NAMED_MAX`] ids.
+    instances: BTreeSet<InstanceId>,
+    /// The first [`NAMED_MAX`] entries.
+    named: Vec<RotationDue>,
+}
+
+impl Affected {
+    fn add(&mut self, entry: &RotationDue) {
+        self.count += 1;
+        self.instances.insert(entry.instance);
+        if self.instances.len() > NAMED_MAX {
+            self.instances.pop_last();
+        }
+        if self.named.len() < NAMED_MAX {
+            self.named.push(entry.clone());
+        }
+    }
+}
+
 /// Returns the problems that some secret has. An operator may not list secrets, and sees only their
 /// instances.
 pub(crate) async fn rotation_problems(
     call: &AdmittedCall,
     now: UnixMs,
 ) -> Result<Vec<v1::RotationProblem>, CallError> {
-    let entries = rotations_until(&**call.records().control(), UnixMs::MAX).await?;
+    let mut all = ROTATION_PROBLEMS.map(|(kind, applies)| (kind, applies, Affected::default()));
+    scan_rotations(&**call.records().control(), UnixMs::MAX, |entry| {
+        for (_, applies, affected) in &mut all {
+            if applies(entry, now) {
+                affected.add(entry);
+            }
+        }
+    })
+    .await?;
     let mut problems = Vec::new();
-    for (kind, applies) in ROTATION_PROBLEMS {
-        let affected: Vec<_> = entries.iter().filter(|entry| applies(entry, now)).collect();
-        let instances: BTreeSet<_> = affected.iter().map(|entry| entry.instance).collect();
+    for (kind, _, Affected { count, instances, named }) in all {
         let mut secrets = Vec::new();
-        for RotationDue { instance, name, .. } in affected.iter().take(NAMED_MAX) {
+        for RotationDue { instance, name, .. } in &named {
             if call.records().secret(*instance, name)?.is_some_and(|secret| call.may_list(&secret))
             {
                 secrets.push(format!("{instance}/{name}"));
@@ -50,8 +80,8 @@ pub(crate) async fn rotation_problems(
         }
         problems.push(v1::RotationProblem {
             kind: kind.to_owned(),
-            count: affected.len() as u64,
-            instance_ids: instances.iter().take(NAMED_MAX).map(ToString::to_string).collect(),
+            count,
+            instance_ids: instances.iter().map(ToString::to_string).collect(),
             secrets,
         });
     }
@@ -64,16 +94,27 @@ pub async fn rotations_until(
     control: &dyn ControlPlane,
     until_ms: UnixMs,
 ) -> Result<Vec<RotationDue>, Fault> {
-    let mut entries: Vec<RotationDue> = Vec::new();
+    let mut entries = Vec::new();
+    scan_rotations(control, until_ms, |entry| entries.push(entry.clone())).await?;
+    Ok(entries)
+}
+
+/// Visits the index of due rotations up to a time, with only one chunk in memory.
+pub async fn scan_rotations(
+    control: &dyn ControlPlane,
+    until_ms: UnixMs,
+    mut visit: impl FnMut(&RotationDue) + Send,
+) -> Result<(), Fault> {
+    let mut last = None;
     loop {
         let mut chunk: Vec<RotationDue> =
-            records_after(&*control.view(), RotationDue::PREFIX, entries.last(), CHUNK)?;
+            records_after(&*control.view(), RotationDue::PREFIX, last.as_ref(), CHUNK)?;
         chunk.retain(|entry| entry.at_ms <= until_ms);
-        let is_last = chunk.len() < CHUNK;
-        entries.append(&mut chunk);
-        if is_last {
-            return Ok(entries);
+        chunk.iter().for_each(&mut visit);
+        if chunk.len() < CHUNK {
+            return Ok(());
         }
+        last = chunk.pop();
         tokio::task::yield_now().await;
     }
 }

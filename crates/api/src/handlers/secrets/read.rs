@@ -20,7 +20,7 @@ use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::rotate::shown_rotation;
-use super::{Named, Secrets, custom_metadata, shown};
+use super::{Named, Secrets, custom_metadata, folders, shown};
 use crate::handlers::sorted::{SortedList, Sorting};
 
 /// How long a read waits to learn whether a missing secret is new.
@@ -153,7 +153,11 @@ impl Handle<op::ListSecrets> for Secrets {
             field::tags(&request.tags)?,
             request.name_prefix.as_str(),
         );
-        check("name_prefix", prefix.len(), 192, "no name is longer")?;
+        check("name_prefix", prefix.len(), SecretName::LEN_MAX, "no name is longer")?;
+        if request.one_per_folder && request.order != 0 {
+            let hint = "give one of them";
+            return Err(Invalid::Both { one: "one_per_folder", other: "order", hint }.into());
+        }
         let instance =
             call.instance_for_secrets(field::optional("instance_id", &request.instance_id)?)?.id;
         let key: Option<KeyId> = field::optional("key_id", &request.key_id)?;
@@ -172,6 +176,7 @@ impl Handle<op::ListSecrets> for Secrets {
                     .get(key)
                     .is_some_and(|value| wanted.as_str().is_empty() || value == wanted)
             }) && key.is_none_or(|key| secret.keys().contains(&key))
+                && !(request.one_per_folder && secret.deletion_ms.is_some())
         };
         let row = |secret: Secret| {
             let row = match call.allows(Subject::Secret(&secret)) {
@@ -183,6 +188,9 @@ impl Handle<op::ListSecrets> for Secrets {
         };
         let chunk = |after: Option<SecretName>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
+            if request.one_per_folder {
+                return Ok(folders::chunk(&*view, instance, prefix, after, limit, row)?);
+            }
             let secrets = Secret::page(&*view, instance, prefix, after.as_ref(), limit)?;
             Ok(secrets.into_iter().map(row).collect())
         };
@@ -194,6 +202,7 @@ impl Handle<op::ListSecrets> for Secrets {
                     instance,
                     sorting,
                     prefix,
+                    with_destroyed: false,
                     takes: &is_wanted,
                     is_filtered: !prefix.is_empty() || !tags.is_empty() || key.is_some(),
                 };

@@ -102,14 +102,14 @@ impl Revoker<'_> {
         } else {
             self.carried.review.push(credential_item(&new, "issued after the point, and valid"));
             if has_records {
-                self.apply.save_credential(&new);
+                self.apply.save_credential(&new)?;
             }
         }
         Ok(())
     }
 
     fn revoke(&mut self, revoked: &Credential) -> Result<(), Fault> {
-        self.apply.save_credential(revoked);
+        self.apply.save_credential(revoked)?;
         let caller = revoked.details.as_ref().map(|details| &details.caller);
         self.note_revocation(credential_item(revoked, REVOKED), caller)
     }

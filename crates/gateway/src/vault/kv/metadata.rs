@@ -22,10 +22,15 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
         let (instance_id, name_prefix) = (call.instance_id(), prefix.clone());
         let page = rpc!(
             call,
-            ListSecretsRequest { instance_id, name_prefix, page_token, page_size: 1000 }
+            ListSecretsRequest {
+                instance_id,
+                name_prefix,
+                page_token,
+                page_size: 1000,
+                one_per_folder: true
+            }
         )?;
-        let live = page.secrets.iter().filter(|secret| secret.deletion_unix_ms == 0);
-        keys.extend(live.filter_map(|secret| entry(&prefix, &secret.name)));
+        keys.extend(page.secrets.iter().filter_map(|secret| entry(&prefix, &secret.name)));
         page_token = page.next_page_token;
         if page_token.is_empty() {
             break;

@@ -2,10 +2,14 @@
 //!
 //! A repeated command returns this outcome. It holds ids, but never a secret that was shown once.
 
+mod secret;
+mod stored;
+
+pub use self::secret::{SecretSummary, VersionSummary};
+pub use self::stored::StoredOutcome;
 use crate::access::Permission;
 use crate::clock::UnixMs;
 use crate::name::CallerName;
-use crate::outcome::Outcome;
 use crate::record::{Record, Token};
 use crate::state::Table;
 
@@ -20,7 +24,7 @@ pub struct TokenRecord {
     pub principal: CallerName,
     /// What came of the command.
     #[n(2)]
-    pub outcome: Outcome,
+    pub outcome: StoredOutcome,
     /// When the record expires, by the replicated clock.
     #[n(3)]
     pub expires_ms: UnixMs,
@@ -29,6 +33,8 @@ pub struct TokenRecord {
 impl TokenRecord {
     /// How long an outcome is kept, in milliseconds: a day.
     pub const TTL_MS: u64 = 24 * 60 * 60 * 1000;
+    /// From cluster version 23, the outcome is trimmed if the record would be larger.
+    pub const WHOLE_BYTES_MAX: usize = 511;
 
     /// Tells whether a token repeats this record's request. `switched_ms` is the time of the last
     /// root key switch.
