@@ -208,6 +208,10 @@ pub enum BackupEdit {
     /// Records a failure.
     #[n(4)]
     Failed(#[n(0)] Failure),
+    /// Records a snapshot that has a receipt, and replaces [`BackupLinks::objects`]. Needs cluster
+    /// version 23.
+    #[n(5)]
+    SavedWithReceipt(#[n(0)] Success, #[n(1)] Vec<String>),
 }
 
 impl BackupChange {
@@ -215,7 +219,9 @@ impl BackupChange {
         match &self.edit {
             BackupEdit::Set(..) => ("set the snapshot schedule", None),
             BackupEdit::Disable => ("disable the snapshot schedule", None),
-            BackupEdit::Saved(saved) => ("record a scheduled snapshot", Some(saved.name.clone())),
+            BackupEdit::Saved(saved) | BackupEdit::SavedWithReceipt(saved, _) => {
+                ("record a scheduled snapshot", Some(saved.name.clone()))
+            }
             BackupEdit::Failed(_) => ("record a failed snapshot", None),
         }
     }
@@ -298,6 +304,70 @@ impl Record for LogBackup {
 
     fn row((): &()) -> Vec<u8> {
         b"log-backup".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// The last reported object of a chain.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct ChainEnd {
+    /// The id of the last restore before the chain.
+    #[cbor(n(0), with = "minicbor::bytes")]
+    pub restore: Option<[u8; 16]>,
+    /// The object.
+    #[n(1)]
+    pub head: LogHead,
+}
+
+/// The objects that the next receipt names, so that their deletion is noticed (ADR 89). The row
+/// outlives a disabled schedule and a restore. Row of the cluster table: `backup-links`. Needs
+/// cluster version 23.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct BackupLinks {
+    /// The bucket that has the objects.
+    #[n(0)]
+    pub url: String,
+    /// The latest chains, oldest first.
+    #[n(1)]
+    pub chains: Vec<ChainEnd>,
+    /// References to the newest receipt, and then to the last objects of other incarnations.
+    #[n(2)]
+    pub objects: Vec<String>,
+}
+
+impl BackupLinks {
+    /// Most `chains`.
+    pub const CHAINS_MAX: usize = 16;
+    /// Most `objects`.
+    pub const OBJECTS_MAX: usize = 256;
+
+    /// Returns the links into a plan's bucket.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails.
+    pub fn of(state: &(impl Read + ?Sized), plan: &Plan) -> Result<Self, Fault> {
+        let stored = Self::load(state, &())?.filter(|links| links.url == plan.bucket.url);
+        Ok(stored.unwrap_or_else(|| Self { url: plan.bucket.url.clone(), ..Self::default() }))
+    }
+
+    /// Adds a chain, or moves its end.
+    pub(crate) fn advance(&mut self, end: ChainEnd) {
+        let id = |end: &ChainEnd| (end.head.incarnation, end.head.start);
+        self.chains.retain(|other| id(other) != id(&end));
+        self.chains.push(end);
+        self.chains.drain(..self.chains.len().saturating_sub(Self::CHAINS_MAX));
+    }
+}
+
+impl Record for BackupLinks {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"backup-links".to_vec()
     }
 
     fn own_row(&self) -> Vec<u8> {

@@ -979,6 +979,17 @@ fn audit_commands_and_records_keep_their_encoding() {
 }
 
 #[test]
+fn backup_links_keep_their_encoding() {
+    use twinkeep_core::backup::{BackupEdit, BackupLinks, ChainEnd, LogHead, Success};
+    let (incarnation, epoch) = (Incarnation::FIRST, Epoch::FIRST);
+    let head = LogHead { incarnation, epoch, start: 2, last: 3, sha256: [4; 32] };
+    let chains = vec![ChainEnd { restore: Some([5; 16]), head }];
+    let links = BackupLinks { url: "u".into(), chains, objects: vec!["o".into()] };
+    let success = Success { name: "n".into(), saved_ms: 6, bytes: 7 };
+    check("backup-links", &(links, BackupEdit::SavedWithReceipt(success, vec!["o".into()])));
+}
+
+#[test]
 fn backup_commands_and_records_keep_their_encoding() {
     use twinkeep_core::audit::Bucket;
     use twinkeep_core::backup::{

@@ -19,6 +19,7 @@ mod manifest;
 pub mod metrics;
 mod name;
 mod read_only;
+pub mod receipts;
 mod search;
 mod service;
 mod slot;

@@ -81,7 +81,8 @@ impl Backup {
 
     fn names(&self, folder: &str) -> Vec<String> {
         let found = fs::read_dir(self.path("disk").join(folder)).into_iter().flatten();
-        found.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+        let names = found.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| name != "receipts").collect()
     }
 
     /// Returns `after` and `last` of each log object.

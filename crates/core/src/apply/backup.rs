@@ -2,7 +2,9 @@
 
 use super::{Apply, Stop, check_revision, is_fresh, needs_version, next_revision};
 use crate::audit::Destination;
-use crate::backup::{BackupChange, BackupEdit, Backups, LogBackup, LogReport, Plan, Schedule};
+use crate::backup::{
+    BackupChange, BackupEdit, BackupLinks, Backups, ChainEnd, LogBackup, LogReport, Plan, Schedule,
+};
 use crate::command::MinVersion as _;
 use crate::id::Incarnation;
 use crate::outcome::{Applied, Refusal};
@@ -36,6 +38,16 @@ impl Apply<'_> {
             BackupEdit::Saved(new) => {
                 old.map(|old| Schedule { success: Some(new), failure: None, ..old })
             }
+            BackupEdit::SavedWithReceipt(new, objects) => {
+                if objects.len() > BackupLinks::OBJECTS_MAX {
+                    return Err(Refusal::Malformed.into());
+                }
+                if let Some(old) = &old {
+                    BackupLinks { objects, ..BackupLinks::of(self.state, &old.plan)? }
+                        .store(self.state);
+                }
+                old.map(|old| Schedule { success: Some(new), failure: None, ..old })
+            }
             BackupEdit::Failed(new) => old.map(|old| Schedule { failure: Some(new), ..old }),
         };
         Backups { schedule, revision: next_revision(revision)? }.store(self.state);
@@ -51,12 +63,21 @@ impl Apply<'_> {
     ) -> Result<Applied, Stop> {
         needs_version(cluster, ClusterVersion::CONTINUOUS_BACKUP)?;
         let stored = LogBackup::load(self.state, &())?.ok_or(Refusal::StaleLogReport)?;
-        let schedule = Backups::current(self.state)?.schedule;
+        let plan = Backups::current(self.state)?.schedule.ok_or(Refusal::StaleLogReport)?.plan;
         let last = |backup: &LogBackup| backup.head.as_ref().map(|head| head.last);
-        if schedule.is_none_or(|schedule| schedule.plan.credential != credential)
+        if plan.credential != credential
             || !(last(&stored)..Some(self.index)).contains(&last(&backup))
         {
             return Err(Refusal::StaleLogReport.into());
+        }
+        if cluster.version >= ClusterVersion::BACKUP_HISTORY
+            && let Some(head) =
+                backup.head.clone().filter(|head| stored.head.as_ref() != Some(head))
+        {
+            let restore = RestoreRecord::load(self.state, &())?.map(|restore| restore.id);
+            let mut links = BackupLinks::of(self.state, &plan)?;
+            links.advance(ChainEnd { restore, head });
+            links.store(self.state);
         }
         backup.store(self.state);
         Ok(Applied::Cluster)

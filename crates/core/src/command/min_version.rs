@@ -528,6 +528,7 @@ impl MinVersion for NamedPolicy {
 impl MinVersion for BackupEdit {
     fn min_version(&self) -> V {
         match self {
+            Self::SavedWithReceipt(..) => V::BACKUP_HISTORY,
             Self::Set(plan, secret) => {
                 highest!(V::BACKUPS, secret, plan.continuous.map(|_| V::CONTINUOUS_BACKUP))
             }

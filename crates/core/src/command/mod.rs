@@ -354,7 +354,10 @@ impl Command {
         match self {
             Self::Clock { .. } | Self::ZoneDurable { .. } | Self::LogShipped(_) => true,
             Self::Backup(change) => {
-                matches!(change.edit, BackupEdit::Saved(_) | BackupEdit::Failed(_))
+                matches!(
+                    change.edit,
+                    BackupEdit::Saved(_) | BackupEdit::SavedWithReceipt(..) | BackupEdit::Failed(_)
+                )
             }
             Self::Lifecycle(change) => matches!(**change, LifecycleChange::Used(_)),
             _ => false,

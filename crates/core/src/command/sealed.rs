@@ -39,7 +39,10 @@ impl Command {
             },
             Self::Backup(change) => match &change.edit {
                 BackupEdit::Set(_, secret) => secret.as_deref().into_iter().collect(),
-                BackupEdit::Disable | BackupEdit::Saved(_) | BackupEdit::Failed(_) => Vec::new(),
+                BackupEdit::Disable
+                | BackupEdit::Saved(_)
+                | BackupEdit::SavedWithReceipt(..)
+                | BackupEdit::Failed(_) => Vec::new(),
             },
             Self::Ca(change) => match &change.edit {
                 CaEdit::Start { keys, .. } => keys.iter().collect(),

@@ -40,7 +40,7 @@ pub use node::{Admission, NodeRecord};
 pub use recovery::{LastEntry, RecoveryOrder, RecoveryRecord, Survivor};
 pub use replication::{Mode, ReplicationRecord};
 pub use reservation::Reservation;
-pub use restore::RestoreRecord;
+pub use restore::{BranchEnd, RestoreHistory, RestoreRecord};
 pub use seal::{SealId, SealKind, SealRecord};
 pub use sealed::{RecordKind, SealedBlob, SealedRecord};
 pub use shared_name::SHARED_NAME_LISTED_MAX;

@@ -1,11 +1,14 @@
-//! The last restore from a backup. Needs cluster version 18.
+//! What a cluster records about its restores.
+
+use minicbor::bytes::ByteArray;
 
 use crate::clock::UnixMs;
 use crate::id::{Incarnation, NodeId, hex_into};
 use crate::record::Record;
 use crate::state::Table;
 
-/// The last restore. Each restore replaces it. Row of the cluster table: `last-restore`.
+/// The last restore. Each restore replaces it. Row of the cluster table: `last-restore`. Needs
+/// cluster version 18.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub struct RestoreRecord {
     /// The incarnation that began with the restore.
@@ -50,6 +53,60 @@ impl Record for RestoreRecord {
 
     fn row((): &()) -> Vec<u8> {
         b"last-restore".to_vec()
+    }
+
+    fn own_row(&self) -> Vec<u8> {
+        Self::row(&())
+    }
+}
+
+/// What all restores that led to this state have read. Row of the cluster table: `restore-history`.
+///
+/// Only a restore writes it and no command reads it, so it needs no cluster version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct RestoreHistory {
+    /// One entry for each incarnation whose revocations this state has.
+    #[n(0)]
+    pub ends: Vec<BranchEnd>,
+    /// The audit keys of those incarnations' root key rotations.
+    #[n(1)]
+    pub audit_keys: Vec<ByteArray<32>>,
+}
+
+/// How far a restore read one incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct BranchEnd {
+    /// The incarnation.
+    #[n(0)]
+    pub incarnation: Incarnation,
+    /// Its [`RestoreRecord::id`]. Two restores can get the same incarnation.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub restore: Option<[u8; 16]>,
+    /// The last log entry that was read.
+    #[n(2)]
+    pub index: u64,
+    /// SHA-256 of the last log object that was read; `None` for a file, or without a log.
+    #[cbor(n(3), with = "minicbor::bytes")]
+    pub sha256: Option<[u8; 32]>,
+    /// The last log entry that the bucket's names claimed. Above `index` if a loss was accepted.
+    #[n(4)]
+    pub listed: u64,
+}
+
+impl BranchEnd {
+    /// Returns what identifies the incarnation.
+    #[must_use]
+    pub const fn id(&self) -> (Incarnation, Option<[u8; 16]>) {
+        (self.incarnation, self.restore)
+    }
+}
+
+impl Record for RestoreHistory {
+    const TABLE: Table = Table::Cluster;
+    type Id = ();
+
+    fn row((): &()) -> Vec<u8> {
+        b"restore-history".to_vec()
     }
 
     fn own_row(&self) -> Vec<u8> {

@@ -3,8 +3,8 @@
 use twinkeep_core::apply::signed_ms;
 use twinkeep_core::audit::{Bucket, Destination};
 use twinkeep_core::backup::{
-    BackupChange, BackupEdit, Backups, Failure, LogBackup, LogHead, LogReport, Plan, Schedule,
-    Success,
+    BackupChange, BackupEdit, BackupLinks, Backups, Failure, LogBackup, LogHead, LogReport, Plan,
+    Schedule, Success,
 };
 use twinkeep_core::id::DestinationId;
 use twinkeep_testkit::records::sealed;
@@ -165,6 +165,31 @@ fn progress_exists_exactly_while_the_schedule_is_continuous_and_not_paused() {
     let resume = command(node, continuous("a", 1));
     numbering::apply_in_second_incarnation(node, resume);
     assert_eq!(progress(node), Some(None));
+}
+
+#[test]
+fn links_need_cluster_version_23_and_outlive_the_schedule_of_their_bucket() {
+    let success = Success { name: "name".into(), saved_ms: 1, bytes: 1 };
+    let with_receipt = BackupEdit::SavedWithReceipt(success, vec!["receipt".into()]);
+    let node = &mut secrets::raised(ClusterVersion(22));
+    edit(node, continuous("a", 1));
+    applied(node, shipped(1, Some(1)));
+    let early = command(node, with_receipt.clone());
+    assert!(matches!(refusal(node, early), Refusal::VersionTooLow { .. }));
+    assert_eq!(BackupLinks::load(&node.state, &()).unwrap(), None);
+
+    let node = &mut secrets::raised(ClusterVersion::BACKUP_HISTORY);
+    edit(node, continuous("a", 1));
+    applied(node, shipped(1, Some(1)));
+    applied(node, shipped(1, Some(2)));
+    edit(node, with_receipt);
+    edit(node, BackupEdit::Disable);
+    for (url, count) in [("a", 1), ("b", 0)] {
+        let plan = edit(node, set(url, 2)).unwrap().plan;
+        let links = BackupLinks::of(&node.state, &plan).unwrap();
+        assert_eq!((links.chains.len(), links.objects.len()), (count, count));
+        assert!(links.chains.iter().all(|end| end.head.last == 2));
+    }
 }
 
 #[test]

@@ -9,7 +9,8 @@ use twinkeep_core::id::Epoch;
 use twinkeep_core::root::RootLabel;
 
 use super::name::{Folder, Name};
-use super::object::{self, Cause, Header, Link};
+use super::object::{self, Cause, Header, Link, Opened};
+use crate::receipts::Reference;
 
 /// Most findings of a scan or a report.
 pub(super) const FINDINGS_MAX: usize = 1000;
@@ -41,6 +42,8 @@ pub struct Stored {
     pub header: Header,
     /// The hash of the whole object.
     pub sha256: [u8; 32],
+    /// Earlier objects other than the one that it follows; `None` before cluster version 23.
+    pub requires: Option<Vec<Reference>>,
 }
 
 /// An object that is invalid, or that the chain does not reach.
@@ -77,8 +80,8 @@ pub(super) type Checked = Result<(Stored, PublicKey), String>;
 
 /// Checks one object by itself.
 pub(super) fn check(name: Name, bytes: &[u8], keys: &[PublicKey]) -> Checked {
-    let (header, key, _) =
-        object::open(bytes).map_err(|error| format!("it was changed: {error}"))?;
+    let Opened { header, requires, key, .. } =
+        object::open_all(bytes).map_err(|error| format!("it was changed: {error}"))?;
     if header.folder.cluster != name.folder.cluster {
         return Err(format!("it is foreign: it belongs to cluster {}", header.folder.cluster));
     }
@@ -92,7 +95,7 @@ pub(super) fn check(name: Name, bytes: &[u8], keys: &[PublicKey]) -> Checked {
     if path != name.path() {
         return Err(format!("it was moved from {path}"));
     }
-    Ok((Stored { path, header, sha256 }, key))
+    Ok((Stored { path, header, sha256, requires }, key))
 }
 
 /// A valid object's position in the tree.
@@ -148,17 +151,17 @@ fn longest(tree: &[Vertex], from: u64) -> Vec<Stored> {
 }
 
 /// Describes the first valid object beyond the chain's end.
-fn break_before(vertex: &Vertex, end: u64) -> Finding {
-    let after = vertex.stored.header.after;
+pub(super) fn break_before(stored: &Stored, cause: Option<Cause>, end: u64) -> Finding {
+    let after = stored.header.after;
     let mut problem = if after > end {
         format!("entries {} to {after} are missing before it", end + 1)
     } else {
         format!("it does not continue the chain, which ends at entry {end}")
     };
-    if let Some(cause) = vertex.cause {
+    if let Some(cause) = cause {
         problem += &format!("; it is part of a new chain ({cause}), which needs a later snapshot");
     }
-    Finding { path: vertex.stored.path.clone(), problem, loses_entries: true }
+    Finding { path: stored.path.clone(), problem, loses_entries: true }
 }
 
 /// Returns the chain, and whether its first finding is a break that a leader declared by beginning
@@ -178,7 +181,8 @@ pub(super) fn decide(checked: Vec<(Name, Checked)>, scan: &Scan<'_>) -> (Chain, 
 
     let beyond = tree.iter().filter(|vertex| is_short && vertex.stored.header.last > end);
     let next = beyond.min_by_key(|vertex| vertex.stored.header.after);
-    let mut findings = Vec::from_iter(next.map(|vertex| break_before(vertex, end)));
+    let mut findings =
+        Vec::from_iter(next.map(|vertex| break_before(&vertex.stored, vertex.cause, end)));
     invalid.retain(|(name, _)| is_short || scan.until.is_none_or(|until| name.after < until));
     invalid.sort_unstable_by_key(|(name, _)| (name.last <= end, name.last, name.after, name.hash));
     let invalid = invalid.into_iter().take(FINDINGS_MAX - findings.len());

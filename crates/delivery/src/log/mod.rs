@@ -5,6 +5,7 @@
 //! replicated position, so the objects form a tree whose branches hold the same committed entries.
 
 mod chain;
+mod history;
 mod name;
 mod object;
 mod read;
@@ -17,5 +18,6 @@ pub use self::chain::{Chain, Finding, Scan, Stored};
 pub use self::name::Folder;
 pub(crate) use self::name::{Name, cluster_folder};
 pub use self::object::{Cause, Header, Link, Object, open, sign};
-pub use self::read::{folders, scan};
+pub(crate) use self::read::Listing;
+pub use self::read::{folders, last_listed, scan};
 pub use self::verify::{Checks, Report, verify};

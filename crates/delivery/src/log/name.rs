@@ -16,7 +16,7 @@ pub(crate) fn cluster_folder(cluster: ClusterId) -> String {
 }
 
 /// The folder of one incarnation's log. `Display` gives its path below the URL's prefix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Folder {
     /// The cluster.
     pub cluster: ClusterId,

@@ -14,6 +14,7 @@ use twinkeep_core::id::Incarnation;
 use twinkeep_core::root::RootLabel;
 
 use super::name::{Folder, Name};
+use crate::receipts::Reference;
 
 /// Why a chain begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +102,8 @@ struct Line {
     previous: Option<String>,
     complete_unix_ms: u64,
     payload_sha256: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    requires: Option<Vec<Reference>>,
 }
 
 impl Document for Line {
@@ -108,7 +111,7 @@ impl Document for Line {
 }
 
 impl Line {
-    fn new(header: &Header, payload: &[u8]) -> Self {
+    fn new(header: &Header, requires: Option<Vec<Reference>>, payload: &[u8]) -> Self {
         let (begins, previous) = match header.link {
             Link::Begins(cause) => (Some(cause), None),
             Link::Follows(previous) => (None, Some(hex::encode(previous))),
@@ -125,6 +128,7 @@ impl Line {
             previous,
             complete_unix_ms: header.complete_ms,
             payload_sha256: hex::encode(sha256(payload)),
+            requires,
         }
     }
 
@@ -159,14 +163,16 @@ impl Signer for Pinned<'_> {
 }
 
 /// Builds an object. Returns `None` if the node is sealed, or signs with another key than `key`
-/// because the root key changed after the payload was encrypted.
+/// because the root key changed after the payload was encrypted. `requires` is `None` before cluster
+/// version 23.
 pub fn sign(
     header: &Header,
+    requires: Option<Vec<Reference>>,
     payload: &[u8],
     signer: &dyn Signer,
     key: PublicKey,
 ) -> Option<Object> {
-    let mut bytes = signed::sign(&Line::new(header, payload), &Pinned(signer, key))?;
+    let mut bytes = signed::sign(&Line::new(header, requires, payload), &Pinned(signer, key))?;
     bytes.extend_from_slice(payload);
     let sha256 = sha256(&bytes);
     Some(Object { path: header.path(&sha256), sha256, bytes: bytes.into() })
@@ -178,6 +184,18 @@ pub fn sign(
 /// # Errors
 /// [`InvalidDocument`] if any byte differs from what was signed.
 pub fn open(bytes: &[u8]) -> Result<(Header, PublicKey, &[u8]), InvalidDocument> {
+    open_all(bytes).map(|opened| (opened.header, opened.key, opened.payload))
+}
+
+/// The parts of an object whose signature is valid.
+pub(super) struct Opened<'a> {
+    pub(super) header: Header,
+    pub(super) requires: Option<Vec<Reference>>,
+    pub(super) key: PublicKey,
+    payload: &'a [u8],
+}
+
+pub(super) fn open_all(bytes: &[u8]) -> Result<Opened<'_>, InvalidDocument> {
     let start = &bytes[..bytes.len().min(DOCUMENT_BYTES_MAX)];
     let end = memchr::memchr_iter(b'\n', start).nth(1).ok_or(InvalidDocument::Malformed)?;
     let (document, payload) = bytes.split_at(end + 1);
@@ -185,5 +203,6 @@ pub fn open(bytes: &[u8]) -> Result<(Header, PublicKey, &[u8]), InvalidDocument>
     if line.payload_sha256 != hex::encode(sha256(payload)) {
         return Err(InvalidDocument::Signature);
     }
-    Ok((line.header().ok_or(InvalidDocument::Malformed)?, key, payload))
+    let header = line.header().ok_or(InvalidDocument::Malformed)?;
+    Ok(Opened { header, requires: line.requires, key, payload })
 }

@@ -2,6 +2,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::id::{ClusterId, Epoch};
 
 use super::chain::{self, Chain, Checked, FINDINGS_MAX, Finding, Scan};
@@ -12,7 +13,7 @@ use crate::bucket::{Bucket, BucketError, explain, text};
 /// Most objects that are listed: 46 days of uninterrupted changes.
 const LISTED_MAX: usize = 2_000_000;
 /// Most downloads at a time.
-const DOWNLOADS_MAX: usize = 32;
+pub(super) const DOWNLOADS_MAX: usize = 32;
 
 /// Returns a cluster's log folders, by incarnation. Other names are left out.
 ///
@@ -25,6 +26,15 @@ pub async fn folders(bucket: &Bucket, cluster: ClusterId) -> Result<Vec<Folder>,
         listed.common_prefixes.iter().filter_map(|path| Folder::parse(path.as_ref())).collect();
     folders.sort_unstable_by_key(|folder| (folder.incarnation, folder.restore));
     Ok(folders)
+}
+
+/// Returns the last entry that the names in a folder claim, but at least `from`.
+///
+/// # Errors
+/// When the bucket cannot be listed.
+pub async fn last_listed(bucket: &Bucket, folder: Folder, from: u64) -> Result<u64, BucketError> {
+    let listing = Listing::new(bucket, folder, from).await?;
+    Ok(listing.objects.iter().map(|(name, _)| name.last).fold(from, Ord::max))
 }
 
 /// Returns the longest chain of valid objects that continues a snapshot.
@@ -40,15 +50,15 @@ pub async fn scan(bucket: &Bucket, scan: Scan<'_>) -> Result<Chain, BucketError>
 }
 
 /// The objects of a folder that end at an index or later.
-pub(super) struct Listing {
+pub(crate) struct Listing {
     /// Names and sizes.
-    objects: Vec<(Name, u64)>,
+    pub(crate) objects: Vec<(Name, u64)>,
     /// Objects with other names.
     pub(super) strays: Vec<Finding>,
 }
 
 impl Listing {
-    pub(super) async fn new(
+    pub(crate) async fn new(
         bucket: &Bucket,
         folder: Folder,
         from: u64,
@@ -85,7 +95,7 @@ impl Listing {
         let wanted = self.select(scan);
         let (total, mut checked) = (wanted.len() as u64, Vec::with_capacity(wanted.len()));
         let mut downloads = stream::iter(wanted)
-            .map(|(name, size)| download(bucket, name, size, scan))
+            .map(|(name, size)| download(bucket, name, size, scan.keys, scan.spool))
             .buffer_unordered(DOWNLOADS_MAX);
         let mut claimed_epoch = None;
         while let Some((name, outcome, epoch)) = downloads.try_next().await? {
@@ -110,25 +120,26 @@ impl Listing {
 }
 
 /// Returns an object's name, whether it is valid, and the epoch that it claims.
-async fn download(
+pub(super) async fn download(
     bucket: &Bucket,
     name: Name,
     size: u64,
-    scan: &Scan<'_>,
+    keys: &[PublicKey],
+    spool: Option<&std::path::Path>,
 ) -> Result<(Name, Checked, Option<Epoch>), BucketError> {
     let path = name.path();
     let read = bucket.get(&path, size).await;
     let Some(bytes) = read.map_err(|error| text(format!("cannot read {path}: {error}")))? else {
         return Ok((name, Err("it was changed: no log object is so large".to_owned()), None));
     };
-    let checked = chain::check(name, &bytes, scan.keys);
+    let checked = chain::check(name, &bytes, keys);
     let header = match &checked {
         Ok((stored, _)) => Some(stored.header),
         Err(_) => object::open(&bytes).ok().map(|(header, ..)| header),
     };
     let own = header.filter(|header| header.folder.cluster == name.folder.cluster);
     let epoch = own.and_then(|header| header.root).map(|root| root.epoch);
-    if let (Ok((stored, _)), Some(spool)) = (&checked, scan.spool) {
+    if let (Ok((stored, _)), Some(spool)) = (&checked, spool) {
         let written = tokio::fs::write(spool.join(hex::encode(stored.sha256)), bytes).await;
         written.map_err(|error| text(format!("cannot write to {}: {error}", spool.display())))?;
     }

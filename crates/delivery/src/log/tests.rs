@@ -1,3 +1,5 @@
+mod history;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +40,7 @@ impl Key {
     }
 
     fn object(&self, header: Header) -> Object {
-        sign(&header, b"abc", self, self.public()).unwrap()
+        sign(&header, None, b"abc", self, self.public()).unwrap()
     }
 }
 
@@ -132,7 +134,14 @@ impl Directory {
 
     async fn verify(&self, all: bool, now_ms: fn() -> u64) -> Report {
         let (keys, max_age) = ([Key(1).public()], Duration::from_secs(300));
-        let checks = Checks { cluster: FOLDER.cluster, keys: &keys, max_age, all, now_ms };
+        let checks = Checks {
+            cluster: FOLDER.cluster,
+            keys: &keys,
+            max_age,
+            all,
+            expired_before_ms: 0,
+            now_ms,
+        };
         verify(&self.bucket(), checks).await.unwrap()
     }
 }
@@ -154,7 +163,7 @@ fn object_has_its_golden_bytes() {
 #[test]
 fn object_is_signed_only_with_the_expected_key_and_a_valid_range() {
     let link = Link::Follows([3; 32]);
-    assert!(sign(&header(1, 2, link), b"", &Key(2), Key(1).public()).is_none());
+    assert!(sign(&header(1, 2, link), None, b"", &Key(2), Key(1).public()).is_none());
     assert_eq!(open(&Key(1).object(header(2, 1, link)).bytes), Err(InvalidDocument::Malformed));
 }
 
@@ -361,7 +370,7 @@ proptest! {
         flip in 1..=255_u8,
     ) {
         let signed = header(1, 2, Link::Follows([3; 32]));
-        let mut bytes = sign(&signed, &payload, &Key(1), Key(1).public()).unwrap().bytes.to_vec();
+        let mut bytes = sign(&signed, None, &payload, &Key(1), Key(1).public()).unwrap().bytes.to_vec();
         prop_assert_eq!(open(&bytes), Ok((signed, Key(1).public(), &payload[..])));
         let at = at.index(bytes.len());
         prop_assert!(open(&bytes[..at]).is_err());

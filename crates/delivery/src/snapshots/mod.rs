@@ -10,19 +10,20 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
+use ring::digest::{Context, SHA256};
 use twinkeep_core::id::ClusterId;
 
 pub use self::name::Name;
+pub(crate) use self::name::{ROOT, folder};
 pub use self::writer::Writer;
 use crate::bucket::{Bucket, BucketError, explain, text};
+use crate::receipts::Catalog;
 
 /// Bytes that are uploaded or downloaded in one request. S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
-/// Most objects that are listed.
-const LISTED_MAX: usize = 100_000;
 
 /// A snapshot in a bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stored {
     /// The object's name.
     pub name: Name,
@@ -35,18 +36,7 @@ pub struct Stored {
 /// # Errors
 /// When the bucket cannot be listed, or the folder has too many objects.
 pub async fn list(bucket: &Bucket, cluster: Option<ClusterId>) -> Result<Vec<Stored>, BucketError> {
-    let folder = Path::from(cluster.map_or_else(|| name::ROOT.to_owned(), name::folder));
-    let mut objects = bucket.store.list(Some(&folder));
-    let mut found = Vec::new();
-    for _ in 0..=LISTED_MAX {
-        let Some(object) = objects.try_next().await.map_err(explain)? else {
-            found.sort_unstable_by_key(|stored: &Stored| stored.name);
-            return Ok(found);
-        };
-        let name = Name::parse(object.location.as_ref());
-        found.extend(name.map(|name| Stored { name, bytes: object.size }));
-    }
-    Err(text(format!("{folder} has more than {LISTED_MAX} objects; delete or move older ones")))
+    Ok(Catalog::list(bucket, cluster).await?.snapshots)
 }
 
 /// Reads a snapshot part by part.
@@ -60,6 +50,19 @@ pub fn read(bucket: &Bucket, stored: Stored) -> impl Stream<Item = Result<Bytes,
         }
         Ok(part)
     })
+}
+
+/// Downloads a snapshot, and returns its SHA-256.
+pub(crate) async fn sha256(bucket: &Bucket, stored: Stored) -> Result<[u8; 32], BucketError> {
+    let (mut parts, mut hash) = (std::pin::pin!(read(bucket, stored)), Context::new(&SHA256));
+    while let Some(part) = parts.try_next().await? {
+        hash.update(&part);
+    }
+    Ok(finish_hash(hash))
+}
+
+fn finish_hash(hash: Context) -> [u8; 32] {
+    hash.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// Returns the snapshots to delete after `newest` was saved, oldest first. A `keep` of 0 keeps all.

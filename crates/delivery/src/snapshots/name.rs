@@ -9,9 +9,9 @@ use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_core::root::RootLabel;
 
 /// Outside the folders of audit delivery, so that both can share a URL.
-pub(super) const ROOT: &str = "snapshots";
+pub(crate) const ROOT: &str = "snapshots";
 
-pub(super) fn folder(cluster: ClusterId) -> String {
+pub(crate) fn folder(cluster: ClusterId) -> String {
     format!("{ROOT}/{cluster}")
 }
 

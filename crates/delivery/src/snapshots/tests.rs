@@ -68,11 +68,12 @@ async fn snapshots_of_any_size_are_read_back() {
     let (_folder, writer, bucket) = directory().await;
     let pattern = Vec::from_iter(0..251).repeat(PART_BYTES / 100);
     for size in [1, PART_BYTES - 1, PART_BYTES, 2 * PART_BYTES + 1] {
-        let stored = writer
+        let (stored, hash) = writer
             .upload(name(1, 1, size as u64, 0), pieces(&pattern[..size]).boxed())
             .await
             .unwrap();
         assert_eq!(list(&bucket, None).await.unwrap().last(), Some(&stored));
+        assert_eq!(sha256(&bucket, stored).await, Ok(hash));
         let parts: Vec<_> = read(&bucket, stored).try_collect().await.unwrap();
         assert!(parts.concat() == pattern[..size], "{size}");
     }
@@ -98,7 +99,7 @@ async fn upload_streams_its_parts_and_leaves_nothing_if_interrupted() {
 async fn links_out_of_the_allowed_directory_are_refused() {
     let ((folder, writer, _), (outside, other, _)) = (directory().await, directory().await);
     let snapshot = name(1, 1, 1, 0);
-    let stored = other.upload(snapshot, pieces(b"kept").boxed()).await.unwrap();
+    let (stored, _) = other.upload(snapshot, pieces(b"kept").boxed()).await.unwrap();
     std::os::unix::fs::symlink(outside.path().join(name::ROOT), folder.path().join(name::ROOT))
         .unwrap();
     assert!(writer.list(snapshot.cluster).await.is_err() && writer.delete(snapshot).await.is_err());

@@ -7,15 +7,17 @@ use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream, Fuse};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{MultipartUpload, ObjectStoreExt as _};
+use ring::digest::{Context, SHA256};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use twinkeep_core::id::{ClusterId, DestinationId};
 use twinkeep_outbound::Guard;
 
-use super::{Name, PART_BYTES, Stored, name};
+use super::{Name, PART_BYTES, Stored, finish_hash, name};
 use crate::bucket::{Access, Bucket, BucketError, REQUEST_MAX, explain, text};
 use crate::log::{self, Folder, Object};
+use crate::receipts::{self, Catalog, Reference, survey};
 use crate::url::BucketUrl;
 
 /// Longest time of one step. A request's own timeout comes first.
@@ -175,12 +177,62 @@ impl Writer {
     /// # Errors
     /// When the bucket cannot be listed.
     pub async fn list(&self, cluster: ClusterId) -> Result<Vec<Stored>, BucketError> {
+        Ok(self.catalog(cluster).await?.snapshots)
+    }
+
+    /// Returns a cluster's snapshots and receipts.
+    ///
+    /// # Errors
+    /// When the bucket cannot be listed.
+    pub async fn catalog(&self, cluster: ClusterId) -> Result<Catalog, BucketError> {
         let bucket = Arc::clone(&self.bucket);
         let list = async move {
             bucket.checked(&name::folder(cluster)).await?;
-            super::list(&bucket, Some(cluster)).await
+            Catalog::list(&bucket, Some(cluster)).await
         };
         self.worker.run(list).await
+    }
+
+    /// Returns a cluster's log folders.
+    ///
+    /// # Errors
+    /// When the bucket cannot be listed.
+    pub async fn log_folders(&self, cluster: ClusterId) -> Result<Vec<Folder>, BucketError> {
+        let bucket = Arc::clone(&self.bucket);
+        let list = async move {
+            bucket.checked(&log::cluster_folder(cluster)).await?;
+            log::folders(&bucket, cluster).await
+        };
+        self.worker.run(list).await
+    }
+
+    /// Returns the log objects from an index on that may have no successor.
+    ///
+    /// # Errors
+    /// When the bucket cannot be listed.
+    pub async fn log_ends(&self, folder: Folder, from: u64) -> Result<Vec<Reference>, BucketError> {
+        let bucket = Arc::clone(&self.bucket);
+        self.worker.run(async move { survey::log_ends(&bucket, folder, from).await }).await
+    }
+
+    /// Uploads a receipt. Repeating this is safe, also on a write-once bucket.
+    ///
+    /// # Errors
+    /// When the bucket refuses.
+    pub async fn put_receipt(
+        &self,
+        name: receipts::Name,
+        bytes: Vec<u8>,
+    ) -> Result<(), BucketError> {
+        self.put_once(name.path(), bytes.into()).await
+    }
+
+    /// Deletes a receipt.
+    ///
+    /// # Errors
+    /// When the bucket refuses.
+    pub async fn delete_receipt(&self, name: receipts::Name) -> Result<(), BucketError> {
+        self.worker.run(delete_if_present(Arc::clone(&self.bucket), name.path())).await
     }
 
     /// Deletes a snapshot.
@@ -210,7 +262,8 @@ impl Writer {
         self.worker.run(async move { bucket.put_once(&path, bytes).await }).await
     }
 
-    /// Uploads a snapshot, one part at a time. The object appears only if `data` ends without an error.
+    /// Uploads a snapshot, one part at a time, and also returns its SHA-256. The object appears
+    /// only if `data` ends without an error.
     ///
     /// # Errors
     /// The error of `data` or of the bucket.
@@ -218,7 +271,7 @@ impl Writer {
         &self,
         name: Name,
         data: BoxStream<'_, Result<Bytes, E>>,
-    ) -> Result<Stored, E> {
+    ) -> Result<(Stored, [u8; 32]), E> {
         let mut parts = Parts::new(data);
         let first = parts.next().await?;
         if first.len() < PART_BYTES {
@@ -226,7 +279,7 @@ impl Writer {
         } else {
             self.put_parts(name.path(), first, &mut parts).await?;
         }
-        Ok(Stored { name, bytes: parts.bytes })
+        Ok((Stored { name, bytes: parts.bytes }, finish_hash(parts.hash)))
     }
 
     /// Writes an object by a multipart upload.
@@ -316,11 +369,12 @@ struct Parts<'a, E> {
     rest: Bytes,
     /// Total of the parts so far.
     bytes: u64,
+    hash: Context,
 }
 
 impl<'a, E> Parts<'a, E> {
     fn new(data: BoxStream<'a, Result<Bytes, E>>) -> Self {
-        Self { data: data.fuse(), rest: Bytes::new(), bytes: 0 }
+        Self { data: data.fuse(), rest: Bytes::new(), bytes: 0, hash: Context::new(&SHA256) }
     }
 
     /// Returns the next part. The last part may be short, and later ones are empty.
@@ -329,6 +383,7 @@ impl<'a, E> Parts<'a, E> {
         while part.len() < PART_BYTES {
             if self.rest.is_empty() {
                 let Some(piece) = self.data.next().await.transpose()? else { break };
+                self.hash.update(&piece);
                 self.rest = piece;
             }
             let taken = self.rest.len().min(PART_BYTES - part.len());

@@ -150,7 +150,7 @@ fn log_object(world: &World, last: u64) -> (Folder, Object) {
     let folder = Folder { cluster, incarnation: Incarnation::FIRST, restore: None };
     let link = Link::Begins(Cause::Enabled);
     let header = Header { folder, root: None, node: 1, after: 0, last, link, complete_ms: 0 };
-    (folder, crate::log::sign(&header, b"", world, world.sign(b"").unwrap().0).unwrap())
+    (folder, crate::log::sign(&header, None, b"", world, world.sign(b"").unwrap().0).unwrap())
 }
 
 #[tokio::test]

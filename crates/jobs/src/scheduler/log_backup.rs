@@ -4,6 +4,7 @@
 //! every few seconds, so its successor uploads some entries again, on a branch of the chain. So
 //! does a leader that got no response to an upload. Readers follow the branch that reaches furthest.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +17,8 @@ use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::backup::{LogBackup, LogGap, LogHead, LogReport, Plan, Schedule};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::record::ClusterRecord;
-use twinkeep_delivery::log::{self, Cause, Header, Link, Object};
+use twinkeep_delivery::log::{self, Cause, Folder, Header, Link, Object};
+use twinkeep_delivery::receipts::Reference;
 use twinkeep_delivery::snapshots::{Name, Writer};
 use twinkeep_pipeline::error::{CallError, ClusterError};
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
@@ -39,6 +41,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// Longest time for which that check delays shipping.
 const CHECK_MAX: Duration = Duration::from_secs(10);
 
+/// Longest time for which a new leader looks for its predecessor's last objects.
+const SURVEY_MAX: Duration = Duration::from_secs(3);
+
+/// This node's last upload, and the bucket's URL. It outlives a change of the plan or the root key.
+type LastUpload = Option<(String, Reference)>;
+
 impl Scheduler {
     pub(crate) async fn ship_log(&self) {
         // Registered at zero, so that an alert sees the first one as an increase.
@@ -46,10 +54,11 @@ impl Scheduler {
         for outcome in ["done", "failed"] {
             counter!(BACKUP_LOG_OBJECTS_TOTAL, "outcome" => outcome).increment(0);
         }
+        let mut last_upload = None;
         loop {
             sleep(INTERVAL).await;
-            if let Some(shipper) = Shipper::start(self).await {
-                let reason = shipper.run().await;
+            if let Some(shipper) = Shipper::start(self, &mut last_upload).await {
+                let reason = Box::pin(shipper.run()).await;
                 tracing::debug!(%reason, "this node stopped shipping the log");
             }
         }
@@ -82,10 +91,13 @@ struct Shipper<'a> {
     /// The chain's newest snapshot, from when it is found missing until the next chain begins.
     missing: Option<Name>,
     writer: Option<Writer>,
+    last_upload: &'a mut LastUpload,
+    /// The receipt that this leader's objects named last.
+    named_receipt: Option<Reference>,
 }
 
 impl<'a> Shipper<'a> {
-    async fn start(scheduler: &'a Scheduler) -> Option<Self> {
+    async fn start(scheduler: &'a Scheduler, last_upload: &'a mut LastUpload) -> Option<Self> {
         if scheduler.load::<LogBackup>().is_none() || !scheduler.is_leader() {
             return None;
         }
@@ -104,6 +116,8 @@ impl<'a> Shipper<'a> {
             checked_at: None,
             missing: None,
             writer: None,
+            last_upload,
+            named_receipt: None,
         })
     }
 
@@ -160,6 +174,7 @@ impl<'a> Shipper<'a> {
                 // A restore needs the object that spans its snapshot's index.
                 let is_due = part.has_changes
                     || complete_ms.is_none()
+                    || self.unnamed_receipt().is_some()
                     || self.is_older(self.uploaded_at, IDLE_MAX)
                     || newest_snapshot(&cluster, &schedule).is_some_and(|s| s.index > head.last);
                 if is_due && part.last > part.after {
@@ -270,7 +285,9 @@ impl<'a> Shipper<'a> {
         let complete_ms = complete_ms.unwrap_or(self.signed_ms);
         let (folder, node) = (folder.map_err(CallError::from)?, self.scheduler.me.get());
         let header = Header { folder, root, node, after, last, link, complete_ms };
-        let object = self.sign(header, payload, PublicKey(key)).await?;
+        let receipt = self.unnamed_receipt();
+        let requires = self.requires(&header, receipt).await;
+        let object = self.sign(header, requires, payload, PublicKey(key)).await?;
         let stored = match timeout(UPLOAD_MAX, self.put(&object)).await {
             Ok(stored) => stored.map_err(RoundError::Call),
             Err(_) => Err(RoundError::Timeout),
@@ -280,19 +297,65 @@ impl<'a> Shipper<'a> {
         stored?;
         let (incarnation, sha256) = (cluster.incarnation, object.sha256);
         self.backup.head = Some(LogHead { incarnation, epoch, start, last, sha256 });
+        *self.last_upload =
+            Some((self.plan.bucket.url.clone(), Reference::log(folder, last, &sha256)));
+        self.named_receipt = receipt.or(self.named_receipt);
         (self.signed_ms, self.uploaded_at) = (complete_ms, Some(self.now()));
         Ok(())
+    }
+
+    /// Returns the newest receipt, unless one of this leader's objects names it.
+    fn unnamed_receipt(&self) -> Option<Reference> {
+        let newest = Reference::parse(self.scheduler.backup_links(&self.plan)?.objects.first()?);
+        newest.filter(|_| newest != self.named_receipt)
+    }
+
+    /// Returns what an object names apart from its parent: a new receipt, where earlier chains ended,
+    /// and the branches that it abandons. `None` before cluster version 23.
+    async fn requires(
+        &self,
+        header: &Header,
+        receipt: Option<Reference>,
+    ) -> Option<Vec<Reference>> {
+        let links = self.scheduler.backup_links(&self.plan)?;
+        let mut named = BTreeSet::from_iter(receipt);
+        let own = self.last_upload.as_ref().filter(|(url, _)| *url == links.url);
+        named.extend(own.map(|(_, object)| *object));
+        if self.uploaded_at.is_none() || self.backup.failure.is_some() {
+            let reported =
+                links.chains.last().filter(|end| end.head.incarnation == header.folder.incarnation);
+            let from = reported.map_or(header.after, |end| end.head.last);
+            named.extend(self.log_ends(header.folder, from).await.unwrap_or_default());
+        }
+        match header.link {
+            Link::Begins(_) => named.extend(self.scheduler.chain_ends(&links, header.folder)),
+            Link::Follows(parent) => {
+                named.remove(&Reference::log(header.folder, header.after, &parent));
+            }
+        }
+        Some(Vec::from_iter(named))
+    }
+
+    /// If this listing fails, the next receipt's listing finds the objects.
+    async fn log_ends(&self, folder: Folder, from: u64) -> Option<Vec<Reference>> {
+        let list = async {
+            let writer = self.scheduler.open_bucket(&self.plan).await.ok()?;
+            writer.log_ends(folder, from).await.ok()
+        };
+        timeout(SURVEY_MAX, list).await.ok()?
     }
 
     async fn sign(
         &self,
         header: Header,
+        requires: Option<Vec<Reference>>,
         payload: Vec<u8>,
         key: PublicKey,
     ) -> Result<Object, CallError> {
         let vault = Arc::clone(&self.scheduler.ports.vault);
         // Hashes several megabytes.
-        let signed = spawn_blocking(move || log::sign(&header, &payload, &*vault, key)).await;
+        let signed =
+            spawn_blocking(move || log::sign(&header, requires, &payload, &*vault, key)).await;
         let signed = signed.map_err(|error| ClusterError::Failed(error.into()))?;
         // The node was sealed, or the root key was switched.
         signed.ok_or(CallError::ConcurrentChange)

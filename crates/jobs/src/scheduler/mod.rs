@@ -7,6 +7,7 @@
 mod expiry;
 mod instances;
 mod log_backup;
+mod receipts;
 mod restore;
 mod rewrap;
 mod rotation;

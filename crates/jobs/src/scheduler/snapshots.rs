@@ -1,8 +1,8 @@
 //! Saves a snapshot to the bucket in each interval, and deletes old snapshots.
 //!
-//! The leader uploads, commits the result, and only then deletes. A node that loses leadership
-//! abandons its upload. If a leader fails between upload and commit, its successor finds the object
-//! in the bucket and commits that.
+//! The leader uploads the snapshot and its receipt, commits the result, and only then deletes what
+//! the receipt declares expired. A node that loses leadership abandons its upload. If a leader fails
+//! between upload and commit, its successor finds the object in the bucket and commits that.
 //!
 //! A snapshot is also due after a root key rotation, and when the continuous backup starts a chain.
 
@@ -24,6 +24,9 @@ use twinkeep_core::backup::{
 };
 use twinkeep_core::id::RequestId;
 use twinkeep_core::record::{ClusterRecord, ClusterVersion};
+use twinkeep_delivery::BucketError;
+use twinkeep_delivery::log::Folder;
+use twinkeep_delivery::receipts::{Catalog, Receipt};
 use twinkeep_delivery::snapshots::{Name, Stored, Writer, expired};
 use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::reason::Coded as _;
@@ -42,6 +45,15 @@ const RETRY_AFTER_S: u32 = 60;
 const DELETIONS_MAX: usize = 1000;
 /// Longest error message in the replicated state.
 const MESSAGE_CHARS_MAX: usize = 600;
+
+/// A committed snapshot, and what retention needs afterwards.
+struct Saved {
+    writer: Writer,
+    folder: Folder,
+    catalog: Result<Catalog, BucketError>,
+    /// Objects that end before this index are deleted.
+    expired_before: u64,
+}
 
 impl Scheduler {
     pub(super) fn schedule(&self) -> Option<Schedule> {
@@ -73,10 +85,8 @@ impl Scheduler {
             let is_due = |schedule: &Schedule| self.is_leader() && self.is_snapshot_due(schedule);
             let Some(schedule) = self.schedule().filter(is_due) else { continue };
             let plan = &schedule.plan;
-            let (step, result) = match self.save_snapshot(&schedule).await {
-                Ok((writer, name)) => {
-                    ("delete old snapshots", self.delete_snapshots(plan, &writer, name).await)
-                }
+            let (step, result) = match Box::pin(self.save_snapshot(&schedule)).await {
+                Ok(saved) => ("delete old snapshots", self.delete_snapshots(plan, saved).await),
                 Err(error) => ("save a snapshot", Err(error)),
             };
             match result {
@@ -104,7 +114,12 @@ impl Scheduler {
             return false;
         }
         let newest = newest_snapshot(&cluster, schedule);
-        due_ms <= now_ms || newest.is_none_or(|newest| !is_usable(newest, &cluster, head))
+        // After an upgrade, the newest snapshot gets its receipt at once.
+        let lacks_receipt =
+            self.backup_links(&schedule.plan).is_some_and(|links| links.objects.is_empty());
+        due_ms <= now_ms
+            || lacks_receipt
+            || newest.is_none_or(|newest| !is_usable(newest, &cluster, head))
     }
 
     /// Fails once this node has lost leadership or the plan has been replaced. Returns the current
@@ -159,7 +174,7 @@ impl Scheduler {
         Ok(Writer::open(access, Arc::clone(&ports.outbound)).await?)
     }
 
-    async fn save_snapshot(&self, schedule: &Schedule) -> Result<(Writer, Name), CallError> {
+    async fn save_snapshot(&self, schedule: &Schedule) -> Result<Saved, CallError> {
         let (ports, plan) = (&self.ports, &schedule.plan);
         // A new leader may not have applied its predecessor's last result yet.
         ports.control.catch_up(Instant::now() + DEADLINE_DEFAULT).await?;
@@ -167,21 +182,58 @@ impl Scheduler {
             return Err(CallError::ConcurrentChange);
         }
         let writer = self.open_bucket(plan).await?;
-        let Stored { name, bytes } = match self.already_uploaded(schedule, &writer).await {
-            Some(stored) => stored,
-            None => self.upload_snapshot(plan, &writer).await?,
+        let cluster: ClusterRecord = self.load().ok_or(CallError::ConcurrentChange)?;
+        let folder = folder(&*ports.control.view(), &cluster)?;
+        let (snapshot, sha256) = match self.already_uploaded(schedule, folder, &writer).await {
+            Some(stored) => (stored, None),
+            None => self
+                .upload_snapshot(plan, &writer)
+                .await
+                .map(|(stored, hash)| (stored, Some(hash)))?,
         };
+        let (Stored { name, bytes }, catalog) = (snapshot, writer.catalog(cluster.id).await);
+        let expired_before = catalog
+            .as_ref()
+            .map_or(0, |catalog| expired_before(&catalog.snapshots_of(folder), name, plan.keep));
         let success = Success { name: name.to_string(), saved_ms: name.saved_ms(), bytes };
-        self.commit_snapshot_result(plan, BackupEdit::Saved(success)).await?;
+        let edit = match self.backup_links(plan) {
+            Some(links) => {
+                let receipt = Receipt {
+                    snapshot,
+                    sha256,
+                    restore: folder.restore,
+                    is_continuous: plan.is_continuous(),
+                    expired_before,
+                    requires: Vec::new(),
+                };
+                // Also if the plan has changed, because the snapshot exists. Nothing expires then.
+                let receipt = if self.still_responsible(plan).is_ok() {
+                    receipt
+                } else {
+                    Receipt { expired_before: 0, ..receipt }
+                };
+                let objects = self
+                    .write_receipt(&writer, receipt, folder, &links, catalog.as_ref().ok())
+                    .await?;
+                BackupEdit::SavedWithReceipt(success, objects)
+            }
+            None => BackupEdit::Saved(success),
+        };
+        self.commit_snapshot_result(plan, edit).await?;
         tracing::info!(%name, bytes, "saved a scheduled snapshot");
-        Ok((writer, name))
+        Ok(Saved { writer, folder, catalog, expired_before })
     }
 
     /// Returns this interval's snapshot if it is in the bucket. A failed listing must not prevent
     /// the backup.
-    async fn already_uploaded(&self, schedule: &Schedule, writer: &Writer) -> Option<Stored> {
+    async fn already_uploaded(
+        &self,
+        schedule: &Schedule,
+        folder: Folder,
+        writer: &Writer,
+    ) -> Option<Stored> {
         let cluster: ClusterRecord = self.load()?;
-        let listed = writer.list(cluster.id).await.ok()?;
+        let listed = writer.catalog(cluster.id).await.ok()?.snapshots_of(folder);
         let log = self.load::<LogBackup>();
         let head = log.as_ref().and_then(|log| current_head(&cluster, log));
         let (now_ms, indexes) = (
@@ -189,15 +241,17 @@ impl Scheduler {
             schedule.enabled_index..=self.ports.control.applied_index(),
         );
         // Only the newest in log order: an older one may carry the date of a clock that was ahead.
-        let newest = listed.into_iter().rfind(|Stored { name, .. }| {
-            name.incarnation == cluster.incarnation
-                && indexes.contains(&name.index)
-                && is_usable(*name, &cluster, head)
+        let newest = listed.into_iter().rfind(|Stored { name, bytes }| {
+            *bytes > 0 && indexes.contains(&name.index) && is_usable(*name, &cluster, head)
         })?;
         (schedule.plan.due_after(newest.name.saved_ms(), now_ms) > now_ms).then_some(newest)
     }
 
-    async fn upload_snapshot(&self, plan: &Plan, writer: &Writer) -> Result<Stored, CallError> {
+    async fn upload_snapshot(
+        &self,
+        plan: &Plan,
+        writer: &Writer,
+    ) -> Result<(Stored, [u8; 32]), CallError> {
         let SavedSnapshot { cluster, incarnation, index, saved_ms, root, data, .. } =
             self.ports.cluster.save_snapshot(Instant::now() + DEADLINE_DEFAULT).await?;
         let name = Name { cluster, incarnation, index, saved_s: saved_ms / 1000, root };
@@ -212,29 +266,27 @@ impl Scheduler {
         self.audited("ScheduledSnapshot", plan, name, writer.upload(name, data)).await
     }
 
-    async fn delete_snapshots(
-        &self,
-        plan: &Plan,
-        writer: &Writer,
-        newest: Name,
-    ) -> Result<(), CallError> {
+    async fn delete_snapshots(&self, plan: &Plan, saved: Saved) -> Result<(), CallError> {
         if plan.keep == 0 {
             return Ok(());
         }
-        let listed = writer.list(newest.cluster).await?;
-        let mut deleted = expired(&listed, newest, plan.keep);
-        deleted.truncate(DELETIONS_MAX);
-        for &name in &deleted {
+        let Saved { writer, folder, catalog, expired_before } = saved;
+        let catalog = catalog?;
+        for Stored { name, .. } in catalog.snapshots_of(folder) {
+            if name.index >= expired_before {
+                break;
+            }
             self.still_responsible(plan)?;
             let delete = async { Ok(writer.delete(name).await?) };
             self.audited("ScheduledSnapshotDeletion", plan, name, delete).await?;
         }
-        let is_kept = |name: &Name| {
-            name.incarnation == newest.incarnation && deleted.binary_search(name).is_err()
-        };
-        let kept = listed.iter().map(|stored| stored.name).filter(is_kept);
-        let oldest = kept.map(|name| name.index).fold(newest.index, u64::min);
-        match self.delete_log(plan, writer, oldest).await {
+        let mut receipts = Vec::from_iter(catalog.receipts_of(folder));
+        receipts.retain(|name| name.snapshot.index < expired_before);
+        for name in receipts {
+            self.still_responsible(plan)?;
+            writer.delete_receipt(name).await?;
+        }
+        match self.delete_log(plan, &writer, expired_before).await {
             // A log may be left from earlier, but this credential need not reach its folder.
             Err(CallError::Bucket(error)) if !plan.is_continuous() => {
                 tracing::debug!(%error, "cannot look for an earlier continuous backup");
@@ -302,6 +354,17 @@ impl Scheduler {
         actor.record_backup(ports, operation, url, details, outcome).await?;
         result
     }
+}
+
+/// Returns the index of the oldest snapshot that retention keeps. It is 0 while there are fewer than
+/// `keep`, because the oldest may then be lost, which must not be declared as expiry.
+fn expired_before(own: &[Stored], newest: Name, keep: u32) -> u64 {
+    let earlier: Vec<_> = own.iter().filter(|stored| stored.name < newest).collect();
+    if keep == 0 || earlier.len() + 1 < keep as usize {
+        return 0;
+    }
+    let deleted = expired(own, newest, keep).len().min(DELETIONS_MAX);
+    earlier.get(deleted).map_or(newest.index, |stored| stored.name.index)
 }
 
 fn outcome<T>(result: &Result<T, CallError>) -> &'static str {

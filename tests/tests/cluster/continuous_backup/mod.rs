@@ -2,6 +2,7 @@
 
 mod audit_trail;
 mod chain;
+mod completeness;
 mod damage;
 mod point;
 mod region_loss;

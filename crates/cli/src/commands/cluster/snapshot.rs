@@ -4,6 +4,7 @@
 mod restore;
 mod schedule;
 mod stored;
+mod verify;
 mod verify_bucket;
 
 use std::io::{self, Write};
@@ -49,7 +50,7 @@ pub(crate) enum Snapshot {
     Download(stored::Download),
     /// Decrypt and verify a whole snapshot with the recovery bundle, or check a continuous backup
     /// with a public key. Writes nothing.
-    Verify(Box<restore::Verify>),
+    Verify(Box<verify::Verify>),
     /// Restore a cluster from a snapshot or a bucket, offline, on a fresh node that is not running.
     Restore(Box<restore::Restore>),
 }

@@ -1,66 +1,15 @@
-//! `twinkeep cluster snapshot restore` and `verify`. Whatever needs the root key runs in `twinkeepd`.
+//! `twinkeep cluster snapshot restore`. Whatever needs the root key runs in `twinkeepd`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use twinkeep_core::clock::{UnixMs, parse_time};
 use twinkeep_core::id::ClusterId;
 
-use super::verify_bucket;
 use crate::commands::audit::bucket::Credential;
-use crate::commands::audit::values;
 use crate::system::programs::{twinkeepd, twinkeepd_with_input};
 use crate::ui::output::Format;
-
-/// A saved snapshot and the credentials that decrypt it, or a bucket and its public keys.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Verify {
-    /// The saved snapshot.
-    #[arg(required_unless_present = "bucket")]
-    file: Option<PathBuf>,
-    /// The recovery bundle that was current when the snapshot was saved.
-    #[arg(long, value_name = "FILE", required_unless_present = "bucket")]
-    bundle: Option<PathBuf>,
-    /// An operator's key file. Repeat until the bundle's threshold is met.
-    #[arg(long = "identity", value_name = "FILE", required_unless_present = "bucket")]
-    identities: Vec<PathBuf>,
-    /// Check the continuous backup at this URL instead: its log's signatures, chain and age. Needs
-    /// --public-key, and no secret of the cluster.
-    #[arg(long, value_name = "URL", requires = "public_key")]
-    #[arg(conflicts_with_all = ["file", "bundle", "identities"])]
-    bucket: Option<String>,
-    #[command(flatten)]
-    credential: Credential,
-    /// The cluster's audit keys, from `twinkeep audit public-key --all`. Can be repeated.
-    #[arg(long, value_name = "FILE", conflicts_with = "file")]
-    public_key: Vec<PathBuf>,
-    /// The cluster, if several clusters share the URL.
-    #[arg(long, value_name = "ID", conflicts_with = "file")]
-    cluster_id: Option<ClusterId>,
-    /// Fail if the log's last signed time is older than this.
-    #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "file")]
-    #[arg(value_parser = values::seconds)]
-    max_age: u64,
-    /// Also check the log between the earlier snapshots.
-    #[arg(long, conflicts_with = "file")]
-    all: bool,
-}
-
-impl Verify {
-    pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        if let Some(url) = &self.bucket {
-            let (bucket, max_age) = (self.credential.open(url)?, Duration::from_secs(self.max_age));
-            let (cluster, keys) = (self.cluster_id, &self.public_key);
-            return verify_bucket::run(bucket, cluster, keys, max_age, self.all, format).await;
-        }
-        let mut arguments = Arguments::new("snapshot-verify");
-        arguments.values("--bundle", self.bundle);
-        arguments.values("--identity", self.identities);
-        twinkeepd(format, "report", arguments.with_file(self.file))
-    }
-}
 
 /// The source and the target of a restore.
 #[derive(Debug, clap::Args)]
@@ -170,10 +119,10 @@ impl Restore {
 }
 
 /// The command line of `twinkeepd`. No value can be mistaken for a flag.
-struct Arguments(Vec<OsString>);
+pub(super) struct Arguments(Vec<OsString>);
 
 impl Arguments {
-    fn new(command: &str) -> Self {
+    pub(super) fn new(command: &str) -> Self {
         Self(vec![command.into()])
     }
 
@@ -181,7 +130,11 @@ impl Arguments {
         self.0.extend(is_set.then(|| OsString::from(flag)));
     }
 
-    fn values<T: AsRef<OsStr>>(&mut self, flag: &str, values: impl IntoIterator<Item = T>) {
+    pub(super) fn values<T: AsRef<OsStr>>(
+        &mut self,
+        flag: &str,
+        values: impl IntoIterator<Item = T>,
+    ) {
         for value in values {
             let mut argument = OsString::from(format!("{flag}="));
             argument.push(value);
@@ -189,7 +142,7 @@ impl Arguments {
         }
     }
 
-    fn with_file(mut self, file: Option<PathBuf>) -> Vec<OsString> {
+    pub(super) fn with_file(mut self, file: Option<PathBuf>) -> Vec<OsString> {
         self.0.push("--".into());
         self.0.extend(file.map(PathBuf::into_os_string));
         self.0

@@ -1,4 +1,4 @@
-//! `twinkeep cluster snapshot verify --bucket`. It needs no cluster, context or recovery bundle.
+//! `twinkeep backup verify --bucket`. It needs no cluster, context or recovery bundle.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -22,13 +22,15 @@ pub(super) async fn run(
     keys: &[PathBuf],
     max_age: Duration,
     all: bool,
+    expired_before_ms: Option<u64>,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
     let keys = read_keys(keys)?;
     let cluster = if cluster.is_some() { cluster } else { only_cluster(&bucket).await? };
     let report = match cluster {
         Some(cluster) => {
-            let checks = Checks { cluster, keys: &keys, max_age, all, now_ms };
+            let expired_before_ms = expired_before_ms.unwrap_or(0);
+            let checks = Checks { cluster, keys: &keys, max_age, all, expired_before_ms, now_ms };
             Box::pin(log::verify(&bucket, checks)).await.context("cannot read the bucket")?
         }
         None => Report { findings: vec![NONE_FOUND.to_owned()], ..Report::default() },
@@ -43,7 +45,7 @@ async fn only_cluster(bucket: &Bucket) -> anyhow::Result<Option<ClusterId>> {
     let cluster = listed.first().map(|stored| stored.name.cluster);
     ensure!(
         listed.iter().all(|stored| Some(stored.name.cluster) == cluster),
-        Usage("the bucket has snapshots of several clusters; give --cluster-id, see `twinkeep cluster snapshot list`".to_owned())
+        Usage("the bucket has snapshots of several clusters; give --cluster-id, see `twinkeep backup list`".to_owned())
     );
     Ok(cluster)
 }
@@ -61,16 +63,25 @@ impl Show for Verified<'_> {
             if report.complete_until_unix_ms > 0 {
                 writeln!(out, "  complete until {}", time(report.complete_until_unix_ms))?;
             }
-            writeln!(
-                out,
-                "  the snapshot itself was not read; `twinkeep cluster snapshot restore --rehearsal` checks its contents"
-            )?;
+            let read = match report.hashed_snapshots {
+                0 => "the snapshot itself was not read".to_owned(),
+                count => format!("snapshots that match their signed hashes: {count}"),
+            };
+            writeln!(out, "  {read}; `twinkeep backup rehearse` checks the contents")?;
         }
         report.gaps.iter().try_for_each(|gap| writeln!(out, "declared gap: {}", plain(gap)))?;
+        report.tail.iter().try_for_each(|object| writeln!(out, "tail: {object}"))?;
+        report.unchecked.iter().try_for_each(|note| writeln!(out, "not checked: {note}"))?;
         report
             .findings
             .iter()
             .try_for_each(|finding| writeln!(out, "finding: {}", plain(finding)))?;
+        if report.missing_objects > 0 {
+            writeln!(
+                out,
+                "put the missing objects back; if old objects were deleted on purpose, give --expired-before"
+            )?;
+        }
         match report.findings.len() {
             0 => writeln!(out, "intact"),
             findings => writeln!(out, "not intact: {findings} findings"),
