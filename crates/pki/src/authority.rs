@@ -174,6 +174,17 @@ pub enum AuthorityError {
         /// End of the root, unix seconds.
         root_unix: u64,
     },
+    /// The CA has expired, so it can issue no valid certificate.
+    #[error(
+        "the {authority} CA expired at {}; check the clock, or restore a backup with --new-cas",
+        Utc::from_seconds(*.root_unix)
+    )]
+    Expired {
+        /// Which CA.
+        authority: &'static str,
+        /// End of the root, unix seconds.
+        root_unix: u64,
+    },
     /// The cryptographic library failed to draw a number or to sign.
     #[error("the cryptographic library failed")]
     Library,
@@ -305,6 +316,13 @@ where
         names: Vec<SanType>,
         validity: Validity,
     ) -> Result<CertificateDer<'static>, AuthorityError> {
+        let now_unix = validity.not_before_unix.saturating_add(Validity::CLOCK_SKEW.as_secs());
+        if now_unix > self.not_after_unix {
+            return Err(AuthorityError::Expired {
+                authority: P::NAME,
+                root_unix: self.not_after_unix,
+            });
+        }
         let mut params = params(validity, self.not_after_unix)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -324,6 +342,7 @@ impl Authority<Nodes> {
     ///
     /// # Errors
     /// [`AuthorityError::Validity`] when the certificate would outlive the root,
+    /// [`AuthorityError::Expired`] when the root has expired,
     /// [`AuthorityError::Library`] when the library fails.
     pub fn issue_node(
         &self,

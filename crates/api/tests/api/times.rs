@@ -1,7 +1,6 @@
 //! Times in error messages.
 
 use twinkeep_core::outcome::Refusal;
-use twinkeep_pipeline::ports::IssueError;
 use twinkeep_pki::authority::AuthorityError;
 use twinkeep_pki::credential::CredentialError;
 
@@ -14,7 +13,7 @@ fn errors_show_dates_instead_of_unix_times() {
         now_unix: seconds,
     };
     for message in [
-        IssueError::OutlivesAuthority { not_after_unix_ms: ms }.to_string(),
+        AuthorityError::Expired { authority: "node", root_unix: seconds }.to_string(),
         Refusal::Expired { not_after_ms: ms, now_ms: ms }.to_string(),
         AuthorityError::Validity { asked_unix: seconds, root_unix: seconds }.to_string(),
         certificate.to_string(),

@@ -1,6 +1,5 @@
 //! The errors that the traits in [`ports`](crate::ports) return.
 
-use twinkeep_core::clock::Utc;
 use twinkeep_core::id::NodeId;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::outcome::Refusal;
@@ -206,12 +205,6 @@ pub enum IssueError {
     /// The signing request is not one, or its key is not of a kind that is certified.
     #[error("csr_pem: {0}")]
     BadRequest(String),
-    /// The certificate would outlive the CA.
-    #[error("lifetime_s: the caller CA itself expires at {}; give a shorter lifetime", Utc(*.not_after_unix_ms))]
-    OutlivesAuthority {
-        /// When the CA expires.
-        not_after_unix_ms: u64,
-    },
     /// The library or the store failed.
     #[error("issuing failed")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),

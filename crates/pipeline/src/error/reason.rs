@@ -505,7 +505,7 @@ impl Coded for IssueError {
     fn reason(&self) -> R {
         match self {
             Self::Sealed => R::Sealed,
-            Self::BadRequest(_) | Self::OutlivesAuthority { .. } => R::InvalidField,
+            Self::BadRequest(_) => R::InvalidField,
             Self::Failed(_) => R::Internal,
         }
     }

@@ -74,6 +74,17 @@ fn authority_is_loaded_with_its_own_root_and_key_alone() {
 }
 
 #[test]
+fn expired_ca_issues_no_certificate() {
+    let callers = Authority::<Callers>::create(cluster(), Validity::starting(now(), HOUR)).unwrap();
+    let (key, end) = (PrivateKey::generate().unwrap().public_key(), callers.not_after_unix());
+    let issue_at = |now| {
+        callers.issue_caller(&key, "app".parse().unwrap(), Validity::starting(now, HOUR).until(end))
+    };
+    issue_at(end).unwrap();
+    assert!(matches!(issue_at(end + 1), Err(AuthorityError::Expired { .. })));
+}
+
+#[test]
 fn certificate_that_would_outlive_its_root_is_refused() {
     let callers = Authority::<Callers>::create(cluster(), Validity::starting(now(), HOUR)).unwrap();
     let key = PrivateKey::generate().unwrap().public_key();

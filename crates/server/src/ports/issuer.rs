@@ -11,7 +11,7 @@ use twinkeep_core::record::{ClusterRecord, Record, SealedRecord};
 use twinkeep_core::state::{Fault, Read};
 use twinkeep_keyring::CaName;
 use twinkeep_pipeline::ports::{CallerIssuer, IssueError, Issued, VaultError};
-use twinkeep_pki::authority::{AuthorityError, Purpose};
+use twinkeep_pki::authority::Purpose;
 use twinkeep_pki::{Authority, Callers, Endpoints, Nodes, PublicKey, Validity, pem, trusted_roots};
 
 use super::vault::{NodeVault, vault_error};
@@ -60,7 +60,8 @@ impl Issuer {
         self.open(state, CaName::Endpoints)
     }
 
-    fn callers(&self, state: &dyn Read) -> Result<Authority<Callers>, IssueError> {
+    /// Loads the caller CA.
+    pub(crate) fn callers(&self, state: &dyn Read) -> Result<Authority<Callers>, IssueError> {
         self.open(state, CaName::Callers)
     }
 
@@ -110,15 +111,8 @@ impl CallerIssuer for Issuer {
     ) -> Result<Issued, IssueError> {
         let key = requested_key(csr_pem)?;
         let authority = self.callers(state)?;
-        let validity = self.validity(lifetime);
-        let certificate = authority.issue_caller(&key, caller.clone(), validity).map_err(
-            |error| match error {
-                AuthorityError::Validity { .. } => IssueError::OutlivesAuthority {
-                    not_after_unix_ms: authority.not_after_unix().saturating_mul(1000),
-                },
-                error => failed(error),
-            },
-        )?;
+        let validity = self.validity(lifetime).until(authority.not_after_unix());
+        let certificate = authority.issue_caller(&key, caller.clone(), validity).map_err(failed)?;
         let endpoint_roots = trusted_roots::<Endpoints>(state, &cluster(state)?).map_err(failed)?;
         Ok(Issued {
             facts: twinkeep_pki::Facts::of(&certificate).map_err(failed)?,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
+use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details, Serial};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterVersion, Record as _};
 use twinkeep_pipeline::change::{Changes, Effect};
@@ -10,7 +10,8 @@ use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CERTIFICATE_LIFETIME_MAX, CSR_BYTES_MAX, check};
 use twinkeep_pipeline::parse::field;
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
-use twinkeep_pki::{Facts, Identity, pem};
+use twinkeep_pki::certificate::end_unix;
+use twinkeep_pki::{Callers, Facts, Identity, pem, trusted_roots};
 use twinkeep_proto::v1;
 
 use super::Credentials;
@@ -52,8 +53,7 @@ impl Handle<op::RenewCertificate> for Credentials {
             .certificate()
             .ok_or(Invalid::Missing { field: "the client certificate", hint })?;
         let old = facts.details(call.caller(), None);
-        let longest = Duration::from_millis(old.expires_ms.saturating_sub(old.created_ms))
-            .min(CERTIFICATE_LIFETIME_MAX);
+        let longest = self.renewal_lifetime(facts.serial, &old)?;
         let lifetime =
             match Duration::from_secs(request.lifetime_s) {
                 Duration::ZERO => longest,
@@ -80,6 +80,27 @@ impl Handle<op::RenewCertificate> for Credentials {
             durability: durability(reached),
             state_index: reached.index,
         })
+    }
+}
+
+impl Credentials {
+    /// Returns the longest lifetime of a certificate's renewal. A certificate that was capped at its
+    /// CA's end counts as the first of its chain, or renewals would stay short after a CA rotation.
+    fn renewal_lifetime(&self, serial: Serial, old: &Details) -> Result<Duration, CallError> {
+        let cluster = self.changes.cluster_from(ClusterVersion::SECRETS)?;
+        let view = self.changes.control().view();
+        let recorded = |serial| {
+            Credential::load(&*view, &CredentialId::Certificate(serial)).map(|found| found?.details)
+        };
+        let roots = trusted_roots::<Callers>(&*view, &cluster)?;
+        let is_capped = roots.iter().any(|root| end_unix(root) == Ok(old.expires_ms / 1000));
+        let first = match recorded(serial)?.and_then(|details| details.renewal_of) {
+            Some(first) if is_capped => recorded(first)?,
+            _ => None,
+        };
+        let Details { created_ms, expires_ms, .. } = first.as_ref().unwrap_or(old);
+        Ok(Duration::from_millis(expires_ms.saturating_sub(*created_ms))
+            .min(CERTIFICATE_LIFETIME_MAX))
     }
 }
 
