@@ -64,6 +64,39 @@ fn until_reissued(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn slow_step_that_was_retried_reports_its_change() -> anyhow::Result<()> {
+    let cluster = Cluster::start().await?;
+    cluster.kill(cluster.zone("b"))?;
+    eventually(|| cluster.create_key())?;
+    let rotate = "twinkeep --as admin cluster rotate-ca";
+    // While the witness is paused, the client sends the step to both nodes. Either may respond first.
+    let pause = "kill -STOP $(<w/pid); (sleep 1; kill -CONT $(<w/pid)) &";
+    for step in ["start --out both.pem", "cancel --force"].repeat(6) {
+        let first = cluster.succeeds(&format!("{pause} {rotate} {step}"))?;
+        ensure!(!first.contains("(unchanged)"), "{step}: {first}");
+        let second = cluster.succeeds(&format!("{rotate} {step}"))?;
+        ensure!(second.contains("(unchanged)"), "{step}: {second}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_status_asks_for_renewals_only_while_a_caller_needs_one() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let rotation = CaRotation::new(&cluster);
+    let status = || cluster.succeeds("twinkeep --as admin cluster rotate-ca status");
+    rotation.start()?;
+    rotation.switch()?;
+    ensure!(status()?.contains("renew every caller"));
+    rotation.renew(&["admin", "app"])?;
+    let printed = eventually(|| {
+        Some(status()?).filter(|text| !text.contains("CALLER")).context("callers are listed")
+    })?;
+    ensure!(!printed.contains("renew") && printed.contains("rotate-ca retire"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_node_that_missed_a_ca_rotation_rejoins() -> anyhow::Result<()> {
     let cluster = Cluster::start().await?;
     let absent = [cluster.node("b2")?, cluster.node("w")?];

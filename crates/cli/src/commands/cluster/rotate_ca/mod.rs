@@ -65,10 +65,11 @@ pub(crate) struct Ending {
 
 impl RotateCa {
     pub(super) async fn run(self, context: &Context, client: &Client) -> anyhow::Result<()> {
+        let survey = Survey::of(context, client).await?;
+        let phase_before = survey.cas.phase;
         let mut request = v1::RotateCaRequest::default();
         let (step, out) = match self {
             Self::Status { out } => {
-                let survey = Survey::of(context, client).await?;
                 write_ca_file(out.as_deref(), &survey.cas.endpoint_roots_pem)?;
                 return show(context.format(), &survey.view());
             }
@@ -82,30 +83,34 @@ impl RotateCa {
                     false => (v1::CaStep::Switch, v1::CaPhase::Trusting),
                 };
                 if !force {
-                    check_switch(context, client, from).await?;
+                    check_switch(context, client, survey, from).await?;
                 }
                 (step, None)
             }
             Self::Retire(Ending { force, out }) => {
+                if !force {
+                    check_end(context, client, survey, v1::CaPhase::Switched).await?;
+                }
                 request.force = force;
                 (v1::CaStep::Retire, out)
             }
             Self::Cancel(Ending { force, out }) => {
+                if !force {
+                    check_end(context, client, survey, v1::CaPhase::Trusting).await?;
+                }
                 request.force = force;
                 (v1::CaStep::Cancel, out)
             }
         };
         let ends_rotation = matches!(step, v1::CaStep::Retire | v1::CaStep::Cancel);
-        if ends_rotation && !request.force {
-            check_end(context, client, step).await?;
-        }
         request.set_step(step);
         let response = slow_client(context, client).rotate_ca(request).await?;
         write_ca_file(out.as_deref(), &response.endpoint_roots_pem)?;
         let result = StepResult {
             phase: v1::CaPhase::name(response.phase),
             issuing_generation: response.issuing_generation,
-            changed: response.changed,
+            // A retried or hedged attempt finds that the first attempt has taken the step.
+            changed: response.changed || response.phase != phase_before,
             ca_file: out.as_deref().map(shown),
             next: next_step(response.phase()),
             durability: v1::Durability::name(response.durability),
@@ -124,8 +129,12 @@ fn write_ca_file(path: Option<&Path>, roots_pem: &str) -> anyhow::Result<()> {
 
 /// Refuses a switch after which this CLI, or a node that is behind, would reject the new
 /// certificates. In another phase than `from`, the cluster decides.
-async fn check_switch(context: &Context, client: &Client, from: v1::CaPhase) -> anyhow::Result<()> {
-    let survey = Survey::of(context, client).await?;
+async fn check_switch(
+    context: &Context,
+    client: &Client,
+    survey: Survey,
+    from: v1::CaPhase,
+) -> anyhow::Result<()> {
     let Some(target) = survey.cas.other.as_ref().filter(|_| survey.cas.phase() == from) else {
         return Ok(());
     };
@@ -152,12 +161,14 @@ fn has_root(path: &Path, root_pem: &str) -> anyhow::Result<bool> {
     Ok(pem::read_certificates(root_pem.as_bytes())?.iter().all(|root| present.contains(root)))
 }
 
-/// Refuses to retire or cancel while any data node may depend on the other generation. In a phase
-/// that does not suit the step, the cluster decides.
-async fn check_end(context: &Context, client: &Client, step: v1::CaStep) -> anyhow::Result<()> {
-    let from =
-        if step == v1::CaStep::Retire { v1::CaPhase::Switched } else { v1::CaPhase::Trusting };
-    let survey = Survey::of(context, client).await?;
+/// Refuses to retire or cancel while any data node may depend on the other generation. In another
+/// phase than `from`, the cluster decides.
+async fn check_end(
+    context: &Context,
+    client: &Client,
+    survey: Survey,
+    from: v1::CaPhase,
+) -> anyhow::Result<()> {
     if survey.cas.phase() != from {
         return Ok(());
     }

@@ -135,7 +135,19 @@ impl Survey {
             nodes: nodes.collect(),
             old_callers: old_callers.collect(),
             more_old_callers: self.responses().any(|cas| cas.more_old_callers),
-            next: next_step(self.cas.phase()),
+            next: self.next_step(),
+        }
+    }
+
+    fn next_step(&self) -> Option<&'static str> {
+        match self.cas.phase() {
+            v1::CaPhase::Switched if self.obstacles().is_empty() => {
+                Some("run `twinkeep cluster rotate-ca retire`")
+            }
+            v1::CaPhase::Switched if self.old_callers().is_empty() => Some(
+                "wait until every data node is reachable and has a new endpoint certificate, then run `twinkeep cluster rotate-ca retire`",
+            ),
+            phase => next_step(phase),
         }
     }
 
