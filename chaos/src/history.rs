@@ -283,7 +283,7 @@ pub(crate) struct Backup {
     pub(crate) restored: Result<Restored, String>,
 }
 
-/// A part of the report of `twinkeep cluster snapshot verify --bucket`.
+/// A part of the report of `twinkeep backup verify --bucket`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Chain {
     pub(crate) last_index: u64,

@@ -116,6 +116,9 @@ enum Command {
     /// Inspect and manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Save, schedule, verify, rehearse and restore backups.
+    #[command(subcommand)]
+    Backup(cluster::Snapshot),
     /// List zones and control leader placement.
     #[command(subcommand)]
     Zone(cluster::Zones),
@@ -208,6 +211,7 @@ async fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::AccessPoint(command) => command.run(context).await?,
         Command::Migrate(command) => return Box::pin(command.run(context)).await,
         Command::Cluster(command) => return command.run(context).await,
+        Command::Backup(command) => return command.run(context).await,
         Command::Zone(command) => command.run(context).await?,
         Command::Agent(command) => command.run(context.format()).await?,
         Command::Console(command) => command.run(context).await?,

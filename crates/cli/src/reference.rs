@@ -76,6 +76,10 @@ fn append_sections(page: &mut String, path: &str, command: &Command, built: &mut
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         *page += &format!("\n```text\n{text}\n```\n");
     }
+    // These subcommands are listed under `twinkeep backup`.
+    if path == "twinkeep cluster snapshot" {
+        return;
+    }
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         let name = subcommand.get_name();
         let built = built.find_subcommand_mut(name).unwrap();

@@ -119,13 +119,13 @@ impl Show for Shown {
         let Some(view) = &self.schedule else {
             return writeln!(
                 out,
-                "no snapshots are scheduled; use `twinkeep cluster snapshot schedule set --bucket URL`"
+                "no snapshots are scheduled; use `twinkeep backup schedule set --bucket URL`"
             );
         };
         let success =
             |last: &LastSuccess| format!("{}, {} ({} bytes)", last.time, last.name, last.bytes);
         let history = history_s(view.interval_s, view.keep.unwrap_or(0));
-        let resume = "after `twinkeep cluster snapshot schedule set`";
+        let resume = "after `twinkeep backup schedule set`";
         let mut rows = vec![
             ("state", view.state().to_owned()),
             ("bucket", view.bucket.clone()),

@@ -141,7 +141,7 @@ pub(crate) const CASES: &[Case] = &[
     one("secret random-password", "--length 12 --no-punctuation").refuses("--length 7", 2, "128"),
     other("secret exec").refuses("--env 1=x -- true", 2, "VAR=NAME"),
     one("database list", "--instance {instance} --as admin").refuses("--instance none --as admin", 4, "twinkeep instance list"),
-    // These need a database: slow_databases.rs.
+    // These need a database: slow_databases/.
     other("database create").refuses("db --engine oracle --address 127.0.0.1:1", 2, "MARIADB"),
     other("database update").refuses("none --instance {instance} --as admin", 4, "twinkeep database list"),
     other("database describe").refuses("none --instance {instance} --as admin", 4, "twinkeep database list"),
@@ -269,18 +269,23 @@ pub(crate) const CASES: &[Case] = &[
     one("cluster rotate-ca cancel", "--as admin").refuses(AWAY, 5, LOOK),
     other("cluster rotate-ca switch").refuses(AWAY, 5, LOOK),
     one("cluster rotate-ca retire", "--as admin").refuses(AWAY, 5, LOOK),
-    other("cluster snapshot save").refuses("{message}", 1, "already exists"),
-    one("cluster snapshot schedule set", "--bucket file://{buckets}/backups").refuses("--keep 0", 2, "unlimited"),
-    one("cluster snapshot schedule show", "").refuses(AWAY, 5, LOOK),
-    one("cluster snapshot schedule disable", "").refuses(AWAY, 5, LOOK),
-    one("cluster snapshot list", "--bucket file://{buckets}/backups").refuses("--bucket /mnt", 2, "file:///"),
-    other("cluster snapshot download").refuses("{folder}/downloaded --bucket file://{buckets}", 1, "same prefix"),
-    other("cluster snapshot verify").refuses(
+    other("backup save").refuses("{message}", 1, "already exists"),
+    one("backup schedule set", "--bucket file://{buckets}/backups").refuses("--keep 0", 2, "unlimited"),
+    one("backup schedule show", "").refuses(AWAY, 5, LOOK),
+    one("backup schedule disable", "").refuses(AWAY, 5, LOOK),
+    one("backup list", "--bucket file://{buckets}/backups").refuses("--bucket /mnt", 2, "file:///"),
+    other("backup download").refuses("{folder}/downloaded --bucket file://{buckets}", 1, "same prefix"),
+    other("backup verify").refuses(
         "{message} --bundle {bundle} --identity {operator-key} --identity {other-operator-key}",
         1,
         "not a saved snapshot",
     ),
-    other("cluster snapshot restore").refuses(
+    other("backup rehearse").refuses(
+        "{message} --bundle {bundle} --identity {operator-key} --identity {other-operator-key}",
+        1,
+        "not a saved snapshot",
+    ),
+    other("backup restore").refuses(
         "{message} --bundle {bundle} --identity {operator-key} --config {folder}/none",
         1,
         "No such file",

@@ -34,6 +34,7 @@ use crate::ui::parse;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
 pub(crate) use root::ChangeOperators;
+pub(crate) use snapshot::Snapshot;
 use status::Status;
 pub(crate) use zones::Zones;
 
@@ -44,9 +45,9 @@ pub(crate) enum Cluster {
     Online(Online),
     Bootstrap(bootstrap::Bootstrap),
     RotateRoot(Box<root::RotateRoot>),
-    /// Save, schedule, download, verify and restore cluster snapshots.
+    /// Another name for `twinkeep backup`.
     #[command(subcommand)]
-    Snapshot(snapshot::Snapshot),
+    Snapshot(Snapshot),
 }
 
 /// The commands that make a few calls to a running cluster.

@@ -1,4 +1,4 @@
-//! `twinkeep cluster snapshot …`: saves a snapshot of the whole cluster, and restores a new cluster
+//! `twinkeep backup …`: saves a snapshot of the whole cluster, and restores a new cluster
 //! from a snapshot.
 
 mod restore;
@@ -53,6 +53,9 @@ pub(crate) enum Snapshot {
     Verify(Box<verify::Verify>),
     /// Restore a cluster from a snapshot or a bucket, offline, on a fresh node that is not running.
     Restore(Box<restore::Restore>),
+    /// Test a backup: restore it into a scratch directory, open every software key and secret, and
+    /// delete the directory. Takes the options of `restore`, but writes no shares or certificates.
+    Rehearse(Box<restore::Rehearse>),
 }
 
 fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
@@ -65,7 +68,7 @@ fn not_stdout(file: PathBuf) -> Result<PathBuf, &'static str> {
 
 impl Snapshot {
     /// Runs the command.
-    pub(super) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<ExitCode> {
         match self {
             Self::Save { file } => {
                 interrupt::until(save(context, &file)).await.map(|()| ExitCode::SUCCESS)
@@ -79,6 +82,7 @@ impl Snapshot {
             }
             Self::Verify(verify) => Box::pin(verify.run(context.format())).await,
             Self::Restore(restore) => restore.run(context.format()),
+            Self::Rehearse(rehearse) => rehearse.run(context.format()),
         }
     }
 }
@@ -152,7 +156,7 @@ async fn receive(
     })
 }
 
-/// The result of `snapshot save`.
+/// The result of `backup save`.
 #[derive(Debug, Serialize)]
 struct Saved {
     file: PathBuf,
@@ -179,7 +183,7 @@ impl Show for Saved {
         )?;
         writeln!(
             out,
-            "verify it now: twinkeep cluster snapshot verify {} --bundle <file> --identity <file>…",
+            "verify it now: twinkeep backup verify {} --bundle <file> --identity <file>…",
             file.display()
         )
     }

@@ -59,7 +59,7 @@ pub(super) const REFUSED: &[Refused] = &[
     Refused { path: "byok-export/*key", reason: manage::NO_EXPORT },
     Refused {
         path: "backup/:name",
-        reason: "keys never leave Twinkeep; back up the cluster with `twinkeep cluster snapshot`",
+        reason: "keys never leave Twinkeep; back up the cluster with `twinkeep backup`",
     },
     Refused { path: "restore/:name?", reason: NO_IMPORT },
     Refused { path: "wrapping_key", reason: NO_IMPORT },

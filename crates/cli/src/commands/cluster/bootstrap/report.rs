@@ -162,7 +162,7 @@ impl Show for Configured {
         writeln!(
             out,
             "The hosts are configured, and no node was started. Restore on node {} ({}), with\n  \
-             twinkeep cluster snapshot restore --config {} --admin-out DIR ...\n\
+             twinkeep backup restore --config {} --admin-out DIR ...\n\
              Then start and unseal that node, copy DIR here, and run bootstrap with --out DIR.",
             self.first_node,
             self.host,

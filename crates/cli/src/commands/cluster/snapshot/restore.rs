@@ -1,4 +1,4 @@
-//! `twinkeep cluster snapshot restore`. Whatever needs the root key runs in `twinkeepd`.
+//! `twinkeep backup restore` and `rehearse`. Whatever needs the root key runs in `twinkeepd`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -11,9 +11,35 @@ use crate::commands::audit::bucket::Credential;
 use crate::system::programs::{twinkeepd, twinkeepd_with_input};
 use crate::ui::output::Format;
 
-/// The source and the target of a restore.
+/// The arguments of `restore`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
+    #[command(flatten)]
+    options: RestoreOptions,
+    /// Print the whole review and every missing option. Writes only to a scratch directory.
+    #[arg(long, group = "trial")]
+    dry_run: bool,
+    /// The same as `twinkeep backup rehearse`.
+    #[arg(long, group = "trial")]
+    rehearsal: bool,
+    /// Where a dry run or rehearsal creates its directory. Default: the temporary directory.
+    #[arg(long, value_name = "FOLDER", requires = "trial")]
+    scratch: Option<PathBuf>,
+}
+
+/// The arguments of `rehearse`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rehearse {
+    #[command(flatten)]
+    options: RestoreOptions,
+    /// Where the rehearsal creates its directory. Default: the temporary directory.
+    #[arg(long, value_name = "FOLDER")]
+    scratch: Option<PathBuf>,
+}
+
+/// The source and the target of a restore.
+#[derive(Debug, clap::Args)]
+struct RestoreOptions {
     /// The saved snapshot.
     #[arg(required_unless_present = "bucket")]
     file: Option<PathBuf>,
@@ -47,10 +73,15 @@ pub(crate) struct Restore {
     /// again.
     #[arg(long, conflicts_with = "file")]
     undo_trust_changes: bool,
-    /// The node's configuration file. Its data directory must be empty or missing.
-    #[arg(long, value_name = "FILE", default_value = "/etc/twinkeep/twinkeepd.toml")]
-    config: PathBuf,
-    /// The new incarnation. Default: the snapshot's incarnation plus one. Specify a higher number
+    /// Do not read this incarnation, such as a test copy or one whose bundle is lost. Its revocations
+    /// are not applied. Can be repeated.
+    #[arg(long, value_name = "N", conflicts_with = "file")]
+    skip_incarnation: Vec<u64>,
+    /// The node's configuration file. Its data directory must be empty or missing. Default:
+    /// /etc/twinkeep/twinkeepd.toml; none for a rehearsal or dry run.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The new incarnation. Default: the backup's last incarnation plus one. Specify a higher number
     /// if the cluster was recovered or restored after the snapshot was saved: clients reject an
     /// earlier incarnation.
     #[arg(long)]
@@ -66,13 +97,10 @@ pub(crate) struct Restore {
     /// --out` accepts.
     #[arg(long, value_name = "FOLDER")]
     admin_out: Option<PathBuf>,
-    /// Create no node: restore into a scratch directory, open every software key and secret, report,
-    /// and delete the directory.
-    #[arg(long, conflicts_with_all = ["new_shares", "out", "admin_out"])]
-    rehearsal: bool,
-    /// Where a rehearsal creates its directory. Default: the temporary directory.
-    #[arg(long, value_name = "FOLDER", requires = "rehearsal")]
-    scratch: Option<PathBuf>,
+    /// Replace the CAs, for example after they have expired. Every client then needs the new CA file,
+    /// and no existing certificate is valid. Needs --admin-out.
+    #[arg(long)]
+    new_cas: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,15 +119,30 @@ fn parse_until(text: &str) -> Result<Until, &'static str> {
 impl Restore {
     pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let mut arguments = Arguments::new("snapshot-restore");
+        arguments.flag("--dry-run", self.dry_run);
+        arguments.flag("--rehearsal", self.rehearsal);
+        arguments.values("--scratch", self.scratch);
+        self.options.run(arguments, format)
+    }
+}
+
+impl Rehearse {
+    pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        let Self { options, scratch } = self;
+        Restore { options, dry_run: false, rehearsal: true, scratch }.run(format)
+    }
+}
+
+impl RestoreOptions {
+    fn run(self, mut arguments: Arguments, format: Format) -> anyhow::Result<ExitCode> {
         arguments.values("--bundle", self.bundles);
         arguments.values("--identity", self.identities);
-        arguments.values("--config", [self.config]);
+        arguments.values("--config", self.config);
         arguments.values("--incarnation", self.incarnation.map(|number| number.to_string()));
         arguments.values("--new-shares", self.new_shares);
         arguments.values("--out", self.out);
         arguments.values("--admin-out", self.admin_out);
-        arguments.flag("--rehearsal", self.rehearsal);
-        arguments.values("--scratch", self.scratch);
+        arguments.flag("--new-cas", self.new_cas);
         let Some(url) = &self.bucket else {
             return twinkeepd(format, "report", arguments.with_file(self.file));
         };
@@ -113,6 +156,7 @@ impl Restore {
         }
         arguments.flag("--accept-loss", self.accept_loss);
         arguments.flag("--undo-trust-changes", self.undo_trust_changes);
+        arguments.values("--skip-incarnation", self.skip_incarnation.iter().map(u64::to_string));
         let access = self.credential.access(url)?;
         twinkeepd_with_input(format, "report", arguments.0, |input| access.danger_write_json(input))
     }

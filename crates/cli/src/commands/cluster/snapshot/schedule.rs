@@ -1,4 +1,4 @@
-//! `twinkeep cluster snapshot schedule …`.
+//! `twinkeep backup schedule …`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `twinkeep cluster snapshot list` and `download`. They read the bucket and need no cluster or context.
+//! `twinkeep backup list` and `download`. They read the bucket and need no cluster or context.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -93,7 +93,7 @@ fn select(listed: &[Stored], name: Option<&str>) -> anyhow::Result<Stored> {
         .iter()
         .filter(|one| name.is_none_or(|name| one.name.to_string() == name.trim()))
         .collect();
-    let see = "see `twinkeep cluster snapshot list`";
+    let see = "see `twinkeep backup list`";
     let last =
         **matches.last().with_context(|| format!("--name: no snapshot has this name; {see}"))?;
     ensure!(
@@ -176,7 +176,7 @@ impl Show for Downloaded {
         )?;
         writeln!(
             out,
-            "verify it now: twinkeep cluster snapshot verify {file} --bundle <file> --identity <file>…"
+            "verify it now: twinkeep backup verify {file} --bundle <file> --identity <file>…"
         )
     }
 }
