@@ -4,10 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{AccessPoint, DefinitionPage};
-use crate::clock::UnixMs;
+use crate::clock::{UnixMs, now_ms};
 use crate::id::KeyVersionId as Uuid;
 use crate::name::CallerName;
 use crate::record::index::{Indexed, has_indexes, name_term};
+use crate::record::stamp::Stamp;
 use crate::record::{ClusterRecord, ClusterVersion, Record};
 use crate::state::{Fault, Read, Table, Write};
 
@@ -80,6 +81,8 @@ impl ClientKey {
             deleted.keys.truncate(DeletedClientKeys::MAX);
             deleted.store(state);
         }
+        let now_ms = now_ms(state)?;
+        Stamp::Revoked.set(state, &self.id, now_ms)?;
         Self::remove(state, &self.id)
     }
 

@@ -5,6 +5,7 @@ use crate::access_key::{AccessKey, AccessKeyChange};
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::{Indexed as _, has_indexes};
+use crate::record::stamp::Stamp;
 use crate::record::{ClusterRecord, ClusterVersion, Record, SealedRecord};
 
 /// Most old records that one creation removes, from cluster version 16.
@@ -76,6 +77,7 @@ impl Apply<'_> {
         }
         for key in old {
             AccessKey::remove(self.state, &key.id)?;
+            Stamp::Revoked.set(self.state, &key.id, self.signed_ms)?;
         }
         secret.store(self.state);
         Ok(())

@@ -18,6 +18,7 @@ use crate::name::CallerName;
 use crate::outcome::Refusal;
 use crate::policy::{PolicyLocation, Target};
 use crate::record::index::Indexed as _;
+use crate::record::stamp::Stamp;
 use crate::record::{Binding, Pages, Record, RecordKind, SealedRecord};
 use crate::root::{Reset, RootRefusal, Staged};
 use crate::state::Fault;
@@ -65,7 +66,9 @@ impl Apply<'_> {
             key.revoke(self.state)?;
         }
         if let Some(mut all) = JwtIssuers::load(self.state, &())? {
-            all.issuers.clear();
+            for name in std::mem::take(&mut all.issuers).keys() {
+                Stamp::JwtIssuer.set(self.state, name, self.signed_ms)?;
+            }
             all.revision = next_revision(all.revision)?;
             all.store(self.state);
         }

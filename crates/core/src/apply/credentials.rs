@@ -11,6 +11,7 @@ use crate::id::Revision;
 use crate::name::{CallerName, IssuerName};
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::has_bounded_state;
+use crate::record::stamp::Stamp;
 use crate::record::{ClusterRecord, Record};
 use crate::state::Fault;
 
@@ -201,16 +202,23 @@ impl Apply<'_> {
         }
         let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
         let mut issuers = before.map(|all| all.issuers).unwrap_or_default();
+        let signer = issuers.get(&name).map(|(old, _)| old.signer());
+        let has_other_signer = signer != issuer.as_ref().map(JwtIssuer::signer);
         match issuer {
-            Some(issuer) => drop(issuers.insert(name, (issuer, revision))),
+            Some(issuer) => drop(issuers.insert(name.clone(), (issuer, revision))),
             None => drop(
-                issuers.remove(&name).ok_or(Refusal::from(CredentialRefusal::NoIssuer(name)))?,
+                issuers
+                    .remove(&name)
+                    .ok_or(Refusal::from(CredentialRefusal::NoIssuer(name.clone())))?,
             ),
         }
         if issuers.len() > JwtIssuers::MAX {
             return Err(Refusal::limit("JWT issuers in a cluster", JwtIssuers::MAX as u64).into());
         }
         JwtIssuers { issuers, revision }.store(self.state);
+        if has_other_signer {
+            Stamp::JwtIssuer.set(self.state, &name, self.signed_ms)?;
+        }
         Ok(Applied::Cluster)
     }
 }

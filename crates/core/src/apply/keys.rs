@@ -14,6 +14,7 @@ use crate::lifecycle::{Due, Hold, Lifecycle};
 use crate::name::{CallerName, Description};
 use crate::outcome::{Applied, Refusal};
 use crate::record::index::has_bounded_state;
+use crate::record::stamp::Stamp;
 use crate::record::{
     BackendKind, ClusterRecord, ClusterVersion, InstanceKind, InstanceRecord, KeyRecord,
     KeyVersionRecord, Origin, Record, RecordKind, SealedRecord,
@@ -104,10 +105,14 @@ impl Apply<'_> {
         event: KeyEvent,
         expected: Revision,
     ) -> Result<Applied, Stop> {
-        self.change_key(id, expected, |key| {
+        let moved = self.change_key(id, expected, |key| {
             key.state = key.state.on(event).map_err(Refusal::IllegalTransition)?;
             Ok(())
-        })
+        })?;
+        if matches!(event, KeyEvent::Enable | KeyEvent::Disable) {
+            Stamp::KeyState.set(self.state, id, self.signed_ms)?;
+        }
+        Ok(moved)
     }
 
     pub(super) fn describe_key(

@@ -10,6 +10,7 @@ use crate::lifecycle::{
 use crate::name::CallerName;
 use crate::outcome::{Applied, Refusal};
 use crate::policy::Subject;
+use crate::record::stamp::Stamp;
 use crate::record::{ClusterRecord, ClusterVersion, KeyRecord, KeyVersionRecord, Record};
 use crate::secret::KeySecretCount;
 use crate::state::Fault;
@@ -124,8 +125,12 @@ impl Apply<'_> {
                 key.lifecycle.deletion_held = false;
             }
             LifecycleEdit::CancelDeletion | LifecycleEdit::CancelDeletionAndDisable => {
-                key.lifecycle.was_disabled |= edit == LifecycleEdit::CancelDeletionAndDisable
-                    && !key.lifecycle.material_deleted;
+                if edit == LifecycleEdit::CancelDeletionAndDisable
+                    && !key.lifecycle.material_deleted
+                {
+                    key.lifecycle.was_disabled = true;
+                    Stamp::KeyState.set(self.state, &id, self.signed_ms)?;
+                }
                 (key.lifecycle.deletion_ms, key.lifecycle.deletion_held) = (None, false);
                 key.state = key.lifecycle.idle_state();
             }
@@ -162,6 +167,9 @@ impl Apply<'_> {
                 let changed = transit.with(change, key.primary);
                 key.lifecycle.transit =
                     Some(changed.ok_or(LifecycleRefusal::MinVersions(key.primary))?);
+                if changed != Some(transit) {
+                    Stamp::MinVersions.set(self.state, &id, self.signed_ms)?;
+                }
             }
             LifecycleEdit::AddAlias(name) => self.add_alias(&mut key, name)?,
             LifecycleEdit::MoveAlias(name) => self.move_alias(&mut key, name)?,

@@ -64,6 +64,13 @@ pub struct JwtIssuer {
     pub rules: Vec<Rule>,
 }
 
+impl JwtIssuer {
+    /// Returns whose signatures it accepts.
+    pub(crate) fn signer(&self) -> (String, KeySource) {
+        (self.issuer.clone(), self.keys.clone())
+    }
+}
+
 /// Where an issuer's JSON Web Key Set is.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub enum KeySource {

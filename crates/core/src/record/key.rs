@@ -81,6 +81,14 @@ pub struct KeyRecord {
     pub lifecycle: Lifecycle,
 }
 
+impl KeyRecord {
+    /// Tells whether it is disabled, or was when it entered a state that refuses use anyway.
+    pub(crate) fn is_disabled(&self) -> bool {
+        self.state == KeyState::Disabled
+            || (self.state != KeyState::Enabled && self.lifecycle.was_disabled)
+    }
+}
+
 impl Record for KeyRecord {
     const TABLE: Table = Table::Keys;
     type Id = KeyId;

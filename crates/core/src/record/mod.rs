@@ -27,6 +27,7 @@ mod sealed;
 pub(crate) mod secret_settings;
 pub(crate) mod settings;
 pub(crate) mod shared_name;
+pub(crate) mod stamp;
 mod token;
 mod usage;
 

@@ -39,7 +39,9 @@ use crate::rules::check_approvals;
 use crate::signing::{Purpose, SignatureVerifier};
 use crate::topology::{NodeRole, Standing};
 
-pub use crate::apply::carry_over::{CarriedOver, Item, add_admin, carry_over, trust_changes};
+pub use crate::apply::carry_over::{
+    CarriedOver, Effect, Item, add_admin, carry_over, trust_changes, unknown_rows,
+};
 pub use crate::rules::numbering::{
     first_index, may_be_lost, next_key_version, reserved_key_versions,
 };

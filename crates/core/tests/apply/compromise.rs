@@ -94,7 +94,7 @@ pub(super) fn add_credentials(node: &mut Node) {
         access_point: caller("app"),
         public_key: vec![1],
         created_by: caller("admin"),
-        created_ms: 0,
+        created_ms: node.wall_ms,
         not_before_ms: 0,
         not_after_ms: 1,
     };

@@ -8,6 +8,7 @@ mod addresses;
 mod approvals;
 mod backup;
 mod bounded;
+mod branches;
 mod carry_over;
 mod cas;
 mod compromise;
@@ -164,7 +165,15 @@ impl Node {
     fn apply_bytes(&mut self, bytes: &[u8]) -> Vec<Outcome> {
         self.index += 1;
         let trust = self.trust();
-        apply_entry(&mut self.state, self.index, bytes, &trust, &RingVerifier).unwrap()
+        let outcomes =
+            apply_entry(&mut self.state, self.index, bytes, &trust, &RingVerifier).unwrap();
+        // Long tests repeat their first commands.
+        if self.index < 50 {
+            let unknown = twinkeep_core::recovery::unknown_rows(&self.state).unwrap();
+            let unknown = unknown.first().map(|row| row.escape_ascii().to_string());
+            assert_eq!(unknown, None, "declare this row in carry_over/rows.rs");
+        }
+        outcomes
     }
 
     fn apply(&mut self, commands: Vec<Command>) -> Vec<Outcome> {

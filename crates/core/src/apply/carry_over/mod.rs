@@ -1,25 +1,51 @@
-//! What a restore to an earlier point takes from the newest state in the backup (ADR 68).
+//! What a restore takes from the last state of each incarnation in the backup (ADRs 68 and 88).
 //!
-//! Later revocations and key disables are applied again. Other differences are only listed. Offline
-//! only: none of this is a command.
+//! Revocations and key disables are applied again. Other differences are only listed. Offline only:
+//! none of this is a command.
 
+mod branch;
+mod compare;
 mod diff;
+mod disable;
+mod fields;
 mod review;
 mod revoke;
+mod rows;
 
+use std::collections::BTreeMap;
+
+use self::branch::Branch;
+pub use self::rows::unknown_rows;
 use super::{Apply, NODE_ID_ROW, given_node_id, next_revision};
 use crate::access::{Grant, Role, Scope};
 use crate::ca;
 use crate::clock::UnixMs;
 use crate::credential::{CredentialId, Details, Serial};
-use crate::id::{InstanceId, NodeId, Revision};
+use crate::id::{Incarnation, InstanceId, NodeId, Revision};
 use crate::record::{Binding, ClusterRecord, ClusterVersion, NodeRecord, Record};
 use crate::signing::SignatureVerifier;
 use crate::state::{Fault, Read, Table, Write};
 
-/// One difference between the point and the newest state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a difference matters, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// A revocation could not be applied.
+    NotRevoked,
+    /// The restored cluster may allow more, or protect less.
+    Access,
+    /// The restored cluster has something that another incarnation deleted, or never had.
+    Absent,
+    /// The restored cluster lacks something.
+    Loss,
+    /// Any other difference.
+    Other,
+}
+
+/// One difference between the point and another state.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Item {
+    /// Why it matters.
+    pub effect: Effect,
     /// The kind of resource, such as `key` or `certificate`.
     pub kind: &'static str,
     /// Its instance, if it has one.
@@ -28,11 +54,29 @@ pub struct Item {
     pub name: String,
     /// What was done, or what to review.
     pub detail: String,
+    /// The incarnations that differ in this way.
+    pub incarnations: Vec<Incarnation>,
 }
 
 impl Item {
-    fn new(kind: &'static str, name: &impl ToString, detail: impl Into<String>) -> Self {
-        Self { kind, instance: None, name: name.to_string(), detail: detail.into() }
+    fn new(kind: &'static str, name: &impl ToString) -> Self {
+        Self {
+            effect: Effect::Other,
+            kind,
+            instance: None,
+            name: name.to_string(),
+            detail: String::new(),
+            incarnations: Vec::new(),
+        }
+    }
+
+    fn with(&self, effect: Effect, detail: impl Into<String>, branch: &Branch<'_>) -> Self {
+        Self {
+            effect,
+            detail: detail.into(),
+            incarnations: vec![branch.cluster.incarnation],
+            ..self.clone()
+        }
     }
 
     fn within(self, instance: InstanceId) -> Self {
@@ -45,7 +89,7 @@ impl Item {
 pub struct CarriedOver {
     /// The revocations and disables that were applied again.
     pub applied: Vec<Item>,
-    /// The later changes that were not. Revocations that could not be stored come first.
+    /// The remaining differences, ordered by [`Effect`].
     pub review: Vec<Item>,
     /// Whether the revocations may have left no cluster admin with a valid credential.
     pub needs_admin: bool,
@@ -58,15 +102,16 @@ pub struct CarriedOver {
 pub fn trust_changes(point: &dyn Read, newest: &dyn Read) -> Result<Vec<&'static str>, Fault> {
     let (old, new) = (cluster_of(point)?, cluster_of(newest)?);
     let changes = [
-        ("root key", old.epoch != new.epoch),
+        ("root key", old.command_key(old.epoch) != new.command_key(new.epoch)),
         ("operators", old.operators != new.operators || old.approvals_min != new.approvals_min),
         ("CAs", ca::trusted(point, &old)? != ca::trusted(newest, &new)?),
     ];
     Ok(changes.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect())
 }
 
-/// Applies the revocations and key disables of `newest` to `point`, and lists the other differences.
-/// It repeats no deletion, and writes only what the point's cluster version stores.
+/// Applies the revocations and key disables of `others` to `point`, and lists the remaining
+/// differences. It repeats no deletion, and writes only what the point's cluster version stores.
+/// `others` are the last states of incarnations, oldest first.
 ///
 /// `index` is the point's log index, and `now_ms` the clock of the machine where this is done.
 ///
@@ -74,24 +119,39 @@ pub fn trust_changes(point: &dyn Read, newest: &dyn Read) -> Result<Vec<&'static
 /// [`Fault`] when a store fails or has no cluster.
 pub fn carry_over(
     point: &mut dyn Write,
-    newest: &dyn Read,
+    others: &[&dyn Read],
     index: u64,
     now_ms: UnixMs,
     verifier: &dyn SignatureVerifier,
 ) -> Result<CarriedOver, Fault> {
     let cluster = cluster_of(&*point)?;
     cluster.version.check_understood()?;
-    // This release would miss the kinds of revocation that only a later one has.
-    cluster_of(newest)?.version.check_understood()?;
-    let review = review::differences(&*point, newest)?;
-    let known = highest_node_id(&*point)?;
-    if let Some(highest) = highest_node_id(newest)?.filter(|id| Some(*id) > known) {
-        point.put(Table::Cluster, NODE_ID_ROW, highest.get().to_be_bytes().to_vec());
+    let branches = Branch::all(&*point, index, others)?;
+    for other in others {
+        let known = highest_node_id(&*point)?;
+        if let Some(highest) = highest_node_id(*other)?.filter(|id| Some(*id) > known) {
+            point.put(Table::Cluster, NODE_ID_ROW, highest.get().to_be_bytes().to_vec());
+        }
     }
-    let apply = offline(point, &cluster, index, now_ms, verifier);
-    let mut carried = revoke::apply_again(apply, &cluster, newest)?;
-    carried.review.extend(review);
-    Ok(carried)
+    let mut apply = offline(point, &cluster, index, now_ms, verifier);
+    let mut carried = revoke::apply_again(&mut apply, &cluster, &branches)?;
+    disable::apply_again(&mut apply, cluster.version, &branches, &mut carried)?;
+    for branch in &branches {
+        carried.review.extend(review::differences(&*point, branch)?);
+    }
+    Ok(CarriedOver { review: merged(carried.review), ..carried })
+}
+
+/// Sorts the items, and lists once what several incarnations have in common.
+fn merged(items: Vec<Item>) -> Vec<Item> {
+    let mut unique = BTreeMap::<Item, Vec<Incarnation>>::new();
+    for mut item in items {
+        let incarnations = std::mem::take(&mut item.incarnations);
+        let all = unique.entry(item).or_default();
+        all.extend(incarnations);
+        all.dedup();
+    }
+    unique.into_iter().map(|(item, incarnations)| Item { incarnations, ..item }).collect()
 }
 
 /// Makes the caller of a new certificate a cluster admin, and records the certificate if the cluster

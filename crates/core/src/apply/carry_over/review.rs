@@ -1,74 +1,291 @@
-//! Lists the later changes to resources and access rules, which a restore does not apply.
+//! Lists the differences that remain after revocations and disables were applied. `rows.rs` says
+//! which rows are compared, and `fields.rs` which of their fields.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt::Display;
 
-use super::Item;
-use super::diff::Change::{Added, Changed, Removed};
+use super::branch::Branch;
+use super::compare::{Compare, Found};
+use super::diff::Change::{self, Added, Changed, Removed};
 use super::diff::changes;
-use crate::access_point::{AccessPoint, Definition, NamedPolicy, NetworkRule};
-use crate::audit::Destination;
-use crate::key::KeyState::{Destroyed, PendingDeletion};
-use crate::record::{Binding, InstanceRecord, KeyRecord};
-use crate::secret::{DatabaseConnection, Secret, Version};
-use crate::state::{Fault, Read};
+use super::rows::unknown_rows;
+use super::{Effect, Item};
+use crate::access_key::AccessKey;
+use crate::access_point::{AccessPoint, ClientKey, Definition, NamedPolicy, NetworkRule};
+use crate::audit::{Destination, ScopeSettings, Settings};
+use crate::backup::Backups;
+use crate::ca::CaRecord;
+use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
+use crate::id::hex_into;
+use crate::key::KeyState::Destroyed;
+use crate::name::IssuerName;
+use crate::network::Network;
+use crate::rate_limit::RateLimitsRecord;
+use crate::record::{
+    Binding, ClusterRecord, InstanceKind, InstanceRecord, KeyRecord, KeyVersionRecord, Record,
+    SealRecord,
+};
+use crate::root::RootState;
+use crate::secret::{DatabaseConnection, Secret};
+use crate::state::{Fault, Read, Table};
+use crate::tenancy::FormerCaller;
 
 pub(super) const LOST: &str = "lost: created after the point";
-pub(super) const CHANGED: &str = "changed after the point";
-const NOT_DELETED: &str = "deletion not repeated";
-const NOT_CANCELLED: &str = "deletion is scheduled again: it was cancelled after the point";
-const POLICY_CHANGED: &str = "its policy changed after the point";
+pub(super) const NOT_DELETED: &str = "deletion not repeated";
+const ABSENT: &str = "restored, but deleted or never created there";
 
-/// Returns the differences other than credentials and disabled keys.
-pub(super) fn differences(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let parts = [
-        bindings(point, newest)?,
-        definitions::<AccessPoint>("access point", point, newest)?,
-        definitions::<NamedPolicy>("access point policy", point, newest)?,
-        definitions::<NetworkRule>("network rule", point, newest)?,
-        destinations(point, newest)?,
-        instances(point, newest)?,
-        keys(point, newest)?,
-        secrets(point, newest)?,
-        connections(point, newest)?,
-    ];
-    Ok(parts.into_iter().flatten().collect())
-}
-
-fn bindings(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let mut items = Vec::new();
-    for change in changes::<Binding>(point, newest, &[])? {
-        let (old, new) = match change {
-            Added(new) => (Binding::empty(new.caller.clone()), new),
-            Removed(old) => (old.clone(), Binding::empty(old.caller)),
-            Changed(old, new) => (old, new),
-        };
-        let mut list = |detail| items.push(Item::new("caller", &old.caller, detail));
-        if old.grants.iter().any(|grant| !new.grants.contains(grant)) {
-            list("has roles again that were revoked after the point");
-        }
-        if new.grants.iter().any(|grant| !old.grants.contains(grant)) {
-            list("lost roles that were granted after the point");
-        }
-        if old.attached.policies != new.attached.policies {
-            list("its policies changed after the point");
+pub(super) fn differences(point: &dyn Read, branch: &Branch<'_>) -> Result<Vec<Item>, Fault> {
+    let mut review = Review { point, branch, items: Vec::new() };
+    review.cluster()?;
+    review.access()?;
+    review.credentials()?;
+    review.resources()?;
+    review.keys()?;
+    for row in [unknown_rows(point)?, unknown_rows(branch.state)?].concat() {
+        if point.get(Table::Cluster, &row)? != branch.state.get(Table::Cluster, &row)? {
+            review.add(&Item::new("record", &row.escape_ascii()), Effect::Access, "changed");
         }
     }
-    Ok(items)
+    Ok(review.items)
 }
 
-fn definitions<T: Definition + PartialEq>(
-    kind: &'static str,
-    point: &dyn Read,
-    newest: &dyn Read,
-) -> Result<Vec<Item>, Fault> {
-    let (old, new) = (all_definitions::<T>(point)?, all_definitions::<T>(newest)?);
-    let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
-    let item = |name: &T::Name| match (old.get(name), new.get(name)) {
-        (None, _) => Some(Item::new(kind, name, LOST)),
-        (_, None) => Some(Item::new(kind, name, NOT_DELETED)),
-        (old, new) => (old != new).then(|| Item::new(kind, name, CHANGED)),
+struct Review<'a> {
+    point: &'a dyn Read,
+    branch: &'a Branch<'a>,
+    items: Vec<Item>,
+}
+
+impl Review<'_> {
+    fn cluster(&mut self) -> Result<(), Fault> {
+        self.setting("identity", |state| ClusterRecord::load(state, &()))?;
+        self.setting("identity", |state| RootState::current(state).map(Some))?;
+        self.setting("CA rotation", |state| {
+            Ok(CaRecord::load(state, &())?.filter(|cas| cas.other.is_some()))
+        })?;
+        self.setting("network", |state| Network::load(state, &()))?;
+        self.setting("rate limits", |state| RateLimitsRecord::load(state, &()))?;
+        self.setting("backup", |state| Backups::current(state).map(Some))?;
+        self.setting("audit log", |state| Settings::current(state).map(Some))?;
+        self.records(&[], |seal: &SealRecord| {
+            let mut id = String::new();
+            hex_into(&mut id, &seal.id.0);
+            Item::new("seal", &id)
+        })?;
+        self.records(b"audit-scope/", |one: &ScopeSettings| {
+            Item::new("audit", &"directory").within(one.scope)
+        })?;
+        for change in self.changes::<Destination>(Destination::PREFIX)? {
+            if !matches!(&change, Added(one) | Removed(one) if one.disabled.is_some()) {
+                let Destination { id, scope, bucket, .. } = change.record();
+                let item = Item::new("audit destination", id).within(*scope);
+                self.list(&item, &change, &format!(" ({})", bucket.url));
+            }
+        }
+        Ok(())
+    }
+
+    fn access(&mut self) -> Result<(), Fault> {
+        for change in self.changes::<Binding>(&[])? {
+            let empty = Binding::empty(change.record().caller.clone());
+            let item = Item::new("caller", &empty.caller);
+            let change = match change {
+                Added(new) => Changed(empty, new),
+                Removed(old) => Changed(old, empty),
+                changed @ Changed(..) => changed,
+            };
+            self.list(&item, &change, "");
+        }
+        self.records(b"former-caller/", |one: &FormerCaller| {
+            Item::new("former caller", &one.caller)
+        })?;
+        self.named("access point", all_definitions::<AccessPoint>)?;
+        self.named("access point policy", all_definitions::<NamedPolicy>)?;
+        self.named("network rule", all_definitions::<NetworkRule>)?;
+        self.named("JWT issuer", issuers)
+    }
+
+    fn credentials(&mut self) -> Result<(), Fault> {
+        for change in self.changes::<Credential>(Credential::PREFIX)? {
+            // `revoke.rs` lists these.
+            let is_listed =
+                matches!(change, Added(Credential { id: CredentialId::Certificate(_), .. }));
+            if !is_listed && change.record().revoked_ms.is_none() {
+                for (effect, detail) in self.describe(&change) {
+                    self.items.push(credential_item(change.record(), effect, &detail, self.branch));
+                }
+            }
+        }
+        for change in self.changes::<AccessKey>(AccessKey::PREFIX)? {
+            if let AccessKey { id, caller, revoked_ms: None, .. } = change.record() {
+                self.list(&Item::new("AccessKey", id), &change, &format!(" (caller {caller})"));
+            }
+        }
+        for change in self.changes::<ClientKey>(ClientKey::PREFIX)? {
+            let ClientKey { id, access_point, .. } = change.record();
+            self.list(
+                &Item::new("client key", id),
+                &change,
+                &format!(" (access point {access_point})"),
+            );
+        }
+        Ok(())
+    }
+
+    fn resources(&mut self) -> Result<(), Fault> {
+        for change in self.changes::<InstanceRecord>(&[])? {
+            if !matches!(&change, Added(one) | Removed(one) if one.is_released()) {
+                let InstanceRecord { id, name, .. } = change.record();
+                let item = Item::new("instance", name).within(*id);
+                self.list(&item, &change, "");
+                if let Changed(old, new) = &change
+                    && old.kind != InstanceKind::Software
+                    && old.connection_revision() != new.connection_revision()
+                {
+                    self.add(&item, Effect::Other, "its connection or credential changed");
+                }
+            }
+        }
+        self.records(Secret::PREFIX, |one: &Secret| {
+            Item::new("secret", &one.name).within(one.instance)
+        })?;
+        self.records(DatabaseConnection::PREFIX, |one: &DatabaseConnection| {
+            Item::new("database connection", &one.name).within(one.instance)
+        })
+    }
+
+    fn keys(&mut self) -> Result<(), Fault> {
+        let item = |key: &KeyRecord| Item::new("key", &key.id).within(key.instance);
+        let alias = |key: &KeyRecord| {
+            key.lifecycle.aliases.keys().next().map(|name| format!(" ({name})")).unwrap_or_default()
+        };
+        for change in self.changes::<KeyRecord>(&[])? {
+            let key = change.record();
+            // A destroyed key keeps its record, without its aliases and policy.
+            let change = match &change {
+                Added(key) | Removed(key) if key.state == Destroyed => continue,
+                Changed(old, new) if old.state == Destroyed && new.state == Destroyed => continue,
+                Changed(_, new) if new.state == Destroyed => {
+                    self.add(&item(key), Effect::Access, format!("{NOT_DELETED}{}", alias(key)));
+                    continue;
+                }
+                change => change,
+            };
+            self.list(&item(key), change, &alias(key));
+        }
+        for change in self.changes::<KeyVersionRecord>(&[])? {
+            let KeyVersionRecord { key, number, .. } = change.record();
+            let both =
+                KeyRecord::load(self.point, key)?.zip(KeyRecord::load(self.branch.state, key)?);
+            let Some((key, _)) = both else { continue };
+            let (effect, detail) = match change {
+                Added(_) => (Effect::Loss, format!("lost: version {number}")),
+                Changed(..) => {
+                    (Effect::Loss, format!("lost: another version with number {number}"))
+                }
+                Removed(_) => (Effect::Other, format!("versions: has again {number}")),
+            };
+            self.add(&item(&key), effect, detail + &alias(&key));
+        }
+        Ok(())
+    }
+
+    fn changes<R: Record + PartialEq>(
+        &self,
+        prefix: &'static [u8],
+    ) -> Result<Vec<Change<R>>, Fault> {
+        changes(self.point, self.branch.state, prefix)
+    }
+
+    fn records<R: Record + PartialEq + Compare>(
+        &mut self,
+        prefix: &'static [u8],
+        item: impl Fn(&R) -> Item,
+    ) -> Result<(), Fault> {
+        for change in self.changes(prefix)? {
+            self.list(&item(change.record()), &change, "");
+        }
+        Ok(())
+    }
+
+    fn setting<R: Compare>(
+        &mut self,
+        name: &str,
+        load: impl Fn(&dyn Read) -> Result<Option<R>, Fault>,
+    ) -> Result<(), Fault> {
+        let item = Item::new("cluster", &name);
+        match (load(self.point)?, load(self.branch.state)?) {
+            (Some(old), Some(new)) => self.list(&item, &Changed(old, new), ""),
+            (None, None) => {}
+            _ => self.add(&item, Effect::Access, "changed"),
+        }
+        Ok(())
+    }
+
+    fn named<N: Ord + Display, T: Compare>(
+        &mut self,
+        kind: &'static str,
+        load: impl Fn(&dyn Read) -> Result<BTreeMap<N, T>, Fault>,
+    ) -> Result<(), Fault> {
+        let mut theirs = load(self.branch.state)?;
+        for (name, old) in load(self.point)? {
+            let change = match theirs.remove(&name) {
+                Some(new) => Changed(old, new),
+                None => Removed(old),
+            };
+            self.list(&Item::new(kind, &name), &change, "");
+        }
+        for (name, new) in theirs {
+            self.list(&Item::new(kind, &name), &Added(new), "");
+        }
+        Ok(())
+    }
+
+    /// Lists the differences of one record. `note` helps to recognize it.
+    fn list<R: Compare>(&mut self, item: &Item, change: &Change<R>, note: &str) {
+        for (effect, detail) in self.describe(change) {
+            self.add(item, effect, detail + note);
+        }
+    }
+
+    fn describe<R: Compare>(&self, change: &Change<R>) -> Found {
+        let mut found = Found::new();
+        match change {
+            Added(_) => found.push((Effect::Loss, LOST.to_owned())),
+            Removed(_) if self.branch.descends() => {
+                found.push((Effect::Access, NOT_DELETED.to_owned()))
+            }
+            Removed(_) => found.push((Effect::Absent, ABSENT.to_owned())),
+            Changed(old, new) => old.compare(new, &mut found),
+        }
+        found
+    }
+
+    fn add(&mut self, item: &Item, effect: Effect, detail: impl Into<String>) {
+        self.items.push(item.with(effect, detail, self.branch));
+    }
+}
+
+pub(super) fn credential_item(
+    credential: &Credential,
+    effect: Effect,
+    detail: &str,
+    branch: &Branch<'_>,
+) -> Item {
+    let kind = match credential.id {
+        CredentialId::Certificate(_) => "certificate",
+        CredentialId::Token(_) => "token",
     };
-    Ok(names.into_iter().filter_map(item).collect())
+    let caller = credential.details.as_ref().map(|details| format!(" (caller {})", details.caller));
+    Item::new(kind, &credential.id).with(
+        effect,
+        format!("{detail}{}", caller.unwrap_or_default()),
+        branch,
+    )
+}
+
+pub(super) fn issuers(state: &dyn Read) -> Result<BTreeMap<IssuerName, JwtIssuer>, Fault> {
+    let stored = JwtIssuers::load(state, &())?.into_iter().flat_map(|all| all.issuers);
+    Ok(stored.map(|(name, (issuer, _))| (name, issuer)).collect())
 }
 
 /// Reads by definition, not by row, because the two states may store them differently.
@@ -81,122 +298,4 @@ fn all_definitions<T: Definition>(state: &dyn Read) -> Result<BTreeMap<T::Name, 
             return Ok(all);
         }
     }
-}
-
-fn destinations(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    const ENABLED_AGAIN: &str = "enabled again: it was disabled after the point";
-    let mut items = Vec::new();
-    for change in changes::<Destination>(point, newest, Destination::PREFIX)? {
-        let (destination, detail) = match change {
-            Added(new) => (new, LOST),
-            Removed(old) | Changed(old, _) if old.disabled.is_some() => continue,
-            Changed(old, new) if new.disabled.is_none() => (old, CHANGED),
-            Removed(old) | Changed(old, _) => (old, ENABLED_AGAIN),
-        };
-        let detail = format!("{detail} ({})", destination.bucket.url);
-        let item = Item::new("audit destination", &destination.id, detail);
-        items.push(item.within(destination.scope));
-    }
-    Ok(items)
-}
-
-fn instances(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let mut items = Vec::new();
-    for change in changes::<InstanceRecord>(point, newest, &[])? {
-        let (instance, detail) = match change {
-            Added(new) if !new.is_released() => (new, LOST),
-            Changed(old, new) if old.settings.release != new.settings.release => {
-                (old, if new.settings.release.is_some() { NOT_DELETED } else { NOT_CANCELLED })
-            }
-            Added(_) | Removed(_) | Changed(..) => continue,
-        };
-        items.push(Item::new("instance", &instance.name, detail).within(instance.id));
-    }
-    Ok(items)
-}
-
-fn keys(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let mut items = Vec::new();
-    for change in changes::<KeyRecord>(point, newest, &[])? {
-        let (key, details) = match change {
-            Added(new) if new.state != Destroyed => (new, vec![LOST.to_owned()]),
-            Changed(old, new) => {
-                let details = key_differences(&old, &new);
-                (old, details)
-            }
-            // A destroyed key keeps its record.
-            Added(_) | Removed(_) => continue,
-        };
-        let item = |detail: String| Item::new("key", &key.id, detail).within(key.instance);
-        items.extend(details.into_iter().map(item));
-    }
-    Ok(items)
-}
-
-fn key_differences(old: &KeyRecord, new: &KeyRecord) -> Vec<String> {
-    let mut details = Vec::new();
-    if new.primary > old.primary {
-        details.push(format!("lost: the versions after {}, up to {}", old.primary, new.primary));
-    }
-    let is_deleted = matches!(new.state, PendingDeletion | Destroyed);
-    let is_erased = new.lifecycle.material_deleted && !old.lifecycle.material_deleted;
-    if is_erased || (is_deleted && old.state != new.state) {
-        details.push(NOT_DELETED.to_owned());
-    } else if old.state == PendingDeletion && !is_deleted {
-        details.push(NOT_CANCELLED.to_owned());
-    }
-    // Destruction removes the policy.
-    if new.state != Destroyed && old.lifecycle.policy != new.lifecycle.policy {
-        details.push(POLICY_CHANGED.to_owned());
-    }
-    details
-}
-
-fn secrets(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let mut items = Vec::new();
-    for change in changes::<Secret>(point, newest, Secret::PREFIX)? {
-        let (details, secret) = match change {
-            Added(new) => (vec![LOST], new),
-            Removed(old) => (vec![NOT_DELETED], old),
-            Changed(old, new) => (secret_differences(&old, &new), old),
-        };
-        let item = |detail| Item::new("secret", &secret.name, detail).within(secret.instance);
-        items.extend(details.into_iter().map(item));
-    }
-    Ok(items)
-}
-
-fn connections(point: &dyn Read, newest: &dyn Read) -> Result<Vec<Item>, Fault> {
-    let mut items = Vec::new();
-    for change in changes::<DatabaseConnection>(point, newest, DatabaseConnection::PREFIX)? {
-        let (DatabaseConnection { instance, name, .. }, detail) = match change {
-            Added(new) => (new, LOST),
-            Removed(old) => (old, NOT_DELETED),
-            Changed(old, _) => (old, CHANGED),
-        };
-        items.push(Item::new("database connection", &name, detail).within(instance));
-    }
-    Ok(items)
-}
-
-fn secret_differences(old: &Secret, new: &Secret) -> Vec<&'static str> {
-    if old.origin != new.origin {
-        return vec![NOT_DELETED, "lost: a later secret with the same name"];
-    }
-    let has_other_versions = old.versions_added != new.versions_added || old.stages != new.stages;
-    let has_other_state = |version: &Version| {
-        new.version(&version.id).is_ok_and(|later| later.state != version.state)
-    };
-    let details = [
-        (has_other_versions, "its versions or stages changed after the point"),
-        (
-            old.versions.iter().any(has_other_state),
-            "deletion, undeletion or destruction of versions not repeated",
-        ),
-        (old.metadata != new.metadata, "its settings or custom metadata changed after the point"),
-        (old.deletion_ms.is_none() && new.deletion_ms.is_some(), NOT_DELETED),
-        (old.deletion_ms.is_some() && new.deletion_ms.is_none(), NOT_CANCELLED),
-        (old.policy != new.policy, POLICY_CHANGED),
-    ];
-    details.into_iter().filter_map(|(applies, detail)| applies.then_some(detail)).collect()
 }

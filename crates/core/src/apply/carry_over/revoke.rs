@@ -1,220 +1,223 @@
-//! Applies later revocations and key disables to the state at the point.
+//! Applies the revocations of all incarnations to the state at the point.
 
+use std::collections::{BTreeMap, HashSet};
+
+use super::branch::{Branch, Setting};
 use super::diff::Change::{Added, Changed, Removed};
 use super::diff::changes;
-use super::review::{CHANGED, LOST};
-use super::{CarriedOver, Item};
+use super::review::{LOST, credential_item, issuers};
+use super::{CarriedOver, Effect, Item};
 use crate::access_key::AccessKey;
 use crate::access_point::ClientKey;
 use crate::apply::{Apply, next_revision};
-use crate::ca;
+use crate::ca::{self, CaSet};
 use crate::clock::UnixMs;
-use crate::credential::{Credential, CredentialId, JwtIssuers};
-use crate::key::KeyState::{Disabled, Enabled, PendingDeletion, PendingImport};
+use crate::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
 use crate::name::CallerName;
-use crate::record::{Binding, ClusterRecord, ClusterVersion, KeyRecord, Pages, Record};
+use crate::record::stamp::Stamp;
+use crate::record::{Binding, ClusterRecord, ClusterVersion, Pages, Record};
 use crate::state::{Fault, Read};
 
-const REVOKED: &str = "revoked";
-
-struct Revoker<'a> {
-    apply: Apply<'a>,
-    newest: &'a dyn Read,
+struct Revoker<'a, 'b> {
+    apply: &'a mut Apply<'b>,
     now_ms: UnixMs,
     /// The point's cluster version.
     version: ClusterVersion,
-    /// The CA generations that the point trusts.
-    generations: Vec<u32>,
+    /// The CAs that the point trusts.
+    cas: Vec<CaSet>,
     carried: CarriedOver,
-    /// The revocations that the point's cluster version cannot store.
-    valid_again: Vec<Item>,
     /// Whether a revoked credential was an admin's, or may have been.
     has_revoked_admin: bool,
 }
 
-pub(super) fn apply_again<'a>(
-    apply: Apply<'a>,
+pub(super) fn apply_again(
+    apply: &mut Apply<'_>,
     cluster: &ClusterRecord,
-    newest: &'a dyn Read,
+    branches: &[Branch<'_>],
 ) -> Result<CarriedOver, Fault> {
-    let trusted = ca::trusted(&*apply.state, cluster)?;
     let mut revoker = Revoker {
         now_ms: apply.signed_ms,
+        cas: ca::trusted(&*apply.state, cluster)?,
         apply,
-        newest,
         version: cluster.version,
-        generations: trusted.iter().map(|set| set.generation).collect(),
         carried: CarriedOver::default(),
-        valid_again: Vec::new(),
         has_revoked_admin: false,
     };
-    revoker.credentials()?;
-    revoker.access_keys()?;
-    revoker.client_keys()?;
-    revoker.jwt_issuers()?;
-    revoker.keys()?;
+    let mut chains = Vec::new();
+    for branch in branches {
+        chains.push(revoker.credentials(branch)?);
+        revoker.access_keys(branch)?;
+        revoker.client_keys(branch)?;
+    }
+    // Only now, because one incarnation can have revoked a certificate that is valid in another.
+    for branch in branches {
+        revoker.later_certificates(branch)?;
+    }
+    for (branch, chains) in branches.iter().zip(chains) {
+        revoker.renewals(branch, chains)?;
+    }
+    revoker.jwt_issuers(branches)?;
     let needs_admin = revoker.has_revoked_admin && !revoker.has_working_admin()?;
-    let Revoker { carried, valid_again: mut review, .. } = revoker;
-    review.extend(carried.review);
-    Ok(CarriedOver { applied: carried.applied, review, needs_admin })
+    Ok(CarriedOver { needs_admin, ..revoker.carried })
 }
 
-impl Revoker<'_> {
+/// Chains of renewals that have a revoked certificate, by caller.
+type Chains = BTreeMap<CallerName, HashSet<CredentialId>>;
+
+impl Revoker<'_, '_> {
     fn point(&self) -> &dyn Read {
         &*self.apply.state
     }
 
-    fn credentials(&mut self) -> Result<(), Fault> {
-        for change in changes::<Credential>(self.point(), self.newest, Credential::PREFIX)? {
-            match change {
-                Added(new) => self.later_credential(new)?,
+    fn credentials(&mut self, branch: &Branch<'_>) -> Result<Chains, Fault> {
+        let mut chains = Chains::new();
+        for change in changes::<Credential>(self.point(), branch.state, Credential::PREFIX)? {
+            let revoked = match change {
+                // Without a record, a token is invalid, but a certificate is valid.
+                Added(new) if new.revoked_ms.is_some() && self.can_accept(&new) => new,
                 Changed(old, new) if old.revoked_ms.is_none() && new.revoked_ms.is_some() => {
-                    self.revoke(&Credential { revoked_ms: new.revoked_ms, ..old })?;
+                    Credential { revoked_ms: new.revoked_ms, ..old }
                 }
-                // Only a token's record is ever removed.
-                Removed(old) if old.revoked_ms.is_none() => {
-                    self.revoke(&Credential { revoked_ms: Some(self.now_ms), ..old })?;
+                // An expired token's record is pruned, even if it was revoked and the clock is wrong.
+                Removed(old) if old.revoked_ms.is_none() && branch.is_own => {
+                    Credential { revoked_ms: Some(self.now_ms), ..old }
                 }
-                Changed(..) | Removed(_) => {}
+                Added(_) | Changed(..) | Removed(_) => continue,
+            };
+            self.revoke(&revoked, "revoked", branch)?;
+            if let (CredentialId::Certificate(_), Some(details)) = (revoked.id, &revoked.details) {
+                chains.entry(details.caller.clone()).or_default().insert(revoked.chain());
+            }
+        }
+        Ok(chains)
+    }
+
+    /// Where a branch revoked a whole chain, also revokes the renewals that it never knew.
+    fn renewals(&mut self, branch: &Branch<'_>, chains: Chains) -> Result<(), Fault> {
+        for (caller, mut chains) in chains {
+            let unexpired =
+                |state: &dyn Read| Credential::of_caller(state, &caller, self.now_ms, usize::MAX);
+            let ours = unexpired(self.point())?;
+            for valid in unexpired(branch.state)?.iter().filter(|one| one.revoked_ms.is_none()) {
+                chains.remove(&valid.chain());
+            }
+            for one in ours {
+                if one.revoked_ms.is_none() && chains.contains(&one.chain()) {
+                    let revoked = Credential { revoked_ms: Some(self.now_ms), ..one };
+                    self.revoke(&revoked, "revoked with its chain of renewals", branch)?;
+                }
             }
         }
         Ok(())
     }
 
-    /// Handles a credential that has no record at the point. Such a token is invalid there, but such
-    /// a certificate is valid.
-    fn later_credential(&mut self, new: Credential) -> Result<(), Fault> {
-        let generation = new.details.as_ref().and_then(|details| details.generation);
-        let is_unknown = matches!(new.id, CredentialId::Token(_))
-            || (generation.is_some() && self.version < ClusterVersion::ROOT_ROTATION);
-        let has_records = self.version >= ClusterVersion::SECRETS;
-        if new.revoked_ms.is_some() {
-            match (is_unknown, has_records) {
-                (true, _) => {}
-                (false, true) => self.revoke(&new)?,
-                (false, false) => {
-                    let detail = "valid again: raise the cluster version, then revoke it";
-                    self.valid_again.push(credential_item(&new, detail));
-                }
-            }
-        } else if is_unknown || !self.generations.contains(&generation.unwrap_or(0)) {
-            self.carried.review.push(credential_item(&new, LOST));
-        } else {
-            self.carried.review.push(credential_item(&new, "issued after the point, and valid"));
-            if has_records {
+    /// Lists the valid certificates that the point has no record of, and records those it accepts.
+    fn later_certificates(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
+        let their_cas = ca::trusted(branch.state, &branch.cluster)?;
+        for change in changes::<Credential>(self.point(), branch.state, Credential::PREFIX)? {
+            let Added(new @ Credential { id: CredentialId::Certificate(_), revoked_ms: None, .. }) =
+                change
+            else {
+                continue;
+            };
+            // Two incarnations can give the same number to different CAs.
+            let is_accepted = match (issuer(&self.cas, &new), issuer(&their_cas, &new)) {
+                (None, _) => Some(false),
+                (Some(ours), Some(theirs)) => Some(ours == theirs),
+                (Some(_), None) => (branch.descends() || generation(&new) == 0).then_some(true),
+            };
+            let (effect, detail) = match is_accepted {
+                Some(true) => (Effect::Access, "issued after the point, and valid"),
+                Some(false) => (Effect::Loss, LOST),
+                None => (Effect::Access, "issued after the point, and may be valid: revoke it"),
+            };
+            self.carried.review.push(credential_item(&new, effect, detail, branch));
+            if is_accepted == Some(true) && self.version >= ClusterVersion::SECRETS {
                 self.apply.save_credential(&new)?;
             }
         }
         Ok(())
     }
 
-    fn revoke(&mut self, revoked: &Credential) -> Result<(), Fault> {
+    /// Tells whether a credential could work at the point without a record.
+    fn can_accept(&self, credential: &Credential) -> bool {
+        matches!(credential.id, CredentialId::Certificate(_))
+            && (generation(credential) == 0 || self.version >= ClusterVersion::ROOT_ROTATION)
+    }
+
+    fn revoke(
+        &mut self,
+        revoked: &Credential,
+        detail: &str,
+        branch: &Branch<'_>,
+    ) -> Result<(), Fault> {
+        if self.version < ClusterVersion::SECRETS {
+            let detail = "valid again: raise the cluster version, then revoke it";
+            self.carried.review.push(credential_item(revoked, Effect::NotRevoked, detail, branch));
+            return Ok(());
+        }
         self.apply.save_credential(revoked)?;
         let caller = revoked.details.as_ref().map(|details| &details.caller);
-        self.note_revocation(credential_item(revoked, REVOKED), caller)
+        self.note_revocation(credential_item(revoked, Effect::Access, detail, branch), caller)
     }
 
-    fn access_keys(&mut self) -> Result<(), Fault> {
-        let item = |key: &AccessKey, detail: &str| {
-            Item::new("AccessKey", &key.id, format!("{detail} (caller {})", key.caller))
-        };
-        for change in changes::<AccessKey>(self.point(), self.newest, AccessKey::PREFIX)? {
-            match change {
-                Added(new) if new.revoked_ms.is_none() => {
-                    self.carried.review.push(item(&new, LOST));
-                }
-                // Revocation is the only change to an AccessKey.
-                Changed(old, _) | Removed(old) if old.revoked_ms.is_none() => {
-                    self.note_revocation(item(&old, REVOKED), Some(&old.caller))?;
-                    self.apply.revoke_access_key(old, self.now_ms)?;
-                }
-                Added(_) | Changed(..) | Removed(_) => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn client_keys(&mut self) -> Result<(), Fault> {
-        let item = |key: &ClientKey, detail: &str| {
-            let detail = format!("{detail} (access point {})", key.access_point);
-            Item::new("client key", &key.id, detail)
-        };
-        for change in changes::<ClientKey>(self.point(), self.newest, ClientKey::PREFIX)? {
-            match change {
-                Added(new) => self.carried.review.push(item(&new, LOST)),
-                Changed(old, _) => self.carried.review.push(item(&old, CHANGED)),
-                Removed(old) => {
-                    old.revoke(self.apply.state)?;
-                    self.note_revocation(item(&old, "removed"), Some(&old.access_point))?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn jwt_issuers(&mut self) -> Result<(), Fault> {
-        let stored = JwtIssuers::load(self.point(), &())?;
-        let later = JwtIssuers::load(self.newest, &())?.map(|all| all.issuers).unwrap_or_default();
-        for (name, (issuer, _)) in &later {
-            let detail = match stored.as_ref().and_then(|all| all.issuers.get(name)) {
-                None => LOST,
-                Some((old, _)) if old != issuer => CHANGED,
-                Some(_) => continue,
+    fn access_keys(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
+        for change in changes::<AccessKey>(self.point(), branch.state, AccessKey::PREFIX)? {
+            let key = match change {
+                Changed(old, new) if new.revoked_ms.is_some() => old,
+                Removed(old) if branch.has_revoked(&old.id, old.created_ms, self.version)? => old,
+                Added(_) | Changed(..) | Removed(_) => continue,
             };
-            self.carried.review.push(Item::new("JWT issuer", name, detail));
-        }
-        let Some(JwtIssuers { mut issuers, revision }) = stored else { return Ok(()) };
-        let count = issuers.len();
-        for name in issuers.keys().filter(|name| !later.contains_key(*name)) {
-            self.note_revocation(Item::new("JWT issuer", name, "removed"), None)?;
-        }
-        issuers.retain(|name, _| later.contains_key(name));
-        if issuers.len() < count {
-            JwtIssuers { issuers, revision: next_revision(revision)? }.store(self.apply.state);
+            if key.revoked_ms.is_none() {
+                let detail = format!("revoked (caller {})", key.caller);
+                let item = Item::new("AccessKey", &key.id).with(Effect::Access, detail, branch);
+                self.note_revocation(item, Some(&key.caller))?;
+                self.apply.revoke_access_key(key, self.now_ms)?;
+            }
         }
         Ok(())
     }
 
-    fn keys(&mut self) -> Result<(), Fault> {
-        for change in changes::<KeyRecord>(self.point(), self.newest, &[])? {
-            let Changed(mut key, new) = change else { continue };
-            self.min_versions(&mut key, &new)?;
-            if is_disabled(&key) || !is_disabled(&new) {
-                continue;
+    fn client_keys(&mut self, branch: &Branch<'_>) -> Result<(), Fault> {
+        for change in changes::<ClientKey>(self.point(), branch.state, ClientKey::PREFIX)? {
+            if let Removed(key) = change
+                && branch.has_revoked(&key.id, key.created_ms, self.version)?
+            {
+                key.revoke(self.apply.state)?;
+                let detail = format!("removed (access point {})", key.access_point);
+                let item = Item::new("client key", &key.id).with(Effect::Access, detail, branch);
+                self.note_revocation(item, Some(&key.access_point))?;
             }
-            match key.state {
-                Enabled => key.state = Disabled,
-                PendingDeletion | PendingImport if self.version >= ClusterVersion::LIFECYCLE => {
-                    key.lifecycle.was_disabled = true;
-                }
-                _ => continue,
-            }
-            self.apply.touch(&mut key)?;
-            self.apply.save_key(&key)?;
-            self.carried.applied.push(Item::new("key", &key.id, "disabled").within(key.instance));
         }
         Ok(())
     }
 
-    /// Raises a transit key's minimum versions again. The primary version stays usable.
-    fn min_versions(&mut self, key: &mut KeyRecord, new: &KeyRecord) -> Result<(), Fault> {
-        let Some((old, later)) = key.lifecycle.transit.zip(new.lifecycle.transit) else {
-            return Ok(());
-        };
-        if later.oldest_encrypting() > key.primary {
-            let detail = format!(
-                "version {} is usable again: rotate the key, then raise its minimum versions",
-                key.primary
-            );
-            self.carried.review.push(Item::new("key", &key.id, detail).within(key.instance));
-        }
-        let raised = old.at_least(later, key.primary);
-        if raised != old {
-            key.lifecycle.transit = Some(raised);
-            self.apply.touch(key)?;
-            self.apply.save_key(key)?;
-            let item = Item::new("key", &key.id, "minimum versions raised");
-            self.carried.applied.push(item.within(key.instance));
+    /// Removes each issuer that was last removed or given other keys. The new keys are not taken
+    /// over, because they may be the reason for the restore.
+    fn jwt_issuers(&mut self, branches: &[Branch<'_>]) -> Result<(), Fault> {
+        let Some(mut stored) = JwtIssuers::load(self.point(), &())? else { return Ok(()) };
+        for (name, issuer) in issuers(self.point())? {
+            let setting = Setting(Stamp::JwtIssuer, &name);
+            // Without stamps, the newest descendant decides.
+            let last = setting.changed_last(self.point(), branches, |_, branch| {
+                Ok(branch
+                    .filter(|branch| branch.descends())
+                    .map(|branch| branch.cluster.incarnation.get()))
+            })?;
+            let Some(branch) = last else { continue };
+            setting.follow(self.apply.state, branch)?;
+            let detail = match issuers(branch.state)?.get(&name).map(JwtIssuer::signer) {
+                Some(signer) if signer == issuer.signer() => continue,
+                Some(_) => "removed, because its keys were replaced: add it again",
+                None => "removed",
+            };
+            self.note_revocation(
+                Item::new("JWT issuer", &name).with(Effect::Access, detail, branch),
+                None,
+            )?;
+            stored.issuers.remove(&name);
+            stored.revision = next_revision(stored.revision)?;
+            stored.store(self.apply.state);
         }
         Ok(())
     }
@@ -247,23 +250,16 @@ impl Revoker<'_> {
     }
 
     fn is_accepted(&self, credential: &Credential) -> bool {
-        let generation = credential.details.as_ref().and_then(|details| details.generation);
         credential.revoked_ms.is_none()
             && (matches!(credential.id, CredentialId::Token(_))
-                || self.generations.contains(&generation.unwrap_or(0)))
+                || issuer(&self.cas, credential).is_some())
     }
 }
 
-fn credential_item(credential: &Credential, detail: &str) -> Item {
-    let kind = match credential.id {
-        CredentialId::Certificate(_) => "certificate",
-        CredentialId::Token(_) => "token",
-    };
-    let caller = credential.details.as_ref().map(|details| format!(" (caller {})", details.caller));
-    Item::new(kind, &credential.id, format!("{detail}{}", caller.unwrap_or_default()))
+fn generation(certificate: &Credential) -> u32 {
+    certificate.details.as_ref().and_then(|details| details.generation).unwrap_or(0)
 }
 
-/// Tells whether a key is disabled, or was when it entered a state that refuses use anyway.
-fn is_disabled(key: &KeyRecord) -> bool {
-    key.state == Disabled || (key.state != Enabled && key.lifecycle.was_disabled)
+fn issuer<'a>(cas: &'a [CaSet], certificate: &Credential) -> Option<&'a CaSet> {
+    cas.iter().find(|set| set.generation == generation(certificate))
 }

@@ -75,7 +75,8 @@ impl<'a> Point<'a> {
         let mut carried = None;
         if let Some(later) = &self.later {
             let (later, now_ms) = (later.latest(), SystemClock.unix_ms());
-            carried = Some(carry_over(&mut transaction, &later, index, now_ms, &CommandVerifier)?);
+            carried =
+                Some(carry_over(&mut transaction, &[&later], index, now_ms, &CommandVerifier)?);
         }
         if let Some(admin) = admin {
             admin.add_to(&mut transaction, index)?;

@@ -1,0 +1,54 @@
+//! When access was last withdrawn or given back, where the record itself does not say. A restore
+//! uses these times to find the last explicit change among all incarnations (ADR 88). Needs cluster
+//! version 23.
+
+use std::fmt::Display;
+
+use super::index::{load_number, store_number};
+use super::{ClusterRecord, ClusterVersion, Record as _};
+use crate::clock::UnixMs;
+use crate::state::{Fault, Read, Write};
+
+/// What a time is stored for. Row of the cluster table: `stamp/`, the number, `/`, an id or name.
+#[derive(Clone, Copy)]
+pub(crate) enum Stamp {
+    /// A key was disabled or enabled.
+    KeyState = 1,
+    /// A transit key's minimum versions changed.
+    MinVersions = 2,
+    /// A JWT issuer was added, removed or given other keys.
+    JwtIssuer = 3,
+    /// The record of a revoked AccessKey or client key was deleted.
+    Revoked = 4,
+}
+
+impl Stamp {
+    /// Tells whether a state's cluster version stores these times.
+    pub(crate) fn is_kept(state: &dyn Read) -> Result<bool, Fault> {
+        let cluster = ClusterRecord::load(state, &())?;
+        Ok(cluster.is_some_and(|cluster| cluster.version >= ClusterVersion::BACKUP_HISTORY))
+    }
+
+    pub(crate) fn get(self, state: &dyn Read, id: &dyn Display) -> Result<Option<UnixMs>, Fault> {
+        Ok(Some(load_number(state, &self.row(id))?).filter(|at_ms| *at_ms != 0))
+    }
+
+    /// Records a change. The time always increases, even if a clock went back.
+    pub(crate) fn set(
+        self,
+        state: &mut dyn Write,
+        id: &dyn Display,
+        at_ms: UnixMs,
+    ) -> Result<(), Fault> {
+        if Self::is_kept(state)? {
+            let row = self.row(id);
+            let earliest_ms = load_number(state, &row)?.saturating_add(1);
+            store_number(state, &row, at_ms.max(earliest_ms));
+        }
+        Ok(())
+    }
+
+    fn row(self, id: &dyn Display) -> Vec<u8> {
+        format!("stamp/{}/{id}", self as u8).into_bytes()
+    }
+}
