@@ -7,7 +7,7 @@ use twinkeep_core::audit::{
     AuditChange, AuditEdit, Bucket, Destination, Policy, Retention, Settings,
 };
 use twinkeep_core::id::{DestinationId, InstanceId};
-use twinkeep_core::record::ClusterVersion;
+use twinkeep_core::record::{ClusterVersion, Record as _, RestoreHistory};
 use twinkeep_core::root::RootRotationRecord;
 use twinkeep_crypto::random;
 use twinkeep_delivery::{Access, Progress};
@@ -190,6 +190,10 @@ impl Handle<op::DescribeAudit> for AuditLog {
             &self.ports.delivery,
             selected(call, scope(call, &request.instance_id, request.whole_cluster)?)?,
         );
+        let view = self.changes.control().view();
+        let rotations = RootRotationRecord::history(&*view)?;
+        let mut abandoned = RestoreHistory::load(&*view, &())?.unwrap_or_default().audit_keys;
+        abandoned.retain(|key| rotations.iter().all(|rotation| rotation.keys.audit_key != **key));
         Ok(v1::DescribeAuditResponse {
             node_id: self.ports.audit.identity().node.get(),
             destinations: all
@@ -204,10 +208,11 @@ impl Handle<op::DescribeAudit> for AuditLog {
                 .sign(&[])
                 .map(|(key, _)| key.to_pem())
                 .unwrap_or_default(),
-            key_changes: key_changes(
-                &RootRotationRecord::history(&*self.changes.control().view())?,
-                call.sees(Resource::Cluster),
-            ),
+            key_changes: key_changes(&rotations, call.sees(Resource::Cluster)),
+            abandoned_public_keys_pem: abandoned
+                .iter()
+                .map(|key| PublicKey(**key).to_pem())
+                .collect(),
             state_index: 0,
         })
     }

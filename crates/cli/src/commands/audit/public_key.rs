@@ -30,7 +30,14 @@ pub(super) async fn run(context: &Context, all: bool) -> anyhow::Result<()> {
         .context("every node is sealed; run `twinkeep unseal`")?;
     let current: PublicKey = newest.public_key_pem.parse()?;
     let keys = if all { history(current, &newest.key_changes)? } else { Vec::new() };
-    show(context.format(), &Keys { public_key_pem: current.to_pem(), keys })
+    let mut abandoned_public_keys_pem = Vec::new();
+    for pem in newest.abandoned_public_keys_pem.iter().filter(|_| all) {
+        abandoned_public_keys_pem.push(pem.parse::<PublicKey>()?.to_pem());
+    }
+    show(
+        context.format(),
+        &Keys { public_key_pem: current.to_pem(), keys, abandoned_public_keys_pem },
+    )
 }
 
 /// Returns all keys, oldest first. Fails if a rotation that the node sent does not verify.
@@ -85,12 +92,14 @@ fn signers<'a>(
     signatures.iter().filter_map(|signature| person(&signature.operator)).map(signer).collect()
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Keys {
     /// The current key.
     public_key_pem: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys: Vec<Key>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    abandoned_public_keys_pem: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -131,6 +140,12 @@ impl Show for Keys {
             }
             out.write_all(key.public_key_pem.as_bytes())?;
         }
+        for pem in &self.abandoned_public_keys_pem {
+            write!(
+                out,
+                "# from a rotation that a restore has undone; signatures not checked\n{pem}"
+            )?;
+        }
         Ok(())
     }
 }
@@ -152,7 +167,7 @@ mod tests {
     fn printed_history_is_a_key_file() {
         let keys = history(PublicKey([3; 32]), &[change(1, b""), change(2, b"")]).unwrap();
         let mut out = Vec::new();
-        Keys { public_key_pem: String::new(), keys }.table(&mut out).unwrap();
+        Keys { keys, ..Keys::default() }.table(&mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert_eq!(PublicKey::all(&text).unwrap(), [1, 2, 3].map(|byte| PublicKey([byte; 32])));
         assert!(text.contains("# since 2027-01-15T08:00:00Z; signatures not checked"), "{text}");
