@@ -37,8 +37,8 @@ const DELETIONS: u32 = 21;
 const AFTER_LOAD: &str = "rewritten by the first erasure after loading";
 /// How long each call is repeated.
 const SAMPLING: Duration = Duration::from_secs(1);
-const LOADING_IN_FLIGHT: usize = 128;
-const LOADING_CALL_MAX: Duration = Duration::from_secs(60);
+pub(super) const LOADING_IN_FLIGHT: usize = 128;
+pub(super) const LOADING_CALL_MAX: Duration = Duration::from_secs(60);
 
 /// A name, a value and its unit.
 type Cost = (&'static str, f64, &'static str);

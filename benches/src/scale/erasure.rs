@@ -27,7 +27,7 @@ pub(super) fn rewritten_kib(node: &Node) -> anyhow::Result<f64> {
     Ok(sum(node, REWRITTEN_BYTES)? / 1024.0)
 }
 
-async fn until_erased(node: &Node, index: u64) -> anyhow::Result<()> {
+pub(super) async fn until_erased(node: &Node, index: u64) -> anyhow::Result<()> {
     let began = Instant::now();
     while sum(node, ERASED_INDEX)? < index as f64 {
         ensure!(began.elapsed() < ERASURE_MAX, "node {} does not finish its erasure", node.name);

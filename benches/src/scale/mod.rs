@@ -9,6 +9,7 @@ mod neighbor;
 mod rates;
 mod rewrap;
 mod rotation;
+mod skipped;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -30,13 +31,13 @@ pub struct ScaleOptions {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "rates,records,instances,neighbor,rewrap,backup,idle,rotation"
+        default_value = "rates,records,instances,neighbor,rewrap,backup,idle,rotation,skipped"
     )]
     only: Vec<Part>,
     /// Rounds of two seconds for each kind of write in `rates`, and for CreateKey in `backup`.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// The number of keys, and also of secrets, that `records` compares with a tenth as many.
+    /// The number of keys, and also of secrets, that `records` compares with a tenth as many. `skipped` compares it with 1,000.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1000..=250_000))]
     records: u32,
     /// The number of instances that `instances` compares with 10.
@@ -83,6 +84,8 @@ enum Part {
     Idle,
     /// The rotation of database passwords; needs PostgreSQL
     Rotation,
+    /// List pages and CreateToken beside destroyed keys, revoked tokens and full subfolders; needs libfaketime
+    Skipped,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -122,7 +125,12 @@ async fn measure(options: &ScaleOptions) -> anyhow::Result<()> {
 }
 
 async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> anyhow::Result<()> {
-    let nodes = Nodes::start_with(&["--topology", options.topology.as_str()]).await?;
+    let mut arguments = vec!["--topology", options.topology.as_str()];
+    if matches!(part, Part::Skipped) {
+        // With the default timeouts, loading fails on a busy machine.
+        arguments.extend(["--timing-profile", "wide-area"]);
+    }
+    let nodes = Nodes::start_with(&arguments).await?;
     match part {
         Part::Rates => rates::run(&nodes, options.rounds, report).await,
         Part::Records => costs::by_records(&nodes, options.records, report).await,
@@ -131,6 +139,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Rewrap => rewrap::run(&nodes, options, report).await,
         Part::Backup => backup::run(&nodes, options, report).await,
         Part::Rotation => rotation::run(&nodes, options.rotating_secrets, report).await,
+        Part::Skipped => skipped::run(&nodes, options.records, report).await,
         Part::Idle => backup::idle(&nodes, report).await,
     }
 }
