@@ -116,8 +116,8 @@ async fn slow_damaged_log_is_named_and_not_replayed() -> anyhow::Result<()> {
     })?;
     cluster.kill(cluster.nodes())?;
     let named = backup.restore_on_a1(&format!("{FIRST_BUNDLE} --name {}", first.snapshot));
-    cluster.fails(&named, 1, "pass --incarnation 3")?;
-    let ran = cluster.shell(&format!("{named} --incarnation 3"))?;
-    ensure!(ran.code == 0 && ran.err.contains("from another restore"), "{ran:?}");
+    cluster.fails(&format!("{named} --incarnation 2"), 1, "pass --incarnation 3")?;
+    let report = cluster.succeeds(&named)?;
+    ensure!(report.contains("compared with incarnation 2"), "{report}");
     check_secret(&cluster, &start_restored(&cluster)?, SECRET, VALUES[2])
 }

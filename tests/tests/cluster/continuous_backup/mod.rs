@@ -1,12 +1,18 @@
 //! Continuous backup, and restores from its bucket.
 
 mod audit_trail;
+mod branches;
 mod chain;
 mod completeness;
 mod damage;
+mod history;
+mod incident;
 mod point;
 mod region_loss;
 mod rehearsal;
+mod review;
+mod undone_rotation;
+mod withdrawn_access;
 
 use std::path::PathBuf;
 
