@@ -326,6 +326,8 @@ fn check_contains(current: &Value, released: &Value, path: &str) -> anyhow::Resu
         (Value::Array(current), Value::Array(released)) if current.len() == released.len() => {
             current.iter().zip(released).try_for_each(|(a, b)| check_contains(a, b, path))
         }
+        // The audit log grows while the test runs.
+        _ if path.ends_with(".log_bytes") && current.as_u64() >= released.as_u64() => Ok(()),
         _ => {
             ensure!(current == released, "{path} is {current}, and was {released}");
             Ok(())
@@ -441,6 +443,44 @@ fn slow_rotation_keeps_the_data_of_release_0_2_0() -> anyhow::Result<()> {
     ensure!(fixture.check_audit_buckets().is_err(), "the old audit key verifies the new manifests");
     fixture.shell("twinkeep audit public-key >>audit.pem")?;
     fixture.check_audit_buckets()
+}
+
+/// Restores the release's snapshot when its CAs have expired, and adds a node.
+fn check_restore_after_11_years(version: &str) -> anyhow::Result<()> {
+    let Some(mut fixture) = Fixture::unpack(version, &[])? else { return Ok(()) };
+    fixture.clock_offset =
+        format!("{:+}", fixture.clock_offset.parse::<i64>()? + 11 * 365 * 86_400);
+    let source = format!("saved.snapshot {OPERATORS}");
+    let ran =
+        fixture.run_script(&format!("twinkeep cluster snapshot restore --rehearsal {source}"))?;
+    ensure!(ran.code == 1 && ran.err.contains("pass --new-cas"), "{ran:?}");
+    fixture.shell(&format!(
+        "twinkeep backup rehearse {source} --new-cas --admin-out rescue
+         rm -r a1/data
+         twinkeep backup restore {source} --new-cas --admin-out rescue --config a1/twinkeepd.toml
+         cp rescue/admin/* callers/"
+    ))?;
+    let _node = fixture.start("a1")?;
+    eventually(|| fixture.twinkeep("--as admin access issue-certificate app --out issued"))?;
+    fixture.twinkeep("--as admin access issue-certificate admin --out issued")?;
+    fixture.shell("cp issued/{admin,app}.{pem,key} callers/")?;
+    fixture.check_restored("restored")?;
+    fixture.check_new_node()
+}
+
+#[test]
+fn snapshot_of_release_0_3_0_restores_after_11_years() -> anyhow::Result<()> {
+    check_restore_after_11_years("0.3.0")
+}
+
+#[test]
+fn slow_snapshot_of_release_0_2_0_restores_after_11_years() -> anyhow::Result<()> {
+    check_restore_after_11_years("0.2.0")
+}
+
+#[test]
+fn slow_snapshot_of_release_0_1_0_restores_after_11_years() -> anyhow::Result<()> {
+    check_restore_after_11_years("0.1.0")
 }
 
 fn check_terraform_state(version: &str) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use twinkeep_core::clock::Utc;
 use twinkeep_core::id::{ClusterId, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::recovery::add_admin;
@@ -21,7 +22,7 @@ use crate::identity::write_private;
 use crate::ports::issuer::Issuer;
 use crate::ports::vault::NodeVault;
 
-/// Lifetime of the certificate. Its holder can issue longer ones.
+/// Lifetime of the certificate, unless its CA expires first. Its holder can issue longer ones.
 const LIFETIME_DAYS: u64 = 30;
 
 /// A new admin's key and certificate, and the directory for them.
@@ -76,8 +77,9 @@ impl fmt::Display for Admin<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the certificate of the new admin {}, valid for {LIFETIME_DAYS} days, is in {}",
+            "the certificate of the new admin {}, valid until {}, is in {}",
             self.caller,
+            Utc(self.issued.not_after_unix_ms),
             self.out.join("admin").display()
         )
     }

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use twinkeep_core::apply::Trust;
-use twinkeep_core::id::{ClusterId, Epoch, NodeId};
+use twinkeep_core::command::SignatureVerifier as _;
+use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, Record as _};
-use twinkeep_core::root::RootLabel;
+use twinkeep_core::root::{RootLabel, RootRotationRecord};
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::recovery::Identity;
 use twinkeep_keyring::saved::{SavedFile, SavedReader, SnapshotInfo};
@@ -117,6 +118,24 @@ impl Root<'_> {
     pub(super) fn keyring(self, state: &StateDb) -> anyhow::Result<Keyring> {
         Keyring::open_with_root(&state.latest(), self.key()?, Arena::new(Keyring::SLOTS)?)
             .context("the keys in the snapshot cannot be decrypted")
+    }
+
+    /// Returns the incarnation that created this key, if one of the given operators confirmed that
+    /// rotation. Whoever has only the root key can forge the state, but not this signature.
+    pub(super) fn created_in(self, state: &StateDb) -> anyhow::Result<Option<Incarnation>> {
+        let key = &self.bundle.command_key;
+        let rotation = RootRotationRecord::load(&state.latest(), &key.epoch)?;
+        let Some(rotation) = rotation.filter(|rotation| rotation.keys.command_key == *key) else {
+            return Ok(None);
+        };
+        let message = rotation.order.confirmation(&rotation.keys);
+        let is_confirmed = self.identities.iter().any(|identity| {
+            rotation.confirmations.iter().any(|one| {
+                let public = identity.public_key().operator(one.operator.clone()).signing_key;
+                CommandVerifier.verify(&public, &message, &one.signature)
+            })
+        });
+        Ok(is_confirmed.then_some(rotation.order.incarnation))
     }
 
     /// Returns what the node trusts from its first start. The state must agree with the command key

@@ -9,19 +9,17 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use twinkeep_core::apply::Trust;
 use twinkeep_core::clock::Clock as _;
-use twinkeep_core::id::Incarnation;
 use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::recovery::{FirstNode, RestorePoint};
-use twinkeep_core::topology::Standing;
+use twinkeep_core::topology::{Placement, Standing};
 use twinkeep_keyring::{CommandVerifier, Keyring, NewSeal, Quorum, Resealed, reseal};
 use twinkeep_pki::socket_path::SocketPath;
 use twinkeep_raft::recovery::RecoveredNode;
 use twinkeep_storage::{SnapshotStore, StateDb};
 
-use super::admin::Admin;
+use super::Scratch;
+use super::plan::Plan;
 use super::point::Point;
-use super::report::{Report, warn};
-use super::{Scratch, random};
 use crate::clock::SystemClock;
 use crate::config::{Config, Role};
 use crate::identity::{DataDir, Identity, write_private};
@@ -34,14 +32,11 @@ use crate::ports::vault::NodeVault;
 /// The arguments that describe the restored node.
 #[derive(Debug, clap::Args)]
 pub(super) struct NodeArgs {
-    /// The node's configuration file. Its data directory must be empty or missing.
-    #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
-    pub(super) config: PathBuf,
     /// The new incarnation. Default: the snapshot's incarnation plus one. It must be higher than
     /// every incarnation that clients have seen, so specify it if the cluster was recovered or
     /// restored after the snapshot was saved.
     #[arg(long)]
-    incarnation: Option<u64>,
+    pub(super) incarnation: Option<u64>,
     /// Replace all seals with new shares, if the cluster's shares are lost: the unseal threshold
     /// and the number of shares.
     #[arg(long, value_name = "K/N", requires = "out", value_parser = quorum)]
@@ -51,7 +46,10 @@ pub(super) struct NodeArgs {
     out: Option<PathBuf>,
     /// Issue a certificate for a new admin into this directory; must be empty or missing.
     #[arg(long, value_name = "FOLDER")]
-    admin_out: Option<PathBuf>,
+    pub(super) admin_out: Option<PathBuf>,
+    /// Replace the CAs, for example after they have expired. Needs --admin-out.
+    #[arg(long)]
+    pub(super) new_cas: bool,
 }
 
 fn quorum(text: &str) -> Result<Quorum, String> {
@@ -61,19 +59,47 @@ fn quorum(text: &str) -> Result<Quorum, String> {
     Quorum::new(number(threshold)?, number(shares)?).map_err(|error| error.to_string())
 }
 
+/// Checks that no node uses the data folder.
+pub(super) fn check_unused(config: &Config, data: &DataDir) -> anyhow::Result<()> {
+    let folder = config.node.data_dir.display();
+    if is_used(data) {
+        bail!("{folder} already belongs to a node; give this node an empty data folder");
+    }
+    if SocketPath::new(&data.path("admin.sock"))
+        .and_then(|short| UnixStream::connect(short.as_path()))
+        .is_ok()
+    {
+        bail!("a node is running in {folder} and waiting for its cluster: stop it first");
+    }
+    Ok(())
+}
+
+/// A complete node in `next/`.
+pub(super) struct Staged {
+    record: NodeRecord,
+    trust: Trust,
+    resealed: Option<Resealed>,
+}
+
 impl NodeArgs {
     /// Rejects early what would otherwise fail at the end of the restore, or when the node starts.
-    pub(super) fn check(&self, config: &Config, data: &DataDir) -> anyhow::Result<()> {
-        let folder = config.node.data_dir.display();
-        if is_used(data) {
-            bail!("{folder} already belongs to a node; give this node an empty data folder");
+    pub(super) fn check(&self, config: Option<&Config>) -> anyhow::Result<()> {
+        config.map_or(Ok(()), |config| self.check_config(config))?;
+        if let Some(out) = &self.out {
+            check_empty("--out", out, "Shares")?;
         }
-        if SocketPath::new(&data.path("admin.sock"))
-            .and_then(|short| UnixStream::connect(short.as_path()))
-            .is_ok()
-        {
-            bail!("a node is running in {folder} and waiting for its cluster: stop it first");
+        let Some(admin_out) = &self.admin_out else { return Ok(()) };
+        if let Some(out) = &self.out {
+            ensure!(
+                !is_inside(out, admin_out)?,
+                "--out {} is inside --admin-out; choose separate directories",
+                out.display()
+            );
         }
+        check_empty("--admin-out", admin_out, "Certificates")
+    }
+
+    fn check_config(&self, config: &Config) -> anyhow::Result<()> {
         if config.node.role != Role::Data {
             bail!(
                 "node.role: a witness cannot serve requests; restore the snapshot on a data node"
@@ -93,7 +119,6 @@ impl NodeArgs {
                  unseal; choose a directory elsewhere",
                 out.display()
             );
-            check_empty("--out", out, "Shares")?;
         }
         if let Some(admin_out) = &self.admin_out {
             ensure!(
@@ -101,14 +126,6 @@ impl NodeArgs {
                 "--admin-out {} is inside the node's data directory; choose a directory elsewhere",
                 admin_out.display()
             );
-            if let Some(out) = &self.out {
-                ensure!(
-                    !is_inside(out, admin_out)?,
-                    "--out {} is inside --admin-out; choose separate directories",
-                    out.display()
-                );
-            }
-            check_empty("--admin-out", admin_out, "Certificates")?;
         }
         Ok(())
     }
@@ -121,22 +138,49 @@ impl NodeArgs {
         scratch: Scratch,
         point: Point<'_>,
     ) -> anyhow::Result<()> {
-        let (begins, id) = (self.incarnation(&point)?, random()?);
-        let admin = self.admin_out.as_deref().map(|out| Admin::issue(&point, id, out));
-        let admin = admin.transpose()?;
-        let carried = point.amend(admin.as_ref())?;
-        ensure!(
-            admin.is_some() || !carried.as_ref().is_some_and(|carried| carried.needs_admin),
-            "no cluster admin would have a valid credential, because those of this point were \
-             revoked later; pass --admin-out DIR to issue a certificate for a new admin"
-        );
-        let report = Report::new(&point, carried)?;
+        let plan = Plan::new(self, &point)?;
+        plan.check()?;
+        let former = former_nodes(point.newest())?;
+        let Staged { record, trust, resealed } =
+            self.stage(&plan, config.placement()?, data, scratch, point)?;
+        if let (Some(resealed), Some(out)) = (&resealed, &self.out) {
+            write_shares(out, resealed)?;
+        }
+        if let Some(admin) = &plan.admin {
+            admin.write(trust.cluster)?;
+        }
+        let review = plan.report.save_review(data)?;
+        promote_staged(data)?;
+        plan.report.print(review.as_deref());
+        print_next_steps(&record, &former, data, self.out.as_deref());
+        if let Some(admin) = &plan.admin {
+            println!("{admin}");
+        }
+        if self.new_cas {
+            println!(
+                "the cluster has new CAs: give every client the endpoint-root.pem in that directory, \
+                 and replace each caller's certificate with `twinkeep access issue-certificate`"
+            );
+        }
+        plan.report.print_next_steps();
+        Ok(())
+    }
 
+    /// Builds the node in `next/`. Writes nothing outside `data`.
+    pub(super) fn stage(
+        &self,
+        plan: &Plan<'_>,
+        placement: Placement,
+        data: &DataDir,
+        scratch: Scratch,
+        point: Point<'_>,
+    ) -> anyhow::Result<Staged> {
+        let Plan { id, begins, .. } = *plan;
         let keyring = point.root.keyring(&point.state)?;
         let resealed = self.reseal(&keyring)?;
         let first_node = FirstNode {
             spki_sha256: node_key(data)?.public_key().sha256(),
-            placement: config.placement()?,
+            placement,
             seal: resealed.as_ref().map(|new| (new.seal.clone(), new.root.clone())),
             point: RestorePoint::new(id, point.index, point.unix_ms, &point.newest().latest())?,
         };
@@ -146,50 +190,9 @@ impl NodeArgs {
         let saved = &point.state;
         let recovered =
             RecoveredNode::restored(saved, first_node, begins, verification, &folder, now_ms)?;
-        let former = former_nodes(point.newest())?;
         drop(point);
         drop(scratch);
-        let record = finish(data, recovered, keyring, trust)?;
-        if let (Some(resealed), Some(out)) = (&resealed, &self.out) {
-            write_shares(out, resealed)?;
-        }
-        if let Some(admin) = &admin {
-            admin.write(trust.cluster)?;
-        }
-        let review = report.save_review(data)?;
-        promote_staged(data)?;
-        report.print(review.as_deref());
-        print_next_steps(&record, &former, data, self.out.as_deref());
-        if let Some(admin) = &admin {
-            println!("{admin}");
-        }
-        report.print_next_steps();
-        Ok(())
-    }
-
-    /// Returns the new incarnation. Names in a bucket are not authenticated, so they never choose it.
-    fn incarnation(&self, point: &Point<'_>) -> anyhow::Result<Incarnation> {
-        let next = |last: Incarnation| last.next().context("there is no higher incarnation");
-        let begins = match self.incarnation {
-            Some(number) => Incarnation::new(number).context("--incarnation")?,
-            None => next(point.incarnation)?,
-        };
-        let Some(listed) = point.origin.as_ref().map(|origin| origin.highest_incarnation) else {
-            return Ok(begins);
-        };
-        if begins <= listed {
-            let problem = format!(
-                "the bucket already has objects of incarnation {listed}, whose version numbers \
-                 could be reused"
-            );
-            ensure!(
-                self.incarnation.is_some() && begins > point.incarnation,
-                "{problem}; pass --incarnation {}",
-                next(listed)?
-            );
-            warn(&problem);
-        }
-        Ok(begins)
+        Ok(Staged { record: finish(data, recovered, keyring, trust)?, trust, resealed })
     }
 
     fn reseal(&self, keyring: &Keyring) -> anyhow::Result<Option<Resealed>> {
@@ -213,7 +216,11 @@ fn finish(
     let snapshots = SnapshotStore::open(&next.join("snapshots"), trust.cluster)?;
     let signer = Arc::<NodeVault>::clone(&vault);
     recovered.finish(signer, Arc::new(snapshots), &next.join("log"))?;
-    certify_first(data, &recovered, &Issuer::new(vault, Arc::new(SystemClock)))?;
+    let issuer = Issuer::new(vault, Arc::new(SystemClock));
+    certify_first(data, &recovered, &issuer)?;
+    // The node needs these once it runs.
+    issuer.endpoints(&recovered.state.latest()).context("cannot load the endpoint CA")?;
+    issuer.callers(&recovered.state.latest()).context("cannot load the caller CA")?;
     drop(recovered);
     let own = Identity::new(&trust, record.id, record.id);
     let own = own.for_incarnation(record.incarnation, record.id);
@@ -247,7 +254,7 @@ fn is_inside(path: &Path, folder: &Path) -> anyhow::Result<bool> {
 }
 
 /// Returns the members of the incarnation that the snapshot was saved in.
-fn former_nodes(saved: &StateDb) -> anyhow::Result<Vec<NodeRecord>> {
+pub(super) fn former_nodes(saved: &StateDb) -> anyhow::Result<Vec<NodeRecord>> {
     let nodes = NodeRecord::all(&saved.latest())?;
     Ok(nodes.into_iter().filter(|node| node.standing != Standing::Removed).collect())
 }

@@ -8,17 +8,27 @@
 //! |--------------|--------------------------------------------------------------|
 //! | `file`       | decrypts and unpacks one snapshot                            |
 //! | `source`     | downloads a snapshot from a bucket, and replays its log      |
+//! | `catalog`    | the names in a bucket                                        |
+//! | `branches`   | the last state of each incarnation                           |
 //! | `selection`  | chooses the snapshots, and refuses loss without a flag       |
+//! | `problems`   | collects what cannot be read from the bucket                 |
 //! | `point`      | the state to restore, and the revocations that it takes over |
+//! | `plan`       | applies the options to it, and names the missing ones        |
+//! | `cas`        | checks the CAs' expiry, and replaces them for `--new-cas`    |
 //! | `first_node` | turns that state into a node                                 |
 //! | `admin`      | issues the certificate for `--admin-out`                     |
-//! | `rehearsal`  | opens every key and secret of that state instead             |
+//! | `rehearsal`  | opens every key and secret of that state                     |
 //! | `report`     | prints what was restored                                     |
 
 mod admin;
+mod branches;
+mod cas;
+mod catalog;
 mod file;
 mod first_node;
+mod plan;
 mod point;
+mod problems;
 mod rehearsal;
 mod report;
 mod selection;
@@ -35,14 +45,17 @@ use tokio::runtime::{Builder, Runtime};
 use twinkeep_core::id::ClusterId;
 
 use self::file::{BundleArgs, Bundles, describe};
-use self::first_node::NodeArgs;
+use self::first_node::{NodeArgs, check_unused, former_nodes};
+use self::plan::Plan;
 use self::point::Point;
-use self::report::{Report, warn};
+use self::report::warn;
 use self::selection::BucketArgs;
 use self::source::Source;
 use crate::config::Config;
 use crate::identity::DataDir;
 use crate::incarnations::{clear_staging_dir, resume_promote_staged};
+
+const DEFAULT_CONFIG: &str = "/etc/twinkeep/twinkeepd.toml";
 
 /// Decrypts and verifies a whole saved snapshot in a separate process, and writes nothing.
 #[derive(Debug, clap::Args)]
@@ -82,26 +95,31 @@ pub(crate) struct SnapshotRestore {
     bucket: BucketArgs,
     #[command(flatten)]
     bundles: BundleArgs,
+    /// The node's configuration file. Its data directory must be empty or missing. Default:
+    /// /etc/twinkeep/twinkeepd.toml; none for a rehearsal or dry run.
+    #[arg(long)]
+    config: Option<PathBuf>,
     #[command(flatten)]
     node: NodeArgs,
-    /// Create no node: open every software key and secret in a scratch directory, and delete it.
-    #[arg(long, conflicts_with_all = ["new_shares", "out", "admin_out"])]
+    /// Restore into a scratch directory, open every software key and secret, and delete the directory.
+    #[arg(long, group = "trial")]
     rehearsal: bool,
-    /// Where a rehearsal creates its directory. Default: the temporary directory.
-    #[arg(long, value_name = "FOLDER", requires = "rehearsal")]
+    /// Restore into a scratch directory, print the whole review, and delete the directory.
+    #[arg(long, group = "trial")]
+    dry_run: bool,
+    /// Where a rehearsal or dry run creates its directory. Default: the temporary directory.
+    #[arg(long, value_name = "FOLDER", requires = "trial")]
     scratch: Option<PathBuf>,
 }
 
 impl SnapshotRestore {
     /// Restores the cluster, or rehearses that.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        if self.rehearsal { self.rehearse() } else { self.restore() }
+        if self.rehearsal || self.dry_run { self.restore_into_scratch() } else { self.restore() }
     }
 
     fn restore(&self) -> anyhow::Result<()> {
-        let config = Config::load(&self.node.config)?;
-        config.resolve()?;
-        config.placement()?;
+        let config = load_config(self.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG)))?;
         let data = DataDir::open(&config.node.data_dir)?;
         if resume_promote_staged(&data)? {
             println!(
@@ -111,30 +129,59 @@ impl SnapshotRestore {
             );
             return Ok(());
         }
-        self.node.check(&config, &data)?;
+        check_unused(&config, &data)?;
+        self.node.check(Some(&config))?;
         let bundles = self.bundles.read()?;
         let scratch = Scratch(clear_staging_dir(&data)?.join("saved"));
         let point = self.load(&bundles, &scratch.0, config.cluster_id()?)?;
         self.node.install(&config, &data, scratch, point)
     }
 
-    fn rehearse(&self) -> anyhow::Result<()> {
+    /// Takes the steps of [`Self::restore`] with a temporary data folder.
+    fn restore_into_scratch(&self) -> anyhow::Result<()> {
+        let config = self.config.as_deref().map(load_config).transpose()?;
+        self.node.check(config.as_ref())?;
+        // Not an error, because the node that a restore would replace may still be running.
+        if let Some(config) = config.as_ref().filter(|config| config.node.data_dir.exists())
+            && let Err(error) =
+                DataDir::open(&config.node.data_dir).and_then(|data| check_unused(config, &data))
+        {
+            warn(&format!("before a real restore: {error:#}"));
+        }
         let bundles = self.bundles.read()?;
-        let parent = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
-        let folder = parent.join(format!("twinkeep-rehearsal-{}", hex::encode(random()?)));
-        fs::DirBuilder::new().mode(0o700).create(&folder).with_context(|| {
-            format!("cannot create a directory in {}; choose another --scratch", parent.display())
-        })?;
-        let scratch = Scratch(folder);
-        let point = self.load(&bundles, &scratch.0, None)?;
-        // A node would refuse to start from a state that fails these checks.
-        file::cluster(&point.state)?.version.check_understood()?;
-        point.root.trust(&point.state)?;
-        let carried = point.amend(None)?;
-        let needs_admin = carried.as_ref().is_some_and(|carried| carried.needs_admin);
-        Report::new(&point, carried)?.print(None);
-        let (state, keyring) = (point.state.latest(), point.root.keyring(&point.state)?);
-        runtime()?.block_on(rehearsal::open_all(&state, &keyring))?.conclude(needs_admin)
+        let folder = Scratch::create_in(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))?;
+        let data = DataDir::open(&folder.0)?;
+        let scratch = Scratch(clear_staging_dir(&data)?.join("saved"));
+        let expected = config.as_ref().map_or(Ok(None), Config::cluster_id)?;
+        let point = self.load(&bundles, &scratch.0, expected)?;
+        let plan = Plan::new(&self.node, &point)?;
+        if self.dry_run {
+            plan.report.print_all();
+        } else {
+            plan.report.print(None);
+        }
+        plan.check()?;
+
+        let findings = self.rehearsal.then(|| {
+            let (state, keyring) = (point.state.latest(), point.root.keyring(&point.state)?);
+            runtime()?.block_on(rehearsal::open_all(&state, &keyring))
+        });
+        let findings = findings.transpose()?;
+        let placement = match &config {
+            Some(config) => config.placement()?,
+            None => former_nodes(&point.state)?.pop().context("the backup has no node")?.placement,
+        };
+        self.node.stage(&plan, placement, &data, scratch, point)?;
+        if self.node.new_cas {
+            println!(
+                "with --new-cas, every client needs a new CA file, and no existing certificate is valid"
+            );
+        }
+        if let Some(findings) = findings {
+            return findings.conclude();
+        }
+        println!("a restore would start incarnation {}; nothing was changed", plan.begins);
+        Ok(())
     }
 
     /// Builds the state to restore in the folder `scratch`.
@@ -166,8 +213,25 @@ impl SnapshotRestore {
     }
 }
 
+fn load_config(path: &Path) -> anyhow::Result<Config> {
+    let config = Config::load(path)?;
+    config.resolve()?;
+    config.placement()?;
+    Ok(config)
+}
+
 /// A folder that is deleted on drop, if it exists. Drop the databases in it first.
 struct Scratch(PathBuf);
+
+impl Scratch {
+    fn create_in(parent: &Path) -> anyhow::Result<Self> {
+        let folder = parent.join(format!("twinkeep-rehearsal-{}", hex::encode(random()?)));
+        fs::DirBuilder::new().mode(0o700).create(&folder).with_context(|| {
+            format!("cannot create a directory in {}; choose another --scratch", parent.display())
+        })?;
+        Ok(Self(folder))
+    }
+}
 
 impl Drop for Scratch {
     fn drop(&mut self) {

@@ -3,7 +3,10 @@
 use anyhow::Context as _;
 use twinkeep_core::clock::{Clock as _, UnixMs, now_ms};
 use twinkeep_core::id::Incarnation;
+use twinkeep_core::record::{BranchEnd, Record as _, RestoreHistory, RestoreRecord};
 use twinkeep_core::recovery::{CarriedOver, carry_over};
+use twinkeep_core::root::RootRotationRecord;
+use twinkeep_core::state::Read;
 use twinkeep_delivery::snapshots::Name;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_keyring::saved::SnapshotInfo;
@@ -12,6 +15,7 @@ use twinkeep_storage::state::Applied;
 
 use super::admin::Admin;
 use super::file::Root;
+use super::source::Replayed;
 use crate::clock::SystemClock;
 
 /// A verified state of the cluster, in a scratch folder.
@@ -22,14 +26,20 @@ pub(super) struct Point<'a> {
     pub(super) index: u64,
     /// The time that `state` represents.
     pub(super) unix_ms: UnixMs,
-    /// The newest state of the backup, if that is later than `state`.
-    pub(super) later: Option<StateDb>,
+    /// The last states of the incarnations that `state` does not know in full, oldest first.
+    pub(super) others: Vec<Replayed>,
+    /// How far this restore read each incarnation.
+    pub(super) ends: Vec<BranchEnd>,
     /// The newest state has every write that was acknowledged before this time.
     pub(super) complete_ms: UnixMs,
     /// The highest incarnation that was authenticated.
     pub(super) incarnation: Incarnation,
     /// `None` for a file.
     pub(super) origin: Option<Origin>,
+    /// Why the restore must be refused. Each sentence names an option.
+    pub(super) missing: Vec<String>,
+    /// The parts of the history that the restore goes on without.
+    pub(super) unknown: Vec<String>,
 }
 
 /// Where in a bucket a point comes from.
@@ -49,41 +59,72 @@ impl<'a> Point<'a> {
     ) -> anyhow::Result<Self> {
         // `saved_ms` is read after the snapshot was taken, so earlier writes can be missing.
         let unix_ms = now_ms(&state.latest())?;
+        let restore = RestoreRecord::load(&state.latest(), &())?.map(|record| record.id);
+        let SnapshotInfo { incarnation, index, .. } = *about;
         Ok(Self {
             state,
             root,
-            index: about.index,
+            index,
             unix_ms,
-            later: None,
+            others: Vec::new(),
+            ends: vec![BranchEnd { incarnation, restore, index, sha256: None, listed: index }],
             complete_ms: unix_ms,
-            incarnation: about.incarnation,
+            incarnation,
             origin: None,
+            missing: Vec::new(),
+            unknown: Vec::new(),
         })
     }
 
+    /// Returns the last state of the highest incarnation.
     pub(super) fn newest(&self) -> &StateDb {
-        self.later.as_ref().unwrap_or(&self.state)
+        let highest =
+            self.others.iter().filter(|other| other.folder.incarnation == self.incarnation);
+        highest.max_by_key(|other| other.complete_ms).map_or(&self.state, |other| &other.state)
     }
 
-    /// Repeats the revocations and key disables of the later state, and adds a new admin. Returns
-    /// `None` if there is no later state.
+    /// Repeats the revocations and key disables of the other states, and adds a new admin. Returns
+    /// `None` if there are no other states.
     pub(super) fn amend(&self, admin: Option<&Admin<'_>>) -> anyhow::Result<Option<CarriedOver>> {
         let marker = self.state.applied()?.context("the saved snapshot is empty")?;
         // The store commits only under a new index. The restore replaces this marker.
         let marker = Applied { index: marker.index + 1, ..marker };
         let (mut transaction, index) = (self.state.begin(), marker.index);
         let mut carried = None;
-        if let Some(later) = &self.later {
-            let (later, now_ms) = (later.latest(), SystemClock.unix_ms());
+        if !self.others.is_empty() {
+            let views: Vec<_> = self.others.iter().map(|other| other.state.latest()).collect();
+            let views: Vec<_> = views.iter().map(|view| view as &dyn Read).collect();
+            let now_ms = SystemClock.unix_ms();
             carried =
-                Some(carry_over(&mut transaction, &[&later], index, now_ms, &CommandVerifier)?);
+                Some(carry_over(&mut transaction, &views, self.index, now_ms, &CommandVerifier)?);
         }
         if let Some(admin) = admin {
             admin.add_to(&mut transaction, index)?;
         }
-        if carried.is_some() || admin.is_some() {
-            self.state.commit(transaction, &marker)?;
-        }
+        self.history()?.store(&mut transaction);
+        self.state.commit(transaction, &marker)?;
         Ok(carried)
+    }
+
+    /// Adds what this restore has read to what the earlier ones recorded.
+    fn history(&self) -> anyhow::Result<RestoreHistory> {
+        let mut history = RestoreHistory::load(&self.state.latest(), &())?.unwrap_or_default();
+        for new in &self.ends {
+            match history.ends.iter_mut().find(|old| old.id() == new.id()) {
+                Some(old) if old.index > new.index => old.listed = old.listed.max(new.listed),
+                Some(old) => *old = BranchEnd { listed: old.listed.max(new.listed), ..*new },
+                None => history.ends.push(*new),
+            }
+        }
+        for other in &self.others {
+            let state = other.state.latest();
+            let inherited = RestoreHistory::load(&state, &())?.unwrap_or_default();
+            let rotations = RootRotationRecord::history(&state)?;
+            let own = rotations.iter().map(|rotation| rotation.keys.audit_key.into());
+            history.audit_keys.extend(inherited.audit_keys.into_iter().chain(own));
+        }
+        history.audit_keys.sort_unstable();
+        history.audit_keys.dedup();
+        Ok(history)
     }
 }

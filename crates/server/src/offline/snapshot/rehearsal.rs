@@ -1,4 +1,4 @@
-//! `--rehearsal`: opens every software key version and decrypts every secret version of a restored
+//! A rehearsal opens every software key version and decrypts every secret version of a restored
 //! state, whatever their keys' states. HSMs and external key managers are never called.
 
 use std::fmt;
@@ -66,14 +66,11 @@ impl fmt::Display for Counts {
 
 impl Findings {
     /// Prints the result, and fails if anything did not open.
-    pub(super) fn conclude(&self, needs_admin: bool) -> anyhow::Result<()> {
+    pub(super) fn conclude(&self) -> anyhow::Result<()> {
         let Self { keys, secrets } = self;
         println!("key versions: {keys}\nsecret versions: {secrets}");
         for failure in keys.failures.iter().chain(&secrets.failures) {
             println!("failed: {failure}");
-        }
-        if needs_admin {
-            println!("a restore to this point needs --admin-out");
         }
         let failed = keys.failed + secrets.failed;
         ensure!(
@@ -339,7 +336,7 @@ mod tests {
         let intact = open_all(&state, &keyring).await.unwrap();
         assert_eq!(intact.keys.to_string(), "2 opened, 2 skipped, 0 failed", "{intact:?}");
         assert_eq!(intact.secrets.to_string(), "2 opened, 1 skipped, 0 failed", "{intact:?}");
-        intact.conclude(false).unwrap();
+        intact.conclude().unwrap();
 
         let place = KeyVersionRecord::material_key(&bad.id, FIRST);
         sealed(RecordKind::KeyMaterial, INSTANCE, place).store(&mut state);
@@ -350,6 +347,6 @@ mod tests {
         assert_eq!(damaged.secrets.to_string(), "1 opened, 1 skipped, 1 failed");
         assert!(damaged.keys.failures[0].starts_with(&format!("key {} version 1: ", bad.id)));
         assert!(damaged.secrets.failures[0].starts_with("secret secret-2 version v1 in "));
-        assert!(damaged.conclude(false).unwrap_err().to_string().contains("2 key or secret"));
+        assert!(damaged.conclude().unwrap_err().to_string().contains("2 key or secret"));
     }
 }

@@ -1,5 +1,6 @@
 //! What a restore or a rehearsal tells the operator.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -30,11 +31,24 @@ pub(super) struct Report {
     carried: Option<CarriedOver>,
     version: ClusterVersion,
     has_schedule: bool,
+    /// The incarnations that the point was compared with.
+    compared: Vec<String>,
+    /// What the restore cannot know.
+    warnings: Vec<String>,
 }
 
 impl Report {
     pub(super) fn new(point: &Point<'_>, carried: Option<CarriedOver>) -> anyhow::Result<Self> {
+        let compared = point.others.iter().map(|other| {
+            format!(
+                "compared with incarnation {}, which is complete until {}",
+                other.folder.incarnation,
+                time(other.complete_ms)
+            )
+        });
         Ok(Self {
+            compared: compared.collect(),
+            warnings: warnings(point),
             origin: point.origin,
             index: point.index,
             unix_ms: point.unix_ms,
@@ -47,12 +61,24 @@ impl Report {
 
     /// Writes the complete lists, if there are any, and returns their file.
     pub(super) fn save_review(&self, data: &DataDir) -> anyhow::Result<Option<PathBuf>> {
-        let Some(carried) = &self.carried else { return Ok(None) };
-        data.write(REVIEW_FILE, lists(carried, usize::MAX).as_bytes())?;
+        if self.carried.is_none() {
+            return Ok(None);
+        }
+        let warnings = self.warnings.iter().map(|text| format!("warning: {}", plain(text)));
+        let lines: Vec<_> = warnings.chain(self.lists(usize::MAX)).collect();
+        data.write(REVIEW_FILE, (lines.join("\n") + "\n").as_bytes())?;
         Ok(Some(data.path(REVIEW_FILE)))
     }
 
     pub(super) fn print(&self, review: Option<&Path>) {
+        self.print_up_to(PRINTED_MAX, review);
+    }
+
+    pub(super) fn print_all(&self) {
+        self.print_up_to(usize::MAX, None);
+    }
+
+    fn print_up_to(&self, limit: usize, review: Option<&Path>) {
         let (index, complete) = (self.index, time(self.complete_ms));
         if let Some(Origin { snapshot, .. }) = self.origin {
             let age_s = SystemClock.unix_ms().saturating_sub(self.complete_ms) / 1000;
@@ -63,22 +89,44 @@ impl Report {
             println!("the backup is complete until {complete} ({age} ago)");
             println!("restored point: log entry {index}, {}", time(self.unix_ms));
         }
-        if let Some(carried) = &self.carried {
-            print!("{}", lists(carried, PRINTED_MAX));
-        }
+        self.lists(limit).iter().for_each(|line| println!("{line}"));
         if let Some(review) = review {
             println!("the full list is in {}", review.display());
         }
-        warn(&format!(
-            "certificates, tokens and roles that were revoked after {complete}, and keys that were \
-             disabled after it, are valid again"
-        ));
+        self.warnings.iter().for_each(|text| warn(text));
+    }
+
+    /// Formats both lists, with up to `limit` items of each.
+    fn lists(&self, limit: usize) -> Vec<String> {
+        let Some(CarriedOver { applied, review, .. }) = &self.carried else { return Vec::new() };
+        let mut lines = self.compared.clone();
+        for (title, items) in
+            [("to review", review), ("applied again from after the point", applied)]
+        {
+            lines.push(format!("{title}: {}", items.len()));
+            for Item { kind, instance, name, detail, incarnations, .. } in items.iter().take(limit)
+            {
+                let place = instance.map(|id| format!(" in {id}")).unwrap_or_default();
+                let numbers: Vec<_> = incarnations.iter().map(ToString::to_string).collect();
+                let numbers = numbers.join(", ");
+                lines.push(plain(&format!(
+                    "  {kind} {name}{place}: {detail} [incarnation {numbers}]"
+                )));
+            }
+            if items.len() > limit {
+                lines.push(format!(
+                    "and {} more, which `backup restore --dry-run` prints",
+                    items.len() - limit
+                ));
+            }
+        }
+        lines
     }
 
     pub(super) fn print_next_steps(&self) {
         if self.has_schedule {
             println!(
-                "the snapshot schedule is paused: resume it now, with `twinkeep cluster snapshot \
+                "the snapshot schedule is paused: resume it now, with `twinkeep backup \
                  schedule set`"
             );
         }
@@ -98,19 +146,24 @@ impl Report {
     }
 }
 
-/// Formats both lists, with up to `limit` items of each.
-fn lists(carried: &CarriedOver, limit: usize) -> String {
-    let mut lines = Vec::new();
-    for (title, items) in
-        [("applied again from after the point", &carried.applied), ("to review", &carried.review)]
-    {
-        lines.push(format!("{title}: {}", items.len()));
-        for Item { kind, instance, name, detail } in items.iter().take(limit) {
-            let place = instance.map(|id| format!(" in {id}")).unwrap_or_default();
-            lines.push(plain(&format!("  {kind} {name}{place}: {detail}")));
-        }
+fn warnings(point: &Point<'_>) -> Vec<String> {
+    let unknown: BTreeSet<_> = point.unknown.iter().collect();
+    let mut all: Vec<_> =
+        unknown.iter().map(|text| format!("revocations may be missing: {text}")).collect();
+    all.push(format!(
+        "certificates, tokens and roles that were revoked after {}, and keys that were disabled \
+         after it, are valid again",
+        time(point.complete_ms)
+    ));
+    if point.origin.is_none() {
+        all.push(
+            "a restore from a file cannot know what happened later: revocations, disabled keys, \
+             changes of policies, rotations of the root key and the CAs, and other restores. If \
+             there is a bucket, restore with --bucket instead. Keep your file of audit keys"
+                .to_owned(),
+        );
     }
-    lines.join("\n") + "\n"
+    all
 }
 
 /// Prints a warning, which may quote an object's name.

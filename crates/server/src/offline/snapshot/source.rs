@@ -1,7 +1,7 @@
 //! Reads a backup from a bucket: downloads a snapshot, and replays its log on a copy of its state.
 //! Nothing is written to the bucket.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -19,7 +19,7 @@ use twinkeep_core::id::{ClusterId, Epoch, NodeId};
 use twinkeep_core::record::{Record as _, RestoreRecord};
 use twinkeep_delivery::log::{self, Chain, Finding, Folder, Scan};
 use twinkeep_delivery::snapshots::{self, Name, Stored};
-use twinkeep_delivery::{Access, Bucket};
+use twinkeep_delivery::{Access, Bucket, receipts};
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::CommandVerifier;
 use twinkeep_keyring::saved::{SavedFile, SnapshotInfo};
@@ -40,6 +40,8 @@ pub(super) struct Source<'a> {
     bundles: &'a Bundles,
     scratch: PathBuf,
     folders_created: Cell<u32>,
+    /// Those of the cluster that is restored.
+    receipts: OnceCell<receipts::Catalog>,
     runtime: Runtime,
 }
 
@@ -50,12 +52,15 @@ pub(super) struct Base<'a> {
     pub(super) saved_ms: UnixMs,
     /// The folder of its log. It comes from the state, so no other restore's log is replayed.
     pub(super) folder: Folder,
-    state: StateDb,
+    pub(super) state: StateDb,
 }
 
 /// A snapshot's state after a replay.
 pub(super) struct Replayed {
     pub(super) state: StateDb,
+    pub(super) folder: Folder,
+    /// The hash of the last log object that was replayed in full.
+    pub(super) sha256: Option<[u8; 32]>,
     /// The last entry in the state.
     pub(super) index: u64,
     /// The state has every write that was acknowledged before this time.
@@ -77,7 +82,14 @@ impl<'a> Source<'a> {
         let (access, runtime) = (Access::read_json(input)?, super::runtime()?);
         let bucket = runtime.block_on(async { Bucket::open(&access) })?;
         let scratch = scratch.to_owned();
-        Ok(Self { bucket, bundles, scratch, folders_created: Cell::new(0), runtime })
+        Ok(Self {
+            bucket,
+            bundles,
+            scratch,
+            folders_created: Cell::new(0),
+            receipts: OnceCell::new(),
+            runtime,
+        })
     }
 
     pub(super) fn snapshots(&self, cluster: Option<ClusterId>) -> anyhow::Result<Vec<Stored>> {
@@ -85,8 +97,35 @@ impl<'a> Source<'a> {
         listed.context("cannot list the bucket")
     }
 
+    /// Returns the receipts of incarnations whose newest snapshot is gone.
+    pub(super) fn lost(&self, cluster: ClusterId) -> anyhow::Result<Vec<receipts::Name>> {
+        Ok(self.receipts(cluster)?.lost())
+    }
+
+    fn receipts(&self, cluster: ClusterId) -> anyhow::Result<&receipts::Catalog> {
+        if let Some(listed) = self.receipts.get() {
+            return Ok(listed);
+        }
+        let listed = self.runtime.block_on(receipts::Catalog::list(&self.bucket, Some(cluster)));
+        let listed = listed.context("cannot list the bucket")?;
+        Ok(self.receipts.get_or_init(|| listed))
+    }
+
+    /// Returns the incarnations that have a log, or a snapshot with a receipt.
     pub(super) fn folders(&self, cluster: ClusterId) -> anyhow::Result<Vec<Folder>> {
         let listed = self.runtime.block_on(log::folders(&self.bucket, cluster));
+        let receipts = self.receipts(cluster)?;
+        let mut folders = receipts.folders();
+        folders.retain(|folder| !receipts.snapshots_of(*folder).is_empty());
+        folders.extend(listed.context("cannot list the bucket")?);
+        Ok(folders.into_iter().collect())
+    }
+
+    /// Returns the last entry that the names of a log and its receipts claim, but at least `from`.
+    pub(super) fn last_listed(&self, folder: Folder, from: u64) -> anyhow::Result<u64> {
+        let receipts = self.receipts(folder.cluster)?.receipts_of(folder);
+        let from = receipts.map(|name| name.snapshot.index).fold(from, Ord::max);
+        let listed = self.runtime.block_on(log::last_listed(&self.bucket, folder, from));
         listed.context("cannot list the bucket")
     }
 
@@ -168,6 +207,7 @@ impl<'a> Source<'a> {
         let state = base.state.copy_to(&self.new_folder()?.join("state"), identity)?;
         let (mut signed_ms, mut has_stopped) = (0, until == Until::Index(base.name.index));
         let (total, progress) = (objects.len() as u64, Progress::new("log objects replayed"));
+        let mut sha256 = None;
         for (done, object) in (1..).zip(objects) {
             let bytes = fs::read(spool.0.join(hex::encode(object.sha256)))
                 .with_context(|| format!("cannot read the copy of {}", object.path))?;
@@ -185,6 +225,7 @@ impl<'a> Source<'a> {
                 break;
             }
             signed_ms = object.header.complete_ms;
+            sha256 = Some(object.sha256);
             progress.show(done, total);
         }
         let index = state.applied()?.context("the saved snapshot is empty")?.index;
@@ -192,7 +233,16 @@ impl<'a> Source<'a> {
         let has_signed_time = signed_ms != 0 && !has_stopped;
         let complete_ms = if has_signed_time { signed_ms } else { now_ms(&state.latest())? };
         let is_reached = has_stopped || matches!(until, Until::Time(ms) if ms <= signed_ms);
-        Ok(Replayed { state, index, complete_ms, is_reached, findings, claimed_epoch })
+        Ok(Replayed {
+            state,
+            folder: base.folder,
+            sha256,
+            index,
+            complete_ms,
+            is_reached,
+            findings,
+            claimed_epoch,
+        })
     }
 
     /// Verifies the log that follows a snapshot, and copies its objects into `spool`.
