@@ -18,7 +18,6 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -28,6 +27,7 @@ use crate::coalesce::Coalesced;
 use crate::counted::{Counted, Counter};
 use crate::net::{Socket, network};
 use crate::read_ahead::ReadAhead;
+use crate::resolver::resolve;
 use crate::server::{ConnectInfo, EXPORTER_LABEL};
 
 /// A connection to a server.
@@ -140,7 +140,7 @@ async fn connect_tcp(
     limit: Duration,
 ) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
-    for address in lookup_host((host, port)).await? {
+    for address in resolve(host, port).await? {
         match timeout(limit, network().connect(address)).await {
             Ok(Ok(tcp)) => return Ok((tcp, address)),
             Ok(Err(error)) => last = error,

@@ -35,6 +35,7 @@ mod pinned;
 pub mod proxy;
 mod read_ahead;
 mod recovery_order;
+mod resolver;
 pub mod root_order;
 pub mod server;
 mod share_file;
