@@ -45,6 +45,7 @@ pub mod supplied;
 pub mod text;
 pub mod tls;
 mod toml_depth;
+mod toml_hints;
 pub mod verify;
 
 pub use acceptor::{Incoming, Lane, ServerTls, incoming, lanes};

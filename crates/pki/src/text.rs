@@ -3,7 +3,7 @@
 
 use serde::de::DeserializeOwned;
 
-use crate::toml_depth;
+use crate::{toml_depth, toml_hints};
 
 /// Why a text was not understood: where, and never what stands there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,23 +24,14 @@ pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     let at = |start: Option<usize>, message: &str| {
         let before = text.bytes().take(start.unwrap_or(0));
         let line = 1 + before.filter(|byte| *byte == b'\n').count();
-        TomlError { line, problem: plain(without_value(message)) }
+        TomlError { line, problem: plain(message) }
     };
     toml_depth::check(text)
         .map_err(|error| at(error.unexpected().map(|span| span.start()), error.description()))?;
-    toml::from_str(text).map_err(|error| at(error.span().map(|span| span.start), error.message()))
-}
-
-/// Takes the value that serde shows out of a message; what was expected in its place stays.
-fn without_value(message: &str) -> &str {
-    let shows_value = ["invalid type: ", "invalid value: ", "unknown variant "]
-        .iter()
-        .any(|s| message.starts_with(s));
-    match message.rfind("expected ") {
-        Some(expected) if shows_value => &message[expected..],
-        None if shows_value => "another value is expected",
-        _ => message,
-    }
+    toml::from_str(text).map_err(|error| {
+        let (start, problem) = toml_hints::explain(text, error);
+        at(start, &problem)
+    })
 }
 
 /// Tells whether a character can move a terminal's cursor, break a line or reorder the text around
@@ -94,7 +85,7 @@ mod tests {
             assert!(!error.to_string().contains("QQQQ"), "{error}");
         }
         let error = from_toml::<BTreeMap<String, u8>>("\nshares = 'QQQQ'").unwrap_err();
-        assert_eq!(error.to_string(), "line 2: expected u8");
+        assert_eq!(error.to_string(), "line 2: shares: expected an integer from 0 to 255");
         let good = from_toml::<BTreeMap<String, Seal>>("seal = 'Shamir'").unwrap();
         assert!(matches!(good["seal"], Seal::Shamir));
     }
