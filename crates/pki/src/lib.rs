@@ -26,6 +26,7 @@ pub mod handout;
 pub mod identity;
 pub mod input;
 pub mod json;
+pub mod json_members;
 pub mod key;
 pub mod net;
 mod node_list;

@@ -9,9 +9,8 @@ use std::process::Command;
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use serde_json::Value;
 use twinkeep_client::{Client, v1};
-use twinkeep_pki::input::without_bom;
+use twinkeep_pki::json_members;
 use twinkeep_sysmem::signal::inherit_ignored_sigpipe;
 
 use crate::ui::exit::{NotStarted, Usage};
@@ -88,11 +87,7 @@ impl Variable {
 
 /// Returns a string's text, or any other member as JSON.
 fn member(json: &[u8], name: &str) -> Option<Bytes> {
-    let mut object: Value = without_bom(str::from_utf8(json).ok()?).parse().ok()?;
-    Some(match object.get_mut(name)?.take() {
-        Value::String(text) => text.into(),
-        other => other.to_string().into(),
-    })
+    json_members::text(json_members::parse(json)?.get(name)?).map(Bytes::from)
 }
 
 impl Exec {
