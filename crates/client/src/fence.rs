@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use twinkeep_core::id::{ClusterId, Incarnation};
-use twinkeep_pki::{EndpointTrust, Fenced, Identity};
+use twinkeep_pki::{EndpointTrust, Fenced, Identity, input};
 
 /// First line of the file. The number is the format version.
 const TITLE: &str = "twinkeep-client-memory 1";
@@ -47,6 +47,8 @@ pub(crate) struct ClusterIncarnation {
 pub(crate) enum LoadError {
     #[error("it cannot be read")]
     Io(#[from] io::Error),
+    #[error("it is not a regular file")]
+    NotAFile,
     #[error("expected three lines: `{TITLE}`, `cluster clu-…`, `incarnation NUMBER`")]
     Text,
 }
@@ -121,8 +123,9 @@ impl EndpointTrust for IncarnationFence {
 
 fn read(file: &Path) -> Result<Option<ClusterIncarnation>, LoadError> {
     match fs::metadata(file) {
+        Ok(found) if !found.is_file() => Err(LoadError::NotAFile),
         Ok(found) if found.len() > FILE_BYTES_MAX => Err(LoadError::Text),
-        Ok(_) => parse(&fs::read_to_string(file)?).map(Some).ok_or(LoadError::Text),
+        Ok(_) => parse(&input::text(file)?).map(Some).ok_or(LoadError::Text),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.into()),
     }
