@@ -52,9 +52,10 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     let (vault_api, is_ready) =
         (Arc::new(vault::VaultApi::new(operations)), Arc::clone(&readiness.0));
     let ready = move || async move {
+        let stale = [(routing::STALE, if node.is_fresh() { "0" } else { "1" })];
         match (readiness.0.load(Ordering::Relaxed), node.records_https()) {
-            (true, true) => (StatusCode::OK, "ready\n"),
-            _ => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+            (true, true) => (StatusCode::OK, stale, "ready\n"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, stale, "not ready\n"),
         }
     };
     let mut router = Router::new();

@@ -27,6 +27,7 @@ use http::request::Parts;
 use prost::{DecodeError, Message as _};
 use twinkeep_api::{EncodedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
+use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::{
     EncryptMode, Failure, FrontEnd, Peer, Principal, RequestAudit, RequestContext,
 };
@@ -75,6 +76,7 @@ pub(crate) fn peer_as(principal: Principal, head: &Parts) -> Peer {
         principal,
         remote: connection.and_then(|peer| peer.remote),
         instance: connection.and_then(|peer| peer.instance),
+        spare: connection.and_then(|peer| peer.spare.clone()),
     }
 }
 
@@ -160,28 +162,31 @@ impl<'a> LocalClient<'a> {
 
     /// Calls the RPC of a request type.
     pub(crate) fn call<R: Rpc>(
-        mut self,
+        self,
         request: R,
     ) -> impl Future<Output = Outcome<R::Response>> + Send {
-        let (operations, report) = (self.operations, self.report.take());
+        let (operations, report) = (self.operations, self.report.clone());
         operations.call(self.into_context(), request).inspect(move |outcome| {
             if let Some(report) = report {
-                report.add(outcome.as_ref().map(|(_, response)| R::state_index(response)));
+                report.add(
+                    R::METHOD.is_write,
+                    outcome.as_ref().map(|(_, response)| R::state_index(response)),
+                );
             }
         })
     }
 
     /// Calls an RPC with an encoded request. Fails without a call if the request cannot be decoded.
     pub(crate) async fn call_encoded(
-        mut self,
+        self,
         rpc: &EncodedRpc,
         request: Bytes,
     ) -> Result<Outcome<Encoded>, DecodeError> {
-        let (operations, report) = (self.operations, self.report.take());
+        let (operations, report) = (self.operations, self.report.clone());
         let outcome = rpc.call(operations, self.into_context(), request)?.await;
         if let Some(report) = report {
             let index = |bytes: &[u8]| AnyResponse::decode(bytes).unwrap_or_default().state_index;
-            report.add(outcome.as_ref().map(|(_, response)| index(response)));
+            report.add(rpc.method.is_write, outcome.as_ref().map(|(_, response)| index(response)));
         }
         Ok(outcome)
     }
@@ -204,8 +209,16 @@ impl<'a> LocalClient<'a> {
         outcome
     }
 
+    fn time_left(&self) -> Option<Duration> {
+        self.report.as_ref()?.time_left()
+    }
+
     fn into_context(self) -> RequestContext {
-        RequestContext::new(self.peer, FrontEnd::Https, self.timeout, Duration::ZERO)
+        let timeout = match self.time_left() {
+            Some(left) => Some(left.min(self.timeout.unwrap_or(DEADLINE_DEFAULT))),
+            None => self.timeout,
+        };
+        RequestContext::new(self.peer, FrontEnd::Https, timeout, Duration::ZERO)
             .with_trace(self.traceparent)
             .with_details(self.details)
             .with_encrypt_mode(self.encrypt_mode)

@@ -11,10 +11,13 @@ use zeroize::Zeroizing;
 
 use super::{Encoded, LocalClient, Outcome};
 use crate::json::descriptor;
+use crate::routing::is_outcome_unknown;
 
 /// Half of the default timeout of Alibaba's SDKs.
 const RETRY_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
+/// A retry needs this much of the agent's time, because a write that times out has an unknown outcome.
+const TIME_LEFT_MIN: Duration = Duration::from_secs(1);
 
 /// Decides which failures of a call are retried.
 #[derive(Clone, Copy)]
@@ -41,7 +44,8 @@ fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -
 }
 
 impl LocalClient<'_> {
-    /// As [`Self::call_encoded`], with retries; returns the outcome of the last attempt.
+    /// As [`Self::call_encoded`], with retries. Returns the outcome of the last attempt, unless that
+    /// would hide that an earlier attempt may have been applied.
     pub(super) async fn call_with_retries(
         &self,
         rpc: &EncodedRpc,
@@ -56,11 +60,21 @@ impl LocalClient<'_> {
                 failure.reason,
                 R::NoLeader | R::OutcomeUnknown | R::ConcurrentChange | R::KeyVersionNotReady
             ) || (continues_action && failure.reason == R::RateLimited);
-            is_transient && (is_repeatable || failure.not_done) && started.elapsed() < RETRY_FOR
+            is_transient
+                && (is_repeatable || failure.not_done)
+                && started.elapsed() < RETRY_FOR
+                && self.time_left().is_none_or(|left| left > TIME_LEFT_MIN)
         };
+        let mut unknown = None;
         loop {
             match self.clone().call_encoded(rpc, request.clone()).await? {
-                Err(failure) if may_retry(&failure) => tokio::time::sleep(PAUSE).await,
+                Err(failure) if may_retry(&failure) => {
+                    if rpc.method.is_write && is_outcome_unknown(&failure) {
+                        unknown = Some(failure);
+                    }
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(failure) if failure.not_done => return Ok(Err(unknown.unwrap_or(failure))),
                 outcome => return Ok(outcome),
             }
         }
