@@ -17,20 +17,24 @@ pub(crate) struct AtomicFile {
 
 impl AtomicFile {
     pub(crate) fn create(target: &Path, mode: u32) -> anyhow::Result<Self> {
-        let create = || {
-            if target.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-                return Err(io::Error::other("it is not a regular file; use another path"));
-            }
+        let create = || -> io::Result<Self> {
+            Self::check(target)?;
             // With a fixed name, the next write removes a secret that a crash left behind.
-            let mut name = OsString::from(".");
-            name.push(target.file_name().unwrap_or_default());
-            name.push(".twinkeep-new");
-            let replacement = Replacement::create(target, &target.with_file_name(name), mode)?;
+            let replacement =
+                Replacement::create(target, &hidden_sibling(target, ".twinkeep-new"), mode)?;
             // Overrides the umask.
             replacement.file().set_permissions(Permissions::from_mode(mode))?;
             Ok(Self { replacement, target: target.to_owned() })
         };
         create().with_context(|| format!("cannot write {}", target.display()))
+    }
+
+    /// Fails if the path exists and must not be replaced.
+    pub(crate) fn check(target: &Path) -> io::Result<()> {
+        match target.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+            true => Err(io::Error::other("it is not a regular file; use another path")),
+            false => Ok(()),
+        }
     }
 
     /// Writes on another thread, so that a slow disk delays no forwarded call.
@@ -43,4 +47,12 @@ impl AtomicFile {
             .await?
             .context(failure)
     }
+}
+
+/// Returns `DIR/.NAME` and a suffix, for `DIR/NAME`.
+pub(crate) fn hidden_sibling(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = OsString::from(".");
+    name.push(path.file_name().unwrap_or_default());
+    name.push(suffix);
+    path.with_file_name(name)
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
-use twinkeep_client::Client;
+use twinkeep_client::{BuildError, Builder, Client};
 use twinkeep_pki::input;
 use twinkeep_pki::text::from_toml;
 
@@ -28,7 +28,7 @@ pub struct Config {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Cluster {
     endpoints: Vec<Endpoint>,
-    zone: Option<String>,
+    pub(crate) zone: Option<String>,
     pub(crate) root: PathBuf,
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) private_key: Option<PathBuf>,
@@ -98,8 +98,16 @@ impl Cluster {
     }
 
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
-        let mut builder =
-            Client::builder().root_file(&self.root).follow_topology(self.has_credential());
+        self.build(Client::builder().follow_topology(self.has_credential()))
+    }
+
+    /// Returns a client that opens no connection of its own accord.
+    pub(crate) fn offline_client(&self) -> anyhow::Result<Client> {
+        self.build(Client::builder().follow_topology(false).health_probes(false))
+    }
+
+    fn build(&self, builder: Builder) -> anyhow::Result<Client> {
+        let mut builder = builder.root_file(&self.root);
         for Endpoint { zone, address } in &self.endpoints {
             builder = match zone {
                 Some(zone) => builder.endpoint_in(zone, address),
@@ -118,7 +126,16 @@ impl Cluster {
         if let Some(path) = &self.memory_file {
             builder = builder.memory_file(path);
         }
-        builder.build().context("cannot use the [cluster] section")
+        builder.build().map_err(|error| {
+            let key = match &error {
+                BuildError::NoEndpoint | BuildError::Endpoint(_) => "endpoints",
+                BuildError::Identity(_) => "certificate",
+                BuildError::Memory { .. } => "memory-file",
+                BuildError::Read { path, .. } if *path != self.root => "token-file",
+                _ => "root",
+            };
+            anyhow::Error::new(error).context(format!("cannot use cluster.{key}"))
+        })
     }
 
     fn resolve(&mut self, dir: &Path) {

@@ -14,6 +14,7 @@ mod proxy;
 mod renewal;
 mod secrets;
 mod socket;
+mod zone;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +53,10 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     let mut tasks: JoinSet<_> =
         modules.iter().map(|module| Arc::clone(module).run(stop.clone())).collect();
+    if let Some(zone) = &config.cluster.zone {
+        let warning = zone::warn_if_unknown(zone.clone(), client.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(warning));
+    }
     tracing::info!("the agent is running");
     loop {
         tokio::select! {
@@ -64,6 +69,26 @@ pub async fn run(config: &Config) -> anyhow::Result<()> {
     }
     stop.cancel();
     timeout(STOP_TIMEOUT, tasks.join_all()).await.unwrap_or_default().into_iter().collect()
+}
+
+/// Checks the files that a configuration names. Writes nothing and uses no network, so it is safe
+/// beside a running agent.
+///
+/// # Errors
+/// The first problem.
+///
+/// # Panics
+/// Outside a Tokio runtime.
+pub fn check(config: &Config) -> anyhow::Result<()> {
+    twinkeep_sysmem::process::harden()?;
+    let (cluster, client) = (&config.cluster, config.cluster.offline_client()?);
+    config.proxy.iter().try_for_each(|proxy| Proxy::check(proxy, &cluster.root, &client))?;
+    config.kubernetes.iter().try_for_each(Plugin::check)?;
+    config.secrets.iter().try_for_each(SecretFiles::check)?;
+    if let (Some(certificate), Some(key)) = (&cluster.certificate, &cluster.private_key) {
+        Renewal::new(&config.renewal, certificate, key, &client)?;
+    }
+    cluster.zone.iter().try_for_each(|zone| zone::check(zone, &client))
 }
 
 fn modules(config: &Config, client: &Client) -> anyhow::Result<Vec<Arc<dyn Module>>> {

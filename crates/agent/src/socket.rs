@@ -25,6 +25,11 @@ impl UnixSocket {
         Ok(Self { listener, path: path.to_owned() })
     }
 
+    /// Checks a path without disturbing an agent that listens there.
+    pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
+        address(path).map(drop)
+    }
+
     pub(crate) async fn accept(&self) -> io::Result<UnixStream> {
         Ok(self.listener.accept().await?.0)
     }
@@ -37,10 +42,16 @@ impl Drop for UnixSocket {
     }
 }
 
-fn listen(path: &Path, mode: u32) -> anyhow::Result<UnixListener> {
-    let address = SockAddr::unix(path).context("a socket's path can have at most 107 bytes")?;
+fn address(path: &Path) -> anyhow::Result<SockAddr> {
     if let Ok(found) = fs::symlink_metadata(path) {
         ensure!(found.file_type().is_socket(), "the file is not a socket; choose another path");
+    }
+    SockAddr::unix(path).context("a socket's path can have at most 107 bytes")
+}
+
+fn listen(path: &Path, mode: u32) -> anyhow::Result<UnixListener> {
+    let address = address(path)?;
+    if path.exists() {
         match std::os::unix::net::UnixStream::connect(path) {
             Ok(_) => bail!("another process listens there; stop it, or choose another path"),
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {

@@ -14,8 +14,7 @@ import harness
 from harness import HTTP, LISTENERS, MONITORING, agent, eventually, metric, request, shell
 
 assert "TWINKEEP_TEST_ISOLATED" in os.environ, "this script changes the firewall; run it through its test"
-GRPC_PORT, PEER_PORT, HTTPS_PORT = sys.argv[1:]
-IS_FULL_TIER = os.environ.get("TWINKEEP_TEST_TIER") == "full"
+SUITE, GRPC_PORT, PEER_PORT, HTTPS_PORT = sys.argv[1:]
 A1, B1 = "127.0.1.1", "127.0.2.1"
 CLUSTER = f"""
 endpoints = [{{ zone = "a", address = "{A1}:{GRPC_PORT}" }}, {{ zone = "b", address = "{B1}:{GRPC_PORT}" }}]
@@ -157,10 +156,73 @@ def lagging_node_serves_nothing_older_than_a_write():
             assert version("lag", B1) == 1
 
 
-def vault_write_that_a_node_cannot_commit_is_not_retryable():
-    with agent(CLUSTER + 'zone = "a"', PROXY), dropping(f"tcp dport {PEER_PORT}"):
-        status, body = write("lag")
-        assert status == 424 and "may have been applied" in body["errors"][0], (status, body)
+def until_stale(node):
+    eventually(lambda: int(call("Encrypt", ENCRYPT, node=node)[1].get("stateAgeMs", 0)))
+
+
+def create_key_with_boto3():
+    """Makes one attempt, without the SDK's retries."""
+    script = "import boto3; boto3.client('kms').create_key()"
+    env = {
+        "HOME": os.getcwd(),
+        "AWS_ACCESS_KEY_ID": APPLICATION["ACCESS_KEY_ID"],
+        "AWS_SECRET_ACCESS_KEY": APPLICATION["ACCESS_KEY_SECRET"],
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "AWS_ENDPOINT_URL": f"http://{HTTP}",
+        "AWS_MAX_ATTEMPTS": "1",
+    }
+    with harness.process(harness.TOOLS / "aws/bin/python", "-c", script, env=env) as child:
+        assert child.wait() == 0
+
+
+def write_leaves_a_zone_that_has_no_leader():
+    # A leader would keep replicating over its outgoing connections.
+    eventually(lambda: shell("twinkeep --as admin zone drain b"))
+    eventually(lambda: json.loads(shell("twinkeep cluster status --output json"))["leader_node_id"] == 1)
+    with dropping(f"ip daddr {B1} tcp dport {PEER_PORT}"):
+        eventually(lambda: write("left", node=A1)[0] == 200)
+        until_stale(B1)
+        with agent(CLUSTER + 'zone = "b"', PROXY):
+            create_key_with_boto3()
+
+
+def vault_write_without_a_quorum_is_retryable():
+    with agent(CLUSTER + 'zone = "a"', PROXY):
+        with dropping(f"tcp dport {PEER_PORT}"):
+            until_stale(A1)
+            until_stale(B1)
+            for status, body in [write("refused"), call("transit/keys/refused", {})]:
+                assert status == 503 and "may have been applied" not in str(body), (status, body)
+            assert metric('twinkeep_agent_requests_total{api="vault",outcome="unknown"}') == 0
+        eventually(lambda: write("healed")[0] == 200)
+        assert call("secret/data/refused")[0] == call("transit/keys/refused")[0] == 404
+
+
+def silent_name_server_fails_no_call():
+    cluster, dnsmasq = CLUSTER, ["dnsmasq", "--no-daemon", "--conf-file=", "--no-resolv", "--local=/test/"]
+    for node, address in [("a1", A1), ("b1", B1)]:
+        shell(f"""sed -i 's/^dns-names = .*/dns-names = ["{node}.test"]/' {node}/twinkeepd.toml""")
+        shell(f"twinkeep dev kill-node {node}; twinkeep dev start-node {node}")
+        cluster = cluster.replace(address, f"{node}.test")
+        dnsmasq.append(f"--host-record={node}.test,{address}")
+    shell("echo 'nameserver 127.0.0.1' >resolv.conf; mount --bind resolv.conf /etc/resolv.conf")
+
+    def call_for(seconds):
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            for status, body in [call("Encrypt", ENCRYPT), call("secret/data/db")]:
+                assert status == 200, body
+            time.sleep(0.2)
+        assert write("dns")[0] == request(f"http://{MONITORING}", "/readyz")[0] == 200
+
+    with harness.process(*dnsmasq), agent(cluster + 'zone = "a"', PROXY):
+        eventually(lambda: write("dns")[0] == 200)
+        eventually(lambda: shell(f"ss -Htn state established dst {B1}:{GRPC_PORT}"))
+        with dropping("meta l4proto { tcp, udp } th dport 53", "dns"):
+            call_for(240)
+            with dropping(f"ip daddr {A1} tcp dport {{ {GRPC_PORT}, {HTTPS_PORT} }}"):
+                call_for(60)
 
 
 def monitoring_refuses_web_pages():
@@ -189,8 +251,7 @@ def outage_is_reported_in_each_apis_format():
     assert "an attempt failed" in log and APPLICATION["TOKEN"] not in log and "c2VjcmV0" not in log
 
 
-eventually(lambda: version("db", A1) and version("db", B1))
-for check in [
+QUICK = [
     signatures_and_tokens_of_every_sdk_pass_through,
     forwarded_call_never_gets_the_agents_access,
     web_pages_and_large_requests_are_refused,
@@ -202,9 +263,15 @@ for check in [
     write_whose_response_is_lost_is_not_repeated,
     silent_node_loses_no_call_and_no_later_write,
     lagging_node_serves_nothing_older_than_a_write,
-    *([vault_write_that_a_node_cannot_commit_is_not_retryable] if IS_FULL_TIER else []),
     monitoring_refuses_web_pages,
     outage_is_reported_in_each_apis_format,
-]:
+]
+SUITES = {
+    "quick": QUICK,
+    "leaderless": [vault_write_without_a_quorum_is_retryable, write_leaves_a_zone_that_has_no_leader],
+    "dns": [silent_name_server_fails_no_call],
+}
+eventually(lambda: version("db", A1) and version("db", B1))
+for check in SUITES[SUITE]:
     check()
     print("ok:", check.__name__, flush=True)

@@ -30,8 +30,10 @@ def apiserver(options=""):
         yield
 
 
-def kube(path, body=None):
+def kube(path, body=None, method="POST"):
     curl = "curl -sS --fail-with-body --cacert api.crt -H 'Authorization: Bearer test'"
     if body is None:
         return run(curl, URL + path)
-    return run(curl, f"{URL}{path}?fieldValidation=Strict", "--json", json.dumps(body))
+    return run(
+        curl, f"{URL}{path}?fieldValidation=Strict", "-X", method, "--json", json.dumps(body)
+    )

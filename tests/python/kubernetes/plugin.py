@@ -71,7 +71,7 @@ def check_bad_requests_and_a_disabled_key_are_refused():
         assert process.wait(30) == 0
 
 
-def check_replaced_key_decrypts_and_returns_only_after_a_rotation():
+def check_replaced_key_decrypts_and_returns_with_a_new_id():
     first, second = granted_key(), granted_key()
     use(first)
     with agent():
@@ -82,9 +82,27 @@ def check_replaced_key_decrypts_and_returns_only_after_a_rotation():
         assert call("Decrypt", ciphertext=old.ciphertext, key_id=old.key_id).plaintext == b"seed"
     use(first)
     with agent():
-        assert f"twinkeep key rotate {first}" in failure("Status")
+        assert call("Status").key_id == f"{first}/1/1"
+        new = call("Encrypt", plaintext=b"seed")
+    with agent():
+        assert key_id() == new.key_id == f"{first}/1/1"
         run(f"twinkeep key rotate {first}")
-        assert key_id() == f"{first}/2"
+        eventually(lambda: key_id() == f"{first}/2")
+        for each in [old, new]:
+            assert call("Decrypt", ciphertext=each.ciphertext, key_id=each.key_id).plaintext == b"seed"
+
+
+def check_unwritable_state_file_fails_no_call():
+    key, file = granted_key(), Path("kms.json")
+    use(key)
+    with agent():
+        assert key_id() == f"{key}/1"
+        file.unlink()
+        file.mkdir()
+        run(f"twinkeep key rotate {key}")
+        eventually(lambda: call("Status").key_id == f"{key}/2", 30)
+        file.rmdir()
+        assert key_id() == f"{key}/2" and f'"{key}":2' in file.read_text()
 
 
 def slow_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
@@ -102,8 +120,8 @@ def slow_key_id_does_not_go_back_at_a_lagging_node_after_a_restart():
                 assert new.key_id == call("Status").key_id == f"{key}/2"
         with blocked("a", "client"):
             with agent():
-                assert "Kubernetes has seen 2" in failure("Status")
-            # Shows that the node lags, and that only the file prevented the older id.
+                assert call("Status").key_id.startswith(f"{key}/1/")
+            # Only the file prevented the older id.
             Path("kms.json").unlink()
             with agent():
                 assert key_id() == f"{key}/1"

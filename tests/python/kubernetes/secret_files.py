@@ -50,7 +50,7 @@ def check_files_follow_the_secret_with_one_signal_per_change():
             eventually(lambda: "cannot signal" in log())
             assert reader.read() == "{}"
         Path("billing.pid").write_text(str(os.getpid()))
-        eventually(lambda: len(seen) == 2)
+        eventually(lambda: len(seen) == 2 and metric("secret_unsignaled_files") == 0)
     assert "hunter2" not in log()
 
     os.utime(files[0], (0, 0))
@@ -61,6 +61,30 @@ def check_files_follow_the_secret_with_one_signal_per_change():
         eventually(lambda: metric("secret_failures_total"))
     assert seen == [[account(name), f'hunter2"{name}'] for name in "ab"], seen
     assert sorted(Path("out").iterdir()) == files and files[0].read_text() == account("b")
+
+
+def check_unsent_signal_survives_a_restart():
+    seen = []
+    signal.signal(signal.SIGUSR1, lambda *_: seen.append(Path("late").read_text()))
+    Path("late.pid").write_text("")
+    run("twinkeep secret create db/late", stdin="new")
+    configure("billing", entry("db/late", "late", 'notify = { pid-file = "late.pid", signal = "USR1" }'))
+    with agent():
+        eventually(lambda: "cannot signal" in log())
+    with agent():
+        eventually(lambda: "cannot signal" in log(), 30)
+        assert metric("secret_unsignaled_files") == 1 and Path(".late.unsignaled").exists()
+        Path("late.pid").write_text(str(os.getpid()))
+        eventually(lambda: seen and not Path(".late.unsignaled").exists())
+    assert seen == ["new"]
+
+
+def check_large_number_keeps_its_digits():
+    run("twinkeep secret create db/number", stdin='{"pin": 12345678901234567890123}')
+    assert run("twinkeep secret exec --env PIN=db/number#pin -- printenv PIN") == "12345678901234567890123\n"
+    configure("billing", entry("db/number", "pin", 'field = "pin"'))
+    with agent():
+        assert eventually(Path("pin").read_text) == "12345678901234567890123"
 
 
 def check_bad_settings_name_their_key():

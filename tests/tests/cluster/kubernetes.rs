@@ -44,7 +44,7 @@ fn run(module: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_keeps_files_certificate_and_key_id_current() -> anyhow::Result<()> {
-    run_with_cluster("secret_files plugin", &[PYTHON]).await
+    run_with_cluster("secret_files plugin settings", &[PYTHON]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,6 +55,12 @@ async fn slow_files_and_key_id_do_not_go_back_at_a_lagging_node() -> anyhow::Res
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_apiserver_reads_secrets_after_rotation_restart_and_zone_loss() -> anyhow::Result<()> {
     run_with_cluster("encryption", &[PYTHON, APISERVER]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_apiserver_reads_secrets_after_an_undone_key_change_and_a_restore()
+-> anyhow::Result<()> {
+    run_with_cluster("encryption.undo", &[PYTHON, APISERVER]).await
 }
 
 #[test]

@@ -23,6 +23,7 @@ use tonic::transport::Server;
 use twinkeep_client::Client;
 use twinkeep_core::id::KeyId;
 
+use self::history::History;
 use self::service::Service;
 use self::v2::key_management_service_server::KeyManagementServiceServer;
 use crate::metrics::Exposition;
@@ -52,8 +53,7 @@ impl Config {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         ensure!(
             self.key.parse::<KeyId>().is_ok(),
-            "kubernetes.key: give the key's id (key-…), which `twinkeep key describe` prints; an \
-             alias could move back to an earlier key, which Kubernetes does not allow"
+            "kubernetes.key: give the key's id (key-…), which `twinkeep key describe` prints"
         );
         Ok(())
     }
@@ -69,6 +69,12 @@ impl Plugin {
         // Bound first, so that a second agent stops before it touches the state file.
         let socket = UnixSocket::bind(&config.socket, 0o600).context("kubernetes.socket")?;
         Ok(Self { socket, service: Arc::new(Service::new(config, client)?) })
+    }
+
+    /// Checks the paths without writing to them.
+    pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
+        UnixSocket::check(&config.socket).context("kubernetes.socket")?;
+        History::read(&config.state_file).map(drop).context("kubernetes.state-file")
     }
 
     /// Lets an operator verify the setup before an API server depends on it.

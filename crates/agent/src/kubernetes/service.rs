@@ -1,6 +1,6 @@
 //! The three calls of KMS v2.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status};
 use twinkeep_client::{Client, Error, v1};
 use twinkeep_envelope::ciphertext::Header;
 
-use super::history::History;
+use super::history::{History, is_id_of};
 use super::v2::key_management_service_server::KeyManagementService;
 use super::{Config, v2};
 
@@ -23,11 +23,27 @@ pub(super) struct Service {
     client: Client,
     key: String,
     state_file: PathBuf,
-    history: Arc<Mutex<History>>,
+    state: Arc<Mutex<State>>,
     /// Whether the last check passed.
     pub(super) is_working: AtomicBool,
     pub(super) successes: AtomicU64,
     pub(super) failures: AtomicU64,
+}
+
+struct State {
+    history: History,
+    is_saved: bool,
+}
+
+impl State {
+    /// A full disk must not stop Kubernetes, so a failure is left for the next call to retry.
+    async fn save(&mut self, path: &Path) {
+        let saved = self.history.save(path).await;
+        self.is_saved = saved.is_ok();
+        if let Err(error) = saved {
+            tracing::warn!(error = format!("{error:#}"), "cannot save kubernetes.state-file");
+        }
+    }
 }
 
 impl Service {
@@ -37,7 +53,7 @@ impl Service {
             client: client.any_state(),
             key: config.key.clone(),
             state_file: config.state_file.clone(),
-            history: Arc::new(Mutex::new(history)),
+            state: Arc::new(Mutex::new(State { history, is_saved: true })),
             is_working: AtomicBool::new(false),
             successes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
@@ -70,28 +86,43 @@ impl Service {
             encryption_context: encryption_context(),
             ..Default::default()
         };
-        let refusal = match self.report(self.client.encrypt(request.clone()).await?).await {
-            Ok(response) => return Ok(response),
-            Err(refusal) => refusal,
+        let mut response = self.client.encrypt(request.clone()).await?;
+        let (expected, min_state_index) = {
+            let history = &self.state.lock().await.history;
+            (history.expected_version(&self.key), history.state_index)
         };
-        // The node may lag. With the index, the client finds one that does not.
-        let min_state_index = self.history.lock().await.state_index;
-        let retried = self.client.encrypt(v1::EncryptRequest { min_state_index, ..request }).await;
-        self.report(retried.with_context(|| format!("{refusal:#}"))?).await
+        if version_of(&response.ciphertext).is_some_and(|(_, version)| version < expected) {
+            // The node may lag, and the index finds one that does not. Otherwise the older version
+            // must do: an API server that starts decrypts nothing until Encrypt succeeds.
+            let request = v1::EncryptRequest { min_state_index, ..request };
+            response = self.client.encrypt(request).await.unwrap_or(response);
+        }
+        self.report(response).await
     }
 
-    /// Refuses an outdated version, and stores a new one before Kubernetes can see it.
+    /// Adds the `key_id`, and stores a new one before Kubernetes can see it.
     async fn report(&self, response: v1::EncryptResponse) -> anyhow::Result<v2::EncryptResponse> {
         let v1::EncryptResponse { ciphertext, state_index, .. } = response;
-        let (key_id, version) =
-            key_id_of(&ciphertext).context("kubernetes.key: use a key of spec AES_256")?;
-        let mut history = Arc::clone(&self.history).lock_owned().await;
-        let next = history.after(&self.key, version, state_index)?;
-        if next != *history {
+        let (key, version) =
+            version_of(&ciphertext).context("kubernetes.key: use a key of spec AES_256")?;
+        let mut state = Arc::clone(&self.state).lock_owned().await;
+        if version < state.history.expected_version(&key) {
+            tracing::warn!(
+                key,
+                version,
+                "using an older key version; after a restore, rewrite all Secrets before an API \
+                 server restarts"
+            );
+        }
+        let is_new = state.history.advance(&key, version, state_index);
+        let key_id = state.history.key_id();
+        if is_new {
+            tracing::info!(key_id, "reporting a new key_id to Kubernetes");
+        }
+        if is_new || !state.is_saved {
             // The task keeps the lock until the file is written, even if the caller gives up.
             let path = self.state_file.clone();
-            tokio::spawn(async move { next.save(&path).await.map(|()| *history = next) }).await??;
-            tracing::info!(key_id, "reporting a new key_id to Kubernetes");
+            tokio::spawn(async move { state.save(&path).await }).await?;
         }
         Ok(v2::EncryptResponse { ciphertext, key_id })
     }
@@ -99,7 +130,7 @@ impl Service {
     /// Accepts any key that the agent may use, so that objects stay readable after a change of key.
     async fn unwrap(&self, request: v2::DecryptRequest) -> anyhow::Result<v2::DecryptResponse> {
         let v2::DecryptRequest { ciphertext, key_id } = request;
-        if key_id_of(&ciphertext).is_none_or(|(own, _)| own != key_id) {
+        if version_of(&ciphertext).is_none_or(|(key, version)| !is_id_of(&key_id, &key, version)) {
             let problem = "key_id: send the key_id and ciphertext of one Encrypt response";
             return Err(Error::Invalid(problem.to_owned()).into());
         }
@@ -154,9 +185,9 @@ fn encryption_context() -> Vec<v1::ContextPair> {
     vec![v1::ContextPair { key: "purpose".to_owned(), value: "kubernetes-kms-v2".to_owned() }]
 }
 
-/// Returns `KEY/VERSION` and the version from a ciphertext's header, which decryption authenticates.
-fn key_id_of(ciphertext: &[u8]) -> Option<(String, u32)> {
+/// Returns the key and version from a ciphertext's header, which decryption authenticates.
+fn version_of(ciphertext: &[u8]) -> Option<(String, u32)> {
     let header = Header::parse(ciphertext).ok()?;
     let version = header.version().ok()?.get();
-    Some((format!("{}/{version}", header.key()), version))
+    Some((header.key().to_string(), version))
 }

@@ -20,21 +20,19 @@ use twinkeep_proto::metadata::{NOT_DONE, PUSHBACK_MS};
 
 use super::classify::{Api, Class};
 use super::error::Error;
+use super::timing::{DEADLINE, RETRY_FOR, Timing, WITHOUT_LEADER};
 use super::upstream::{Connection, Target, Upstream, never_sent};
 
 // The gateway's `routing` module describes these headers.
 pub(super) const MIN_STATE_INDEX: HeaderName =
     HeaderName::from_static("x-twinkeep-min-state-index");
 pub(super) const READ_ONLY: HeaderName = HeaderName::from_static("x-twinkeep-read-only");
+pub(super) const TIME_LEFT_MS: HeaderName = HeaderName::from_static("x-twinkeep-time-left-ms");
 pub(super) const STATE_INDEX: HeaderName = HeaderName::from_static("x-twinkeep-state-index");
 pub(super) const STALE: HeaderName = HeaderName::from_static("x-twinkeep-stale");
 pub(super) const CODE: HeaderName = HeaderName::from_static("x-twinkeep-code");
 pub(super) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("x-twinkeep-retry-after-ms");
 
-/// No attempt starts later, so that Alibaba's SDKs get the error within their timeout of 10 s.
-const RETRY_FOR: Duration = Duration::from_secs(5);
-/// The nodes' longest deadline. Pings end an attempt on a silent node long before.
-const DEADLINE: Duration = Duration::from_secs(60);
 const READY_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Forwarder {
@@ -52,6 +50,7 @@ struct Call {
     class: Class,
     request: Request<Bytes>,
     started: Instant,
+    timing: Timing,
     /// Held by each attempt of an expensive request, so that a hedge waits for a failure.
     exclusive: tokio::sync::Mutex<()>,
     /// The nodes that have seen the request's nonce, and would refuse it now.
@@ -63,7 +62,7 @@ struct Call {
 
 impl Forwarder {
     pub(super) fn new(client: Client, upstream: Upstream) -> Self {
-        Self { client: client.with_deadline(DEADLINE), upstream, state_index: AtomicU64::new(0) }
+        Self { client, upstream, state_index: AtomicU64::new(0) }
     }
 
     pub(super) fn has_node(&self) -> bool {
@@ -102,12 +101,14 @@ impl Forwarder {
         instance: &Option<Arc<str>>,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, Error> {
+        let timing = Timing::of(api, request.headers());
         let call = Arc::new(Call {
             forwarder: Arc::clone(self),
             api,
             class,
             request,
             started: Instant::now(),
+            timing,
             exclusive: Default::default(),
             nonce_used_at: Mutex::default(),
             failed_response: Mutex::default(),
@@ -120,7 +121,8 @@ impl Forwarder {
             Class::Write => Safety::Once,
         };
         let send = |node: &str| Arc::clone(&call).attempt((node.into(), instance.clone())).boxed();
-        let mut response = match self.client.route(safety, send).await {
+        let client = self.client.with_deadline(timing.deadline(class));
+        let mut response = match client.route(safety, send).await {
             Ok(response) => response,
             Err(error) if error.outcome() == Outcome::Unknown => return Err(error.into()),
             Err(error) => call.failed_response.lock().take().ok_or(error)?,
@@ -128,7 +130,8 @@ impl Forwarder {
         let index = number(response.headers(), STATE_INDEX).unwrap_or(0);
         self.state_index.fetch_max(index, Ordering::Relaxed);
         // The node may have replicated the write before it lost its leader.
-        let may_be_applied = matches!(response.status().as_u16(), 500 | 503);
+        let may_be_applied = matches!(response.status().as_u16(), 500 | 503)
+            && !response.headers().contains_key(NOT_DONE);
         if api == Api::Vault && class == Class::Write && may_be_applied {
             return Err(Error::outcome_unknown(String::from_utf8_lossy(response.body()).trim()));
         }
@@ -139,7 +142,7 @@ impl Forwarder {
 
 impl Call {
     async fn attempt(self: Arc<Self>, target: Target) -> Result<Routed<Response<Bytes>>, Status> {
-        if self.started.elapsed() > RETRY_FOR || self.nonce_used_at.lock().contains(&target.0) {
+        if self.is_too_late() || self.nonce_used_at.lock().contains(&target.0) {
             // This code ends a write, uses up a read's attempts, and does not eject the node.
             return Err(Status::aborted(self.last_error.lock().clone()));
         }
@@ -157,30 +160,64 @@ impl Call {
         Ok(Routed { response, is_stale })
     }
 
+    fn is_too_late(&self) -> bool {
+        let elapsed = self.started.elapsed();
+        elapsed > RETRY_FOR
+            || (self.class == Class::Write
+                && elapsed > self.timing.write_limit
+                && !self.last_error.lock().is_empty())
+    }
+
     async fn send(&self, target: &Target) -> Result<Response<Bytes>, Status> {
         let mut connection = self.forwarder.upstream.connect(target).await?;
-        if self.class == Class::Write {
-            check_ready(&mut connection).await?;
+        let lacks_leader = self.class == Class::Write && !check_ready(&mut connection).await?;
+        if lacks_leader && self.started.elapsed() < self.timing.leader_wait {
+            return Err(not_done("the node has lost contact with the leader"));
         }
         if self.api == Api::AlibabaOpen {
             self.nonce_used_at.lock().push(target.0.clone());
         }
-        let response = connection.send(self.request.clone()).await?;
+        let response = match self.class {
+            Class::Write => self.write(connection, lacks_leader).await?,
+            _ => connection.send(self.request.clone()).await?,
+        };
         if response.status() == StatusCode::PRECONDITION_FAILED {
             return Err(not_done("the node's state is older than what this agent has seen"));
         }
-        let Some(status) = retryable(self.class, &response) else { return Ok(response) };
+        // A node without a leader was the last resort.
+        let Some(status) = retryable(self.class, &response).filter(|_| !lacks_leader) else {
+            return Ok(response);
+        };
         *self.failed_response.lock() = Some(response);
         Err(status)
+    }
+
+    async fn write(
+        &self,
+        mut connection: Connection,
+        lacks_leader: bool,
+    ) -> Result<Response<Bytes>, Status> {
+        let left = self.timing.write_limit.saturating_sub(self.started.elapsed());
+        let left = if lacks_leader { left.min(WITHOUT_LEADER) } else { left };
+        let mut request = self.request.clone();
+        request.headers_mut().insert(TIME_LEFT_MS, (left.as_millis() as u64).into());
+        // The request outlasts the agent's deadline: cancelling it could leave an action half done.
+        match tokio::spawn(timeout(DEADLINE, async move { connection.send(request).await })).await {
+            Ok(Ok(result)) => result,
+            _ => Err(Status::deadline_exceeded("the node did not respond")),
+        }
     }
 }
 
 /// Spends a round trip to keep a write away from a silent or sealed node, where it would be lost.
-async fn check_ready(connection: &mut Connection) -> Result<(), Status> {
+/// Returns whether the node is in contact with a leader.
+async fn check_ready(connection: &mut Connection) -> Result<bool, Status> {
     let mut request = Request::new(Bytes::new());
     *request.uri_mut() = Uri::from_static("https://localhost/readyz");
     match timeout(READY_TIMEOUT, connection.send(request)).await {
-        Ok(Ok(response)) if response.status().is_success() => Ok(()),
+        Ok(Ok(response)) if response.status().is_success() => {
+            Ok(number(response.headers(), STALE) != Some(1))
+        }
         Ok(Ok(_)) => Err(not_done("the node is sealed or not ready")),
         Ok(Err(_)) => Err(never_sent("the connection to the node has closed")),
         // The node is not ejected, because all streams of the connection may just be busy.

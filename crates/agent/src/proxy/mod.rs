@@ -5,6 +5,7 @@
 //! | [`guard`]    | which requests are accepted, and reading their bodies       |
 //! | [`classify`] | a request's API, and whether it may be sent more than once  |
 //! | [`forward`]  | the attempts of a request, which the Rust client schedules  |
+//! | [`timing`]   | how long a request may take                                 |
 //! | [`upstream`] | HTTP/2 connections to the nodes, without any credential     |
 //! | [`error`]    | the agent's own errors, in each API's format                |
 
@@ -15,6 +16,7 @@ mod forward;
 mod guard;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod upstream;
 
 use std::path::Path;
@@ -66,11 +68,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) fn new(config: &Config, root: &Path, client: &Client) -> anyhow::Result<Self> {
         let upstream = Upstream::new(config, root, client)?;
-        let files = config.tls_certificate.clone().zip(config.tls_key.clone());
-        let certificate = files
-            .map(|(chain, key)| SuppliedCertificate::from_files(chain, key).map(Arc::new))
-            .transpose()
-            .context("proxy.tls-certificate and proxy.tls-key cannot be used")?;
+        let certificate = certificate(config)?;
         let mut listeners = Vec::new();
         if let Some(address) = config.listen {
             listeners.push(Listener::tcp("proxy.listen", address, None)?);
@@ -90,6 +88,13 @@ impl Proxy {
             requests: Default::default(),
             last_warning: Mutex::default(),
         })
+    }
+
+    /// Reads the files that [`Self::new`] needs, but does not listen.
+    pub(crate) fn check(config: &Config, root: &Path, client: &Client) -> anyhow::Result<()> {
+        Upstream::new(config, root, client)?;
+        certificate(config)?;
+        config.socket.as_deref().map_or(Ok(()), UnixSocket::check).context("proxy.socket")
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>, is_tcp: bool) -> Response<Bytes> {
@@ -161,6 +166,14 @@ impl Module for Proxy {
             tracing::error!(%error, "the old proxy.tls-certificate stays in use");
         }
     }
+}
+
+fn certificate(config: &Config) -> anyhow::Result<Option<Arc<SuppliedCertificate>>> {
+    let files = config.tls_certificate.clone().zip(config.tls_key.clone());
+    files
+        .map(|(chain, key)| SuppliedCertificate::from_files(chain, key).map(Arc::new))
+        .transpose()
+        .context("proxy.tls-certificate and proxy.tls-key cannot be used")
 }
 
 fn tls(certificate: Arc<SuppliedCertificate>) -> Result<TlsAcceptor, rustls::Error> {

@@ -21,6 +21,7 @@ fn headers_and_limits_are_the_gateways() {
     assert_eq!(forward::MIN_STATE_INDEX, routing::MIN_STATE_INDEX);
     assert_eq!(forward::READ_ONLY, routing::READ_ONLY);
     assert_eq!(forward::STATE_INDEX, routing::STATE_INDEX);
+    assert_eq!(forward::TIME_LEFT_MS, routing::TIME_LEFT_MS);
     assert_eq!(forward::STALE, routing::STALE);
     assert_eq!(forward::CODE, routing::CODE);
     assert_eq!(forward::RETRY_AFTER_MS, routing::RETRY_AFTER_MS);

@@ -3,11 +3,12 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use anyhow::{Context as _, bail};
-use serde_json::{Map, Value};
+use anyhow::Context as _;
+use twinkeep_pki::json_members;
 use zeroize::Zeroizing;
 
 use super::config::SecretFile;
+use super::pending::PendingSignal;
 use crate::atomic_file::AtomicFile;
 
 const MODE: u32 = 0o600;
@@ -23,7 +24,11 @@ impl SecretFile {
     }
 
     /// Returns whether the file had to be replaced.
-    pub(super) async fn update(&self, value: &[u8]) -> anyhow::Result<bool> {
+    pub(super) async fn update(
+        &self,
+        value: &[u8],
+        signal: &PendingSignal,
+    ) -> anyhow::Result<bool> {
         let contents = Zeroizing::new(match &self.field {
             Some(name) => field(value, name)?.into_bytes(),
             None => value.to_vec(),
@@ -31,7 +36,11 @@ impl SecretFile {
         if self.contains(&contents) {
             return Ok(false);
         }
-        self.create()?.commit(contents).await?;
+        let file = self.create()?;
+        if self.notify.is_some() {
+            signal.set()?;
+        }
+        file.commit(contents).await?;
         Ok(true)
     }
 
@@ -45,16 +54,11 @@ impl SecretFile {
 }
 
 fn field(value: &[u8], name: &str) -> anyhow::Result<String> {
-    let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
-    // The parser's error can quote the secret.
-    let Ok(mut object) = serde_json::from_slice::<Map<String, Value>>(value) else {
-        bail!("the secret is not a JSON object; remove `field` to write the whole value");
-    };
-    match object.remove(name) {
-        Some(Value::String(text)) => Ok(text),
-        None | Some(Value::Null) => bail!("the secret has no field {name:?}"),
-        Some(other) => Ok(other.to_string()),
-    }
+    let members = json_members::parse(value)
+        .context("the secret is not a JSON object; remove `field` to write the whole value")?;
+    let member = members.get(name).filter(|member| member.get() != "null");
+    let member = member.with_context(|| format!("the secret has no field {name:?}"))?;
+    json_members::text(member).with_context(|| format!("the field {name:?} is not valid Unicode"))
 }
 
 #[cfg(test)]

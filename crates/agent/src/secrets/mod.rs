@@ -6,6 +6,7 @@
 mod config;
 mod file;
 mod notify;
+mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -22,6 +23,8 @@ use twinkeep_client::{Client, v1};
 
 pub(crate) use self::config::Config;
 use self::config::SecretFile;
+use self::pending::PendingSignal;
+use crate::atomic_file::AtomicFile;
 use crate::metrics::Exposition;
 use crate::module::Module;
 use crate::renewal::now_unix;
@@ -32,8 +35,6 @@ const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// A secret's name, instance and stage.
 type Source = [String; 3];
-/// The signals to send, each with the secrets that changed.
-type Unsent = BTreeMap<notify::Notify, BTreeSet<Source>>;
 type Read = Result<v1::GetSecretValueResponse, twinkeep_client::Error>;
 
 pub(crate) struct SecretFiles {
@@ -49,6 +50,7 @@ struct Entry {
     source: Source,
     /// When the file was last known to be current.
     confirmed_unix: AtomicU64,
+    signal: PendingSignal,
 }
 
 impl Entry {
@@ -59,6 +61,7 @@ impl Entry {
             file: file.clone(),
             source: [&file.secret, &file.instance, &file.stage].map(String::clone),
             confirmed_unix: AtomicU64::new(written.unwrap_or_else(now_unix)),
+            signal: PendingSignal::load(&file.path),
         })
     }
 
@@ -70,7 +73,7 @@ impl Entry {
             response.state_age_ms == 0 || !has_files,
             "the node has lost contact with the leader, so its value may be outdated"
         );
-        let changed = self.file.update(&response.value).await?;
+        let changed = self.file.update(&response.value, &self.signal).await?;
         self.confirmed_unix.store(now_unix().saturating_sub(response.state_age_ms / 1000), Relaxed);
         Ok(changed)
     }
@@ -87,13 +90,21 @@ impl SecretFiles {
         })
     }
 
+    /// Checks the paths without writing to them.
+    pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
+        config.files.iter().try_for_each(|SecretFile { path, .. }| {
+            AtomicFile::check(path)
+                .with_context(|| format!("secrets.file.path: {}", path.display()))
+        })
+    }
+
     async fn keep_current(&self, stop: CancellationToken) {
-        let (mut unsent, mut retry_delay) = (Unsent::new(), RETRY_DELAY_MIN);
+        let mut retry_delay = RETRY_DELAY_MIN;
         // A stop does not interrupt the loop's body, so a changed file still gets its signal.
         while let Some(reads) = stop.run_until_cancelled(self.read_all()).await {
             let failures = self.failures.load(Relaxed);
-            let failed = self.write_all(reads, &mut unsent).await;
-            unsent.retain(|notify, changed| !changed.is_disjoint(&failed) || !self.signal(notify));
+            let failed = self.write_all(reads).await;
+            self.signal_all(&failed);
             let delay;
             (delay, retry_delay) = match self.failures.load(Relaxed) == failures {
                 true => (self.interval, RETRY_DELAY_MIN),
@@ -115,11 +126,7 @@ impl SecretFiles {
     }
 
     /// Returns the secrets of which a file was not updated.
-    async fn write_all(
-        &self,
-        reads: BTreeMap<Source, Read>,
-        unsent: &mut Unsent,
-    ) -> BTreeSet<Source> {
+    async fn write_all(&self, reads: BTreeMap<Source, Read>) -> BTreeSet<Source> {
         let on_disk: BTreeSet<_> = self
             .entries
             .iter()
@@ -128,15 +135,10 @@ impl SecretFiles {
             .collect();
         let mut failed = BTreeSet::new();
         for entry in &self.entries {
-            let SecretFile { secret, path, notify, .. } = &entry.file;
+            let SecretFile { secret, path, .. } = &entry.file;
             match entry.apply(&reads[&entry.source], on_disk.contains(&entry.source)).await {
                 Ok(false) => {}
-                Ok(true) => {
-                    info!(secret, ?path, "wrote a secret file");
-                    if let Some(notify) = notify {
-                        unsent.entry(notify.clone()).or_default().insert(entry.source.clone());
-                    }
-                }
+                Ok(true) => info!(secret, ?path, "wrote a secret file"),
                 Err(error) => {
                     failed.insert(entry.source.clone());
                     self.failures.fetch_add(1, Relaxed);
@@ -150,6 +152,20 @@ impl SecretFiles {
             }
         }
         failed
+    }
+
+    /// Sends each pending signal once, unless one of its changed secrets has `failed`.
+    fn signal_all(&self, failed: &BTreeSet<Source>) {
+        let mut pending = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.entries.iter().filter(|entry| entry.signal.is_set()) {
+            pending.entry(&entry.file.notify).or_default().push(entry);
+        }
+        for (notify, entries) in pending {
+            let is_complete = entries.iter().all(|entry| !failed.contains(&entry.source));
+            if is_complete && notify.as_ref().is_none_or(|notify| self.signal(notify)) {
+                entries.iter().for_each(|entry| entry.signal.clear());
+            }
+        }
     }
 
     /// Returns `false` if the next round must try again.
@@ -187,6 +203,8 @@ impl Module for SecretFiles {
             let age_s = now_unix().saturating_sub(entry.confirmed_unix.load(Relaxed));
             out.sample(&[("path", &entry.file.path.to_string_lossy())], age_s);
         }
+        out.gauge("secret_unsignaled_files", "Changed files whose signal has not been sent.")
+            .sample(&[], self.entries.iter().filter(|entry| entry.signal.is_set()).count());
         out.counter("secret_failures_total", "Failed file updates and signals.")
             .sample(&[], self.failures.load(Relaxed));
     }

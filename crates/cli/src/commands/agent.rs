@@ -15,7 +15,7 @@ pub(crate) struct Agent {
     /// The agent's configuration, in TOML.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Only check the configuration file, not the files that it names.
+    /// Only check the configuration and the files that it names, without calling a node.
     #[arg(long)]
     check: bool,
 }
@@ -24,6 +24,7 @@ impl Agent {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<()> {
         let config = Config::read(&self.file)?;
         if self.check {
+            twinkeep_agent::check(&config)?;
             return said(format, "the configuration is valid");
         }
         twinkeep_agent::run(&config).await
