@@ -39,6 +39,12 @@ static OPENAPI: LazyLock<String> = LazyLock::new(|| openapi::document().to_strin
 pub struct Readiness(Arc<AtomicBool>);
 
 impl Readiness {
+    /// Returns the value.
+    #[must_use]
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Sets it.
     pub fn set(&self, is_ready: bool) {
         self.0.store(is_ready, Ordering::Relaxed);

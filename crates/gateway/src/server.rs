@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use futures::StreamExt as _;
+use http::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -45,11 +46,17 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         *on_request.lock() = Instant::now();
         request.extensions_mut().insert(Arc::clone(&peer));
         request.extensions_mut().insert(info.clone());
+        // A pool must not reuse a connection on which its calls are refused.
+        let is_last = request.version() < http::Version::HTTP_2
+            && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
         let request = request.map(|body| SharedBody::new(Body::new(body)));
         let body = request.body().clone();
         let responding = router.clone().oneshot(request);
         async move {
-            let response = responding.await;
+            let mut response = responding.await;
+            if is_last && let Ok(response) = &mut response {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             body.drain().await;
             response
         }

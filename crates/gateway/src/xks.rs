@@ -170,6 +170,7 @@ impl<'a> Target<'a> {
                 remote: connection.remote,
                 principal: Principal::Anonymous,
                 instance: Some(instance),
+                spare: connection.spare.clone(),
             };
             Some(Self { peer, status: operations.directory().xks_status(instance)?, action, key })
         };

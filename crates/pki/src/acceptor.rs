@@ -28,6 +28,7 @@ use tracing::{Instrument, debug, info_span, warn};
 
 use crate::net::{Arrival, Listener};
 use crate::server::{Limits, TlsConnection, accept_tls};
+use crate::spare::{SparePool, SpareSlot};
 
 /// Pause after an accept that failed for want of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -74,6 +75,7 @@ pub fn lanes(
     let acceptor = Acceptor {
         handshakes: Arc::new(Semaphore::new(limits.handshakes_max)),
         connections: Arc::new(Semaphore::new(limits.connections_max)),
+        spare_max: limits.spare_max,
         lanes: senders.collect(),
     };
     let span = info_span!("accept", local = ?listener.local_addr().ok());
@@ -120,7 +122,9 @@ impl Drop for AcceptTask {
 /// What a connection occupies for as long as it lives.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
-    _connection: OwnedSemaphorePermit,
+    /// `None` if the connection has a spare slot.
+    _connection: Option<OwnedSemaphorePermit>,
+    pub(crate) spare: Option<Arc<SpareSlot>>,
     open: Arc<AtomicUsize>,
 }
 
@@ -136,7 +140,7 @@ struct Accepted {
     remote: SocketAddr,
     is_proxy: bool,
     place: ConnectionSlot,
-    handshake: OwnedSemaphorePermit,
+    handshake: Option<OwnedSemaphorePermit>,
 }
 
 impl fmt::Debug for Lane {
@@ -181,18 +185,18 @@ impl Drop for Incoming {
 struct Acceptor {
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
+    spare_max: usize,
     lanes: Vec<(mpsc::Sender<Accepted>, Arc<AtomicUsize>)>,
 }
 
 impl Acceptor {
     async fn accept_all(self, listener: impl Listener) {
+        let mut spares = SparePool::new(self.spare_max, Arc::clone(&self.connections));
         loop {
-            let connection = permit(&self.connections).await;
-            let handshake = permit(&self.handshakes).await;
             match listener.accept().await {
                 Ok((tcp, remote)) => {
                     let is_proxy = listener.is_proxy(remote.ip());
-                    self.dispatch(tcp, remote, is_proxy, connection, handshake).await;
+                    self.dispatch(tcp, remote, is_proxy, &mut spares).await;
                 }
                 // The connection broke while it waited in the backlog; that is its own affair.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -204,19 +208,24 @@ impl Acceptor {
         }
     }
 
-    /// Gives a connection to the lane that has the fewest.
+    /// Waits for a slot, and gives the connection to the lane that has the fewest.
     async fn dispatch(
         &self,
         tcp: Arrival,
         remote: SocketAddr,
         is_proxy: bool,
-        connection: OwnedSemaphorePermit,
-        handshake: OwnedSemaphorePermit,
+        spares: &mut SparePool,
     ) {
+        let regular = async { (permit(&self.connections).await, permit(&self.handshakes).await) };
+        let (connection, handshake, spare) = tokio::select! {
+            biased;
+            (connection, handshake) = regular => (Some(connection), Some(handshake), None),
+            spare = spares.take() => (None, None, Some(spare)),
+        };
         // All lanes are gone only when the server stops; the connection ends with it.
         let Some((room, open)) = self.room().await else { return };
         open.fetch_add(1, Ordering::Relaxed);
-        let place = ConnectionSlot { _connection: connection, open: Arc::clone(open) };
+        let place = ConnectionSlot { _connection: connection, spare, open: Arc::clone(open) };
         room.send(Accepted { tcp, remote, is_proxy, place, handshake });
     }
 
@@ -255,6 +264,6 @@ async fn greet(
     }
 }
 
-async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+pub(crate) async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     Arc::clone(semaphore).acquire_owned().await.expect("the semaphore is never closed")
 }

@@ -127,7 +127,9 @@ impl Connector {
             let exporter = tls
                 .export_keying_material([0; 32], EXPORTER_LABEL, None)
                 .map_err(io::Error::other)?;
-            observer(&ConnectInfo::of(remote, tls, exporter, None).map_err(io::Error::other)?);
+            observer(
+                &ConnectInfo::of(remote, tls, exporter, None, None).map_err(io::Error::other)?,
+            );
         }
         Ok(Coalesced::new(stream))
     }

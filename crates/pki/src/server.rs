@@ -29,6 +29,7 @@ use crate::coalesce::Coalesced;
 use crate::identity::Identity;
 use crate::net::{Arrival, Socket};
 use crate::read_ahead::ReadAhead;
+use crate::spare::SpareSlot;
 
 /// Label of the exported keying material that binds a join to its connection (RFC 8446, 7.5).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-twinkeep-join-v1";
@@ -38,10 +39,13 @@ pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-twinkeep-join-v1";
 pub struct Limits {
     /// Longest time from accepting to the end of the handshake. Default 10 s.
     pub handshake: Duration,
-    /// Most handshakes at one time; further connections wait in the backlog. Default 256.
+    /// Most handshakes at one time. Default 256.
     pub handshakes_max: usize,
-    /// Most open connections, handshakes included; further ones wait in the backlog. Default 4096.
+    /// Most open connections, handshakes included. Default 4096.
     pub connections_max: usize,
+    /// Most connections beyond these two limits, each in a [`SpareSlot`]. Default 0: they wait in
+    /// the backlog.
+    pub spare_max: usize,
     /// How long a connection without a certificate may stay: strangers must not use up the
     /// connections. Long enough to be told what is missing, or for a load balancer's probe. Default
     /// 60 s.
@@ -54,6 +58,7 @@ impl Default for Limits {
             handshake: Duration::from_secs(10),
             handshakes_max: 256,
             connections_max: 4096,
+            spare_max: 0,
             without_certificate: Duration::from_secs(60),
         }
     }
@@ -70,6 +75,7 @@ struct Connection {
     instance: Option<InstanceId>,
     /// Seconds that the connection may stay without a certificate when its time limit next ends.
     extension_s: AtomicU64,
+    spare: Option<Arc<SpareSlot>>,
 }
 
 impl ConnectInfo {
@@ -79,6 +85,7 @@ impl ConnectInfo {
         tls: &CommonState,
         exporter: [u8; 32],
         server_name: Option<&str>,
+        spare: Option<Arc<SpareSlot>>,
     ) -> Result<Self, InvalidCertificate> {
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
         let peer = certificate.map(Facts::of).transpose()?;
@@ -88,6 +95,7 @@ impl ConnectInfo {
             exporter,
             instance: server_name.and_then(instance_of),
             extension_s: AtomicU64::new(0),
+            spare,
         })))
     }
 
@@ -116,6 +124,12 @@ impl ConnectInfo {
     /// authenticated on it.
     pub fn keep_for(&self, time: Duration) {
         self.0.extension_s.fetch_max(time.as_secs(), Ordering::Relaxed);
+    }
+
+    /// Returns the slot of a connection that was opened over the port's limit.
+    #[must_use]
+    pub fn spare(&self) -> Option<&Arc<SpareSlot>> {
+        self.0.spare.as_ref()
     }
 
     /// Returns who is at the other end.
@@ -148,15 +162,19 @@ pub(crate) async fn accept_tls(
     is_proxy: bool,
     place: ConnectionSlot,
 ) -> io::Result<TlsConnection> {
-    let tcp = arrival()?;
+    let tcp = match &place.spare {
+        Some(slot) => slot.guard(arrival()?),
+        None => arrival()?,
+    };
     let (tcp, remote) =
         if is_proxy { crate::proxy::strip(tcp, remote).await? } else { (tcp, remote) };
     let stream = acceptor.accept(ReadAhead::new(tcp)).await?;
     let tls = stream.get_ref().1;
     let exporter =
         tls.export_keying_material([0; 32], EXPORTER_LABEL, None).map_err(io::Error::other)?;
-    let info =
-        ConnectInfo::of(remote, tls, exporter, tls.server_name()).map_err(io::Error::other)?;
+    let spare = place.spare.clone().filter(|slot| !slot.try_promote());
+    let info = ConnectInfo::of(remote, tls, exporter, tls.server_name(), spare)
+        .map_err(io::Error::other)?;
     Ok(TlsConnection { stream: Coalesced::new(stream), info, end: None, _place: place })
 }
 

@@ -13,7 +13,7 @@ use twinkeep_sysmem::time_slice;
 
 use crate::config::{self, Config};
 use crate::host::{Host, System};
-use crate::telemetry::Telemetry;
+use crate::telemetry::{Telemetry, log_filter};
 use crate::{metrics, node, offline, resource_limits};
 
 /// The Twinkeep cluster node.
@@ -38,6 +38,12 @@ enum Command {
         /// The node's configuration file.
         #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
         config: PathBuf,
+    },
+    /// Check the keys and values of configuration files. Opens no other file and resolves no name.
+    CheckConfig {
+        /// A configuration file; may be repeated.
+        #[arg(long, default_value = "/etc/twinkeep/twinkeepd.toml")]
+        config: Vec<PathBuf>,
     },
     /// Print an example configuration with every field documented.
     ConfigExample,
@@ -111,6 +117,10 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Run { config } => run(&config),
         Command::Identity { config } => offline::identity::print(&Config::load(&config)?),
+        Command::CheckConfig { config } => {
+            config.iter().try_for_each(|path| log_filter(&Config::load(path)?.log).map(drop))?;
+            ignore_broken_pipe(writeln!(io::stdout(), "the configuration is valid"))
+        }
         Command::ConfigExample => {
             print!("{}", config::example());
             Ok(())

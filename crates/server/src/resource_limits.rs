@@ -13,12 +13,16 @@ use crate::config::{Config, Role};
 const FILES_RESERVED: u64 = 384;
 /// Minimum number of connections that a port accepts, however low the limit is.
 const CONNECTIONS_MIN: usize = 16;
+/// Most spare connections of a port.
+const SPARE_MAX: usize = 256;
 
 /// How many connections each port accepts.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Connections {
     pub(crate) callers: usize,
     pub(crate) peers: usize,
+    /// For operators and health checks, on each of the gRPC and HTTPS ports.
+    pub(crate) spare: usize,
 }
 
 impl Connections {
@@ -46,8 +50,13 @@ impl Connections {
 
     fn within(files_max: u64, configured: usize) -> Self {
         let free = usize::try_from(files_max.saturating_sub(FILES_RESERVED)).unwrap_or(usize::MAX);
-        let peers = (free / 5).clamp(CONNECTIONS_MIN, Limits::default().connections_max);
-        Self { callers: configured.min(free.saturating_sub(peers).max(CONNECTIONS_MIN)), peers }
+        let others = (free / 5).clamp(CONNECTIONS_MIN, Limits::default().connections_max);
+        let spare = (others / 8).min(SPARE_MAX);
+        Self {
+            callers: configured.min(free.saturating_sub(others).max(CONNECTIONS_MIN)),
+            peers: (others - 2 * spare).max(CONNECTIONS_MIN),
+            spare,
+        }
     }
 }
 
@@ -82,9 +91,21 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_storage() {
-        assert_eq!(Connections::within(1024, 4096), Connections { callers: 512, peers: 128 });
-        assert_eq!(Connections::within(16_384, 4096), Connections { callers: 4096, peers: 3200 });
-        assert_eq!(Connections::within(u64::MAX, 2), Connections { callers: 2, peers: 4096 });
-        assert_eq!(Connections::within(256, 4096), Connections { callers: 16, peers: 16 });
+        assert_eq!(
+            Connections::within(1024, 4096),
+            Connections { callers: 512, peers: 96, spare: 16 }
+        );
+        assert_eq!(
+            Connections::within(16_384, 4096),
+            Connections { callers: 4096, peers: 2688, spare: 256 }
+        );
+        assert_eq!(
+            Connections::within(u64::MAX, 2),
+            Connections { callers: 2, peers: 3584, spare: 256 }
+        );
+        assert_eq!(
+            Connections::within(256, 4096),
+            Connections { callers: 16, peers: 16, spare: 2 }
+        );
     }
 }

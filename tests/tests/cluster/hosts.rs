@@ -53,14 +53,19 @@ async fn connections_cannot_exhaust_the_file_descriptors_that_storage_needs() ->
     until_serving(&cluster, b2)?;
     until_logged(&cluster, b2, "allowed=384")?;
     let mut held = Vec::new();
-    for _ in 0..1000 {
-        // The node leaves connections over its limit in the listen queue, or closes them.
-        let patience = Duration::from_secs(if held.len() < 300 { 30 } else { 1 });
-        let channel = tokio::time::timeout(patience, cluster.channel(b2)).await;
-        let Ok(Ok(channel)) = channel else { break };
-        held.push(channel);
+    for _ in 0..440 {
+        held.push(cluster.channel(b2).await?);
     }
-    ensure!((300..=384).contains(&held.len()), "{} connections", held.len());
+    // The node closes the connections over its limit, except 16 spare ones.
+    let std::net::SocketAddr::V4(port) = b2.client_address else { anyhow::bail!("not IPv4") };
+    let local = format!(": {:08X}:{:04X} ", u32::from_ne_bytes(port.ip().octets()), port.port());
+    eventually(|| {
+        let sockets = fs::read_to_string("/proc/net/tcp")?;
+        let open =
+            sockets.lines().filter(|line| line.contains(&local) && line.contains(" 01 ")).count();
+        ensure!((1..=400).contains(&open), "{open} connections");
+        Ok(())
+    })?;
     let waiting: Vec<_> =
         (0..100).filter_map(|_| TcpStream::connect(b2.client_address).ok()).collect();
     let client = cluster.client_at("app", cluster.node("a1")?)?;

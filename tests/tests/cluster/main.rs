@@ -18,6 +18,7 @@ mod compromise;
 mod compromise_advice;
 mod continuous_backup;
 mod external;
+mod full_ports;
 mod health;
 mod hosts;
 mod hsm;

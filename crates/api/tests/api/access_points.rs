@@ -173,7 +173,7 @@ async fn client_key_works_only_in_its_period_and_not_if_deleted_during_the_call(
     let peer = Arc::new(Peer {
         principal: check("signed").unwrap(),
         remote: Some(node.source),
-        instance: None,
+        ..Peer::default()
     });
     let call = || {
         let context = RequestContext::new(Arc::clone(&peer), FrontEnd::Https, None, Duration::ZERO);

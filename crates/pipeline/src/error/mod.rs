@@ -96,6 +96,12 @@ pub enum CallError {
          completes"
     )]
     Busy,
+    /// The connection is over the port's limit, and the caller is not an operator.
+    #[error(
+        "this node has no free connection; call another node, close idle connections, or raise \
+         api.connections-max (https.connections-max for HTTPS)"
+    )]
+    ConnectionsFull,
     /// The call waited too long in the queue.
     #[error(
         "this node is overloaded: the call was not started within {} ms; retry later, or call \

@@ -159,7 +159,7 @@ impl Coded for CallError {
             Self::Bucket(_) => R::BucketRejected,
             Self::InstanceExpired(_) => R::InstanceExpired,
             Self::OutsideVpc { .. } => R::NetworkDenied,
-            Self::OtherZone(_) => R::NodeUnavailable,
+            Self::OtherZone(_) | Self::ConnectionsFull => R::NodeUnavailable,
             Self::Checksum { .. } => R::ChecksumMismatch,
             Self::NotFound { .. } => R::NotFound,
             Self::KeyUnusable { state, .. } => state.reason(),

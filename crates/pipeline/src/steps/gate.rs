@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 use twinkeep_audit::Log;
-use twinkeep_core::access::Class;
+use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::name::CallerName;
@@ -368,6 +368,7 @@ impl Gate {
         let name = &authenticated.name;
         audit_record.set_principal(audit_record.peer.principal(Some(name)));
         audit_record.annotate(|fields| authenticated.annotate(fields));
+        self.check_connection(&audit_record.peer, name)?;
         if is_too_late(operation, audit_record.waited) {
             return Err(CallError::Overloaded);
         }
@@ -407,6 +408,20 @@ impl Gate {
         // Other permissions are authorized by the handler, for each resource.
         audit_record.set_authorized(operation.permission.class() == Class::Basic);
         Ok(CheckedCaller { authenticated, caller, permit, state_index })
+    }
+
+    /// Admits only operators on a connection that is over the port's limit.
+    fn check_connection(&self, peer: &Peer, name: &CallerName) -> Result<(), CallError> {
+        let Some(slot) = peer.spare.as_ref().filter(|slot| !slot.try_promote()) else {
+            return Ok(());
+        };
+        let caller = self.caches.records.caller(name)?;
+        let has = |permission| caller.rights.allow(permission, Resource::Cluster);
+        if !has(Permission::GetClusterStatus) && !has(Permission::Unseal) {
+            return Err(CallError::ConnectionsFull);
+        }
+        slot.keep();
+        Ok(())
     }
 
     /// Runs the handler and the recheck, and repeats both if the handler's dependencies changed.

@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use twinkeep_audit::Text;
 use twinkeep_audit::call::{self, PrincipalKind};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::ClusterId;
 use twinkeep_core::name::CallerName;
-use twinkeep_pki::{ConnectInfo, Facts, Identity};
+use twinkeep_pki::{ConnectInfo, Facts, Identity, SpareSlot};
 
 use super::bearer::Bearer;
 use crate::error::Unauthenticated;
@@ -71,6 +72,8 @@ pub struct Peer {
     pub principal: Principal,
     /// The instance that the TLS handshake named (SNI).
     pub instance: Option<twinkeep_core::id::InstanceId>,
+    /// Set if the connection was opened over the port's limit.
+    pub spare: Option<Arc<SpareSlot>>,
 }
 
 impl From<&ConnectInfo> for Peer {
@@ -78,6 +81,7 @@ impl From<&ConnectInfo> for Peer {
         Self {
             remote: Some(info.remote()),
             instance: info.instance(),
+            spare: info.spare().cloned(),
             principal: info.peer().cloned().map_or(Principal::Anonymous, Principal::Certificate),
         }
     }

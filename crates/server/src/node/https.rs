@@ -60,8 +60,11 @@ pub(super) async fn listen(
         Ok(with_instances(tls, Arc::clone(&instances)))
     })?;
     tracing::info!(%address, "serving HTTPS");
-    let limits =
-        Limits { connections_max: Connections::grpc_and_https(config).1, ..Limits::default() };
+    let limits = Limits {
+        connections_max: Connections::grpc_and_https(config).1,
+        spare_max: Connections::allowed(config).spare,
+        ..Limits::default()
+    };
     Ok(lanes(listener, tls, limits, config.api.threads()))
 }
 

@@ -88,6 +88,7 @@ pub(crate) async fn serve(
             Role::Data => serve_callers(config, data, &assembly, root, scrape, &stop).await,
             // A witness has no callers.
             Role::Witness => {
+                scrape.readiness.set(true);
                 let disk = Disk(config.node.data_dir.clone());
                 report_machine_stats(assembly.node(), &assembly.log, &disk, &assembly.credential)
                     .await
@@ -221,7 +222,7 @@ async fn serve_callers(
     let certificates = ApiCertificates { endpoint, supplied };
     let (services, hsms) = node.start_services(&certificates, hsm_seal, scrape)?;
     operations.get_or_init(|| Arc::clone(&services.operations));
-    let health = node.spawn_background_tasks(&services, hsms, &certificates.endpoint);
+    let health = node.spawn_background_tasks(&services, hsms, &certificates.endpoint, scrape);
     let listeners = node.listen(&services.operations, &certificates).await?;
     let lanes =
         node.lane_servers(listeners, certificates.endpoint, &services.operations, health)?;
@@ -447,11 +448,12 @@ impl DataNode<'_> {
         services: &Services,
         hsms: Arc<NodeHsms>,
         endpoint: &Arc<Credential>,
+        scrape: &Scrape,
     ) -> (HealthServer<impl Health + use<>>, Readiness) {
         let Self { config, data, assembly, shutdown, .. } = *self;
         let Services { operations, audit, .. } = services;
         let (reporter, health) = health::service(shutdown.ending.clone());
-        let readiness = Readiness::default();
+        let readiness = scrape.readiness.clone();
         let (reporting, leaving) = (reporter.clone(), shutdown.leaving.clone());
         assembly.jobs.spawn("hsm-connections", Schedule::Periodic, move || {
             Arc::clone(&hsms).follow(reporting.clone(), leaving.clone())
@@ -517,8 +519,11 @@ impl DataNode<'_> {
             let tls = with_instances(tls, Arc::clone(&instances));
             Ok(with_node_certificate(tls, Arc::clone(&node)))
         })?;
-        let limits =
-            Limits { connections_max: Connections::grpc_and_https(config).0, ..Limits::default() };
+        let limits = Limits {
+            connections_max: Connections::grpc_and_https(config).0,
+            spare_max: Connections::allowed(config).spare,
+            ..Limits::default()
+        };
         let traced = TraceCalls::of(config, TraceStart::Sampled);
         if let Some(traced) = traced {
             trace_streams(Box::new(move |parent, name| traced.on_stream(parent, name)));

@@ -1,4 +1,4 @@
-//! The metrics endpoint: `GET /metrics` over plain HTTP.
+//! The metrics endpoint: `GET /metrics`, `/healthz` and `/readyz` over plain HTTP.
 //!
 //! The endpoint must work on a node that is overloaded, sealed or out of audit disk space, so it
 //! runs on the telemetry thread and shares nothing with the API path. There is no authentication:
@@ -19,14 +19,15 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::exposition;
 use super::scrape::Scrape;
 use crate::config::listen_error;
 
-/// Maximum number of concurrent connections; further ones wait.
+/// Maximum number of concurrent connections. A further connection closes the oldest, so that idle
+/// connections cannot fail a probe.
 const CONNECTIONS_MAX: usize = 16;
 /// Timeout for reading a request's headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,17 +50,17 @@ pub(super) fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
 
 /// Serves requests until the process exits.
 pub(super) async fn serve(listener: TcpListener, scrape: Arc<Scrape>) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut open: Vec<JoinHandle<()>> = Vec::new();
     loop {
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
-                let scrape = Arc::clone(&scrape);
-                tokio::spawn(async move {
-                    serve_connection(stream, scrape).await;
-                    drop(permit);
-                });
+                open.retain(|connection| !connection.is_finished());
+                if open.len() >= CONNECTIONS_MAX {
+                    open.remove(0).abort();
+                }
+                open.push(tokio::spawn(serve_connection(stream, Arc::clone(&scrape))));
+                // Serves the requests that have arrived, before a burst can close their connections.
+                yield_now().await;
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a metrics connection");
@@ -84,15 +85,18 @@ async fn serve_connection(stream: TcpStream, scrape: Arc<Scrape>) {
 }
 
 fn response(request: &Request<Incoming>, scrape: &Scrape) -> Response<Full<Bytes>> {
+    let text = |status, body: &str| (status, (CONTENT_TYPE, "text/plain"), body.to_owned());
     let (status, header, body) = match (request.method(), request.uri().path()) {
         (&Method::GET, "/metrics") => {
             (StatusCode::OK, (CONTENT_TYPE, exposition::CONTENT_TYPE), scrape.text())
         }
-        (_, "/metrics") => (StatusCode::METHOD_NOT_ALLOWED, (ALLOW, "GET"), String::new()),
-        _ => {
-            let body = "the metrics are at /metrics\n".to_owned();
-            (StatusCode::NOT_FOUND, (CONTENT_TYPE, "text/plain"), body)
+        (&Method::GET, "/healthz") => text(StatusCode::OK, "ok\n"),
+        (&Method::GET, "/readyz") if scrape.readiness.get() => text(StatusCode::OK, "ready\n"),
+        (&Method::GET, "/readyz") => text(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+        (_, "/metrics" | "/healthz" | "/readyz") => {
+            (StatusCode::METHOD_NOT_ALLOWED, (ALLOW, "GET"), String::new())
         }
+        _ => text(StatusCode::NOT_FOUND, "the paths are /metrics, /healthz and /readyz\n"),
     };
     let response = Response::builder().status(status).header(header.0, header.1);
     response.body(Full::new(body.into())).expect("our own headers are valid")

@@ -18,9 +18,7 @@ use crate::config::{LogConfig, LogFormat};
 /// Sets up logging. Panics are logged with only their location, because a panic message may contain
 /// the values that an assertion compared.
 pub(super) fn start(config: &LogConfig, traces: Option<&SdkTracerProvider>) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(with_api_crates(&config.filter))
-        .with_context(|| format!("log.filter `{}` is not a valid filter", config.filter))?;
-    subscriber(filter, log_layer(config), traces).init();
+    subscriber(log_filter(config)?, log_layer(config), traces).init();
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         std::panic::set_hook(Box::new(|panic| {
@@ -29,6 +27,12 @@ pub(super) fn start(config: &LogConfig, traces: Option<&SdkTracerProvider>) -> a
         }));
     });
     Ok(())
+}
+
+/// Parses `log.filter`.
+pub(crate) fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
+    EnvFilter::try_new(with_api_crates(&config.filter))
+        .with_context(|| format!("log.filter `{}` is not a valid filter", config.filter))
 }
 
 fn subscriber(

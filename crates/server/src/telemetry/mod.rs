@@ -38,6 +38,7 @@ use crate::config::Config;
 
 pub(crate) use calls::{TraceCalls, TraceStart};
 pub(crate) use disk::Disk;
+pub(crate) use log::log_filter;
 pub(crate) use registry::Registry;
 pub(crate) use relay::LogRelay;
 pub(crate) use scrape::Scrape;

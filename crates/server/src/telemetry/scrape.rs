@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use twinkeep_gateway::Readiness;
 
 use super::exposition;
 use super::registry::Registry;
 
 type Sampler = Box<dyn Fn() + Send>;
 
-/// The metrics of this node.
+/// The metrics and readiness of this node.
 #[derive(Default)]
 pub(crate) struct Scrape {
     recorded: Arc<Registry>,
     samplers: Mutex<Vec<Sampler>>,
+    pub(crate) readiness: Readiness,
 }
 
 impl Scrape {

@@ -65,8 +65,12 @@ impl Json {
         } else {
             (request, caller)
         };
-        let peer =
-            Peer { principal: principal(name), remote: Some(self.source), instance: self.endpoint };
+        let peer = Peer {
+            principal: principal(name),
+            remote: Some(self.source),
+            instance: self.endpoint,
+            spare: None,
+        };
         (self.send)(
             request.extension(Arc::new(peer)).body(Full::new(body.to_string().into())).unwrap(),
         )

@@ -322,7 +322,8 @@ fn identify(mut request: Request<()>) -> Result<Request<()>, Status> {
         std::thread::sleep(Duration::from_millis(waits.to_str().unwrap().parse().unwrap()));
     }
     let name = request.metadata().get(HEADER).map_or("", |value| value.to_str().unwrap());
-    let peer = Peer { remote: request.remote_addr(), principal: principal(name), instance: None };
+    let peer =
+        Peer { remote: request.remote_addr(), principal: principal(name), ..Peer::default() };
     request.extensions_mut().insert(peer);
     Ok(request)
 }

@@ -1,0 +1,239 @@
+//! Spare slots, with which a full port still accepts operators and health checks (ADR 92).
+//!
+//! The sender of a connection is known only after its first call. So any connection may take a spare
+//! slot, and loses that slot to a newer connection unless an operator has called on it.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
+
+use crate::acceptor::permit;
+use crate::net::Socket;
+
+/// Time for a handshake and a first call, during which a connection keeps its slot.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// The spare slots of one port.
+pub(crate) struct SparePool {
+    free: Arc<Semaphore>,
+    regular: Arc<Semaphore>,
+    /// Oldest first.
+    taken: Vec<Weak<SpareSlot>>,
+}
+
+impl SparePool {
+    pub(crate) fn new(size: usize, regular: Arc<Semaphore>) -> Self {
+        Self { free: Arc::new(Semaphore::new(size)), regular, taken: Vec::new() }
+    }
+
+    /// Takes a slot, and closes another connection if none is free. A pool of size 0 waits forever.
+    pub(crate) async fn take(&mut self) -> Arc<SpareSlot> {
+        let permit = loop {
+            let Some(oldest) = self.next_to_close() else { break permit(&self.free).await };
+            match timeout_at(oldest.since + GRACE, permit(&self.free)).await {
+                Ok(permit) => break permit,
+                // An operator may have called during the wait.
+                Err(_) => {
+                    if self.next_to_close().is_some_and(|now| Arc::ptr_eq(&now, &oldest)) {
+                        oldest.close();
+                    }
+                }
+            }
+        };
+        let slot = Arc::new(SpareSlot {
+            since: Instant::now(),
+            state: Mutex::new(State::Spare { _permit: permit, is_kept: false }),
+            regular: Arc::clone(&self.regular),
+            task: AtomicWaker::new(),
+        });
+        self.taken.push(Arc::downgrade(&slot));
+        slot
+    }
+
+    /// Returns `None` while a slot is free. Operators keep at most half of the slots, so that their
+    /// idle connections cannot lock out a new command.
+    fn next_to_close(&mut self) -> Option<Arc<SpareSlot>> {
+        let is_spare = |slot: Arc<SpareSlot>| matches!(*slot.state(), State::Spare { .. });
+        self.taken.retain(|slot| slot.upgrade().is_some_and(is_spare));
+        if self.free.available_permits() > 0 {
+            return None;
+        }
+        let (kept, others): (Vec<_>, Vec<_>) = self
+            .taken
+            .iter()
+            .filter_map(Weak::upgrade)
+            .partition(|slot| matches!(*slot.state(), State::Spare { is_kept: true, .. }));
+        let larger = if kept.len() > others.len() { kept } else { others };
+        larger.into_iter().next()
+    }
+}
+
+/// The slot of a connection that arrived while its port was full.
+#[derive(Debug)]
+pub struct SpareSlot {
+    since: Instant,
+    state: Mutex<State>,
+    regular: Arc<Semaphore>,
+    /// The task that reads and writes the connection.
+    task: AtomicWaker,
+}
+
+#[derive(Debug)]
+enum State {
+    Spare { _permit: OwnedSemaphorePermit, is_kept: bool },
+    Regular { _permit: OwnedSemaphorePermit },
+    Closed,
+}
+
+impl SpareSlot {
+    /// Exchanges this slot for a regular slot if any is free. Tells whether the connection is now
+    /// within the port's limit.
+    pub fn try_promote(&self) -> bool {
+        let mut state = self.state();
+        if matches!(*state, State::Spare { .. })
+            && let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned()
+        {
+            *state = State::Regular { _permit: permit };
+        }
+        matches!(*state, State::Regular { .. })
+    }
+
+    /// Protects an operator's connection from newer connections.
+    pub fn keep(&self) {
+        if let State::Spare { is_kept, .. } = &mut *self.state() {
+            *is_kept = true;
+        }
+    }
+
+    /// Returns a socket that fails once this slot is lost.
+    pub(crate) fn guard(self: &Arc<Self>, socket: Box<dyn Socket>) -> Box<dyn Socket> {
+        Box::new(SpareSocket { socket, slot: Arc::clone(self) })
+    }
+
+    fn close(&self) {
+        let mut state = self.state();
+        if matches!(*state, State::Spare { .. }) {
+            *state = State::Closed;
+            self.task.wake();
+        }
+    }
+
+    fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
+        self.task.register(cx.waker());
+        match *self.state() {
+            State::Closed => {
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the port is full"))
+            }
+            State::Spare { .. } | State::Regular { .. } => Ok(()),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug)]
+struct SpareSocket {
+    socket: Box<dyn Socket>,
+    slot: Arc<SpareSlot>,
+}
+
+impl Drop for SpareSocket {
+    /// Frees the slot, to which unfinished calls may still refer.
+    fn drop(&mut self) {
+        *self.slot.state() = State::Closed;
+    }
+}
+
+impl AsyncRead for SpareSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.slot.check_open(cx)?;
+        Pin::new(&mut self.socket).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for SpareSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.slot.check_open(cx)?;
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.slot.check_open(cx)?;
+        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, duplex};
+
+    use super::*;
+
+    fn is_closed(slot: &SpareSlot) -> bool {
+        matches!(*slot.state(), State::Closed)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn oldest_connection_is_closed_after_its_grace_unless_an_operator_has_called() {
+        let mut pool = SparePool::new(2, Arc::new(Semaphore::new(0)));
+        let (operator, idle) = (pool.take().await, pool.take().await);
+        let (socket, _client) = duplex(1);
+        let mut socket = idle.guard(Box::new(socket));
+        let reading = tokio::spawn(async move { socket.read_u8().await });
+        let (newer, ()) = tokio::join!(pool.take(), async { operator.keep() });
+        assert!(reading.await.unwrap().is_err() && !is_closed(&operator));
+        assert!(newer.since >= idle.since + GRACE);
+
+        newer.keep();
+        pool.take().await;
+        assert!(is_closed(&operator) && !is_closed(&newer));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn promoted_connection_holds_a_regular_slot_until_it_closes() {
+        let regular = Arc::new(Semaphore::new(0));
+        let mut pool = SparePool::new(1, Arc::clone(&regular));
+        let slot = pool.take().await;
+        let socket = slot.guard(Box::new(duplex(1).0));
+        assert!(!slot.try_promote());
+        regular.add_permits(1);
+        assert!(slot.try_promote());
+        let next = pool.take().await;
+        assert!(!next.try_promote() && !is_closed(&slot));
+        drop(socket);
+        assert!(next.try_promote());
+    }
+}
